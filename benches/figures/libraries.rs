@@ -65,7 +65,8 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         let mut rates: Vec<_> = libraries.iter().map(|_| Vec::new()).collect();
         for _ in 0..rounds {
             for (library, rates) in libraries.iter().zip(&mut rates) {
-                let used = library.processor_time(&recording).await?;
+                let used = library.processor_time(&recording).await;
+                let used = used.map_err(|failure| format!("{library:?}: {failure}"))?;
                 rates.push(events as f64 / used.as_secs_f64());
             }
         }
@@ -147,14 +148,14 @@ impl Bot {
         loop {
             sleep(SETTLE).await;
             if let Some(status) = self.0.try_wait()? {
-                return Err(format!("a bot has ended: {status}").into());
+                return Err(format!("it has ended: {status}").into());
             }
             let now = self.processor_time()?;
             if is_sent() && now - used < IDLE {
                 return Ok(now);
             }
             if Instant::now() >= deadline {
-                return Err("a bot did not handle all events".into());
+                return Err(format!("still busy after {PATIENCE:?}, with {now:?} of work").into());
             }
             used = now;
         }
