@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+    CertificateError, DistinguishedName, Error, OtherError,
     client::{
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        danger::{ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::verify_tls13_signature,
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::{
         ParsedCertificate,
@@ -23,6 +22,7 @@ use super::{
     CertificateIdentity, CertificateRole, Credentials, MEET, PeerRefusal,
     credentials::{at_any_date, provider},
     inspect,
+    signatures::signature_methods,
 };
 
 /// Checks peers' certificates against the CAs that are trusted at the moment, and counts refusals.
@@ -92,11 +92,6 @@ pub(in crate::transport) fn admit(
     }
 }
 
-/// Only TLS 1.3 is supported.
-fn no_tls12() -> Error {
-    Error::General("TLS 1.2 is not spoken here".to_owned())
-}
-
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
@@ -113,28 +108,7 @@ impl ClientCertVerifier for Verifier {
             .map_err(|refusal| self.refuse(refusal))
     }
 
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(no_tls12())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let provider = provider();
-        verify_tls13_signature(message, cert, dss, &provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
-    }
+    signature_methods!();
 }
 
 impl ServerCertVerifier for Verifier {
@@ -151,26 +125,5 @@ impl ServerCertVerifier for Verifier {
             .map_err(|refusal| self.refuse(refusal))
     }
 
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(no_tls12())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let provider = provider();
-        verify_tls13_signature(message, cert, dss, &provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
-    }
+    signature_methods!();
 }
