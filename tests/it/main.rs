@@ -20,5 +20,6 @@ mod proxy;
 mod secrets;
 mod sharding;
 mod simulator;
+mod small_bot;
 mod tidy;
 mod transport;

@@ -11,7 +11,7 @@ mod survive;
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use apolo::{
-    Node, ShardTotal, Token,
+    Node, Token,
     config::Config,
     consumer::{Consumers, Group},
     node::Options,
@@ -28,15 +28,11 @@ const DEADLINE: Duration = Duration::from_secs(90);
 
 async fn discord(shards: u32, event_rate: f64) -> Simulator {
     let options = simulator::Options {
-        guilds: u64::from(shards) * 10,
-        recommended_shards: ShardTotal::new(shards).expect("a valid total"),
-        max_concurrency: 16,
-        event_rate,
         // The tests count events by their sequences, and recognise sessions by their READY.
         replay_ready: true,
         // More events than a slow machine can miss over several restarts, so that no session is lost.
         buffer: Some(20_000),
-        ..simulator::Options::default()
+        ..crate::small_bot::options(shards, event_rate)
     };
     Simulator::start(options).await.expect("the simulator starts")
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use apolo::{
-    Node, NodeError, NodeId, ShardTotal, Token,
+    Node, NodeError, NodeId, Token,
     bot::ClosureBot,
     config::Config,
     http::{RaftRole, StatusView},
@@ -19,7 +19,7 @@ use apolo::{
     kv::Kv,
     model::UnixMillis,
     node::Options,
-    simulator::{self, Simulator},
+    simulator::Simulator,
     transport::CertificateAuthority,
 };
 use futures_util::future::join_all;
@@ -66,13 +66,7 @@ struct Running {
 impl Cluster {
     /// Starts nodes that form a cluster, and waits until `shards` shards are connected.
     pub(crate) async fn of(nodes: usize, shards: u32) -> Self {
-        let options = simulator::Options {
-            guilds: u64::from(shards) * 10,
-            recommended_shards: ShardTotal::new(shards).expect("a valid total"),
-            event_rate: f64::from(shards) * 20.0,
-            max_concurrency: 16,
-            ..simulator::Options::default()
-        };
+        let options = crate::small_bot::options(shards, f64::from(shards) * 20.0);
         let discord = Simulator::start(options).await.expect("the simulator starts");
         let directory = TempDir::new().expect("a directory");
         let ca = directory.path().join("ca");

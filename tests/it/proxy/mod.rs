@@ -16,13 +16,13 @@ use std::{
 };
 
 use apolo::{
-    Context, Event, GuildId, HandlerResult, Node, NodeError, Notice, Sequence, ShardTotal, Token,
+    Context, Event, GuildId, HandlerResult, Node, NodeError, Notice, Sequence, Token,
     bot::{DeliveryPoint, DynBot},
     config::Config,
     consumer::{Consumers, Group},
     gateway::EventTypeFlags,
     node::Options,
-    simulator::{self, Simulator},
+    simulator::Simulator,
 };
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
@@ -40,13 +40,7 @@ const DEADLINE: Duration = Duration::from_secs(90);
 const TOKEN: &str = "t0ken";
 
 async fn discord(shards: u32, event_rate: f64) -> Simulator {
-    let options = simulator::Options {
-        guilds: u64::from(shards) * 10,
-        recommended_shards: ShardTotal::new(shards).expect("a valid total"),
-        max_concurrency: 16,
-        event_rate,
-        ..simulator::Options::default()
-    };
+    let options = crate::small_bot::options(shards, event_rate);
     Simulator::start(options).await.expect("the simulator starts")
 }
 

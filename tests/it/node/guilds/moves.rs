@@ -9,10 +9,7 @@ use std::{
 };
 
 use apolo::{
-    GuildId, ShardId, ShardTotal,
-    http::StatusView,
-    model::UnixMillis,
-    simulator::{self, Simulator},
+    GuildId, ShardId, ShardTotal, http::StatusView, model::UnixMillis, simulator::Simulator,
     transport::CertificateAuthority,
 };
 use serde_json::Value;
@@ -57,13 +54,7 @@ impl Drop for Cluster {
 impl Cluster {
     /// Starts a cluster, and waits until all shards run and their guilds have a second copy.
     async fn whole() -> Self {
-        let options = simulator::Options {
-            guilds: u64::from(SHARDS) * 10,
-            recommended_shards: ShardTotal::new(SHARDS).expect("a valid total"),
-            event_rate: RATE,
-            max_concurrency: 16,
-            ..simulator::Options::default()
-        };
+        let options = crate::small_bot::options(SHARDS, RATE);
         let discord = Simulator::start(options).await.expect("the simulator starts");
         let directory = TempDir::new().expect("a directory");
         let ca = directory.path().join("ca");
