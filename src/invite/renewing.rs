@@ -135,9 +135,9 @@ impl CertificateRenewer {
 
     async fn renew(&mut self, peer: NodeId) -> Result<(), AuthorityError> {
         let request = SigningRequest::new(self.credentials.identity())?;
-        let ask = RenewalRequest::Leaf { request: request.der().to_vec() };
+        let ask = RenewalRequest::Certificate { request: request.der().to_vec() };
         match self.ask(peer, &ask).await {
-            Some(RenewalReply::Leaf(signed)) => self.accept(request, signed),
+            Some(RenewalReply::Certificate(signed)) => self.accept(request, signed),
             Some(RenewalReply::Refused { reason }) => {
                 warn!(node = %peer, reason, "the node certificate was not renewed");
                 Ok(())

@@ -88,9 +88,9 @@ impl Signer {
                 RenewalRequest::Authorities => {
                     authority.bundle(UnixMillis::now()).map(RenewalReply::Authorities)
                 }
-                RenewalRequest::Leaf { request } => {
+                RenewalRequest::Certificate { request } => {
                     info!(%identity, "renewing a member's certificate");
-                    self.sign(&authority, &request, identity).map(RenewalReply::Leaf)
+                    self.sign(&authority, &request, identity).map(RenewalReply::Certificate)
                 }
             },
             Err(error) => Err(error),

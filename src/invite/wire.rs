@@ -55,7 +55,7 @@ pub(super) enum RenewalRequest {
     /// Asks for the trusted CAs.
     Authorities,
     /// Asks for a new certificate.
-    Leaf {
+    Certificate {
         /// The signing request: PKCS #10 in DER format.
         request: Vec<u8>,
     },
@@ -65,7 +65,7 @@ pub(super) enum RenewalRequest {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) enum RenewalReply {
     Authorities(TrustBundle),
-    Leaf(SignedCertificate),
+    Certificate(SignedCertificate),
     /// This member does not have the CA's key.
     NoKey,
     Refused {
@@ -117,9 +117,9 @@ mod tests {
             ("later", again(&JoinResponse::Later { reason: reason() })),
             ("no-key", again(&JoinResponse::NoKey { members: vec![members[0].1] })),
             ("ask-authorities", again(&RenewalRequest::Authorities)),
-            ("ask-leaf", again(&RenewalRequest::Leaf { request: vec![4, 5] })),
+            ("ask-leaf", again(&RenewalRequest::Certificate { request: vec![4, 5] })),
             ("authorities", again(&RenewalReply::Authorities(authorities))),
-            ("leaf", again(&RenewalReply::Leaf(signed))),
+            ("leaf", again(&RenewalReply::Certificate(signed))),
             ("reply-no-key", again(&RenewalReply::NoKey)),
             ("reply-refused", again(&RenewalReply::Refused { reason: reason() })),
         ]
@@ -138,10 +138,10 @@ mod tests {
 
     #[test]
     fn what_a_later_version_adds_is_ignored_and_a_later_version_is_refused() {
-        let mut bytes = encode(&RenewalRequest::Leaf { request: vec![4, 5] });
+        let mut bytes = encode(&RenewalRequest::Certificate { request: vec![4, 5] });
         bytes.extend([1, 2, 3]);
 
-        assert_eq!(decode(&bytes), Ok(RenewalRequest::Leaf { request: vec![4, 5] }));
+        assert_eq!(decode(&bytes), Ok(RenewalRequest::Certificate { request: vec![4, 5] }));
         assert_eq!(decode::<RenewalRequest>(&[2, 0]), Err(CodecError::Newer(2)));
         assert!(matches!(decode::<RenewalRequest>(&[1, 9]), Err(CodecError::Malformed(_))));
     }

@@ -166,9 +166,9 @@ fn given(
     node: NodeId,
 ) -> Result<Option<Result<StoredCertificate, NodeError>>, NodeError> {
     let directory = &config.data_dir;
-    let leaf = |source| NodeError::Leaf { source };
-    let Some(kept) = StoredCertificate::load(directory).map_err(leaf)? else { return Ok(None) };
-    let credentials = kept.credentials().map_err(leaf)?;
+    let unusable = |source| NodeError::Leaf { source };
+    let Some(kept) = StoredCertificate::load(directory).map_err(unusable)? else { return Ok(None) };
+    let credentials = kept.credentials().map_err(unusable)?;
     let (_, not_after) = credentials.validity();
     let problem = if kept.identity().node != node {
         "this certificate belongs to a node that has lost its data"

@@ -59,14 +59,19 @@ pub(super) async fn refresh(shared: &Arc<Shared>, slot: &Arc<PeerSlot>) {
 }
 
 async fn attempt(shared: &Arc<Shared>, slot: &Arc<PeerSlot>) -> Result<(), ConnectionEnded> {
-    let leaf_number = shared.leaf_number();
+    let certificate_number = shared.certificate_number();
     let addresses = addresses(slot).await;
     shared.counters.dial();
     let connection =
         race(shared, addresses, DialTarget::Node(slot.node), shared.timings.connect).await?;
     let serial = slot.next_serial();
-    let hello =
-        greet::dialled(shared, connection.clone(), ConnectionPurpose::Peer, serial, leaf_number);
+    let hello = greet::dialled(
+        shared,
+        connection.clone(),
+        ConnectionPurpose::Peer,
+        serial,
+        certificate_number,
+    );
     let link = in_time(shared, &connection, hello).await?;
     install(slot, &link).map_err(|mismatch| greet::give_up(&connection, &mismatch))
 }
@@ -134,10 +139,11 @@ pub(super) async fn meet(
     shared: &Arc<Shared>,
     address: SocketAddr,
 ) -> Result<Arc<PeerLink>, ConnectionEnded> {
-    let leaf_number = shared.leaf_number();
+    let certificate_number = shared.certificate_number();
     let connection =
         race(shared, vec![address], DialTarget::Anyone, shared.timings.handshake).await?;
-    let hello = greet::dialled(shared, connection.clone(), ConnectionPurpose::Meet, 0, leaf_number);
+    let hello =
+        greet::dialled(shared, connection.clone(), ConnectionPurpose::Meet, 0, certificate_number);
     let link = in_time(shared, &connection, hello).await?;
     shared.tasks.spawn(guard::watch(None, link.clone()));
     Ok(link)
@@ -152,13 +158,13 @@ pub(super) async fn listen(shared: Arc<Shared>) {
 }
 
 async fn arrive(shared: &Arc<Shared>, IncomingHandshake { handshake, place }: IncomingHandshake) {
-    let leaf_number = shared.leaf_number();
+    let certificate_number = shared.certificate_number();
     let connection = match timeout(shared.timings.handshake, handshake).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(ended)) => return debug!(reason = %ended, "a handshake failed"),
         Err(_) => return debug!("a handshake took too long"),
     };
-    let hello = greet::accepted(shared, connection.clone(), leaf_number);
+    let hello = greet::accepted(shared, connection.clone(), certificate_number);
     let link = match in_time(shared, &connection, hello).await {
         Ok(link) => link,
         Err(ended) => {

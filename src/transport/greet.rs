@@ -35,7 +35,7 @@ pub(super) async fn dialled(
     connection: Arc<dyn NetworkConnection>,
     purpose: ConnectionPurpose,
     serial: u64,
-    leaf_number: u64,
+    certificate_number: u64,
 ) -> Result<Arc<PeerLink>, ConnectionEnded> {
     let (send, receive) = connection.open().await?;
     let mut writer = FrameWriter::new(send, Some(HELLO), HELLO_MAX, PRIORITY);
@@ -59,9 +59,11 @@ pub(super) async fn dialled(
         settle(shared, &connection, &hello, purpose, serial, true)
     });
     match settled {
-        Ok(settled) => {
-            Ok(PeerLink::new(shared.clone(), connection, SettledHello { leaf_number, ..settled }))
-        }
+        Ok(settled) => Ok(PeerLink::new(
+            shared.clone(),
+            connection,
+            SettledHello { certificate_number, ..settled },
+        )),
         Err(mismatch) => Err(give_up(&connection, &mismatch)),
     }
 }
@@ -70,13 +72,15 @@ pub(super) async fn dialled(
 pub(super) async fn accepted(
     shared: &Arc<Shared>,
     connection: Arc<dyn NetworkConnection>,
-    leaf_number: u64,
+    certificate_number: u64,
 ) -> Result<Arc<PeerLink>, ConnectionEnded> {
     let pipe = connection.accept().await?;
     match heard(shared, &connection, pipe).await {
-        Ok(Ok(settled)) => {
-            Ok(PeerLink::new(shared.clone(), connection, SettledHello { leaf_number, ..settled }))
-        }
+        Ok(Ok(settled)) => Ok(PeerLink::new(
+            shared.clone(),
+            connection,
+            SettledHello { certificate_number, ..settled },
+        )),
         Ok(Err(mismatch)) => Err(give_up(&connection, &mismatch)),
         Err(error) => Err(connection.has_ended().unwrap_or_else(|| broken(&error))),
     }
@@ -202,7 +206,7 @@ fn settle(
         allows: hello.allows,
         build: hello.build.as_str().into(),
     };
-    Ok(SettledHello { peer, purpose, rank, dialled, leaf_number: 0, meeting: None })
+    Ok(SettledHello { peer, purpose, rank, dialled, certificate_number: 0, meeting: None })
 }
 
 fn broken(error: &StreamError) -> ConnectionEnded {

@@ -90,7 +90,7 @@ fn invalid(link: &PeerLink, changed: bool) -> Option<String> {
 /// expires.
 fn wants_refresh(link: &PeerLink) -> bool {
     let aged = link.dialled && link.since.elapsed() >= link.shared.timings.age_max;
-    aged || link.leaf_number < link.shared.leaf_number()
+    aged || link.certificate_number < link.shared.certificate_number()
 }
 
 /// How long a connection that is no longer needed has had no open streams.

@@ -46,7 +46,7 @@ pub(super) struct PeerLink {
     pub(super) rank: ConnectionRank,
     pub(super) dialled: bool,
     /// The number of this node's certificate that the peer has seen; it grows with each renewal.
-    pub(super) leaf_number: u64,
+    pub(super) certificate_number: u64,
     pub(super) since: Instant,
     /// Cancelled when another connection has replaced this one.
     pub(super) retired: CancellationToken,
@@ -63,7 +63,7 @@ pub(super) struct SettledHello {
     pub(super) purpose: ConnectionPurpose,
     pub(super) rank: ConnectionRank,
     pub(super) dialled: bool,
-    pub(super) leaf_number: u64,
+    pub(super) certificate_number: u64,
     /// The place among the connections that were made for a single question, if this is one.
     pub(super) meeting: Option<OwnedSemaphorePermit>,
 }
@@ -95,7 +95,7 @@ impl PeerLink {
             purpose: settled.purpose,
             rank: settled.rank,
             dialled: settled.dialled,
-            leaf_number: settled.leaf_number,
+            certificate_number: settled.certificate_number,
             since: Instant::now(),
             retired: CancellationToken::new(),
             opened: StreamPlaces::new(),

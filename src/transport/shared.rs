@@ -94,8 +94,8 @@ impl Shared {
     }
 
     /// The number of this node's present certificate, which a handshake that begins now will use.
-    pub(super) fn leaf_number(&self) -> u64 {
-        self.credentials.as_ref().map_or(0, |credentials| credentials.current().leaf_number)
+    pub(super) fn certificate_number(&self) -> u64 {
+        self.credentials.as_ref().map_or(0, |credentials| credentials.current().certificate_number)
     }
 
     /// Runs `task` until it ends or the transport stops.

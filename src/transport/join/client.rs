@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 use tokio::time::timeout;
 
-use super::{ANSWER_MAX, REQUEST_MAX, knocking, transport};
+use super::{ANSWER_MAX, REQUEST_MAX, join_connection_id, transport};
 use crate::transport::{
     AuthorityError, CertificateIdentity, PeerRefusal, Pin, StreamError,
     frame::{FrameReader, FrameWriter},
@@ -64,7 +64,7 @@ impl JoinConnection {
             QuicClientConfig::try_from(pinned.client()?).map_err(|error| unable(&error))?;
         let mut config = ClientConfig::new(Arc::new(crypto));
         config.transport_config(Arc::new(transport()));
-        config.initial_dst_cid_provider(Arc::new(knocking));
+        config.initial_dst_cid_provider(Arc::new(join_connection_id));
         let any: SocketAddr =
             if address.is_ipv6() { ([0_u16; 8], 0).into() } else { ([0_u8; 4], 0).into() };
         let endpoint = Endpoint::client(any).map_err(|error| unable(&error))?;

@@ -46,15 +46,15 @@ const REQUEST: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(5);
 
 /// The beginning of the first packet's connection id, which marks a join request.
-const KNOCK: &[u8; 10] = b"apolo-join";
+const JOIN_PREFIX: &[u8; 10] = b"apolo-join";
 
-/// The length of that connection id (RFC 9000, 17.2). The bytes after [`KNOCK`] are random, as QUIC requires.
+/// The length of that connection id (RFC 9000, 17.2). The bytes after [`JOIN_PREFIX`] are random, as QUIC requires.
 const CONNECTION_ID: usize = 20;
 
-fn knocking() -> ConnectionId {
+fn join_connection_id() -> ConnectionId {
     let mut bytes = [0; CONNECTION_ID];
     rand::rng().fill(&mut bytes[..]);
-    bytes[..KNOCK.len()].copy_from_slice(KNOCK);
+    bytes[..JOIN_PREFIX.len()].copy_from_slice(JOIN_PREFIX);
     ConnectionId::new(&bytes)
 }
 

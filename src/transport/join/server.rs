@@ -13,7 +13,7 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use super::{ANSWER_MAX, KNOCK, REQUEST, REQUEST_MAX, TALK, transport};
+use super::{ANSWER_MAX, JOIN_PREFIX, REQUEST, REQUEST_MAX, TALK, transport};
 use crate::transport::{
     Credentials, PeerRefusal, StreamError, TransportStartError,
     counters::TransportCounters,
@@ -23,7 +23,7 @@ use crate::transport::{
 };
 
 /// How many joining nodes are served at once.
-const KNOCKS_MAX: usize = 16;
+const JOIN_CONNECTIONS_MAX: usize = 16;
 
 /// Answers join requests.
 pub trait JoinHandler: Send + Sync + 'static {
@@ -63,7 +63,7 @@ impl JoinEndpoint {
         Ok(Self {
             config: Arc::new(config),
             join_handler: ArcSwapOption::empty(),
-            places: Arc::new(Semaphore::new(KNOCKS_MAX)),
+            places: Arc::new(Semaphore::new(JOIN_CONNECTIONS_MAX)),
             talks: TaskTracker::new(),
             handshake: handshake.min(HANDSHAKE),
             counters: counters.clone(),
@@ -76,7 +76,7 @@ impl JoinEndpoint {
 
     /// Whether the first packet is marked as a join request. The mark proves nothing.
     pub(in crate::transport) fn is_knock(incoming: &Incoming) -> bool {
-        incoming.orig_dst_cid().starts_with(KNOCK)
+        incoming.orig_dst_cid().starts_with(JOIN_PREFIX)
     }
 
     /// Serves a joining node in a task of its own. `half_open` is the connection's place among the unfinished

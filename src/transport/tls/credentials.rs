@@ -33,7 +33,7 @@ pub struct Credentials {
 #[derive(Debug)]
 pub(in crate::transport) struct Current {
     /// Grows with every new node certificate.
-    pub(in crate::transport) leaf_number: u64,
+    pub(in crate::transport) certificate_number: u64,
     pub(super) key: Arc<CertifiedKey>,
     /// The certificate with the CA that signed it, as shown to nodes that join with a token. `None` if the CA is not
     /// known.
@@ -94,7 +94,7 @@ impl fmt::Debug for Credentials {
         let current = self.current.load();
         f.debug_struct("Credentials")
             .field("identity", &self.identity)
-            .field("leaf_number", &current.leaf_number)
+            .field("certificate_number", &current.certificate_number)
             .field("validity", &current.validity)
             .finish_non_exhaustive()
     }
@@ -114,8 +114,14 @@ impl Credentials {
         let own = own.and_then(inspect).map_err(AuthorityError::LeafRefused)?;
         let chains = chains(&roots)?;
         let (key, join_chain) = certified(certificate)?;
-        let current =
-            Current { leaf_number: 1, key, join_chain, validity: own.validity, roots, chains };
+        let current = Current {
+            certificate_number: 1,
+            key,
+            join_chain,
+            validity: own.validity,
+            roots,
+            chains,
+        };
         Ok(Arc::new(Self {
             identity: own.identity,
             current: ArcSwap::from_pointee(current),
@@ -183,7 +189,7 @@ impl Credentials {
         }
         let (key, join_chain) = certified(certificate)?;
         self.swap(|old| Current {
-            leaf_number: old.leaf_number + 1,
+            certificate_number: old.certificate_number + 1,
             key: key.clone(),
             join_chain: join_chain.clone(),
             validity: found.validity,
@@ -201,7 +207,7 @@ impl Credentials {
     pub fn trust(&self, roots: Arc<RootCertStore>) -> Result<(), AuthorityError> {
         let chains = chains(&roots)?;
         self.swap(|old| Current {
-            leaf_number: old.leaf_number,
+            certificate_number: old.certificate_number,
             key: old.key.clone(),
             join_chain: old.join_chain.clone(),
             validity: old.validity,

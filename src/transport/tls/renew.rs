@@ -100,7 +100,7 @@ mod tests {
     const HOUR: Duration = Duration::from_hours(1);
 
     #[test]
-    fn a_leaf_that_was_made_while_the_clock_was_ahead_is_renewed_once_the_clock_is_right() {
+    fn a_certificate_that_was_made_while_the_clock_was_ahead_is_renewed_once_the_clock_is_right() {
         let directory = tempfile::tempdir().unwrap();
         let now = UnixMillis::now();
         let identity = CertificateIdentity::server(ClusterId(Uuid::from_u128(7)), NodeId(1));

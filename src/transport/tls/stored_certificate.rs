@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaf_that_none_of_the_authorities_has_signed_is_refused() {
+    fn a_certificate_that_none_of_the_authorities_has_signed_is_refused() {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let kept = given(&authority(one.path()));
 

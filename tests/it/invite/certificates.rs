@@ -18,7 +18,7 @@ use crate::transport::support::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_renews_the_leaf_of_one_that_has_no_key() {
+async fn a_member_renews_the_certificate_of_one_that_has_no_key() {
     let ca = ca();
     let lifetime = Duration::from_secs(9);
     let one = Member::start(&ca).await;
@@ -32,21 +32,21 @@ async fn a_member_renews_the_leaf_of_one_that_has_no_key() {
     let load = Load::between((&one.transport, 1), (&two, 2));
     let task = tokio::spawn(renewing.run(stop.clone()));
 
-    until("the first leaf is over", || UnixMillis::now() > first.1).await;
+    until("the first certificate is over", || UnixMillis::now() > first.1).await;
     load.end().await;
     // Stop renewing, so that the certificate does not change between the two comparisons below.
     stop.cancel();
     task.await.expect("it ends");
 
     let kept = StoredCertificate::load(directory.path()).expect("readable").expect("it is kept");
-    assert_eq!(kept.credentials().expect("a leaf").validity(), credentials.validity());
+    assert_eq!(kept.credentials().expect("a certificate").validity(), credentials.validity());
     assert!(credentials.validity().1 > first.1);
     two.stop().await;
     one.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leaf_that_was_signed_while_a_clock_was_ahead_is_renewed_once_it_is_right() {
+async fn a_certificate_that_was_signed_while_a_clock_was_ahead_is_renewed_once_it_is_right() {
     let ca = ca();
     let one = Member::start(&ca).await;
     one.signs(&ca, HOUR);
@@ -60,7 +60,7 @@ async fn a_leaf_that_was_signed_while_a_clock_was_ahead_is_renewed_once_it_is_ri
 
     let task = tokio::spawn(renewing.run(stop.clone()));
 
-    until("its leaf is valid", || credentials.validity().0 <= UnixMillis::now()).await;
+    until("its certificate is valid", || credentials.validity().0 <= UnixMillis::now()).await;
     stop.cancel();
     task.await.expect("it ends");
     two.stop().await;
@@ -69,7 +69,7 @@ async fn a_leaf_that_was_signed_while_a_clock_was_ahead_is_renewed_once_it_is_ri
 
 /// A removed node loses access once its certificate expires, because no member signs the next one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_no_member_gets_no_new_leaf_and_is_cut_off_when_its_own_ends() {
+async fn a_node_that_is_no_member_gets_no_new_certificate_and_is_cut_off_when_its_own_ends() {
     let ca = ca();
     let one = Member::start(&ca).await;
     one.signs(&ca, HOUR);
@@ -145,7 +145,7 @@ async fn an_authority_is_rolled_under_load_by_nodes_with_the_key_and_without() {
     load.end().await;
     let endpoint = raw::client(Some(late), b"apolo/1");
     let connected = endpoint.connect(one.transport.address(), "meet.apolo").expect("a name");
-    assert!(within("the new one's leaf is good", connected.into_future()).await.is_ok());
+    assert!(within("the new one's certificate is good", connected.into_future()).await.is_ok());
 
     assert!(one.raft.is_leader());
     stop.cancel();
@@ -157,7 +157,7 @@ async fn an_authority_is_rolled_under_load_by_nodes_with_the_key_and_without() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_the_last_step_a_leaf_of_the_old_authority_is_refused() {
+async fn after_the_last_step_a_certificate_of_the_old_authority_is_refused() {
     let ca = ca();
     let stolen = forge(&ca.path(), names(&server(3)), |_| {});
     let now = UnixMillis::now();
@@ -170,7 +170,7 @@ async fn after_the_last_step_a_leaf_of_the_old_authority_is_refused() {
     let renewal = CertificateRenewal { directory: ca.path(), lifetime: HOUR, check_every: OFTEN };
     let task = tokio::spawn(renew(renewal, one.credentials.clone(), stop.clone()));
     let old = ca.authority.pin();
-    until("its leaf is a new one", || one.credentials.pin() != Some(old)).await;
+    until("its certificate is a new one", || one.credentials.pin() != Some(old)).await;
 
     let endpoint = raw::client(Some(stolen), b"apolo/1");
     let error = within("it is refused", fate(&endpoint, one.transport.address())).await;

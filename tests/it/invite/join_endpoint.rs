@@ -54,7 +54,7 @@ async fn run(enrol: Enrol) -> Result<Enrolled, EnrolError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_joiner_gets_a_leaf_for_itself_and_knows_a_member() {
+async fn a_joiner_gets_a_certificate_for_itself_and_knows_a_member() {
     let ca = ca();
     let (member, token) = open(&ca).await;
 

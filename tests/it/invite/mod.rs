@@ -80,8 +80,9 @@ fn given_at(ca: &Ca, node: u64, lifetime: Duration, now: UnixMillis) -> StoredCe
     let identity = server(node);
     let request = SigningRequest::new(&identity).expect("a request");
     let chain = ca.authority.sign(request.der(), &identity, lifetime, now);
-    let leaf = request.accept(chain.expect("signed"));
-    StoredCertificate::new(leaf, ca.authority.certificates().to_vec()).expect("a leaf")
+    let certificate = request.accept(chain.expect("signed"));
+    StoredCertificate::new(certificate, ca.authority.certificates().to_vec())
+        .expect("a certificate")
 }
 
 /// Starts a node without the CA's key, which renews the certificate that it was given.
@@ -89,7 +90,7 @@ fn guest(
     kept: StoredCertificate,
     directory: &Path,
 ) -> (Transport, Arc<Credentials>, CertificateRenewer) {
-    let credentials = kept.credentials().expect("a leaf");
+    let credentials = kept.credentials().expect("a certificate");
     let transport = listen(&credentials);
     let mut renewing =
         CertificateRenewer::new(transport.clone(), credentials.clone(), kept, directory.to_owned());

@@ -114,9 +114,9 @@ async fn a_token_lets_one_node_in_which_needs_it_no_more_afterwards() {
     assert!(names.contains(&"two".to_owned()), "{names:?}");
 
     // The private key was made on the new node and stays there. Of the token, no node stores more than a hash.
-    let leaf = bench.dir("two").join("leaf.pem");
-    assert_eq!(leaf.metadata().expect("a leaf").mode() & 0o777, 0o600);
-    let pem = fs::read_to_string(&leaf).expect("a leaf");
+    let certificate = bench.dir("two").join("leaf.pem");
+    assert_eq!(certificate.metadata().expect("a certificate").mode() & 0o777, 0o600);
+    let pem = fs::read_to_string(&certificate).expect("a certificate");
     let key = pem.lines().nth(1).expect("a key");
     let [ones, twos] = ["one", "two"].map(|name| bytes_of(&bench.dir(name)));
     assert!(holds(&twos, key.as_bytes()) && !holds(&ones, key.as_bytes()));
@@ -127,7 +127,7 @@ async fn a_token_lets_one_node_in_which_needs_it_no_more_afterwards() {
     let third = begin(bench.invited("three", &[&one], &token.expose())).await;
     assert!(refusal(third).contains("already been used"));
     two.shutdown().await;
-    let again = begin(bench.config("two", &[&one])).await.expect("its leaf is enough");
+    let again = begin(bench.config("two", &[&one])).await.expect("its certificate is enough");
     again.shutdown().await;
     one.shutdown().await;
 }
@@ -258,7 +258,7 @@ async fn the_cli_prints_a_token_alone_and_lists_and_revokes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_leaf_has_ended_is_let_in_again_by_a_token_for_its_name() {
+async fn a_node_whose_certificate_has_ended_is_let_in_again_by_a_token_for_its_name() {
     let bench = Bench::new().await;
     let one = begin(bench.config("one", &[])).await.expect("it starts");
     let dir = bench.dir("one");
@@ -268,16 +268,17 @@ async fn a_node_whose_leaf_has_ended_is_let_in_again_by_a_token_for_its_name() {
     two.shutdown().await;
     let authority =
         CertificateAuthority::load(&dir.join("ca"), UnixMillis::now()).expect("an authority");
-    let kept = StoredCertificate::load(&bench.dir("two")).expect("readable").expect("a leaf");
+    let kept =
+        StoredCertificate::load(&bench.dir("two")).expect("readable").expect("a certificate");
     let request = SigningRequest::new(kept.identity()).expect("a request");
     let long_ago = UnixMillis(UnixMillis::now().0 - 2 * HOUR_MS);
     let lifetime = Duration::from_hours(1);
     let chain = authority.sign(request.der(), kept.identity(), lifetime, long_ago);
     let ended =
         StoredCertificate::new(request.accept(chain.expect("signed")), kept.authorities().to_vec());
-    ended.expect("a leaf").save(&bench.dir("two")).expect("it is kept");
+    ended.expect("a certificate").save(&bench.dir("two")).expect("it is kept");
 
-    let error = begin(bench.config("two", &[&one])).await.expect_err("its leaf has ended");
+    let error = begin(bench.config("two", &[&one])).await.expect_err("its certificate has ended");
     assert!(error.is_usage() && error.to_string().contains("--name two"), "{error}");
     let unnamed = token(&dir, HOUR_MS, None).await.expose();
     let refused = refusal(begin(bench.invited("two", &[&one], &unnamed)).await);

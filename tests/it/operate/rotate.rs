@@ -13,28 +13,28 @@ use super::support::{Cluster, DEADLINE, said};
 use crate::transport::support::raw;
 
 /// The certificate that a node presents to a client.
-async fn leaf_of(address: SocketAddr) -> Option<Vec<u8>> {
+async fn certificate_of(address: SocketAddr) -> Option<Vec<u8>> {
     let endpoint = raw::client(None, b"apolo/1");
     let dialled = endpoint.connect(address, "meet.apolo").ok()?;
     let connection = timeout(Duration::from_secs(5), dialled).await.ok()?.ok()?;
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    chain.first().map(|leaf| leaf.to_vec())
+    chain.first().map(|certificate| certificate.to_vec())
 }
 
-async fn leaves(cluster: &Cluster) -> Vec<Vec<u8>> {
-    let mut leaves = Vec::new();
+async fn certificates(cluster: &Cluster) -> Vec<Vec<u8>> {
+    let mut certificates = Vec::new();
     for place in &cluster.places {
         let shown = async {
             loop {
-                if let Some(leaf) = leaf_of(place.config.quic_addr).await {
-                    return leaf;
+                if let Some(certificate) = certificate_of(place.config.quic_addr).await {
+                    return certificate;
                 }
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        leaves.push(timeout(DEADLINE, shown).await.expect("every node shows a leaf"));
+        certificates.push(timeout(DEADLINE, shown).await.expect("every node shows a certificate"));
     }
-    leaves
+    certificates
 }
 
 /// Waits until every node presents a new certificate. Each node has then also loaded the CAs that it has to trust,
@@ -42,14 +42,14 @@ async fn leaves(cluster: &Cluster) -> Vec<Vec<u8>> {
 async fn renewed(cluster: &Cluster, before: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let renewed = async {
         loop {
-            let now = leaves(cluster).await;
+            let now = certificates(cluster).await;
             if now.iter().zip(before).all(|(now, before)| now != before) {
                 return now;
             }
             sleep(Duration::from_millis(250)).await;
         }
     };
-    timeout(DEADLINE, renewed).await.expect("every node renews its leaf")
+    timeout(DEADLINE, renewed).await.expect("every node renews its certificate")
 }
 
 async fn step(ca_dir: &Path) {
@@ -84,7 +84,7 @@ async fn the_authority_is_replaced_under_load_and_no_shard_moves() {
     let connected = connected(&cluster);
     let ca_dir = cluster.places[0].config.ca_dir.clone().expect("the cluster has one");
 
-    let mut shown = leaves(&cluster).await;
+    let mut shown = certificates(&cluster).await;
     for _ in 0..3 {
         step(&ca_dir).await;
         shown = renewed(&cluster, &shown).await;

@@ -66,7 +66,7 @@ fn files_that_do_not_fit_are_refused_by_name() {
 }
 
 #[test]
-fn a_leaf_or_an_ended_authority_is_no_authority() {
+fn a_certificate_or_an_ended_authority_is_no_authority() {
     let ca = ca();
     let (certificate, _) = forge(&ca.path(), names(&server(2)), |_| {});
     let bundle = ca.path().join("ca.crt");
@@ -169,7 +169,7 @@ fn a_joiners_key_is_not_in_its_request() {
 }
 
 #[test]
-fn a_leaf_that_does_not_fit_leaves_the_present_one() {
+fn a_certificate_that_does_not_fit_leaves_the_present_one() {
     let ca = ca();
     let credentials = ca.credentials(&server(1), HOUR);
     let before = credentials.validity();

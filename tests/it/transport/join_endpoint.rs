@@ -51,7 +51,7 @@ fn member(ca: &Ca, node: u64) -> (Transport, Echo) {
 }
 
 /// A client without a certificate whose first packet marks it as a joiner.
-fn knocking(alpn: &[u8]) -> Endpoint {
+fn joining_endpoint(alpn: &[u8]) -> Endpoint {
     let mut endpoint = raw::client(None, alpn);
     let mut config = raw::config(None, alpn);
     config.initial_dst_cid_provider(Arc::new(|| {
@@ -106,8 +106,8 @@ async fn without_a_certificate_there_is_no_other_way_in() {
     let (one, echo) = member(&ca, 1);
 
     for (endpoint, expected) in [
-        (knocking(b"apolo/1"), "any known protocol"),
-        (knocking(b"h3"), "any known protocol"),
+        (joining_endpoint(b"apolo/1"), "any known protocol"),
+        (joining_endpoint(b"h3"), "any known protocol"),
         (raw::client(None, b"apolo-join/1"), "any known protocol"),
     ] {
         let error = join_request(&endpoint, one.address()).await.unwrap_err();
@@ -130,7 +130,7 @@ async fn requests_of_member_protocols_reach_only_the_join_handler() {
     requests.extend(Protocol::ALL.map(|protocol| vec![protocol as u8, 0, 0, 0, 1, 42]));
 
     for request in requests {
-        let endpoint = knocking(b"apolo-join/1");
+        let endpoint = joining_endpoint(b"apolo-join/1");
         let connection = join_request(&endpoint, one.address()).await.unwrap();
         let (mut send, mut receive) = connection.open_bi().await.unwrap();
         send.write_all(&request).await.unwrap();
@@ -153,14 +153,14 @@ async fn a_joiner_has_one_stream_whose_request_is_short() {
     let ca = ca();
     let (one, echo) = member(&ca, 1);
     for length in [u32::MAX, u32::try_from(join::REQUEST_MAX).unwrap() + 1] {
-        let endpoint = knocking(b"apolo-join/1");
+        let endpoint = joining_endpoint(b"apolo-join/1");
         let connection = join_request(&endpoint, one.address()).await.unwrap();
         let (mut send, _receive) = connection.open_bi().await.unwrap();
         send.write_all(&length.to_be_bytes()).await.unwrap();
 
         within("it is closed", connection.closed()).await;
     }
-    let endpoint = knocking(b"apolo-join/1");
+    let endpoint = joining_endpoint(b"apolo-join/1");
     let connection = join_request(&endpoint, one.address()).await.unwrap();
     let mut opened = Vec::new();
     while let Ok(stream) =
@@ -181,7 +181,7 @@ async fn a_joiner_has_one_stream_whose_request_is_short() {
 async fn joiners_that_say_nothing_keep_nobody_out_for_long() {
     let ca = ca();
     let (one, _echo) = member(&ca, 1);
-    let endpoint = knocking(b"apolo-join/1");
+    let endpoint = joining_endpoint(b"apolo-join/1");
     let mut silent = Vec::new();
     let refused = loop {
         match join_request(&endpoint, one.address()).await {
@@ -215,7 +215,7 @@ async fn joiners_that_say_nothing_keep_nobody_out_for_long() {
 /// A node with another CA, at an address where the joiner expects a member.
 fn impostor(certificate: NodeCertificate, ca: &Ca) -> (Transport, Echo) {
     let credentials =
-        Credentials::new(certificate, ca.authority.roots().expect("roots")).expect("a leaf");
+        Credentials::new(certificate, ca.authority.roots().expect("roots")).expect("a certificate");
     let mut options = TransportOptions::quic(anywhere(), credentials, BootEpoch(1));
     options.timings = calm();
     let (transport, echo) = (super::support::start(options), Echo::default());
@@ -229,7 +229,7 @@ fn minted(
     lifetime: Duration,
     now: UnixMillis,
 ) -> NodeCertificate {
-    ca.authority.mint(identity, lifetime, now).expect("a leaf")
+    ca.authority.mint(identity, lifetime, now).expect("a certificate")
 }
 
 #[tokio::test]

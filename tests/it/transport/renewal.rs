@@ -64,7 +64,7 @@ fn dials(nodes: [&Node; 2]) -> u64 {
 }
 
 #[tokio::test]
-async fn a_renewed_leaf_takes_over_without_a_lost_request() {
+async fn a_renewed_certificate_takes_over_without_a_lost_request() {
     let ca = ca();
     let [one, two] = [node(&ca, 1), node(&ca, 2)];
     introduce((&one.transport, 1), (&two.transport, 2));
@@ -114,7 +114,8 @@ async fn an_authority_is_replaced_in_three_steps_without_a_lost_request() {
 
     load.end().await;
     let late = raw::client(Some(forge(&old.path(), names(&server(3)), |_| {})), b"apolo/1");
-    within("the old authority's leaf is refused", fate(&late, one.transport.address())).await;
+    within("the old authority's certificate is refused", fate(&late, one.transport.address()))
+        .await;
     let refusals = one.transport.counters().refusals(PeerRefusal::UnknownAuthority);
     assert_eq!(refusals, 1);
     for node in [one, two] {
@@ -147,7 +148,7 @@ async fn a_peer_whose_authority_is_dropped_is_disconnected() {
 }
 
 #[tokio::test]
-async fn the_leaf_follows_the_authoritys_directory_and_survives_a_wrong_one() {
+async fn the_certificate_follows_the_authoritys_directory_and_survives_a_wrong_one() {
     let (own, other) = (ca(), ca());
     let credentials = own.credentials(&server(1), HOUR);
     let mut renewal = CertificateRenewal::new(own.path());

@@ -62,7 +62,7 @@ impl Ca {
         lifetime: Duration,
     ) -> Arc<Credentials> {
         let certificate =
-            self.authority.mint(identity, lifetime, UnixMillis::now()).expect("a leaf");
+            self.authority.mint(identity, lifetime, UnixMillis::now()).expect("a certificate");
         Credentials::new(certificate, self.authority.roots().expect("roots")).expect("credentials")
     }
 
