@@ -184,7 +184,7 @@ impl LeaderLoop {
                 changed = changes.changed() => if changed.is_err() { return },
                 changed = leadership.changed() => if changed.is_err() { return },
                 Some(reports) = self.inbox.recv() => self.reports.add(reports),
-                Some(asked) = self.admin.recv() => self.fulfil(asked, leads).await,
+                Some(asked) = self.admin.recv() => self.handle_admin_request(asked, leads).await,
                 () = self.lease_server.back() => {}
                 news = self.permit_issuer.news() => match news {
                     PermitNews::Asked(ask) => self.permit_issuer.ask(ask, &states.borrow()),
@@ -250,7 +250,7 @@ impl LeaderLoop {
     }
 
     /// Carries out an admin request. The loop waits for it, so that nothing else changes meanwhile.
-    async fn fulfil(
+    async fn handle_admin_request(
         &mut self,
         PendingRequest { request, reply }: PendingRequest,
         leads: Option<u64>,

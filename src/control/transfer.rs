@@ -204,12 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn the_wished_voter_leads() {
+    fn the_requested_voter_leads() {
         assert_eq!(rig().choose(Some(3)), Ok(NodeId(3)));
     }
 
     #[test]
-    fn without_a_wish_it_is_the_voter_that_has_caught_up_furthest() {
+    fn without_a_request_it_is_the_voter_that_has_caught_up_furthest() {
         let mut rig = rig();
         rig.matched.insert(NodeId(3), 999);
 

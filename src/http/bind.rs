@@ -63,7 +63,7 @@ impl BindError {
 }
 
 /// How many of the next ports are tried before the system chooses one. A port near the usual one is easier to remember.
-const NEIGHBOURS: u16 = 10;
+const FALLBACK_PORTS: u16 = 10;
 
 /// Listens on `addr`. With `[::]`, it also accepts IPv4, and if the system has no IPv6, it accepts only IPv4.
 ///
@@ -87,7 +87,7 @@ pub async fn bind(port: Port, addr: SocketAddr) -> Result<TcpListener, BindError
 ///
 /// [`BindError`] if the address itself can't be used.
 pub async fn bind_free(port: Port, addr: SocketAddr) -> Result<TcpListener, BindError> {
-    let next = (1..=NEIGHBOURS).filter_map(|step| addr.port().checked_add(step));
+    let next = (1..=FALLBACK_PORTS).filter_map(|step| addr.port().checked_add(step));
     let mut last = bind(port, addr).await;
     for number in next.chain([0]) {
         match last {

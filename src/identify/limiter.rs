@@ -175,7 +175,7 @@ mod tests {
     use crate::state::{GatewayLimits, IdentifyLimits};
 
     /// A limiter with a ledger whose token is proven, and a record of all identifies.
-    struct Gate {
+    struct Fixture {
         limiter: IdentifyRateLimiter,
         ledger: IdentifyLedger,
         now: Instant,
@@ -183,7 +183,7 @@ mod tests {
         started: Instant,
     }
 
-    impl Gate {
+    impl Fixture {
         fn new(max_concurrency: u32, spawn_delay: Duration) -> Self {
             let now = Instant::now();
             let mut ledger = IdentifyLedger::default();
@@ -238,118 +238,118 @@ mod tests {
 
     #[test]
     fn a_wave_uses_every_bucket_once_the_lower_shard_first() {
-        let mut gate = Gate::new(4, Duration::ZERO);
-        gate.ask((0..12).rev());
+        let mut fixture = Fixture::new(4, Duration::ZERO);
+        fixture.ask((0..12).rev());
 
-        assert_eq!(gate.step(Duration::ZERO), [0, 1, 2, 3]);
-        assert_eq!(gate.step(Duration::ZERO), [0_u32; 0]);
-        gate.now += BUCKET_PERIOD;
-        assert_eq!(gate.step(Duration::ZERO), [4, 5, 6, 7]);
+        assert_eq!(fixture.step(Duration::ZERO), [0, 1, 2, 3]);
+        assert_eq!(fixture.step(Duration::ZERO), [0_u32; 0]);
+        fixture.now += BUCKET_PERIOD;
+        assert_eq!(fixture.step(Duration::ZERO), [4, 5, 6, 7]);
     }
 
     #[test]
     fn no_bucket_is_used_twice_within_discords_five_seconds() {
-        let mut gate = Gate::new(16, Duration::ZERO);
-        gate.ask(0..448);
+        let mut fixture = Fixture::new(16, Duration::ZERO);
+        fixture.ask(0..448);
 
-        gate.run();
+        fixture.run();
 
         let mut last = BTreeMap::new();
-        for (at, bucket) in &gate.sent {
+        for (at, bucket) in &fixture.sent {
             if let Some(before) = last.insert(bucket, *at) {
                 assert!(*at - before >= Duration::from_secs(5), "bucket {bucket}");
             }
         }
-        assert_eq!(gate.sent.len(), 448);
-        assert_eq!(gate.sent.last().map(|(at, _)| *at), Some(BUCKET_PERIOD * 27));
+        assert_eq!(fixture.sent.len(), 448);
+        assert_eq!(fixture.sent.last().map(|(at, _)| *at), Some(BUCKET_PERIOD * 27));
     }
 
     #[test]
     fn an_identify_that_was_sent_late_closes_its_bucket_from_then_on() {
-        let mut gate = Gate::new(1, Duration::ZERO);
-        gate.ask(0..2);
-        gate.step(PERMIT_LIFETIME);
+        let mut fixture = Fixture::new(1, Duration::ZERO);
+        fixture.ask(0..2);
+        fixture.step(PERMIT_LIFETIME);
 
-        gate.now += BUCKET_PERIOD;
-        assert_eq!(gate.step(Duration::ZERO), [0_u32; 0]);
-        gate.now += PERMIT_LIFETIME;
-        assert_eq!(gate.step(Duration::ZERO), [1]);
+        fixture.now += BUCKET_PERIOD;
+        assert_eq!(fixture.step(Duration::ZERO), [0_u32; 0]);
+        fixture.now += PERMIT_LIFETIME;
+        assert_eq!(fixture.step(Duration::ZERO), [1]);
     }
 
     #[test]
     fn a_ready_opens_its_bucket_five_seconds_later() {
-        let mut gate = Gate::new(1, Duration::ZERO);
-        gate.ask(0..3);
-        gate.step(Duration::ZERO);
+        let mut fixture = Fixture::new(1, Duration::ZERO);
+        fixture.ask(0..3);
+        fixture.step(Duration::ZERO);
 
-        let ready = gate.now + Duration::from_millis(40);
-        gate.limiter.answered(ready, 0, ShardId(0));
+        let ready = fixture.now + Duration::from_millis(40);
+        fixture.limiter.answered(ready, 0, ShardId(0));
 
-        gate.now = ready + ANSWERED_PERIOD;
-        assert_eq!(gate.step(Duration::ZERO), [1]);
-        assert!(gate.sent[1].0 - Duration::from_millis(40) >= Duration::from_secs(5));
+        fixture.now = ready + ANSWERED_PERIOD;
+        assert_eq!(fixture.step(Duration::ZERO), [1]);
+        assert!(fixture.sent[1].0 - Duration::from_millis(40) >= Duration::from_secs(5));
     }
 
     #[test]
     fn an_identify_that_discord_took_late_keeps_its_bucket_closed_from_then_on() {
-        let mut gate = Gate::new(1, Duration::ZERO);
-        gate.ask(0..2);
-        gate.step(Duration::ZERO);
+        let mut fixture = Fixture::new(1, Duration::ZERO);
+        fixture.ask(0..2);
+        fixture.step(Duration::ZERO);
 
-        let taken = gate.now + Duration::from_millis(233);
-        gate.limiter.answered(taken, 0, ShardId(0));
+        let taken = fixture.now + Duration::from_millis(233);
+        fixture.limiter.answered(taken, 0, ShardId(0));
 
-        gate.now = taken + Duration::from_secs(5);
-        assert_eq!(gate.step(Duration::ZERO), [0_u32; 0], "the clocks' allowance");
-        gate.now = taken + ANSWERED_PERIOD;
-        assert_eq!(gate.step(Duration::ZERO), [1]);
+        fixture.now = taken + Duration::from_secs(5);
+        assert_eq!(fixture.step(Duration::ZERO), [0_u32; 0], "the clocks' allowance");
+        fixture.now = taken + ANSWERED_PERIOD;
+        assert_eq!(fixture.step(Duration::ZERO), [1]);
     }
 
     #[test]
     fn a_ready_that_took_long_neither_keeps_its_bucket_closed_nor_opens_it_for_a_later_one() {
-        let mut gate = Gate::new(1, Duration::ZERO);
-        gate.ask(0..3);
-        gate.step(Duration::ZERO);
-        gate.now += BUCKET_PERIOD;
-        assert_eq!(gate.step(Duration::ZERO), [1], "the IDENTIFY was sent long enough ago");
+        let mut fixture = Fixture::new(1, Duration::ZERO);
+        fixture.ask(0..3);
+        fixture.step(Duration::ZERO);
+        fixture.now += BUCKET_PERIOD;
+        assert_eq!(fixture.step(Duration::ZERO), [1], "the IDENTIFY was sent long enough ago");
 
-        gate.limiter.answered(gate.now, 0, ShardId(0));
+        fixture.limiter.answered(fixture.now, 0, ShardId(0));
 
-        gate.now += ANSWERED_PERIOD;
-        assert_eq!(gate.step(Duration::ZERO), [0_u32; 0], "the word was of the first IDENTIFY");
+        fixture.now += ANSWERED_PERIOD;
+        assert_eq!(fixture.step(Duration::ZERO), [0_u32; 0], "the word was of the first IDENTIFY");
     }
 
     #[test]
     fn a_new_leader_waits_for_buckets_that_it_has_not_granted_itself() {
-        let mut gate = Gate::new(2, Duration::ZERO);
-        gate.ledger.grant(ShardId(0), IdentifyPurpose::Start).unwrap();
-        gate.ask(0..4);
+        let mut fixture = Fixture::new(2, Duration::ZERO);
+        fixture.ledger.grant(ShardId(0), IdentifyPurpose::Start).unwrap();
+        fixture.ask(0..4);
 
-        assert_eq!(gate.step(Duration::ZERO), [1]);
-        gate.now += TAKEOVER_WAIT - Duration::from_millis(1);
-        assert!(!gate.step(Duration::ZERO).contains(&0));
-        gate.now += Duration::from_millis(1);
-        assert_eq!(gate.step(Duration::ZERO), [0]);
+        assert_eq!(fixture.step(Duration::ZERO), [1]);
+        fixture.now += TAKEOVER_WAIT - Duration::from_millis(1);
+        assert!(!fixture.step(Duration::ZERO).contains(&0));
+        fixture.now += Duration::from_millis(1);
+        assert_eq!(fixture.step(Duration::ZERO), [0]);
     }
 
     #[test]
     fn a_spawn_delay_spaces_identifies_even_over_buckets() {
-        let mut gate = Gate::new(16, Duration::from_secs(1));
-        gate.ask(0..4);
+        let mut fixture = Fixture::new(16, Duration::from_secs(1));
+        fixture.ask(0..4);
 
-        gate.run();
+        fixture.run();
 
-        let times: Vec<u64> = gate.sent.iter().map(|(at, _)| at.as_secs()).collect();
+        let times: Vec<u64> = fixture.sent.iter().map(|(at, _)| at.as_secs()).collect();
         assert_eq!(times, [0, 1, 2, 3]);
     }
 
     #[test]
     fn a_withdrawn_request_is_not_granted() {
-        let mut gate = Gate::new(4, Duration::ZERO);
-        gate.ask(0..2);
+        let mut fixture = Fixture::new(4, Duration::ZERO);
+        fixture.ask(0..2);
 
-        gate.limiter.withdraw(ShardId(0));
+        fixture.limiter.withdraw(ShardId(0));
 
-        assert_eq!(gate.step(Duration::ZERO), [1]);
+        assert_eq!(fixture.step(Duration::ZERO), [1]);
     }
 }

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn other_facts_are_free_until_a_shard_has_had_a_session() {
+    fn the_configuration_may_change_until_a_shard_has_had_a_session() {
         let (me, other) = (NodeId(1), NodeId(2));
         let mut index = 0;
         let mut state = State::default();

@@ -32,7 +32,7 @@ use crate::raft::RaftHandle;
 use crate::state::{ClusterConfig, Command, GatewayLimits, State};
 
 /// How long a restarted node waits for an answer before it resumes with what is committed.
-const KNOWN_FACTS_PATIENCE: Duration = Duration::from_millis(800);
+const KNOWN_CONFIG_PATIENCE: Duration = Duration::from_millis(800);
 
 /// The same if the number of shards or the intents are to change: long enough for one request. After that, the shards
 /// resume unchanged, and the change is made when Discord answers.
@@ -208,13 +208,13 @@ impl DiscordApi {
     /// The committed URL at which sessions can be resumed. Returns `None` if it came from an API that is no longer
     /// configured.
     fn known_url(&self, state: &State) -> Option<String> {
-        let (_facts, gateway) = state.cluster_config().zip(state.gateway())?;
+        let (_cluster_config, gateway) = state.cluster_config().zip(state.gateway())?;
         let url = &gateway.url;
         self.hosts.clone().with_gateway(url).ok().map(|_| url.clone())
     }
 
     const fn patience(&self) -> Duration {
-        if self.change.is_some() { CHANGE_PATIENCE } else { KNOWN_FACTS_PATIENCE }
+        if self.change.is_some() { CHANGE_PATIENCE } else { KNOWN_CONFIG_PATIENCE }
     }
 
     async fn ask(&self, raft: &RaftHandle) -> Result<BotAnswer, NodeError> {

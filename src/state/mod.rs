@@ -467,9 +467,9 @@ impl State {
                 continue;
             };
             let current = shard.session().map(|session| session.number);
-            let mut roster = self.guild_counts.get(&report.shard).cloned().unwrap_or_default();
-            match roster.take_in(report, current) {
-                Ok(()) => drop(self.guild_counts.insert(report.shard, roster)),
+            let mut counts = self.guild_counts.get(&report.shard).cloned().unwrap_or_default();
+            match counts.take_in(report, current) {
+                Ok(()) => drop(self.guild_counts.insert(report.shard, counts)),
                 Err(shard::StaleCommand) => outcome = Outcome::Stale,
             }
         }

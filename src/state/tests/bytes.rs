@@ -74,7 +74,7 @@ fn a_state_written_by_version_1_is_still_read() {
 fn a_state_written_by_version_2_is_still_read() {
     let golden = unhex(include_str!("../../../tests/data/state/state-v2.txt").trim());
 
-    assert_eq!(decode_state(&golden), Ok(before_rosters().state));
+    assert_eq!(decode_state(&golden), Ok(before_guild_counts().state));
 }
 
 #[test]
@@ -284,14 +284,14 @@ fn user_ops() -> Vec<KvOperation> {
 
 /// A log with only what version 3 of the state supports.
 fn before_user() -> Log {
-    let mut log = before_rosters();
+    let mut log = before_guild_counts();
     let epoch = log.epoch(ShardId(0));
-    log.ok(Command::CountGuilds(vec![rosters::report(ShardId(0), epoch, (1, 300))]));
+    log.ok(Command::CountGuilds(vec![counted_guilds::report(ShardId(0), epoch, (1, 300))]));
     log
 }
 
 /// A log with only what version 2 of the state supports.
-fn before_rosters() -> Log {
+fn before_guild_counts() -> Log {
     let mut log = before_tokens();
     log.ok(Command::CreateToken(tokens::new_token(Some("apolo-3"))));
     let by = tokens::used_by(THIRD, 3, 1_790_000_000_500);
@@ -383,7 +383,7 @@ fn before_restore_commands() -> Vec<Command> {
             by: tokens::used_by(THIRD, 3, 1_790_000_000_000),
         },
         Command::RevokeToken { token: tokens::TOKEN },
-        Command::CountGuilds(vec![rosters::report(shard, epoch, (2, 70_000))]),
+        Command::CountGuilds(vec![counted_guilds::report(shard, epoch, (2, 70_000))]),
         Command::Kv(KvBatch { ops: user_ops(), ..batch(300) }),
     ]
 }

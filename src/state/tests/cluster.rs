@@ -12,7 +12,7 @@ fn a_second_cluster_is_never_formed() {
 }
 
 #[test]
-fn facts_are_fixed_once() {
+fn the_cluster_configuration_is_fixed_once() {
     let mut log = Log::formed(4);
 
     log.ok(Command::FixClusterConfig(cluster_config(4)));

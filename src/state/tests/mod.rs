@@ -2,12 +2,12 @@
 
 mod bytes;
 mod cluster;
+mod counted_guilds;
 mod identify;
 mod losses;
 mod nodes;
 mod ownership;
 mod random;
-mod rosters;
 mod sessions;
 mod tokens;
 mod users;

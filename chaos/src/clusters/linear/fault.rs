@@ -145,7 +145,7 @@ impl Fault {
 async fn led(
     cluster: &Cluster,
     what: &str,
-    wished: impl Fn(&StatusView) -> bool,
+    is_expected: impl Fn(&StatusView) -> bool,
 ) -> Result<StatusView, ClusterError> {
     let wait = async {
         loop {
@@ -153,7 +153,7 @@ async fn led(
             let asked = cluster.nodes.living().map(|nth| cluster.nodes.view_of(nth));
             let views = futures_util::future::join_all(asked).await.into_iter().flatten();
             let newest = views.filter(|view| view.leader.is_some()).max_by_key(|view| view.term);
-            if let Some(view) = newest.filter(&wished) {
+            if let Some(view) = newest.filter(&is_expected) {
                 return view;
             }
             sleep(LOOK_EVERY).await;

@@ -14,9 +14,9 @@ pub(super) fn report(shard: ShardId, epoch: Epoch, counted: (u64, u64)) -> Guild
 }
 
 impl Log {
-    fn roster(&self) -> Vec<(u64, Option<u32>)> {
-        let roster = self.state.guild_counts().get(&SHARD);
-        let guilds = roster.map(|roster| roster.guilds().to_vec()).unwrap_or_default();
+    fn counted_guilds(&self) -> Vec<(u64, Option<u32>)> {
+        let counts = self.state.guild_counts().get(&SHARD);
+        let guilds = counts.map(|counts| counts.guilds().to_vec()).unwrap_or_default();
         guilds.iter().map(|size| (size.guild.0, size.members)).collect()
     }
 
@@ -47,14 +47,14 @@ fn change(
 }
 
 #[test]
-fn a_roster_follows_what_its_owner_counts() {
+fn guild_counts_follow_what_the_owner_counts() {
     let (mut log, whole) = counted();
-    assert_eq!(log.roster(), [(200, Some(25_000_000)), (300, Some(20)), (1 << 60, None)]);
+    assert_eq!(log.counted_guilds(), [(200, Some(25_000_000)), (300, Some(20)), (1 << 60, None)]);
 
     let changed = change(&whole, 11, &[size(300, 21), size(7, 3), size(1 << 60, 9)], &[200]);
     assert_eq!(log.count(&changed), Outcome::Applied);
 
-    assert_eq!(log.roster(), [(7, Some(3)), (300, Some(21)), (1 << 60, Some(9))]);
+    assert_eq!(log.counted_guilds(), [(7, Some(3)), (300, Some(21)), (1 << 60, Some(9))]);
     assert_eq!(log.state.guild_counts()[&SHARD].counted(), changed.counted);
 }
 
@@ -62,13 +62,13 @@ fn a_roster_follows_what_its_owner_counts() {
 fn what_comes_late_or_twice_changes_nothing() {
     let (mut log, whole) = counted();
     log.count(&change(&whole, 11, &[size(300, 21)], &[200]));
-    let before = log.roster();
+    let before = log.counted_guilds();
 
     assert_eq!(log.count(&whole), Outcome::Stale);
     assert_eq!(log.count(&change(&whole, 10, &[size(300, 1)], &[])), Outcome::Stale);
     log.count(&change(&whole, 11, &[size(300, 21)], &[200]));
 
-    assert_eq!(log.roster(), before);
+    assert_eq!(log.counted_guilds(), before);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn parts_with_the_same_mark_add_up_and_a_repeated_first_one_undoes_no_other() {
     assert_eq!(log.count(&first), Outcome::Stale);
     log.count(&change(&first, 5, &[size(9, 9)], &[]));
 
-    assert_eq!(log.roster().len(), 5);
+    assert_eq!(log.counted_guilds().len(), 5);
 }
 
 #[test]
@@ -93,11 +93,11 @@ fn a_former_owner_and_a_former_session_count_nothing() {
 
     log.start_session(SHARD, 3);
     assert_eq!(log.count(&change(&whole, 11, &[], &[300])), Outcome::Stale);
-    assert_eq!(log.roster().len(), 3, "what was known is known until READY comes");
+    assert_eq!(log.counted_guilds().len(), 3, "what was known is known until READY comes");
 
     let next = report(SHARD, log.epoch(SHARD), (3, 1));
     assert_eq!(log.count(&GuildCountReport { here: vec![size(1, 1)], ..next }), Outcome::Applied);
-    assert_eq!(log.roster(), [(1, Some(1))]);
+    assert_eq!(log.counted_guilds(), [(1, Some(1))]);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_report_of_a_shard_without_a_session_leaves_nothing_behind() {
 }
 
 #[test]
-fn another_total_makes_every_roster_void() {
+fn another_total_clears_all_guild_counts() {
     let (mut log, _) = counted();
 
     log.ok(Command::Reshard { from: cluster_config(4).total, cluster_config: cluster_config(8) });
