@@ -1,3 +1,5 @@
+//! Reads the message of a panic.
+
 use std::any::Any;
 
 /// The message of a caught panic.

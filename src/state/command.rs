@@ -1,4 +1,4 @@
-//! Every entry that the log can hold, and what applying one did.
+//! The commands that the log can hold, and the outcomes of applying them.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ use super::{
 /// A change of the replicated state. New variants go to the end: their position is their number on disk.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// The cluster begins.
+    /// Forms the cluster.
     Form {
         /// Its id.
         cluster: ClusterId,
@@ -30,19 +30,18 @@ pub enum Command {
         /// Which start of its data directory this is.
         boot: BootEpoch,
     },
-    /// Fixes what every node must agree on. Refused where other facts are fixed already.
+    /// Fixes the cluster configuration. Refused if a different one is already fixed.
     FixClusterConfig(ClusterConfig),
-    /// Changes the facts, at the price of every session that the change makes useless.
+    /// Changes the cluster configuration, and drops every session that the change invalidates.
     Reshard {
         /// The total that the operator saw when deciding.
         from: ShardTotal,
-        /// The new facts.
+        /// The new configuration.
         cluster_config: ClusterConfig,
     },
-    /// Gives orphans an owner. All of them or, where one has found an owner meanwhile, none.
+    /// Gives orphans an owner. If any of them has got an owner in the meantime, none is assigned.
     Assign(Vec<ShardMove>),
-    /// An owner gives shards up, with its final report on each. One that is being handed off is its next owner's at
-    /// once.
+    /// An owner releases shards, with its final report on each. A shard in a handoff goes to its next owner at once.
     Release(Vec<ShardReport>),
     /// READY came. Proposed before the session's first event is delivered.
     StartSession {
@@ -66,7 +65,7 @@ pub enum Command {
     Report(Vec<ShardReport>),
     /// What `GET /gateway/bot` says.
     ObserveGateway(GatewayLimits),
-    /// Leave for one IDENTIFY. Counts as spent from here on.
+    /// Grants one identify permit, which counts as spent from now on.
     Grant {
         /// The shard.
         shard: ShardId,
@@ -75,16 +74,16 @@ pub enum Command {
         /// Whether it starts a shard or recovers one.
         purpose: IdentifyPurpose,
     },
-    /// These buckets' last IDENTIFY is long enough past.
+    /// Reopens buckets whose waiting time after an IDENTIFY is over.
     ReopenBuckets(Vec<u32>),
-    /// Discord closed a connection for good: nobody identifies until an operator has looked.
+    /// Discord sent a fatal close code. No shard may identify until [`Command::Unhalt`].
     Halt {
         /// The close code.
         code: u16,
-        /// The shard that met it.
+        /// The shard that received it.
         shard: ShardId,
     },
-    /// The operator has mended what a fatal close code complained of.
+    /// Allows identifies again, after the cause of a fatal close code has been fixed.
     Unhalt,
     /// A leader begins: it has applied all that was committed before its term, and acts from here on.
     Lead {
@@ -93,30 +92,30 @@ pub enum Command {
         /// Its term.
         term: u64,
     },
-    /// A node has not renewed its lease for longer than it lasts. Its shards are orphans, or go where `moves` says.
-    /// Proposed only in the term in which the silence was measured: another leader may have renewed the lease since.
+    /// A node's lease has expired. Its shards become orphans, or go where `moves` says. This is proposed only in the
+    /// term in which the expiry was measured, because another leader may have renewed the lease since.
     LoseNode {
-        /// Which node, and on what it was decided.
+        /// The node, as the leader saw it when it decided.
         loss: NodeLoss,
-        /// What it has reported last, if that is not committed yet.
+        /// The node's last reports that are not committed yet.
         reports: Vec<ShardReport>,
-        /// Where its shards go. One that does not fit any more is left out: its shard is an orphan.
+        /// The new owners of its shards. A move that is no longer valid is skipped, and its shard becomes an orphan.
         moves: Vec<ShardMove>,
     },
-    /// A node that was lost renews again; the count of losses is the one behind its loss.
+    /// A lost node renews its lease again. The loss count includes this loss.
     ReturnNode(NodeLoss),
-    /// An operator wants a node to be emptied of shards, or no longer.
+    /// An operator starts or ends the drain of a node.
     DrainNode {
         /// The node.
         node: NodeId,
-        /// Whether it is to be without shards.
+        /// Whether the node is to be drained.
         wanted: bool,
     },
     /// A node's process is about to end.
     StopNode {
         /// The node.
         node: NodeId,
-        /// Which start of it: one that comes late must not stop the next.
+        /// The node's boot epoch, so that a late command does not stop the next process.
         boot: BootEpoch,
     },
     /// A node is gone for good.
@@ -124,10 +123,10 @@ pub enum Command {
         /// The node, which owns nothing.
         node: NodeId,
     },
-    /// Healthy shards are to change hands: each owner stops its own and releases it.
+    /// Starts handoffs of healthy shards: each owner stops its shard and releases it.
     HandOff(Vec<ShardMove>),
-    /// A leader is about to hand the leadership over. Its right to run shards lasts as long as it would have, so its
-    /// successor waits for it as for everyone.
+    /// A leader is about to transfer the leadership. Its shards may still run, so its successor waits a whole lease for
+    /// it, as for any other node.
     YieldLead {
         /// The leader.
         node: NodeId,
@@ -141,7 +140,7 @@ pub enum Command {
         /// All others. Their shards are orphans, and they never come back.
         gone: Vec<NodeId>,
     },
-    /// A node without the authority's key may join with a token that an operator has made.
+    /// Creates a join token, with which a node without the CA's key may join.
     CreateToken(NewToken),
     /// A node joins with a token, which is used up by that.
     UseToken {
@@ -152,16 +151,16 @@ pub enum Command {
         /// Who uses it; the time is the leader's.
         by: TokenUse,
     },
-    /// Nobody may join with a token any more.
+    /// Revokes a join token.
     RevokeToken {
         /// The token.
         token: TokenId,
     },
-    /// What shards' owners have counted of their guilds. Each counts by itself, as reports do.
+    /// Guild counts from the shards' owners. Each report is applied independently.
     CountGuilds(Vec<GuildCountReport>),
-    /// What the bot wants changed of what it keeps.
+    /// A batch of key-value operations.
     Kv(KvBatch),
-    /// A step of a restore of what the bot keeps.
+    /// A step of a restore of the key-value data.
     Restore(Restore),
     /// All members read this format, so it may be written from here on.
     RaiseFormat(Format),
@@ -169,14 +168,14 @@ pub enum Command {
     Jobs(JobBatch),
 }
 
-/// A stretch of a node's life: it ends with a loss, and with the next start.
+/// Identifies a period in a node's life, which ends when the node is lost or restarts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeLoss {
     /// The node.
     pub node: NodeId,
-    /// Which start of it.
+    /// The node's boot epoch.
     pub boot: BootEpoch,
-    /// What its count of losses was.
+    /// The node's loss count in that period.
     pub losses: u32,
 }
 
@@ -185,13 +184,13 @@ pub struct NodeLoss {
 pub struct ShardMove {
     /// The shard.
     pub shard: ShardId,
-    /// The epoch that the planner saw; `None` where nobody owned it.
+    /// The epoch that the planner saw; `None` if the shard had no owner.
     pub from: Option<Epoch>,
     /// The new owner.
     pub to: NodeId,
 }
 
-/// What an owner says of one of its shards. `None` means unchanged.
+/// An owner's report on one of its shards. `None` means unchanged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ShardReport {
     /// The shard.
@@ -231,34 +230,34 @@ pub struct IdentifyLimits {
 /// What applying a command did.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The state changed, or was as wished already.
+    /// The state changed, or already was as requested.
     Applied,
-    /// The command came from an owner, or was planned on a state, that is no longer current. Nothing changed; of
-    /// reports and hand-offs, which count one by one, those that are current did.
+    /// The command came from a former owner, or was planned on an outdated state, and changed nothing. Reports and
+    /// handoffs are applied one by one, so the current ones among them did take effect.
     Stale,
     /// The state forbids it. Nothing changed.
     Refused(CommandRefusal),
-    /// What became of each of a batch's operations, in order.
+    /// The outcomes of a batch's key-value operations, in order.
     User(Vec<KvOutcome>),
-    /// What a restore has done, with its last step.
+    /// The result of a restore, after its last step.
     Restored(Restored),
-    /// What became of each of a batch's steps, in order.
+    /// The outcomes of a batch's job steps, in order.
     Jobs(Vec<JobOutcome>),
 }
 
 /// Why a command was refused.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandRefusal {
-    /// Another cluster lives here.
+    /// The state belongs to another cluster.
     #[error("this is cluster {0}")]
     OtherCluster(ClusterId),
     /// A command came before the one that it builds on.
     #[error("the cluster has not been formed yet")]
     NotFormed,
-    /// A node started whose data directory a later process has opened.
+    /// A later process has already opened the node's data directory.
     #[error("this node has been started again since (boot epoch {0})")]
     OlderBoot(BootEpoch),
-    /// Other facts are fixed.
+    /// A different cluster configuration is already fixed.
     #[error("this cluster is configured for {0}")]
     ClusterConfigDiffers(ClusterConfig),
     /// A shard or node that the state does not know.
@@ -267,7 +266,7 @@ pub enum CommandRefusal {
     /// Identifies are halted.
     #[error("identifies are halted after close code {0}")]
     Halted(u16),
-    /// The bucket's last IDENTIFY is not long enough past.
+    /// The bucket's last IDENTIFY is too recent.
     #[error("bucket {0} has just been used")]
     BucketTaken(u32),
     /// Until one READY has proven the token, identifies go one by one.
@@ -276,7 +275,7 @@ pub enum CommandRefusal {
     /// Discord's limits are not known yet.
     #[error("the session start limit is not known yet")]
     LimitsUnknown,
-    /// The day's identifies are spent, down to the reserve where a shard is to be started for the first time.
+    /// Today's identifies are used up. A shard's first start may not use the reserve.
     #[error("{remaining} identifies are left until {resets_at:?}, {reserve} of them in reserve")]
     BudgetSpent {
         /// Left by Discord's count.
@@ -289,7 +288,7 @@ pub enum CommandRefusal {
     /// A plan that moves a shard twice.
     #[error("the plan moves shard {0} twice")]
     MovedTwice(ShardId),
-    /// A node that is to be forgotten may still run shards.
+    /// The node to be removed still owns shards.
     #[error("it owns {shards} shards; drain it first")]
     StillOwns {
         /// How many.
@@ -312,7 +311,7 @@ pub enum CommandRefusal {
     /// A token was used before.
     #[error("the token has already been used: each token admits one node")]
     TokenUsed,
-    /// A token has ended.
+    /// A token has expired.
     #[error("the token has expired")]
     TokenExpired {
         /// When.
@@ -332,8 +331,7 @@ pub enum CommandRefusal {
 }
 
 impl Command {
-    /// The command as the leader proposes it: where it carries a time, that is the leader's. Applying it needs no
-    /// clock.
+    /// Sets the command's time, if it has one, to the leader's, so that applying it needs no clock.
     #[must_use]
     pub fn dated(mut self, now: UnixMillis) -> Self {
         #[expect(clippy::wildcard_enum_match_arm, reason = "the others carry no date")]
@@ -419,7 +417,7 @@ impl ShardReport {
         Self { shard, epoch, checkpoint: None, health: None }
     }
 
-    /// Adds how far the shard has come.
+    /// Adds the shard's checkpoint.
     #[must_use]
     pub const fn at(mut self, session: SessionNumber, sequence: Sequence) -> Self {
         self.checkpoint = Some(Checkpoint { session, sequence });

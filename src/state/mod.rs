@@ -1,12 +1,16 @@
 //! The replicated state machine.
 //!
-//! Everything that must be right about ownership, sessions and identifies is decided here, in [`State::apply`]. It is
-//! a value: no I/O, no clock, no randomness, no order of a hash. Equal logs make equal states, byte for byte.
+//! [`State::apply`] enforces the rules for ownership, sessions and identifies. It uses no I/O, clock, randomness or
+//! hash order, so equal logs give equal states, byte for byte.
 //!
-//! It promises that a shard's (epoch, session number, sequence) only grows, that a command from a former owner changes
-//! nothing, that only its owner's release or loss takes a shard from its owner, that a lost node owns nothing, and that
-//! no IDENTIFY is granted past a bucket, the day's budget or a halt. It does not plan: a [`Command::Assign`] says who
-//! gets a shard, and who decided so is not its business.
+//! Promises:
+//!
+//! - A shard's (epoch, session number, sequence) only grows.
+//! - A command from a former owner changes nothing.
+//! - A shard leaves its owner only if the owner releases it or is lost. A lost node owns nothing.
+//! - No identify permit is granted against a bucket's limit, the daily limit or a halt.
+//!
+//! This folder does not plan. The leader chooses a shard's owner, and [`Command::Assign`] records the choice.
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must be looked at everywhere")]
 
@@ -61,7 +65,8 @@ pub struct State {
     cluster_config: Option<ClusterConfig>,
     gateway: Option<GatewayLimits>,
     nodes: CopyOnWrite<BTreeMap<NodeId, NodeRecord>>,
-    /// Above every count of losses of a node that is gone, so that no command about it fits one that takes its id.
+    /// Higher than the loss count of every removed node, so that a late command about such a node can't match a new
+    /// node with the same id.
     losses_before: u32,
     shards: CopyOnWrite<BTreeMap<ShardId, Shard>>,
     ledger: IdentifyLedger,
@@ -73,7 +78,7 @@ pub struct State {
     tokens: CopyOnWrite<BTreeMap<TokenId, Invitation>>,
     /// The guilds of the shards. Not part of version 2.
     guild_counts: CopyOnWrite<BTreeMap<ShardId, GuildCounts>>,
-    /// What the bot keeps. Not part of version 3; version 4 ends before what a restore has put aside.
+    /// The key-value data. Not part of version 3; version 4 lacks the staged data of a restore.
     kv: KvState,
     /// Not part of version 5.
     format: Format,
@@ -84,8 +89,8 @@ pub struct State {
     sessions_before: SessionNumber,
 }
 
-/// Removed nodes that are remembered. An id is never used again, so one that is forgotten has been dead for as long as
-/// it takes to lose a thousand others.
+/// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
+/// removals.
 const GONE_MAX: usize = 1_024;
 
 /// The last leader that began to lead.
@@ -95,7 +100,7 @@ pub struct Lead {
     pub node: NodeId,
     /// Its term.
     pub term: u64,
-    /// The leader before it. Its own right to run shards ended with its quorum, long before a lease would.
+    /// The previous leader. It had to stop its shards when it lost its quorum, long before a lease would have ended.
     pub before: Option<NodeId>,
 }
 
@@ -106,19 +111,19 @@ impl State {
         self.cluster
     }
 
-    /// How often the cluster was begun: once when it was formed, and with each recovery from lost quorum.
+    /// The cluster's generation. It rises when the cluster is formed, and with each recovery from a lost quorum.
     #[must_use]
     pub const fn generation(&self) -> u32 {
         self.generation
     }
 
-    /// What every node must agree on, once it has been fixed.
+    /// The cluster configuration, once it has been fixed.
     #[must_use]
     pub const fn cluster_config(&self) -> Option<ClusterConfig> {
         self.cluster_config
     }
 
-    /// What `GET /gateway/bot` said last. Its limits are as old as the answer; the ledger's count down.
+    /// The last answer of `GET /gateway/bot`. Its limits don't count down; those of the identify ledger do.
     #[must_use]
     pub const fn gateway(&self) -> Option<&GatewayLimits> {
         self.gateway.as_ref()
@@ -130,7 +135,7 @@ impl State {
         &self.nodes
     }
 
-    /// The member of this name or id. Of several of one name that with `presence` is meant.
+    /// The member with this name or id. If several have the name, one with `presence` is preferred.
     #[must_use]
     pub fn node_called(
         &self,
@@ -150,13 +155,13 @@ impl State {
         &self.shards
     }
 
-    /// Who may identify.
+    /// The identify ledger.
     #[must_use]
     pub const fn ledger(&self) -> &IdentifyLedger {
         &self.ledger
     }
 
-    /// The last leader that began to lead, unless it has said since that it hands over.
+    /// The latest leader, unless it has announced a transfer of the leadership.
     #[must_use]
     pub const fn lead(&self) -> Option<Lead> {
         self.lead
@@ -180,7 +185,7 @@ impl State {
         &self.guild_counts
     }
 
-    /// What the bot keeps.
+    /// The key-value data.
     #[must_use]
     pub const fn kv(&self) -> &KvState {
         &self.kv
@@ -216,7 +221,7 @@ impl State {
         }
     }
 
-    /// What the cluster writes: all its members read it.
+    /// The data format that the cluster writes. All members can read it.
     #[must_use]
     pub const fn format(&self) -> Format {
         self.format
@@ -228,7 +233,7 @@ impl State {
         self.applied
     }
 
-    /// What the bot's data may come to when it is written, in bytes: keys, a restore under way, and jobs.
+    /// An estimate of the encoded size of the bot's data, in bytes: keys, a restore in progress, and jobs.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
         self.kv.held_bytes() + self.jobs.bytes() + self.jobs.failed_bytes()
@@ -260,7 +265,7 @@ impl State {
             .map(|(id, shard)| (*id, shard))
     }
 
-    /// The seed's verdict over all shards, once the total is fixed.
+    /// The overall health of the shards, once their total is fixed.
     #[must_use]
     pub fn health(&self) -> Option<SystemHealth> {
         let total = self.cluster_config?.total;
@@ -361,7 +366,7 @@ impl State {
         }
     }
 
-    /// A format is never left: what was written in it stays in the log.
+    /// The format is never lowered, because entries in the higher format stay in the log.
     fn raise_format(&mut self, format: Format) -> Outcome {
         assert!(format <= Format::MAX, "format {format} is not read here, and was not decoded");
         self.format = self.format.max(format);
@@ -396,14 +401,14 @@ impl State {
         for id in cluster_config.total.shards() {
             self.shards.entry(id).or_default().drop_session();
         }
-        // Guilds are other shards' with another total.
+        // With another total, guilds belong to other shards.
         self.guild_counts.clear();
         self.jobs.forget_events();
         self.cluster_config = Some(cluster_config);
         Outcome::Applied
     }
 
-    /// Only orphans: what has an owner is taken from it by its own release or by its loss.
+    /// Assigns orphans only. A shard leaves its owner only if the owner releases it or is lost.
     fn assign_shards(&mut self, index: LogIndex, moves: &[ShardMove]) -> Outcome {
         let mut planned = BTreeSet::new();
         for step in moves {
