@@ -36,61 +36,74 @@
 //! Events are delivered at least once, in order within a guild. After a crash some arrive again, and
 //! [`Context::redelivered`] says so.
 
+// Words: ids, encoding, settings, logs and metrics.
 #[doc(hidden)]
-pub mod agent;
+pub mod codec;
+pub mod config;
+pub mod model;
+pub mod telemetry;
+
+// Core: pure values and functions.
 #[doc(hidden)]
-pub mod api;
-mod apolo;
+pub mod placement;
+#[doc(hidden)]
+pub mod state;
+
+// Machinery: disk, network, consensus and leases.
+#[doc(hidden)]
+pub mod cluster;
+#[doc(hidden)]
+pub mod invite;
+#[doc(hidden)]
+pub mod kubernetes;
+#[doc(hidden)]
+pub mod lease;
+#[doc(hidden)]
+pub mod raft;
+#[doc(hidden)]
+pub mod store;
+#[doc(hidden)]
+pub mod transport;
+
+// Services: connections to Discord, and the features for bots.
 #[doc(hidden)]
 pub mod backup;
 mod batcher;
 pub mod bot;
-pub mod cli;
-#[doc(hidden)]
-pub mod cluster;
-#[doc(hidden)]
-pub mod codec;
-pub mod config;
-#[doc(hidden)]
-pub mod consumer;
-#[doc(hidden)]
-pub mod control;
 #[doc(hidden)]
 pub mod gateway;
 #[doc(hidden)]
 pub mod guilds;
 #[doc(hidden)]
-pub mod http;
-#[doc(hidden)]
 pub mod identify;
-#[doc(hidden)]
-pub mod invite;
 pub mod ipc;
 pub mod jobs;
-#[doc(hidden)]
-pub mod kubernetes;
 pub mod kv;
+
+// Loops: the leader's, and every node's.
 #[doc(hidden)]
-pub mod lease;
+pub mod agent;
+#[doc(hidden)]
+pub mod control;
+
+// Surface: the APIs, the node and the commands.
+#[doc(hidden)]
+pub mod api;
+mod apolo;
+pub mod cli;
+#[doc(hidden)]
+pub mod consumer;
+#[doc(hidden)]
+pub mod http;
 mod listener;
-pub mod model;
 pub mod node;
-#[doc(hidden)]
-pub mod placement;
 #[doc(hidden)]
 pub mod proxy;
 #[doc(hidden)]
-pub mod raft;
-pub mod simulator;
-#[doc(hidden)]
-pub mod state;
-#[doc(hidden)]
-pub mod store;
-pub mod telemetry;
-#[doc(hidden)]
 pub mod timeline;
-#[doc(hidden)]
-pub mod transport;
+
+// Beside the layers: a simulated Discord.
+pub mod simulator;
 
 pub use apolo::Apolo;
 pub use bot::{Bot, Context, Event, GuildTotals, HandlerResult, LostRange, Notice, SendError};
