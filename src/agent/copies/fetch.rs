@@ -7,7 +7,7 @@ use tokio::{sync::Semaphore, time::sleep};
 use tracing::{debug, info};
 
 use super::{
-    intake::Intake,
+    intake::CopyAssembler,
     message::{CopyRequest, Item, Reaches, decode, encode},
 };
 use crate::guilds::GuildReader;
@@ -86,7 +86,7 @@ impl CopyFetcher {
             return false;
         }
         stream.finish();
-        let mut intake = Intake::new(filler);
+        let mut intake = CopyAssembler::new(filler);
         while let Ok(Some(frame)) = stream.receive(FRAME_WITHIN).await {
             let Some(items) = decode::<Vec<Item>>(&frame) else { return false };
             for item in items {

@@ -21,7 +21,7 @@ use tracing::{debug, info};
 
 use super::{
     keep::QUIET_MAX,
-    message::{CopyRequest, Item, Reaches, Taken, decode, encode},
+    message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
     sending::{Frame, PART_MAX, Sending},
 };
 use crate::guilds::{Feed, Followed, Guilds};
@@ -150,7 +150,7 @@ impl CopySender {
                 return refusal(stream.receive(WITHIN).await.err());
             }
             let taken = match stream.receive(WITHIN).await {
-                Ok(Some(answer)) => decode::<Taken>(&answer),
+                Ok(Some(answer)) => decode::<ReceivedPositions>(&answer),
                 Ok(None) => None,
                 Err(error) => return refusal(Some(error)),
             };
@@ -291,7 +291,7 @@ impl StandbyStream {
         }
     }
 
-    fn taken(&mut self, guilds: &Guilds, taken: Taken) {
+    fn taken(&mut self, guilds: &Guilds, taken: ReceivedPositions) {
         for (shard, position) in taken {
             let Some(copy) = self.copies.get(&shard) else { continue };
             match position {

@@ -9,12 +9,12 @@ const GUILD_MAX: usize = 80 * 1024 * 1024;
 
 /// Joins the parts of a copy.
 #[derive(Debug)]
-pub(super) struct Intake {
+pub(super) struct CopyAssembler {
     filler: GuildFiller,
     partial: Vec<u8>,
 }
 
-impl Intake {
+impl CopyAssembler {
     pub(super) const fn new(filler: GuildFiller) -> Self {
         Self { filler, partial: Vec::new() }
     }

@@ -6,8 +6,8 @@ use tokio::sync::watch;
 use tracing::{debug, info};
 
 use super::{
-    intake::Intake,
-    message::{CopyRequest, Item, Reaches, Taken, decode, encode},
+    intake::CopyAssembler,
+    message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
     sending::{Frame, Sending},
 };
 use crate::guilds::{GuildCopy, Guilds};
@@ -35,7 +35,7 @@ struct CopyServer {
 /// A copy that this node keeps for another one.
 struct KeptCopy {
     copy: GuildCopy,
-    intake: Intake,
+    intake: CopyAssembler,
     position: Sequence,
 }
 
@@ -115,7 +115,7 @@ impl CopyServer {
                 let shard = item.shard();
                 taken.insert(shard, self.take(&mut kept, item).await);
             }
-            let taken: Taken = taken.into_iter().collect();
+            let taken: ReceivedPositions = taken.into_iter().collect();
             if stream.send(&encode(&taken), FRAME_WITHIN).await.is_err() {
                 return;
             }
@@ -132,7 +132,7 @@ impl CopyServer {
                 return None;
             }
             let copy = self.guilds.keep(shard, &reach.session, reach.position);
-            let intake = Intake::new(copy.reader().filler()?);
+            let intake = CopyAssembler::new(copy.reader().filler()?);
             kept.insert(shard, KeptCopy { copy, intake, position: reach.position });
         }
         let it = kept.get_mut(&shard)?;

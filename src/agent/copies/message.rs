@@ -16,7 +16,7 @@ pub(super) enum CopyRequest {
     Have(Vec<ShardId>),
     /// Asks for the peer's copy of a shard. The answer is a sequence of [`Item`]s that ends with [`Item::End`].
     Fetch(ShardId),
-    /// Asks the peer to keep copies. Lists of [`Item`]s follow, and the peer answers each with [`Taken`].
+    /// Asks the peer to keep copies. Lists of [`Item`]s follow, and the peer answers each with [`ReceivedPositions`].
     Keep,
 }
 
@@ -48,7 +48,7 @@ pub(super) enum Item {
 }
 
 /// How far the receiver has the copies of the shards in the last frame. `None` for a copy that it does not keep.
-pub(super) type Taken = Vec<(ShardId, Option<Sequence>)>;
+pub(super) type ReceivedPositions = Vec<(ShardId, Option<Sequence>)>;
 
 impl Item {
     pub(super) const fn shard(&self) -> ShardId {

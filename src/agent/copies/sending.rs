@@ -43,12 +43,12 @@ pub(super) struct Sending {
     shard: ShardId,
     begin: Option<Item>,
     guilds: std::vec::IntoIter<GuildId>,
-    rest: Option<Rest>,
+    rest: Option<UnsentRecords>,
 }
 
 /// The part of a guild's records that has not been sent yet.
 #[derive(Debug)]
-struct Rest {
+struct UnsentRecords {
     guild: GuildId,
     up_to: Sequence,
     bytes: Vec<u8>,
@@ -77,17 +77,18 @@ impl Sending {
             };
             // There are no records if the bot has left the guild in the meantime.
             if let Some(records) = guilds.records(self.shard, guild).await {
-                self.rest = Some(Rest { guild, up_to: records.up_to, bytes: records.bytes });
+                self.rest =
+                    Some(UnsentRecords { guild, up_to: records.up_to, bytes: records.bytes });
             }
         }
         false
     }
 
-    fn part(&mut self, Rest { guild, up_to, mut bytes }: Rest) -> Item {
+    fn part(&mut self, UnsentRecords { guild, up_to, mut bytes }: UnsentRecords) -> Item {
         let more = bytes.split_off(bytes.len().min(PART_MAX));
         let is_last = more.is_empty();
         if !is_last {
-            self.rest = Some(Rest { guild, up_to, bytes: more });
+            self.rest = Some(UnsentRecords { guild, up_to, bytes: more });
         }
         Item::Records { shard: self.shard, guild, up_to, is_last, bytes }
     }
@@ -110,7 +111,7 @@ mod tests {
         };
         let mut sending = Sending::new(ShardId(0), snapshot);
         let bytes: Vec<u8> = (0..2 * PART_MAX + 1).map(|nth| nth as u8).collect();
-        let rest = Rest { guild: GuildId(5), up_to: Sequence(1), bytes: bytes.clone() };
+        let rest = UnsentRecords { guild: GuildId(5), up_to: Sequence(1), bytes: bytes.clone() };
 
         let mut parts = vec![sending.part(rest)];
         while let Some(rest) = sending.rest.take() {

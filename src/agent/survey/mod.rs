@@ -24,7 +24,7 @@ use crate::model::{Session, ShardId};
 use crate::state::State;
 
 use session::{Permit, Survey, SurveyEnd};
-use when::{Seen, Stage, Step, SurveyBudget, decide, waits_after};
+use when::{ShardObservation, Stage, Step, SurveyBudget, decide, waits_after};
 
 /// The state of a shard's surveys.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Agent {
                 held.fetch(copies, state, *shard, session);
             }
         }
-        let seen: BTreeMap<ShardId, Seen> = self
+        let seen: BTreeMap<ShardId, ShardObservation> = self
             .running
             .iter_mut()
             .map(|(shard, held)| (*shard, held.survey(*shard, now)))
@@ -128,7 +128,7 @@ impl RunningShard {
     }
 
     /// Updates the state of the shard's surveys, and returns what the decision needs.
-    fn survey(&mut self, shard: ShardId, now: Instant) -> Seen {
+    fn survey(&mut self, shard: ShardId, now: Instant) -> ShardObservation {
         let surveyed = &mut self.surveyed;
         if let Some(running) = surveyed.running.take_if(|running| running.task.is_finished()) {
             surveyed.ended(shard, running, now);
@@ -142,7 +142,7 @@ impl RunningShard {
         } else {
             surveyed.lacking_since = None;
         }
-        Seen {
+        ShardObservation {
             lacking_since: surveyed.lacking_since,
             is_fetching: surveyed.fetching.is_some(),
             not_before: surveyed.not_before,

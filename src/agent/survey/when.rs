@@ -48,7 +48,7 @@ pub(super) enum Stage {
 
 /// What the decision needs to know about a shard.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seen {
+pub(super) struct ShardObservation {
     /// Since when it has been connected with an incomplete copy.
     pub(super) lacking_since: Option<Instant>,
     /// Whether other nodes are still being asked for its guilds.
@@ -88,7 +88,7 @@ impl SurveyBudget {
 pub(super) fn decide(
     now: Instant,
     budget: &SurveyBudget,
-    shards: &BTreeMap<ShardId, Seen>,
+    shards: &BTreeMap<ShardId, ShardObservation>,
 ) -> Vec<Step> {
     let of_stage = |stage| shards.iter().filter(move |(_, seen)| seen.stage == stage);
     if !budget.allows_surveys() {
@@ -96,7 +96,7 @@ pub(super) fn decide(
     }
     let running = shards.len() - of_stage(Stage::Idle).count();
     let most = AT_ONCE_MAX.min(budget.buckets.max(1) as usize);
-    let is_due = |seen: &Seen| {
+    let is_due = |seen: &ShardObservation| {
         let lacks = seen.lacking_since.is_some_and(|since| now >= since + SETTLED_AFTER);
         lacks && !seen.is_fetching && seen.not_before.is_none_or(|at| now >= at)
     };
@@ -121,9 +121,9 @@ mod tests {
         is_halted: false,
     };
 
-    fn lacking(since: Instant, count: u32) -> BTreeMap<ShardId, Seen> {
+    fn lacking(since: Instant, count: u32) -> BTreeMap<ShardId, ShardObservation> {
         let (lacking_since, stage) = (Some(since), Stage::Idle);
-        let seen = Seen { lacking_since, is_fetching: false, not_before: None, stage };
+        let seen = ShardObservation { lacking_since, is_fetching: false, not_before: None, stage };
         (0..count).map(|shard| (ShardId(shard), seen)).collect()
     }
 
