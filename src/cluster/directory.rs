@@ -71,11 +71,11 @@ pub struct DirectoryOptions {
 /// Finds the other members' addresses. Clones are cheap and share everything.
 #[derive(Clone, Debug)]
 pub struct Directory {
-    shared: Arc<Shared>,
+    shared: Arc<DirectoryState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct DirectoryState {
     transport: Transport,
     candidates: Candidates,
     name: String,
@@ -92,7 +92,7 @@ impl Directory {
     #[must_use]
     pub fn start(options: DirectoryOptions, stop: CancellationToken) -> (Self, JoinHandle<()>) {
         let identity = *options.transport.identity();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(DirectoryState {
             transport: options.transport,
             candidates: options.candidates,
             name: options.name,
@@ -129,7 +129,7 @@ impl Directory {
     }
 }
 
-impl Shared {
+impl DirectoryState {
     fn book(&self) -> MutexGuard<'_, AddressBook> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
