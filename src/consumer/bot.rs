@@ -42,10 +42,10 @@ const NUMBERS: u64 = 1 << 52;
 
 /// The consumers of a node, and the bot that passes the node's events on to them. Clones share the same consumers.
 #[derive(Clone, Debug)]
-pub struct Consumers(Arc<Shared>);
+pub struct Consumers(Arc<ConsumersState>);
 
 #[derive(Debug)]
-struct Shared {
+struct ConsumersState {
     pool: Mutex<Pool>,
     lines: Mutex<BTreeMap<ConsumerId, ConsumerLine>>,
     ids: AtomicU64,
@@ -133,7 +133,7 @@ impl Consumers {
         let (pool, lines, ids) = (Mutex::new(pool), Mutex::default(), AtomicU64::new(0));
         let (memory_budget, rounds) = (MemoryBudget::default(), watch::Sender::new(0));
         let points = Points::default();
-        Self(Arc::new(Shared { pool, lines, ids, memory_budget, rounds, points }))
+        Self(Arc::new(ConsumersState { pool, lines, ids, memory_budget, rounds, points }))
     }
 
     /// The status of each group.
