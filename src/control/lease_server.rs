@@ -24,10 +24,10 @@ const REPORTS_MAX: usize = 512;
 
 /// Answers renewals. The state is shared with the leader's loop.
 #[derive(Clone, Debug)]
-pub(super) struct LeaseServer(Arc<Shared>);
+pub(super) struct LeaseServer(Arc<LeaseServerState>);
 
 #[derive(Debug)]
-struct Shared {
+struct LeaseServerState {
     raft: RaftHandle,
     lease: OwnLease,
     term: Mutex<Option<ServedTerm>>,
@@ -51,7 +51,8 @@ impl LeaseServer {
         lease: OwnLease,
     ) -> (Self, mpsc::Receiver<Vec<ShardReport>>) {
         let (reports, inbox) = mpsc::channel(REPORTS_MAX);
-        let shared = Shared { raft, lease, term: Mutex::default(), reports, back: Notify::new() };
+        let shared =
+            LeaseServerState { raft, lease, term: Mutex::default(), reports, back: Notify::new() };
         (Self(Arc::new(shared)), inbox)
     }
 

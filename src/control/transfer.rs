@@ -39,7 +39,7 @@ const ASKED_MAX: usize = 2;
 const TRANSFERS_MAX: usize = 4;
 
 /// What the choice of the next leader depends on.
-pub(super) struct Choice<'a> {
+pub(super) struct SuccessorChoice<'a> {
     pub(super) me: NodeId,
     pub(super) members: &'a ClusterMembers,
     pub(super) nodes: &'a BTreeMap<NodeId, NodeRecord>,
@@ -48,7 +48,7 @@ pub(super) struct Choice<'a> {
     pub(super) last: u64,
 }
 
-impl Choice<'_> {
+impl SuccessorChoice<'_> {
     /// The next leader: the requested node, or else the voter that has caught up furthest.
     pub(super) fn choose(&self, requested: Option<NodeId>) -> Result<NodeId, AdminRefusal> {
         if let Some(requested) = requested {
@@ -117,7 +117,8 @@ fn choose(
     let members = raft.members().borrow().clone();
     let last = state.applied().0;
     let nodes = state.nodes();
-    Choice { me: raft.id(), members: &members, nodes, matched: &matched, last }.choose(requested)
+    SuccessorChoice { me: raft.id(), members: &members, nodes, matched: &matched, last }
+        .choose(requested)
 }
 
 async fn caught_up(raft: &RaftHandle, to: NodeId) -> bool {
@@ -198,7 +199,7 @@ mod tests {
     impl Rig {
         fn choose(&self, requested: Option<u64>) -> Result<NodeId, AdminRefusal> {
             let Self { members, nodes, matched } = self;
-            let choice = Choice { me: NodeId(1), members, nodes, matched, last: 1_000 };
+            let choice = SuccessorChoice { me: NodeId(1), members, nodes, matched, last: 1_000 };
             choice.choose(requested.map(NodeId))
         }
     }
