@@ -30,9 +30,9 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// Gets permits from the present leader.
 #[derive(Clone)]
-pub struct ClusterPermits(Arc<Shared>);
+pub struct ClusterPermits(Arc<PermitClientState>);
 
-struct Shared {
+struct PermitClientState {
     raft: RaftHandle,
     transport: Option<Transport>,
     /// Gets permits from the leader's loop in this process.
@@ -52,7 +52,7 @@ impl ClusterPermits {
     #[must_use]
     pub fn new(raft: RaftHandle, transport: Option<Transport>, here: Arc<dyn Permits>) -> Self {
         let (waiting, began) = (Mutex::default(), Notify::new());
-        Self(Arc::new(Shared { raft, transport, here, waiting, began }))
+        Self(Arc::new(PermitClientState { raft, transport, here, waiting, began }))
     }
 
     /// Asks the leader on another node as long as shards wait, until `stop` is cancelled.
@@ -129,7 +129,7 @@ impl ClusterPermits {
     }
 }
 
-impl Shared {
+impl PermitClientState {
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<ShardId, oneshot::Sender<Permit>>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
