@@ -23,10 +23,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// The right to run shards on this node. Clones share one lease.
 #[derive(Clone, Debug)]
-pub struct OwnLease(Arc<Shared>);
+pub struct OwnLease(Arc<SharedLease>);
 
 #[derive(Debug)]
-struct Shared {
+struct SharedLease {
     clock: Clock,
     timing: Timing,
     /// The moment at which the lease ends.
@@ -64,7 +64,7 @@ impl OwnLease {
     }
 
     fn unwatched(clock: Clock, timing: Timing) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(SharedLease {
             clock,
             timing,
             until: AtomicU64::new(Moment::NEVER.nanos()),
@@ -186,7 +186,7 @@ impl OwnLease {
     }
 }
 
-impl Shared {
+impl SharedLease {
     fn until(&self) -> Moment {
         Moment::of_nanos(self.until.load(SeqCst))
     }
@@ -232,7 +232,7 @@ impl Shared {
     }
 }
 
-fn watch(lease: &Weak<Shared>) {
+fn watch(lease: &Weak<SharedLease>) {
     loop {
         thread::sleep(LOOK_EVERY);
         let Some(lease) = lease.upgrade() else { return };
@@ -248,7 +248,7 @@ fn watch(lease: &Weak<Shared>) {
 /// down, even if the node gets a new lease.
 #[derive(Clone, Debug)]
 pub struct Fence {
-    lease: Arc<Shared>,
+    lease: Arc<SharedLease>,
     generation: u64,
 }
 
