@@ -6,7 +6,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::{
     GuildReader, WriterHandle,
-    queue::{CopyId, CopyWork, Standing, WriteProgress},
+    queue::{CopyCondition, CopyId, CopyWork, WriteProgress},
     table::{DispatchEffect, effect},
 };
 use crate::model::{Sequence, SessionId, ShardId};
@@ -28,7 +28,7 @@ struct OpenSession {
     sessions: u64,
     committed: Sequence,
     written: watch::Receiver<WriteProgress>,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<CopyCondition>,
     /// Whether the writer's thread has ended, and [`GuildCopy::changed`] has reported that.
     is_over: bool,
 }
@@ -50,7 +50,7 @@ impl GuildCopy {
         // Events up to the committed checkpoint must have been written by an earlier owner.
         let sender = watch::Sender::new(WriteProgress::UpTo { sessions: 0, sequence: checkpoint });
         let written = sender.subscribe();
-        let (stands, standing) = watch::channel(Standing::Opening);
+        let (stands, standing) = watch::channel(CopyCondition::Opening);
         let session = session.cloned();
         writer.queue.push(
             id,

@@ -10,7 +10,7 @@ use tokio::{
 use super::{
     lend::{Follower, Lend},
     members::{self, MemberLists},
-    queue::{CopyWork, Fill, Standing, WriteProgress},
+    queue::{CopyCondition, CopyWork, Fill, WriteProgress},
     shard::ShardCopy,
     writer::path,
 };
@@ -30,7 +30,7 @@ pub(super) struct OpenCopy {
     /// Whether events were lost, so that the copy no longer has everything of its session.
     pub(super) has_gap: bool,
     pub(super) written: watch::Sender<WriteProgress>,
-    standing: watch::Sender<Standing>,
+    standing: watch::Sender<CopyCondition>,
     /// How often guilds have been added from elsewhere.
     fills: u32,
     /// Whether the shard runs on another node.
@@ -46,7 +46,7 @@ impl OpenCopy {
         session: Option<SessionId>,
         checkpoint: Sequence,
         written: watch::Sender<WriteProgress>,
-        standing: watch::Sender<Standing>,
+        standing: watch::Sender<CopyCondition>,
         is_standby: bool,
     ) -> Self {
         Self {
@@ -242,8 +242,8 @@ impl OpenCopy {
             }
         }
         let written = WriteProgress::UpTo { sessions: self.sessions, sequence };
-        let whole = Standing::Whole { fills: self.fills };
-        stand(&self.standing, if copy.is_lacking() { Standing::Lacking } else { whole });
+        let whole = CopyCondition::Whole { fills: self.fills };
+        stand(&self.standing, if copy.is_lacking() { CopyCondition::Lacking } else { whole });
         self.written.send_if_modified(|before| std::mem::replace(before, written) != written);
         if !self.awaits_standby() {
             for done in self.flushing.drain(..) {
@@ -273,11 +273,11 @@ impl OpenCopy {
     }
 }
 
-fn give_up(written: &watch::Sender<WriteProgress>, standing: &watch::Sender<Standing>) {
+fn give_up(written: &watch::Sender<WriteProgress>, standing: &watch::Sender<CopyCondition>) {
     written.send_replace(WriteProgress::GivenUp);
-    stand(standing, Standing::GivenUp);
+    stand(standing, CopyCondition::GivenUp);
 }
 
-fn stand(shown: &watch::Sender<Standing>, standing: Standing) {
+fn stand(shown: &watch::Sender<CopyCondition>, standing: CopyCondition) {
     shown.send_if_modified(|before| std::mem::replace(before, standing) != standing);
 }

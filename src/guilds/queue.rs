@@ -42,7 +42,7 @@ pub(super) enum WriteProgress {
 
 /// The condition of a copy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Standing {
+pub(super) enum CopyCondition {
     /// Its file has not been read yet.
     Opening,
     /// It has all guilds, or Discord is still sending them.
@@ -79,7 +79,7 @@ pub(super) enum CopyWork {
         session: Option<SessionId>,
         checkpoint: Sequence,
         written: watch::Sender<WriteProgress>,
-        standing: watch::Sender<Standing>,
+        standing: watch::Sender<CopyCondition>,
         /// Whether the shard runs on another node.
         is_standby: bool,
     },

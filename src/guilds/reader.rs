@@ -6,7 +6,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::{
     GuildFiller,
-    queue::{CopyId, CopyWork, Standing, WorkQueue},
+    queue::{CopyCondition, CopyId, CopyWork, WorkQueue},
     record::READY,
 };
 use crate::model::{GuildId, Sequence};
@@ -24,13 +24,15 @@ pub struct GuildReader {
 struct Source {
     queue: Arc<WorkQueue>,
     id: CopyId,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<CopyCondition>,
     /// The number of fills that [`GuildReader::filled`] has already reported.
     fills: u32,
 }
 
 impl GuildReader {
-    pub(super) fn new(copy: Option<(Arc<WorkQueue>, CopyId, watch::Receiver<Standing>)>) -> Self {
+    pub(super) fn new(
+        copy: Option<(Arc<WorkQueue>, CopyId, watch::Receiver<CopyCondition>)>,
+    ) -> Self {
         Self { copy: copy.map(|(queue, id, standing)| Source { queue, id, standing, fills: 0 }) }
     }
 
@@ -69,15 +71,16 @@ impl GuildReader {
     /// come from another node or from a survey, after which [`GuildReader::filled`] returns.
     #[must_use]
     pub fn is_lacking(&self) -> bool {
-        self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == Standing::Lacking)
+        self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == CopyCondition::Lacking)
     }
 
     /// Whether all guilds are up to date, or were when the node suspended its copies. False while the file is being
     /// read, and while guilds are missing.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        let is_whole =
-            |standing: &Standing| matches!(standing, Standing::Whole { .. } | Standing::GivenUp);
+        let is_whole = |standing: &CopyCondition| {
+            matches!(standing, CopyCondition::Whole { .. } | CopyCondition::GivenUp)
+        };
         self.copy.as_ref().is_some_and(|copy| is_whole(&copy.standing.borrow()))
     }
 
@@ -86,10 +89,10 @@ impl GuildReader {
         let Some(copy) = &mut self.copy else { return pending().await };
         let before = copy.fills;
         let is_filled =
-            |now: &Standing| matches!(now, Standing::Whole { fills } if *fills > before);
+            |now: &CopyCondition| matches!(now, CopyCondition::Whole { fills } if *fills > before);
         let now = copy.standing.wait_for(is_filled).await.map(|now| *now);
         match now {
-            Ok(Standing::Whole { fills }) => copy.fills = fills,
+            Ok(CopyCondition::Whole { fills }) => copy.fills = fills,
             // The copy is closed.
             _ => pending().await,
         }

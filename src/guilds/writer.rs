@@ -363,7 +363,7 @@ mod tests {
 
     use super::{
         super::{
-            queue::{Standing, WriteProgress},
+            queue::{CopyCondition, WriteProgress},
             table::effect,
         },
         *,
@@ -411,7 +411,7 @@ mod tests {
                 session,
                 checkpoint: Sequence::default(),
                 written: sender,
-                standing: watch::Sender::new(Standing::Opening),
+                standing: watch::Sender::new(CopyCondition::Opening),
                 is_standby: false,
             };
             self.writer.work(self.id, open);

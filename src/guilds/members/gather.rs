@@ -29,7 +29,7 @@ const WAITING_MAX: usize = 1_024;
 
 /// The answer to a request for all members of a guild, while it is arriving.
 #[derive(Debug)]
-pub(super) struct Gather {
+pub(super) struct PartialAnswer {
     /// The nonces of the requests. The first chunk shows which request is being answered.
     nonces: Vec<Box<str>>,
     /// When the last request was sent, or the last chunk arrived.
@@ -66,7 +66,7 @@ impl<'a> Chunk<'a> {
     }
 }
 
-impl Gather {
+impl PartialAnswer {
     /// Starts to wait for the answer to a request that is sent now. `nonce` is JSON.
     pub(super) fn new(nonce: &str, now: Instant) -> Self {
         let (came, left) = (BTreeSet::new(), HashSet::new());
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn the_request_that_discord_answers_first_fills_the_list() {
         let now = Instant::now();
-        let mut gather = Gather::new("\"a\"", now);
+        let mut gather = PartialAnswer::new("\"a\"", now);
         assert!(gather.expect("\"b\"", now));
         let mut takes = |nonce, index| {
             let data = chunk(nonce, index, 2);
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn an_answer_that_stalls_is_given_up_for_the_next_one() {
         let now = Instant::now();
-        let mut gather = Gather::new("\"a\"", now);
+        let mut gather = PartialAnswer::new("\"a\"", now);
         let data = chunk("a", 0, 2);
         assert!(gather.takes(&Chunk::read(&data).unwrap(), now));
 

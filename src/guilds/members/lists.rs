@@ -12,7 +12,7 @@ use tracing::warn;
 use super::{
     block::{self, MemberChange},
     file::MemberFile,
-    gather::{Chunk, Gather},
+    gather::{Chunk, PartialAnswer},
     list::MemberList,
 };
 use crate::{
@@ -54,7 +54,7 @@ pub(in crate::guilds) struct MemberLists {
     /// `None` while there are no lists.
     file: Option<MemberFile>,
     /// The lists that Discord is currently sending.
-    gathers: BTreeMap<GuildId, Gather>,
+    gathers: BTreeMap<GuildId, PartialAnswer>,
 }
 
 impl MemberLists {
@@ -230,7 +230,7 @@ impl MemberLists {
         if !self.gathers.get_mut(&guild).is_some_and(|gather| gather.expect(nonce, now)) {
             let forgotten = self.forget(guild);
             self.checked(forgotten);
-            self.gathers.insert(guild, Gather::new(nonce, now));
+            self.gathers.insert(guild, PartialAnswer::new(nonce, now));
         }
     }
 

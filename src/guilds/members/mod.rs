@@ -12,7 +12,7 @@
 //! ```text
 //!  events ──▶ MemberLists ──▶ MemberFile: guilds/<shard>-members
 //!               ▲   ▲
-//!  GuildReader ─┘   └── Gather: the chunks that answer a request
+//!  GuildReader ─┘   └── PartialAnswer: the chunks that answer a request
 //!    └──▶ MemberList: read in blocks, not on the writer's thread
 //! ```
 //!
