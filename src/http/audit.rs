@@ -47,7 +47,7 @@ impl fmt::Display for ApiCaller {
 
 /// Marks the response to a request that changes nothing, although its method is not GET.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Unchanging;
+pub(super) struct ReadOnlyMarker;
 
 /// Logs every request except GET and HEAD, and also backups, because they contain all key-value data. The request runs
 /// in its own task, so that it is completed and logged even if the caller disconnects.
@@ -61,7 +61,7 @@ pub(super) async fn record(request: Request, next: Next) -> Response {
     let path: String = request.uri().path().chars().take(PATH_BYTES_MAX).collect();
     let answered = tokio::spawn(async move {
         let response = next.run(request).await;
-        let unchanging = response.extensions().get::<Unchanging>().is_some();
+        let unchanging = response.extensions().get::<ReadOnlyMarker>().is_some();
         let nothing =
             matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED);
         if !unchanging && !nothing {

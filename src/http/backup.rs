@@ -11,7 +11,7 @@ use axum::{
 
 use super::{
     kv,
-    shared::{Asked, Shared, bounded, refusal},
+    shared::{CallerContext, Shared, bounded, refusal},
 };
 use crate::api::KvProblem;
 use crate::state::kv::{CHUNK_BYTES_MAX, RestoreId, RestorePlan, RestoreStep, Restored};
@@ -29,7 +29,7 @@ pub(super) fn routes() -> Router<Shared> {
 }
 
 /// Returns a backup. This needs the same permission as changes.
-async fn backup((shared, kind, headers): Asked) -> Response {
+async fn backup((shared, kind, headers): CallerContext) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;
     }
@@ -42,24 +42,27 @@ async fn backup((shared, kind, headers): Asked) -> Response {
     }
 }
 
-async fn begin(asked: Asked, plan: Result<Json<RestorePlan>, JsonRejection>) -> Response {
+async fn begin(asked: CallerContext, plan: Result<Json<RestorePlan>, JsonRejection>) -> Response {
     let plan = plan.map(|Json(plan)| RestoreStep::Begin(plan));
     step(asked, plan.map_err(|error| KvProblem::Malformed(error.body_text()))).await
 }
 
-async fn put(Path((id, number)): Path<(u64, u32)>, asked: Asked, chunk: Bytes) -> Response {
+async fn put(Path((id, number)): Path<(u64, u32)>, asked: CallerContext, chunk: Bytes) -> Response {
     step(asked, Ok(RestoreStep::Chunk { id: RestoreId(id), number, chunk })).await
 }
 
-async fn finish(Path(id): Path<u64>, asked: Asked) -> Response {
+async fn finish(Path(id): Path<u64>, asked: CallerContext) -> Response {
     step(asked, Ok(RestoreStep::Finish(RestoreId(id)))).await
 }
 
-async fn abandon(Path(id): Path<u64>, asked: Asked) -> Response {
+async fn abandon(Path(id): Path<u64>, asked: CallerContext) -> Response {
     step(asked, Ok(RestoreStep::Abandon(RestoreId(id)))).await
 }
 
-async fn step((shared, kind, headers): Asked, step: Result<RestoreStep, KvProblem>) -> Response {
+async fn step(
+    (shared, kind, headers): CallerContext,
+    step: Result<RestoreStep, KvProblem>,
+) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;
     }

@@ -8,7 +8,7 @@ use axum::{
     routing::get,
 };
 
-use super::shared::{Asked, Shared, problem, refusal};
+use super::shared::{CallerContext, Shared, problem, refusal};
 use crate::api::GuildProblem;
 use crate::model::GuildId;
 
@@ -19,7 +19,7 @@ pub(super) fn routes() -> Router<Shared> {
 /// Returns a guild. This needs the same permission as changes, because a guild contains personal data.
 async fn guild(
     guild: Result<Path<u64>, PathRejection>,
-    (shared, kind, headers): Asked,
+    (shared, kind, headers): CallerContext,
 ) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;

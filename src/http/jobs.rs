@@ -9,9 +9,9 @@ use axum::{
 };
 
 use super::{
-    audit::Unchanging,
+    audit::ReadOnlyMarker,
     kv::{NEXT, refused},
-    shared::{Asked, Shared, bounded, refusal},
+    shared::{CallerContext, Shared, bounded, refusal},
 };
 use crate::api::{JobsRequest, KvProblem};
 
@@ -26,7 +26,7 @@ pub(super) fn routes() -> Router<Shared> {
 /// Reads or changes the job queue. Reading needs the same permission as changes, because jobs can contain personal
 /// data.
 async fn ask(
-    (shared, kind, headers): Asked,
+    (shared, kind, headers): CallerContext,
     request: Result<Json<JobsRequest>, JsonRejection>,
 ) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
@@ -47,7 +47,7 @@ async fn ask(
         Err(why) => refused(why),
     };
     if only_reads {
-        response.extensions_mut().insert(Unchanging);
+        response.extensions_mut().insert(ReadOnlyMarker);
     }
     response
 }

@@ -9,8 +9,8 @@ use axum::{
 };
 
 use super::{
-    audit::Unchanging,
-    shared::{Asked, Shared, bounded, problem, refusal},
+    audit::ReadOnlyMarker,
+    shared::{CallerContext, Shared, bounded, problem, refusal},
 };
 use crate::api::{KvAnswer, KvProblem, KvRequest};
 
@@ -28,7 +28,7 @@ pub(super) fn routes() -> Router<Shared> {
 
 /// Reads or changes key-value data. Reading needs the same permission as changes.
 async fn ask(
-    (shared, kind, headers): Asked,
+    (shared, kind, headers): CallerContext,
     request: Result<Json<KvRequest>, JsonRejection>,
 ) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
@@ -43,7 +43,7 @@ async fn ask(
         Ok(read) => {
             let next = read.next().and_then(|next| ascii(&next).parse().ok());
             let mut response = Json(read).into_response();
-            response.extensions_mut().insert(Unchanging);
+            response.extensions_mut().insert(ReadOnlyMarker);
             response.headers_mut().extend(next.map(|next| (NEXT, next)));
             response
         }

@@ -21,7 +21,7 @@ use crate::model::{ShardId, Token};
 use super::{
     access::ConnectionKind,
     audit, backup, dashboard, guilds, jobs, kv, openapi,
-    shared::{Asked, Shared, answer, bounded, problem, refusal},
+    shared::{CallerContext, Shared, answer, bounded, problem, refusal},
     status,
     status_cache::StatusCache,
     streams::{self, STREAMS_MAX},
@@ -134,45 +134,45 @@ async fn unhalt(
     answer(shared.source.unhalt().await)
 }
 
-async fn drain(Path(node): Path<String>, asked: Asked) -> Response {
+async fn drain(Path(node): Path<String>, asked: CallerContext) -> Response {
     change(ChangeRequest::Drain { node, wanted: true }, asked).await
 }
 
-async fn undrain(Path(node): Path<String>, asked: Asked) -> Response {
+async fn undrain(Path(node): Path<String>, asked: CallerContext) -> Response {
     change(ChangeRequest::Drain { node, wanted: false }, asked).await
 }
 
-async fn move_shard(Path((shard, to)): Path<(u32, String)>, asked: Asked) -> Response {
+async fn move_shard(Path((shard, to)): Path<(u32, String)>, asked: CallerContext) -> Response {
     change(ChangeRequest::Move { shard: ShardId(shard), to }, asked).await
 }
 
-async fn respawn(Path(shard): Path<u32>, asked: Asked) -> Response {
+async fn respawn(Path(shard): Path<u32>, asked: CallerContext) -> Response {
     change(ChangeRequest::Respawn { shard: Some(ShardId(shard)) }, asked).await
 }
 
-async fn respawn_all(asked: Asked) -> Response {
+async fn respawn_all(asked: CallerContext) -> Response {
     change(ChangeRequest::Respawn { shard: None }, asked).await
 }
 
-async fn remove(Path(node): Path<String>, asked: Asked) -> Response {
+async fn remove(Path(node): Path<String>, asked: CallerContext) -> Response {
     change(ChangeRequest::Remove { node }, asked).await
 }
 
-async fn leave(asked: Asked) -> Response {
+async fn leave(asked: CallerContext) -> Response {
     change(ChangeRequest::Leave, asked).await
 }
 
-async fn transfer_leader(asked: Asked) -> Response {
+async fn transfer_leader(asked: CallerContext) -> Response {
     change(ChangeRequest::TransferLeader { to: None }, asked).await
 }
 
-async fn transfer_leader_to(Path(node): Path<String>, asked: Asked) -> Response {
+async fn transfer_leader_to(Path(node): Path<String>, asked: CallerContext) -> Response {
     change(ChangeRequest::TransferLeader { to: Some(node) }, asked).await
 }
 
 async fn change(
     change: ChangeRequest,
-    (State(shared), Extension(kind), headers): Asked,
+    (State(shared), Extension(kind), headers): CallerContext,
 ) -> Response {
     if let Some(refused) = refusal(&shared, kind, &headers) {
         return refused;

@@ -35,7 +35,7 @@ pub(super) struct Shared {
 }
 
 /// What a route needs to check the caller's permission.
-pub(super) type Asked = (State<Shared>, Extension<ConnectionKind>, HeaderMap);
+pub(super) type CallerContext = (State<Shared>, Extension<ConnectionKind>, HeaderMap);
 
 #[derive(Serialize)]
 struct ProblemBody<'a> {

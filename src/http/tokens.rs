@@ -8,7 +8,7 @@ use axum::{
     routing::{get, post},
 };
 
-use super::shared::{Asked, Shared, answer, problem, refusal};
+use super::shared::{CallerContext, Shared, answer, problem, refusal};
 use crate::api::{TokenAsk, TokenRequest};
 
 pub(super) fn routes() -> Router<Shared> {
@@ -17,23 +17,26 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/api/v1/tokens/{id}/revoke", post(revoke))
 }
 
-async fn list(asked: Asked) -> Response {
+async fn list(asked: CallerContext) -> Response {
     done(Ok(TokenAsk::List), asked).await
 }
 
-async fn create(asked: Asked, request: Result<Json<TokenRequest>, JsonRejection>) -> Response {
+async fn create(
+    asked: CallerContext,
+    request: Result<Json<TokenRequest>, JsonRejection>,
+) -> Response {
     let ask = request.map(|Json(request)| TokenAsk::Create(request));
     done(ask.map_err(|error| error.body_text()), asked).await
 }
 
-async fn revoke(Path(id): Path<String>, asked: Asked) -> Response {
+async fn revoke(Path(id): Path<String>, asked: CallerContext) -> Response {
     let ask = id.parse().map(TokenAsk::Revoke);
     done(ask.map_err(|error| format!("{id:?}: {error}")), asked).await
 }
 
 /// Handles a request about join tokens. Listing them needs the same permission as creating them, because the list shows
 /// which nodes are about to join.
-async fn done(ask: Result<TokenAsk, String>, (shared, kind, headers): Asked) -> Response {
+async fn done(ask: Result<TokenAsk, String>, (shared, kind, headers): CallerContext) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;
     }
