@@ -25,7 +25,7 @@ const LOOK_AFTER_END: Duration = Duration::from_secs(1);
 
 /// An answer of Discord about the limit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Sighting {
+pub(super) struct LimitObservation {
     limit: SessionStartLimit,
     /// When the answer arrived.
     at: UnixMillis,
@@ -40,7 +40,7 @@ pub(super) struct Replaced {
     granted: u64,
 }
 
-impl Sighting {
+impl LimitObservation {
     /// Creates it from an answer that arrived `at`. `counted` is the result of [`counted`] when Discord was asked.
     pub(super) const fn new(limit: SessionStartLimit, at: UnixMillis, counted: u64) -> Self {
         Self { limit, at, counted }
@@ -185,7 +185,7 @@ mod tests {
         /// The request arrives at Discord.
         Asked { node: usize, counted: u64 },
         /// A node's commit takes effect. It was based on this number of grants.
-        Commit { sighting: Sighting, replaces: Option<Replaced>, granted: u64 },
+        Commit { sighting: LimitObservation, replaces: Option<Replaced>, granted: u64 },
         /// This many shards want to identify.
         Ask(u32),
         /// An IDENTIFY reaches Discord.
@@ -204,7 +204,7 @@ mod tests {
         travel: Duration,
         /// Whether the API answers.
         answers: fn(Duration) -> bool,
-        last: Vec<Option<(Duration, Sighting)>>,
+        last: Vec<Option<(Duration, LimitObservation)>>,
         discord: Discord,
         ledger: IdentifyLedger,
         limiter: IdentifyRateLimiter,
@@ -273,7 +273,7 @@ mod tests {
                     let at = self.clock(node);
                     let sighting = if (self.answers)(self.now) {
                         let limit = self.discord.limit(self.now);
-                        Some(Sighting::new(limit, at, counted))
+                        Some(LimitObservation::new(limit, at, counted))
                     } else {
                         self.last[node].and_then(|(seen, last)| {
                             last.next_day(self.now - seen, at, &self.ledger)
@@ -378,12 +378,12 @@ mod tests {
         };
         let mut ledger = IdentifyLedger::default();
         ledger.prove();
-        let yesterday = Sighting::new(limit, UnixMillis(0), 0);
+        let yesterday = LimitObservation::new(limit, UnixMillis(0), 0);
         ledger.observe(yesterday.limits(None, 0));
         let asked = counted(&ledger);
         ledger.grant(ShardId(0), IdentifyPurpose::Start).unwrap();
 
-        let today = Sighting::new(limit, UnixMillis(0).plus(DAY), asked);
+        let today = LimitObservation::new(limit, UnixMillis(0).plus(DAY), asked);
 
         assert_eq!(yesterday.replaces(&ledger), None);
         let replaced = today.replaces(&ledger);

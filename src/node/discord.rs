@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use super::{
     NodeError,
-    budget::{self, Sighting},
+    budget::{self, LimitObservation},
     cluster_config::{self, BotApplication, ClusterConfigError, WantedConfig},
     commit::commit,
 };
@@ -57,7 +57,7 @@ pub(super) struct DiscordApi {
     /// Failed requests in a row.
     failures: u32,
     /// The last answer about identifies, and when it arrived.
-    last: Option<(Instant, Sighting)>,
+    last: Option<(Instant, LimitObservation)>,
     token: TokenStanding,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct DiscordApi {
 struct BotAnswer {
     application: BotApplication,
     url: String,
-    sighting: Sighting,
+    sighting: LimitObservation,
 }
 
 /// How often a count of identifies is committed at most, if shards keep identifying in the meantime.
@@ -238,7 +238,11 @@ impl DiscordApi {
                 buckets: gateway.session_start_limit.max_concurrency,
             },
             url: gateway.url,
-            sighting: Sighting::new(gateway.session_start_limit, UnixMillis::now(), counted),
+            sighting: LimitObservation::new(
+                gateway.session_start_limit,
+                UnixMillis::now(),
+                counted,
+            ),
         })
     }
 
@@ -328,7 +332,7 @@ async fn observe(
     raft: &RaftHandle,
     url: &str,
     recommended: ShardTotal,
-    sighting: &Sighting,
+    sighting: &LimitObservation,
 ) -> Result<(), NodeError> {
     let replaces = sighting.replaces(state(raft).ledger());
     for _ in 0..COUNTS_MAX {

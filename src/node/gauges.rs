@@ -11,7 +11,7 @@ use crate::transport::PathQuality;
 
 /// Values that are not part of the view.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct More {
+pub(super) struct ExtraGauges {
     /// How long the node may still run shards if its lease is not renewed. `None` if there is no limit.
     pub(super) lease_left: Option<Duration>,
     /// The index of the last applied log entry.
@@ -55,7 +55,7 @@ fn clocks(view: &StatusView) {
 }
 
 /// Sets all gauges from the node's view.
-pub(super) fn publish(view: &StatusView, more: More) {
+pub(super) fn publish(view: &StatusView, more: ExtraGauges) {
     whether_ready(view);
     gauge!("apolo_format").set(view.format.0);
     gauge!("apolo_draining").set(is(view.draining));
@@ -89,7 +89,7 @@ pub(super) fn publish_paths(state: &State, me: NodeId, paths: &BTreeMap<NodeId, 
     }
 }
 
-fn cluster(view: &StatusView, more: More) {
+fn cluster(view: &StatusView, more: ExtraGauges) {
     // Compares ids, because two nodes may have the same name.
     let leads = view.nodes.iter().any(|row| row.id == view.node.id && row.role == RaftRole::Leader);
     gauge!("apolo_raft_leads").set(is(leads));

@@ -94,7 +94,7 @@ pub(super) fn may_go(raft: &RaftHandle, me: NodeId) -> bool {
 }
 
 /// Why a node was not removed.
-pub(super) struct Stays {
+pub(super) struct RemovalFailure {
     pub(super) reason: String,
     /// Whether the removal may still happen.
     pub(super) in_doubt: bool,
@@ -105,7 +105,7 @@ pub(super) async fn let_go(
     raft: &RaftHandle,
     admin: &AdminServer,
     me: NodeId,
-) -> Result<(), Stays> {
+) -> Result<(), RemovalFailure> {
     let until = Instant::now() + LET_GO_WITHIN;
     let asked = async {
         let mut in_doubt = false;
@@ -120,7 +120,7 @@ pub(super) async fn let_go(
             );
             in_doubt |= may_come_to_pass(&refused);
             if for_good || Instant::now() >= until {
-                return Err(Stays { reason: refused.to_string(), in_doubt });
+                return Err(RemovalFailure { reason: refused.to_string(), in_doubt });
             }
             sleep(RETRY).await;
         }
@@ -132,7 +132,7 @@ pub(super) async fn let_go(
             let _ = timeout(FORGOTTEN_WITHIN, ask_to_go(raft, admin, me)).await;
             Ok(())
         }
-        failure = raft.fatal() => Err(Stays { reason: failure.to_string(), in_doubt: true }),
+        failure = raft.fatal() => Err(RemovalFailure { reason: failure.to_string(), in_doubt: true }),
     }
 }
 

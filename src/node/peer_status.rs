@@ -89,14 +89,14 @@ pub(super) struct PeerAnswers {
 }
 
 /// The last answers, and when they arrived.
-type Remembered = Option<(Instant, Arc<PeerAnswers>)>;
+type CachedAnswers = Option<(Instant, Arc<PeerAnswers>)>;
 
 /// Asks the other nodes for their status.
 #[derive(Clone, Debug)]
 pub(super) struct PeerStatus {
     me: NodeId,
     transport: Transport,
-    remembered: Arc<Mutex<Remembered>>,
+    remembered: Arc<Mutex<CachedAnswers>>,
 }
 
 impl PeerStatus {

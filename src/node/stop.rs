@@ -8,7 +8,7 @@ use tracing::{error, info, warn};
 
 use super::{
     Node, NodeError, handoff,
-    leave::{self, Stays},
+    leave::{self, RemovalFailure},
     member::ClusterMember,
 };
 use crate::kubernetes::Pod;
@@ -86,7 +86,7 @@ impl Node {
         }
         match leave::let_go(&self.member.raft, &self.admin, self.member.me).await {
             Ok(()) => true,
-            Err(Stays { reason, in_doubt }) => {
+            Err(RemovalFailure { reason, in_doubt }) => {
                 if !in_doubt {
                     self.member.withdraw_departure();
                 }

@@ -10,7 +10,7 @@ use super::{
     backup, changes,
     clocks::NodeClocks,
     consumers::ShownPort,
-    gauges::{self, More},
+    gauges::{self, ExtraGauges},
     guilds,
     jobs::{self, JobsApi},
     kv, leave,
@@ -174,7 +174,7 @@ impl Source for NodeView {
     }
 
     fn metrics(&self) -> String {
-        let more = More {
+        let more = ExtraGauges {
             lease_left: self.lease.left(),
             applied: self.state().applied().0,
             certificate_until: self.credentials.validity().1,
