@@ -21,7 +21,7 @@ use super::{
     session::Session,
     share_claims::{RESUMABLE_FOR, ShareGuard},
     succession::succession,
-    suspects::Place,
+    suspects::EventKey,
     traffic,
     voice::ProcessCalls,
 };
@@ -66,7 +66,7 @@ pub(super) struct Connection<'a> {
     pub(super) stop: &'a CancellationToken,
     /// The events that this process has handled for its successor. The successor ended before it could acknowledge
     /// them.
-    lent: BTreeSet<Place>,
+    lent: BTreeSet<EventKey>,
     /// The process's voice channels. While the connection is broken, the session keeps them.
     pub(super) calls: ProcessCalls,
 }
@@ -81,7 +81,7 @@ enum Leaving {
 }
 
 /// How a session begins.
-enum Opened {
+enum SessionBeginning {
     Identified(Box<Identify>),
     Resumed(ShareGuard, Box<Session>),
 }
@@ -133,8 +133,8 @@ impl<'a> Connection<'a> {
             // A bot with a wrong token is disconnected at once, so the connection counts as busy from here on.
             let _working = self.busy.begin();
             let (guard, session) = match opened {
-                Opened::Resumed(guard, session) => (guard, *session),
-                Opened::Identified(identify) => match self.identify(*identify).await {
+                SessionBeginning::Resumed(guard, session) => (guard, *session),
+                SessionBeginning::Identified(identify) => match self.identify(*identify).await {
                     Ok(begun) => begun,
                     Err(end) => return end,
                 },
@@ -146,7 +146,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Waits for IDENTIFY or a RESUME that succeeds.
-    async fn opened(&mut self) -> Result<Opened, BotDisconnect> {
+    async fn opened(&mut self) -> Result<SessionBeginning, BotDisconnect> {
         let deadline = Instant::now() + IDENTIFIES_WITHIN;
         loop {
             let heard = tokio::select! {
@@ -156,12 +156,12 @@ impl<'a> Connection<'a> {
             };
             match heard {
                 Some(BotFrame::Payload(BotPayload::Identify(identify))) => {
-                    return Ok(Opened::Identified(identify));
+                    return Ok(SessionBeginning::Identified(identify));
                 }
                 Some(BotFrame::Payload(BotPayload::Resume(resume))) => {
                     match self.resume(&resume).await? {
                         Some((guard, session)) => {
-                            return Ok(Opened::Resumed(guard, Box::new(session)));
+                            return Ok(SessionBeginning::Resumed(guard, Box::new(session)));
                         }
                         None => {
                             traffic::began("resume_refused");

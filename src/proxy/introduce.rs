@@ -13,7 +13,7 @@ use super::{
     library::Library,
     line::BotDisconnect,
     members::{self, are_told},
-    opening::{Arrival, Opening, Shown},
+    opening::{Arrival, GuildAtSequence, Opening},
     ready::{self, Ready},
     session::Session,
     succession::Predecessor,
@@ -157,7 +157,7 @@ impl Connection<'_> {
 }
 
 /// The data of a guild's GUILD_CREATE. `None` if the guild is unavailable or gone.
-async fn read(shown: Shown, with_members: bool) -> (GuildId, Option<String>) {
+async fn read(shown: GuildAtSequence, with_members: bool) -> (GuildId, Option<String>) {
     let data = shown.reader.guild(shown.guild, shown.before).await;
     match data.and_then(ready::introduction) {
         Some(data) if with_members => (shown.guild, Some(members::put_into(&shown, data).await)),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{
     library::{Library, Prelude},
     ready::Availability,
-    suspects::Place,
+    suspects::EventKey,
 };
 use crate::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, shard_for_guild};
 
@@ -47,11 +47,11 @@ struct KnownShard {
 
 /// The parts of an event that matter here.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Happened<'a> {
+pub(super) struct EventSummary<'a> {
     pub(super) name: &'a str,
     /// Only for GUILD_CREATE and GUILD_DELETE.
     pub(super) guild: Option<(GuildId, Availability)>,
-    pub(super) place: Place,
+    pub(super) place: EventKey,
     pub(super) epoch: Epoch,
 }
 
@@ -186,7 +186,7 @@ impl Known {
     }
 
     /// Decides what to do with an event.
-    pub(super) fn judge(&mut self, happened: Happened<'_>, now: Instant) -> Verdict {
+    pub(super) fn judge(&mut self, happened: EventSummary<'_>, now: Instant) -> Verdict {
         let (shard, session, sequence) = happened.place;
         let known = self.shards.get_mut(&shard);
         let is_next =
@@ -289,9 +289,9 @@ mod tests {
         known
     }
 
-    fn event(name: &str, sequence: u64) -> Happened<'_> {
+    fn event(name: &str, sequence: u64) -> EventSummary<'_> {
         let place = (SHARD, SessionNumber(1), Sequence(sequence));
-        Happened { name, guild: None, place, epoch: epoch(1) }
+        EventSummary { name, guild: None, place, epoch: epoch(1) }
     }
 
     fn guild(
@@ -299,8 +299,8 @@ mod tests {
         sequence: u64,
         guild: GuildId,
         availability: Availability,
-    ) -> Happened<'_> {
-        Happened { guild: Some((guild, availability)), ..event(name, sequence) }
+    ) -> EventSummary<'_> {
+        EventSummary { guild: Some((guild, availability)), ..event(name, sequence) }
     }
 
     fn running(epoch_of: u64, checkpoint: u64) -> Running {
@@ -315,7 +315,7 @@ mod tests {
         assert_eq!(known.judge(event("GUILD_MEMBER_ADD", 5), now), Verdict::Send);
         assert_eq!(known.judge(event("GUILD_MEMBER_ADD", 5), now), Verdict::PassOver);
         let next = (SHARD, SessionNumber(2), Sequence(5));
-        let next = Happened { place: next, ..event("GUILD_MEMBER_ADD", 5) };
+        let next = EventSummary { place: next, ..event("GUILD_MEMBER_ADD", 5) };
         assert_eq!(known.judge(next, now), Verdict::Send, "another session counts anew");
     }
 
@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn events_of_an_unknown_shard_wait_but_for_interactions() {
         let (mut known, now) = (known(Library::Others), Instant::now());
-        let elsewhere = |name| Happened { epoch: epoch(2), ..event(name, 9) };
+        let elsewhere = |name| EventSummary { epoch: epoch(2), ..event(name, 9) };
 
         assert_eq!(known.judge(elsewhere("MESSAGE_CREATE"), now), Verdict::Wait);
         assert_eq!(known.judge(elsewhere("INTERACTION_CREATE"), now), Verdict::Send);
@@ -367,7 +367,7 @@ mod tests {
         }
 
         assert_eq!(known.compare(&[running(2, 5)], |_| false), Moves::default());
-        let again = Happened { epoch: epoch(2), ..event("MESSAGE_CREATE", 5) };
+        let again = EventSummary { epoch: epoch(2), ..event("MESSAGE_CREATE", 5) };
         assert_eq!(known.judge(again, now), Verdict::PassOver);
 
         let come = known.compare(&[running(3, 6)], |_| false).come;

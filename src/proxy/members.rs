@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     bot_payload::Command, connection::Connection, library::Library, line::BotDisconnect,
-    member_request::MemberRequest, opening::Shown, server::Hub, session::Session,
+    member_request::MemberRequest, opening::GuildAtSequence, server::Hub, session::Session,
 };
 use crate::guilds::GuildReader;
 use crate::model::{Sequence, shard_for_guild};
@@ -176,7 +176,7 @@ pub(super) fn are_told(library: Library, intents: u64) -> bool {
 }
 
 /// Adds the members to a guild, if the node knows them and there are not too many.
-pub(super) async fn put_into(shown: &Shown, guild: String) -> String {
+pub(super) async fn put_into(shown: &GuildAtSequence, guild: String) -> String {
     let list = shown.reader.members(shown.guild, shown.before).await;
     let Some(list) = list.filter(|list| list.blocks() <= TOLD_BLOCKS_MAX) else { return guild };
     let alone = guild.clone();

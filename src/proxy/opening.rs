@@ -72,7 +72,7 @@ pub(super) struct Sources<'a> {
 pub(super) struct Opening {
     /// Discord's READY, without the guilds.
     pub(super) ready: String,
-    pub(super) guilds: Vec<Shown>,
+    pub(super) guilds: Vec<GuildAtSequence>,
     pub(super) known: Known,
     /// Events that no process has handled, in order.
     pub(super) waiting: VecDeque<TakenEvent>,
@@ -81,7 +81,7 @@ pub(super) struct Opening {
 /// What a running bot gets when shards move to its node.
 #[derive(Debug)]
 pub(super) struct Arrival {
-    pub(super) guilds: Vec<Shown>,
+    pub(super) guilds: Vec<GuildAtSequence>,
     pub(super) points: BTreeMap<ShardId, DeliveryPoint>,
     /// Events that no process has handled, in order.
     pub(super) waiting: VecDeque<TakenEvent>,
@@ -91,7 +91,7 @@ pub(super) struct Arrival {
 
 /// A guild, in the state before the event `before`.
 #[derive(Clone, Debug)]
-pub(super) struct Shown {
+pub(super) struct GuildAtSequence {
     pub(super) guild: GuildId,
     pub(super) before: Sequence,
     pub(super) reader: GuildReader,
@@ -325,15 +325,15 @@ impl Gathered {
     }
 
     /// The guilds of these shards, each in the state before its first unhandled event.
-    async fn guilds(&self, points: &BTreeMap<ShardId, DeliveryPoint>) -> Vec<Shown> {
-        let firsts = Firsts::new(self, points);
+    async fn guilds(&self, points: &BTreeMap<ShardId, DeliveryPoint>) -> Vec<GuildAtSequence> {
+        let firsts = FirstUnhandled::new(self, points);
         let mut guilds = Vec::new();
         for point in points.values() {
             // When Discord repeats events, the copy can already contain later joins and leaves.
             let there = point.guilds.ids_before(point.taken.next()).await;
             for guild in firsts.guilds(point, there) {
                 let before = firsts.before(point, guild);
-                guilds.push(Shown { guild, before, reader: point.guilds.clone() });
+                guilds.push(GuildAtSequence { guild, before, reader: point.guilds.clone() });
             }
         }
         guilds
@@ -346,12 +346,12 @@ impl Gathered {
 }
 
 /// The first unhandled event of each guild. The guild is sent in the state before it.
-struct Firsts {
+struct FirstUnhandled {
     firsts: HashMap<GuildId, (Sequence, bool)>,
     left: HashMap<ShardId, Vec<GuildId>>,
 }
 
-impl Firsts {
+impl FirstUnhandled {
     fn new(gathered: &Gathered, points: &BTreeMap<ShardId, DeliveryPoint>) -> Self {
         let mut firsts: HashMap<GuildId, (Sequence, bool)> = HashMap::new();
         let mut left: HashMap<ShardId, Vec<GuildId>> = HashMap::new();

@@ -31,7 +31,7 @@ pub(super) enum BodyError {
 
 /// Forwards a body, and fails after a pause of [`PAUSE_MAX`].
 #[derive(Debug)]
-pub(super) struct Passing<B> {
+pub(super) struct ForwardedBody<B> {
     inner: B,
     /// Runs while we wait for the sender, but not while the receiver is slow.
     pause: Option<Pin<Box<Sleep>>>,
@@ -39,7 +39,7 @@ pub(super) struct Passing<B> {
     _taken: Option<oneshot::Sender<()>>,
 }
 
-impl<B> Passing<B> {
+impl<B> ForwardedBody<B> {
     pub(super) fn new(inner: B) -> Self {
         Self { inner, pause: None, _taken: None }
     }
@@ -50,7 +50,7 @@ impl<B> Passing<B> {
     }
 }
 
-impl<B> Body for Passing<B>
+impl<B> Body for ForwardedBody<B>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,

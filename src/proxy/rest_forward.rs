@@ -8,7 +8,7 @@ use thiserror::Error;
 use tokio::{sync::oneshot, time::sleep};
 use url::Url;
 
-use super::rest_body::{BodyError, Passing};
+use super::rest_body::{BodyError, ForwardedBody};
 use crate::gateway::{RefusedUrl, api_origin};
 
 /// How long connecting to Discord may take, including TLS. After this, the bot gets an error and tries again.
@@ -96,7 +96,7 @@ impl Forward {
         if body.is_end_stream() {
             drop(taken);
         } else {
-            *request.body_mut() = Some(Body::wrap(Passing::new(body).telling(taken)));
+            *request.body_mut() = Some(Body::wrap(ForwardedBody::new(body).telling(taken)));
         }
 
         let too_late = async {
@@ -110,7 +110,7 @@ impl Forward {
         };
         let (mut parts, body) = Response::<Body>::from(answer).into_parts();
         drop_connection_headers(&mut parts.headers);
-        Ok(Response::from_parts(parts, Body::wrap(Passing::new(body))))
+        Ok(Response::from_parts(parts, Body::wrap(ForwardedBody::new(body))))
     }
 
     /// The URL with the same path and query at Discord's host. The path begins with a slash, so it can't change the

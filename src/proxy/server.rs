@@ -112,13 +112,13 @@ impl Hub {
 /// The Discord-compatible endpoint. Its port is open from the node's start.
 #[derive(Debug)]
 pub struct Server {
-    shared: Arc<Shared>,
+    shared: Arc<EndpointState>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct EndpointState {
     hub: OnceLock<Arc<Hub>>,
     is_member: watch::Sender<bool>,
     rest: Rest,
@@ -143,7 +143,8 @@ impl Server {
         let rest = Rest::new(api, token, is_member.subscribe())?;
         let (hub, stopped) = (OnceLock::new(), stop.clone());
         let gateways = ConnectionPlaces::new(GATEWAYS_MAX, || traffic::refused("silent"));
-        let shared = Shared { hub, is_member, rest, gateways, stop: stopped, tasks: tasks.clone() };
+        let shared =
+            EndpointState { hub, is_member, rest, gateways, stop: stopped, tasks: tasks.clone() };
         let shared = Arc::new(shared);
         let (serving, stopped) = (Arc::clone(&shared), stop.clone());
         let places = ConnectionPlaces::new(CONNECTIONS_MAX, || traffic::refused("silent"));
@@ -176,7 +177,7 @@ impl Drop for Server {
     }
 }
 
-async fn serve(stream: TcpStream, shared: Arc<Shared>, busy: Busy) {
+async fn serve(stream: TcpStream, shared: Arc<EndpointState>, busy: Busy) {
     // Small frames are sent at once.
     let _ = stream.set_nodelay(true);
     let service = service_fn(|request| {
@@ -196,7 +197,7 @@ async fn serve(stream: TcpStream, shared: Arc<Shared>, busy: Busy) {
     let _ = served.await;
 }
 
-impl Shared {
+impl EndpointState {
     async fn answer(self: &Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let Some(accept) = accept_upgrade(&request) else {
             return self.rest.answer(request).await;

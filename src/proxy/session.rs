@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use super::{
     answers::dispatch,
     journal::Journal,
-    known::{Happened, Known, Verdict},
+    known::{EventSummary, Known, Verdict},
     library::Prelude,
     members::MemberAnswers,
     ready::{Ready, availability, unavailable},
     succession::{Predecessor, Returned},
-    suspects::Place,
+    suspects::EventKey,
     voice::ProcessCalls,
 };
 use crate::consumer::{Subscription, TakenEvent};
@@ -346,7 +346,7 @@ impl Session {
     }
 
     /// The events that the process has and has not handled.
-    pub(super) fn unhandled(&self) -> impl Iterator<Item = Place> {
+    pub(super) fn unhandled(&self) -> impl Iterator<Item = EventKey> {
         self.journal.unhandled().map(TakenEvent::place)
     }
 }
@@ -363,10 +363,10 @@ pub(super) fn interaction_id(taken: &TakenEvent) -> Option<u64> {
 }
 
 /// The parts of an event that [`Known::judge`] needs.
-pub(super) fn happened(taken: &TakenEvent) -> Happened<'_> {
+pub(super) fn happened(taken: &TakenEvent) -> EventSummary<'_> {
     let event = taken.event();
     let is_whole = matches!(event.name(), "GUILD_CREATE" | "GUILD_DELETE");
     let guild = if is_whole { event.guild() } else { None };
     let guild = guild.map(|guild| (guild, availability(event.data().unwrap_or_default())));
-    Happened { name: event.name(), guild, place: taken.place(), epoch: taken.epoch() }
+    EventSummary { name: event.name(), guild, place: taken.place(), epoch: taken.epoch() }
 }

@@ -22,7 +22,7 @@ use super::{
     journal::Journal,
     line::{BotDisconnect, BotFrame},
     session::interaction_id,
-    suspects::Place,
+    suspects::EventKey,
 };
 use crate::bot::Event;
 use crate::consumer::TakenEvent;
@@ -177,7 +177,7 @@ impl Connection<'_> {
         &mut self,
         share: ShardShare,
         mut lent: Lent,
-    ) -> Result<BTreeSet<Place>, BotDisconnect> {
+    ) -> Result<BTreeSet<EventKey>, BotDisconnect> {
         info!("a new process of the bot takes over");
         let mut places = BTreeSet::new();
         self.assist_until_end(share, &mut lent, &mut places).await?;
@@ -191,7 +191,7 @@ impl Connection<'_> {
         &mut self,
         share: ShardShare,
         lent: &mut Lent,
-        places: &mut BTreeSet<Place>,
+        places: &mut BTreeSet<EventKey>,
     ) -> Result<(), BotDisconnect> {
         let mut look = interval(LOOK_EVERY);
         loop {

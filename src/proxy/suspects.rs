@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::model::{Sequence, SessionNumber, ShardId};
 
 /// Identifies an event.
-pub(super) type Place = (ShardId, SessionNumber, Sequence);
+pub(super) type EventKey = (ShardId, SessionNumber, Sequence);
 
 /// After this many crashes, an event is suspected. A single crash may have any cause, such as a `kill -9`.
 const DEATHS_MAX: u32 = 2;
@@ -23,33 +23,34 @@ const GROUP_MIN: usize = 8;
 /// Counts the crashes for each unhandled event.
 #[derive(Debug, Default)]
 pub(super) struct Suspects {
-    deaths: BTreeMap<Place, u32>,
+    deaths: BTreeMap<EventKey, u32>,
     /// The group on which a third process crashed.
-    condemned: BTreeSet<Place>,
+    condemned: BTreeSet<EventKey>,
 }
 
 impl Suspects {
     /// Records that a process has crashed while these events were unhandled. Earlier suspects that are not among them
     /// are cleared. With `in_groups`, the events are a single group, which is then skipped.
-    pub(super) fn died(&mut self, with: impl Iterator<Item = Place>, in_groups: bool) {
+    pub(super) fn died(&mut self, with: impl Iterator<Item = EventKey>, in_groups: bool) {
         if in_groups {
             self.condemned = with.collect();
             return;
         }
         let before = std::mem::take(&mut self.deaths);
-        let once_more = |place: Place| (place, before.get(&place).copied().unwrap_or(0) + 1);
+        let once_more = |place: EventKey| (place, before.get(&place).copied().unwrap_or(0) + 1);
         self.deaths = with.map(once_more).collect();
     }
 
     /// The size of the groups in which these events have to be sent. `None` if none is suspected.
-    pub(super) fn group(&self, waiting: impl Iterator<Item = Place>) -> Option<usize> {
-        let is_suspect = |place: &Place| self.deaths.get(place).is_some_and(|it| *it >= DEATHS_MAX);
+    pub(super) fn group(&self, waiting: impl Iterator<Item = EventKey>) -> Option<usize> {
+        let is_suspect =
+            |place: &EventKey| self.deaths.get(place).is_some_and(|it| *it >= DEATHS_MAX);
         let suspects = waiting.filter(is_suspect).count();
         (suspects > 0).then(|| suspects.div_ceil(GROUPS).max(GROUP_MIN))
     }
 
     /// Whether to skip an event. Returns `true` once for each.
-    pub(super) fn is_condemned(&mut self, place: Place) -> bool {
+    pub(super) fn is_condemned(&mut self, place: EventKey) -> bool {
         self.condemned.remove(&place)
     }
 }
@@ -58,7 +59,7 @@ impl Suspects {
 mod tests {
     use super::*;
 
-    fn places(range: std::ops::Range<u64>) -> impl Iterator<Item = Place> {
+    fn places(range: std::ops::Range<u64>) -> impl Iterator<Item = EventKey> {
         range.map(|sequence| (ShardId(0), SessionNumber(1), Sequence(sequence)))
     }
 
