@@ -71,11 +71,11 @@ where
 #[derive(Default)]
 pub(super) struct Router {
     handlers: [ArcSwapOption<Box<dyn ProtocolHandler>>; Protocol::ALL.len()],
-    bar: ArcSwapOption<Bar>,
+    bar: ArcSwapOption<StreamFilter>,
 }
 
 /// Decides whether a node's streams of a protocol are refused.
-pub(super) type Bar = Box<dyn Fn(NodeId, Protocol) -> bool + Send + Sync>;
+pub(super) type StreamFilter = Box<dyn Fn(NodeId, Protocol) -> bool + Send + Sync>;
 
 impl fmt::Debug for Router {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -97,7 +97,7 @@ impl Router {
         }
     }
 
-    pub(super) fn bar(&self, bar: Bar) {
+    pub(super) fn bar(&self, bar: StreamFilter) {
         self.bar.store(Some(Arc::new(bar)));
     }
 
