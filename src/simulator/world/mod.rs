@@ -40,6 +40,8 @@ mod text;
 mod write;
 
 pub use event::WorldEvent;
+/// The former name of [`WorldEvent`].
+pub use event::WorldEvent as Event;
 pub use happen::HappenError;
 pub use kind::EventKind;
 pub(super) use lookup::{
