@@ -21,7 +21,7 @@ use super::{
     session::Session,
     share_claims::{RESUMABLE_FOR, ShareGuard},
     succession::succession,
-    suspects::EventKey,
+    suspects::EventIdentity,
     traffic,
     voice::ProcessCalls,
 };
@@ -66,7 +66,7 @@ pub(super) struct Connection<'a> {
     pub(super) stop: &'a CancellationToken,
     /// The events that this process has handled for its successor. The successor ended before it could acknowledge
     /// them.
-    lent: BTreeSet<EventKey>,
+    lent: BTreeSet<EventIdentity>,
     /// The process's voice channels. While the connection is broken, the session keeps them.
     pub(super) calls: ProcessCalls,
 }

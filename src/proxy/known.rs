@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{
     library::{Library, Prelude},
     ready::Availability,
-    suspects::EventKey,
+    suspects::EventIdentity,
 };
 use crate::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, shard_for_guild};
 
@@ -51,7 +51,7 @@ pub(super) struct EventSummary<'a> {
     pub(super) name: &'a str,
     /// Only for GUILD_CREATE and GUILD_DELETE.
     pub(super) guild: Option<(GuildId, Availability)>,
-    pub(super) place: EventKey,
+    pub(super) place: EventIdentity,
     pub(super) epoch: Epoch,
 }
 

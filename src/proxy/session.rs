@@ -13,7 +13,7 @@ use super::{
     members::MemberAnswers,
     ready::{Ready, availability, unavailable},
     succession::{Predecessor, Returned},
-    suspects::EventKey,
+    suspects::EventIdentity,
     voice::ProcessCalls,
 };
 use crate::consumer::{Subscription, TakenEvent};
@@ -346,7 +346,7 @@ impl Session {
     }
 
     /// The events that the process has and has not handled.
-    pub(super) fn unhandled(&self) -> impl Iterator<Item = EventKey> {
+    pub(super) fn unhandled(&self) -> impl Iterator<Item = EventIdentity> {
         self.journal.unhandled().map(TakenEvent::place)
     }
 }

@@ -22,7 +22,7 @@ use super::{
     journal::Journal,
     line::{BotDisconnect, BotFrame},
     session::interaction_id,
-    suspects::EventKey,
+    suspects::EventIdentity,
 };
 use crate::bot::Event;
 use crate::consumer::TakenEvent;
@@ -177,7 +177,7 @@ impl Connection<'_> {
         &mut self,
         share: ShardShare,
         mut lent: Lent,
-    ) -> Result<BTreeSet<EventKey>, BotDisconnect> {
+    ) -> Result<BTreeSet<EventIdentity>, BotDisconnect> {
         info!("a new process of the bot takes over");
         let mut places = BTreeSet::new();
         self.assist_until_end(share, &mut lent, &mut places).await?;
@@ -191,7 +191,7 @@ impl Connection<'_> {
         &mut self,
         share: ShardShare,
         lent: &mut Lent,
-        places: &mut BTreeSet<EventKey>,
+        places: &mut BTreeSet<EventIdentity>,
     ) -> Result<(), BotDisconnect> {
         let mut look = interval(LOOK_EVERY);
         loop {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::model::{Sequence, SessionNumber, ShardId};
 
 /// Identifies an event.
-pub(super) type EventKey = (ShardId, SessionNumber, Sequence);
+pub(super) type EventIdentity = (ShardId, SessionNumber, Sequence);
 
 /// After this many crashes, an event is suspected. A single crash may have any cause, such as a `kill -9`.
 const DEATHS_MAX: u32 = 2;
@@ -23,34 +23,35 @@ const GROUP_MIN: usize = 8;
 /// Counts the crashes for each unhandled event.
 #[derive(Debug, Default)]
 pub(super) struct Suspects {
-    deaths: BTreeMap<EventKey, u32>,
+    deaths: BTreeMap<EventIdentity, u32>,
     /// The group on which a third process crashed.
-    condemned: BTreeSet<EventKey>,
+    condemned: BTreeSet<EventIdentity>,
 }
 
 impl Suspects {
     /// Records that a process has crashed while these events were unhandled. Earlier suspects that are not among them
     /// are cleared. With `in_groups`, the events are a single group, which is then skipped.
-    pub(super) fn died(&mut self, with: impl Iterator<Item = EventKey>, in_groups: bool) {
+    pub(super) fn died(&mut self, with: impl Iterator<Item = EventIdentity>, in_groups: bool) {
         if in_groups {
             self.condemned = with.collect();
             return;
         }
         let before = std::mem::take(&mut self.deaths);
-        let once_more = |place: EventKey| (place, before.get(&place).copied().unwrap_or(0) + 1);
+        let once_more =
+            |place: EventIdentity| (place, before.get(&place).copied().unwrap_or(0) + 1);
         self.deaths = with.map(once_more).collect();
     }
 
     /// The size of the groups in which these events have to be sent. `None` if none is suspected.
-    pub(super) fn group(&self, waiting: impl Iterator<Item = EventKey>) -> Option<usize> {
+    pub(super) fn group(&self, waiting: impl Iterator<Item = EventIdentity>) -> Option<usize> {
         let is_suspect =
-            |place: &EventKey| self.deaths.get(place).is_some_and(|it| *it >= DEATHS_MAX);
+            |place: &EventIdentity| self.deaths.get(place).is_some_and(|it| *it >= DEATHS_MAX);
         let suspects = waiting.filter(is_suspect).count();
         (suspects > 0).then(|| suspects.div_ceil(GROUPS).max(GROUP_MIN))
     }
 
     /// Whether to skip an event. Returns `true` once for each.
-    pub(super) fn is_condemned(&mut self, place: EventKey) -> bool {
+    pub(super) fn is_condemned(&mut self, place: EventIdentity) -> bool {
         self.condemned.remove(&place)
     }
 }
@@ -59,7 +60,7 @@ impl Suspects {
 mod tests {
     use super::*;
 
-    fn places(range: std::ops::Range<u64>) -> impl Iterator<Item = EventKey> {
+    fn places(range: std::ops::Range<u64>) -> impl Iterator<Item = EventIdentity> {
         range.map(|sequence| (ShardId(0), SessionNumber(1), Sequence(sequence)))
     }
 
