@@ -1,5 +1,7 @@
 //! What becomes of jobs, batch by batch.
 
+mod format;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
