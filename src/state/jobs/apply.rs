@@ -468,7 +468,7 @@ impl JobsState {
         }
         // Not always the same queue first: a busy one would leave the others nothing.
         if !queues.is_empty() {
-            let first = usize::try_from(self.last).unwrap_or_default() % queues.len();
+            let first = choose_index(self.last, queues.len());
             queues.rotate_left(first);
         }
         let mut left = MOVED_MAX;
@@ -509,7 +509,7 @@ impl JobsState {
             let token = RunToken(self.last);
             let equals = workers.iter_mut().filter(|(_, free)| *free == most);
             let mut equals: Vec<_> = equals.collect();
-            let nth = usize::try_from(token.0).unwrap_or_default() % equals.len();
+            let nth = choose_index(token.0, equals.len());
             let (on, free) = &mut *equals[nth];
             *free -= 1;
             let Some(job) = self.table.get(id).cloned() else { break };
@@ -531,6 +531,15 @@ impl JobsState {
         }
         left
     }
+}
+
+/// An index below `count`, the same on all replicas. The counter is mixed first, because it often grows in even steps:
+/// its remainder alone would always choose the same of two queues or nodes.
+fn choose_index(counter: u64, count: usize) -> usize {
+    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mixed = counter.wrapping_mul(MULTIPLIER);
+    let mixed = (mixed ^ (mixed >> 32)).wrapping_mul(MULTIPLIER);
+    usize::try_from(mixed >> 32).unwrap_or_default() % count
 }
 
 /// The status of a job that is to start in so many milliseconds.
