@@ -110,7 +110,7 @@ impl JobsState {
                 self.serve(queue, life, slots.min(SLOTS_MAX))
             }
             JobStep::Limit { queue, limits } => {
-                self.set(queue, |settings| settings.limits = limits)
+                self.set(queue, |settings| settings.set_limits(limits, now.ms))
             }
             JobStep::Pause { queue, paused } => {
                 self.set(queue, |settings| settings.paused = paused)

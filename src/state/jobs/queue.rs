@@ -42,6 +42,16 @@ impl JobRate {
 }
 
 impl QueueSettings {
+    /// Replaces the limits. With a new rate, the next job waits at most as long as that rate demands.
+    pub(super) fn set_limits(&mut self, limits: QueueLimits, now_ms: u64) {
+        if limits.rate != self.limits.rate {
+            let spacing_us = limits.rate.map_or(0, JobRate::spacing_us);
+            let latest_us = now_ms.saturating_mul(1_000).saturating_add(spacing_us);
+            self.next_start_us = self.next_start_us.min(latest_us);
+        }
+        self.limits = limits;
+    }
+
     /// When the next job may start, in milliseconds of logical time. `None` if it may start now.
     pub(super) fn starts_at(&self, now_ms: u64) -> Option<u64> {
         self.limits.rate?;

@@ -39,3 +39,21 @@ fn idle_nodes_share_jobs_that_come_one_at_a_time() {
 
     assert_eq!(nodes, [TWO, TWO, TWO, ONE, TWO, ONE, TWO, TWO], "another order needs a new format");
 }
+
+#[test]
+fn a_higher_rate_counts_at_once_and_the_same_rate_changes_nothing() {
+    let mut rig = Rig::served(2);
+    let one_in = |per_ms| JobStep::Limit {
+        queue: "mail".into(),
+        limits: QueueLimits { at_once: None, rate: Some(JobRate { jobs: 1, per_ms }) },
+    };
+    rig.at(0, vec![one_in(3_600_000), add(vec![job("a")])]);
+    let second = rig.add(0, job("b")).id;
+
+    rig.at(5_000, vec![one_in(3_600_000)]);
+    assert_eq!(rig.run(second), None);
+    rig.at(5_000, vec![one_in(1_000)]);
+    rig.at(6_000, vec![]);
+
+    assert!(rig.run(second).is_some());
+}
