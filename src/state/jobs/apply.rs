@@ -206,6 +206,10 @@ impl JobsState {
             None => None,
         };
         if let Some(id) = spec.once.as_ref().and_then(|key| self.table.with_key(&spec.queue, key)) {
+            // That job may have ended when the event comes again.
+            if let Some(key) = event {
+                self.events.insert_mut(key, id);
+            }
             return there(id);
         }
         let (used, more) = (self.bytes(), spec.bytes());
@@ -268,8 +272,8 @@ impl JobsState {
         Ok(JobOutcome::Changed(1))
     }
 
-    /// Adds the job of a schedule, for which there is always room. False if it has fired for this time already, or if
-    /// the job before has not ended.
+    /// Adds the job of a schedule, for which there is always room. False if it has fired for this time already, if
+    /// the job before has not ended, or if another job has its key.
     fn fire(
         &mut self,
         key: (Arc<str>, Arc<str>),
@@ -282,7 +286,9 @@ impl JobsState {
         };
         let mut schedule = Schedule { last: at, ..known.clone() };
         let goes_on = |job: &JobRecord| !matches!(job.status, JobStatus::Failed { .. });
-        let is_free = !schedule.job.and_then(|job| self.table.get(job)).is_some_and(goes_on);
+        let is_busy = schedule.job.and_then(|job| self.table.get(job)).is_some_and(goes_on);
+        let holder = schedule.spec.once.as_ref().and_then(|once| self.table.with_key(&key.0, once));
+        let is_free = !is_busy && holder.is_none();
         if is_free {
             schedule.job = Some(self.insert(schedule.spec.clone(), JobStart::default(), now));
         }

@@ -57,3 +57,39 @@ fn a_higher_rate_counts_at_once_and_the_same_rate_changes_nothing() {
 
     assert!(rig.run(second).is_some());
 }
+
+fn keyed() -> JobSpec {
+    JobSpec { once: Some("daily".into()), ..spec("a") }
+}
+
+#[test]
+fn an_event_that_found_its_key_taken_adds_no_job_when_it_is_repeated() {
+    let mut rig = Rig::served(1);
+    let (session, sequence) = (SessionNumber(1), Sequence(7));
+    let event = Some(EventOrigin { shard: SHARD, epoch: epoch(1), session, sequence });
+    let id = rig.add(0, job_of(keyed())).id;
+    rig.add(0, NewJob { event, ..job_of(keyed()) });
+    rig.end(0, id, RunEnd::Done);
+
+    let repeated = rig.add(0, NewJob { event, ..job_of(keyed()) });
+
+    assert_eq!(repeated, AddedJob { id, is_new: false });
+}
+
+#[test]
+fn a_schedule_skips_a_time_while_another_job_has_its_key() {
+    let mut rig = Rig::new();
+    rig.add(0, job_of(keyed()));
+    let (from, at) = (UnixMillis(100), UnixMillis(200));
+    let set = JobStep::Schedule {
+        spec: keyed().into(),
+        pattern: "0 9 * * *".into(),
+        zone: "UTC".into(),
+        from,
+    };
+    let fire = JobStep::Fire { queue: "mail".into(), name: "a".into(), last: from, at };
+
+    let outcomes = rig.at(0, vec![set, fire]);
+
+    assert_eq!(outcomes, [1, 0].map(JobOutcome::Changed));
+}
