@@ -163,7 +163,8 @@ impl JobsState {
     /// The logical time at which a batch without steps has something to do, in milliseconds.
     #[must_use]
     pub fn next_due(&self, nodes: &BTreeMap<NodeId, NodeRecord>) -> Option<u64> {
-        if self.table.lives().any(|life| !life.is_current(nodes)) {
+        let has_lost = self.table.lives().any(|life| !life.is_current(nodes));
+        if has_lost || self.failed_bytes() > FAILED_BYTES_MAX {
             return Some(0);
         }
         let delayed = self.table.next_delayed().map(|(at, _)| at);

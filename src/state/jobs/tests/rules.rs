@@ -93,3 +93,26 @@ fn a_schedule_skips_a_time_while_another_job_has_its_key() {
 
     assert_eq!(outcomes, [1, 0].map(JobOutcome::Changed));
 }
+
+#[test]
+fn the_oldest_failed_jobs_make_room_also_when_no_other_batch_follows() {
+    let mut rig = Rig::served(1);
+    let large = job_of(JobSpec { data: vec![b'1'; JOB_BYTES_MAX].into(), ..spec("a") });
+    // Not through the rig, which reads the whole state back after each batch.
+    let apply = |rig: &mut Rig, steps| {
+        let Rig { jobs, nodes, shards, kv, .. } = rig;
+        jobs.apply(JobBatch { steps, ..JobBatch::default() }, &mut Cluster { nodes, shards, kv });
+    };
+    for _ in 0..FAILED_BYTES_MAX.div_ceil(large.spec.bytes()) {
+        let id = JobId(rig.jobs.last + 1);
+        apply(&mut rig, vec![add(vec![large.clone()])]);
+        let (run, _) = rig.run(id).unwrap();
+        apply(&mut rig, vec![end(id, run, RunEnd::Failed { error: "".into() })]);
+    }
+
+    assert_eq!(rig.jobs.next_due(&rig.nodes), Some(0));
+    apply(&mut rig, vec![]);
+
+    assert!(rig.jobs.failed_bytes() <= FAILED_BYTES_MAX);
+    assert_eq!((rig.status(JobId(1)), rig.jobs.next_due(&rig.nodes)), (None, None));
+}
