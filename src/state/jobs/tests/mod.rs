@@ -1,6 +1,7 @@
 //! What becomes of jobs, batch by batch.
 
 mod format;
+mod random;
 mod rules;
 
 use std::collections::BTreeMap;
