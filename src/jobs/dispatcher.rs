@@ -249,6 +249,8 @@ impl Dispatcher {
         let mut states = self.jobs.states.clone();
         let mut begun = lease.begun();
         let mut fence = lease.fence();
+        // Not the same as `fence.is_down()`, which can become true while another branch is handled.
+        let mut has_cancelled = false;
         let mut compare = interval(COMPARE_EVERY);
         compare.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -266,10 +268,11 @@ impl Dispatcher {
                     self.act(actions);
                 }
                 // Another node may have the jobs soon.
-                () = fence.fallen(), if !fence.is_down() => {
+                () = fence.fallen(), if !has_cancelled => {
+                    has_cancelled = true;
                     self.cancels.values().for_each(CancellationToken::cancel);
                 }
-                Ok(()) = begun.changed() => fence = lease.fence(),
+                Ok(()) = begun.changed() => (fence, has_cancelled) = (lease.fence(), false),
             }
             let state = Arc::clone(&states.borrow_and_update());
             let has_lease = !fence.is_down();

@@ -1,5 +1,7 @@
 //! What the dispatcher decides.
 
+mod cluster;
+
 use bytes::Bytes;
 
 use super::{

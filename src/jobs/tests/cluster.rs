@@ -1,0 +1,175 @@
+//! Tests of the job queue with Raft, on a simulated network.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use futures_util::future::join_all;
+
+use super::*;
+use crate::lease::{Clock, Timing};
+use crate::raft::{
+    ProposeError,
+    tests::cluster::{Cluster, until},
+};
+use crate::state::kv::KvBatch;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A clock that stands still. The time is unknown until it is set.
+#[derive(Debug, Default)]
+struct ManualClock(AtomicU64);
+
+impl ManualClock {
+    fn set(&self, time: &str) -> UnixMillis {
+        let ms = u64::try_from(time.parse::<jiff::Timestamp>().unwrap().as_millisecond()).unwrap();
+        self.0.store(ms, Ordering::SeqCst);
+        UnixMillis(ms)
+    }
+}
+
+impl ClusterClock for ManualClock {
+    fn now(&self) -> Option<UnixMillis> {
+        let ms = self.0.load(Ordering::SeqCst);
+        (ms > 0).then_some(UnixMillis(ms))
+    }
+}
+
+/// A cluster with the job queue on each node. The nodes share a clock and an endless lease.
+struct JobCluster {
+    cluster: Cluster,
+    jobs: BTreeMap<NodeId, Jobs>,
+    clock: Arc<ManualClock>,
+    lease: OwnLease,
+}
+
+impl JobCluster {
+    async fn of(nodes: u64, format: Format) -> Self {
+        let cluster = Cluster::formed(nodes, nodes).await;
+        let leader = cluster.leader().await;
+        leader.propose(Command::RaiseFormat(format)).await.unwrap();
+        leader.propose(start_node(NODE)).await.unwrap();
+        let clock = Arc::new(ManualClock::default());
+        let lease = OwnLease::new(Clock::Boottime, Timing::LAN);
+        lease.lead_alone(1);
+        let start = |raft: &RaftHandle| {
+            let options = Options {
+                raft: raft.clone(),
+                boot: BOOT,
+                lease: lease.clone(),
+                clock: clock.clone(),
+            };
+            let (jobs, running) = Jobs::new(options, CancellationToken::new());
+            tokio::spawn(running);
+            (raft.id(), jobs.within(PATIENCE))
+        };
+        let jobs = cluster.running().map(start).collect();
+        Self { cluster, jobs, clock, lease }
+    }
+}
+
+const fn start_node(node: NodeId) -> Command {
+    Command::StartNode { node, name: String::new(), boot: BOOT }
+}
+
+async fn next_job(server: &mut JobServer) -> AssignedJob {
+    timeout(PATIENCE, server.next()).await.unwrap().unwrap()
+}
+
+/// Sets the clock, and waits until the leader has acted on that time. Removes the jobs of schedules, and counts them.
+async fn fired_by(time: &str, clock: &ManualClock, jobs: &Jobs) -> usize {
+    // The batch that starts this job also fires all schedules that are due.
+    jobs.queue("mail").add("marker", &()).at(clock.set(time)).await.unwrap();
+    until("the date has come", || jobs.state().jobs().dated().next().is_none()).await;
+    let ids: Vec<_> = jobs.state().jobs().after(JobId(0)).map(|(id, _)| id).collect();
+    let fired = ids.len() - 1;
+    jobs.submit(JobStep::Remove(ids)).await.unwrap();
+    fired
+}
+
+#[tokio::test]
+async fn a_schedule_fires_once_although_the_leader_dies_in_the_repeated_hour() {
+    let mut nodes = JobCluster::of(3, Format::JOBS).await;
+    let leader = nodes.cluster.leader().await.id();
+    let (_, jobs) = nodes.jobs.iter().find(|(id, _)| **id != leader).unwrap();
+    let clock = &nodes.clock;
+    clock.set("2026-10-24T12:00:00+02:00");
+    jobs.queue("mail").schedule("digest", "30 2 * * *", "Europe/Berlin", &()).await.unwrap();
+    assert_eq!(fired_by("2026-10-25T02:29:59.999+02:00", clock, jobs).await, 0);
+    assert_eq!(fired_by("2026-10-25T02:30:00.150+02:00", clock, jobs).await, 1);
+
+    nodes.cluster.kill(leader).await;
+    nodes.cluster.leader().await;
+
+    assert_eq!(fired_by("2026-10-25T02:30:00.150+01:00", clock, jobs).await, 0);
+    assert_eq!(fired_by("2026-10-26T02:30:00+01:00", clock, jobs).await, 1);
+    assert_eq!(fired_by("2026-10-30T12:00:00+01:00", clock, jobs).await, 1, "four were missed");
+    assert_eq!(fired_by("2026-10-30T12:00:01+01:00", clock, jobs).await, 0);
+}
+
+#[tokio::test]
+async fn a_date_counts_by_the_clusters_clock_and_not_by_the_leaders() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let queue = nodes.jobs[&NODE].queue("mail");
+    let now = nodes.clock.set("2020-01-01T00:00:00Z");
+    let is_dated = |id| matches!(queue.get(id).unwrap().status, JobStatus::Dated { .. });
+
+    let later = queue.add("a", &()).at(UnixMillis(now.0 + 1)).await.unwrap().id;
+    let due = queue.add("a", &()).at(now).await.unwrap().id;
+    until("the date has come", || !is_dated(due)).await;
+
+    assert!(is_dated(later));
+}
+
+#[tokio::test]
+async fn a_flood_of_jobs_leaves_room_for_keys_and_for_the_clusters_own_commands() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let leader = nodes.cluster.leader().await;
+    let mut commands = vec![Command::Jobs(JobBatch::default()); 24];
+    commands.extend([Command::Kv(KvBatch::default()), start_node(NodeId(9))]);
+
+    // On a single thread, all are proposed before the first is committed.
+    let outcomes = join_all(commands.into_iter().map(|command| leader.propose(command))).await;
+
+    let (flood, others) = outcomes.split_at(24);
+    assert!(flood.contains(&Err(ProposeError::Overloaded)), "{flood:?}");
+    assert!(others.iter().all(Result::is_ok), "{others:?}");
+}
+
+#[tokio::test]
+async fn nothing_about_jobs_is_written_until_all_nodes_can_read_it() {
+    let nodes = JobCluster::of(1, Format(6)).await;
+    let jobs = &nodes.jobs[&NODE];
+    let mut server = jobs.serve("mail", 1);
+
+    let added = jobs.within(Duration::from_millis(50)).queue("mail").add("a", &()).await;
+    let ended = jobs.end(JobId(1), RunToken(2), JobEnd::new(RunEnd::Done)).await;
+    assert!(matches!(added, Err(JobsError::OldNode)), "{added:?}");
+    assert!(matches!(ended, Ok(false)), "{ended:?}");
+    assert_eq!(jobs.state().jobs(), State::default().jobs());
+
+    nodes.cluster.leader().await.propose(Command::RaiseFormat(Format::JOBS)).await.unwrap();
+    let added = jobs.queue("mail").add("a", &()).await.unwrap();
+    assert_eq!(next_job(&mut server).await.id, added.id);
+}
+
+#[tokio::test]
+async fn the_end_of_the_lease_cancels_handlers_while_the_dispatcher_is_busy() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let jobs = &nodes.jobs[&NODE];
+    let mut server = jobs.serve("mail", 1);
+
+    // The dispatcher chooses at random which of the two changes it sees first.
+    for _ in 0..20 {
+        jobs.queue("mail").add("a", &()).await.unwrap();
+        let assigned = next_job(&mut server).await;
+
+        server.set_slots(1);
+        nodes.lease.revoke();
+
+        timeout(PATIENCE, assigned.cancelled.cancelled()).await.expect("it is cancelled");
+        jobs.end(assigned.id, assigned.run, JobEnd::new(RunEnd::Done)).await.unwrap();
+        nodes.lease.lead_alone(1);
+    }
+}
