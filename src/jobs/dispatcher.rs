@@ -76,6 +76,8 @@ pub(super) struct LocalRuns {
     servers: BTreeMap<ServerId, (Arc<str>, u32)>,
     /// Queues that the cluster may still count this node for.
     queues: BTreeSet<Arc<str>>,
+    /// The queue that was announced last.
+    announced: Option<Arc<str>>,
     runs: BTreeMap<RunToken, (JobId, ServerId)>,
     /// Runs that no worker had at the last comparison.
     missing: BTreeSet<RunToken>,
@@ -91,6 +93,7 @@ impl LocalRuns {
             seen: RunToken(0),
             servers: BTreeMap::new(),
             queues: BTreeSet::new(),
+            announced: None,
             runs: BTreeMap::new(),
             missing: BTreeSet::new(),
             is_closing: false,
@@ -174,13 +177,17 @@ impl LocalRuns {
     /// What the cluster has to know of this node's workers, if it does not know it yet.
     pub(super) fn announce(&mut self, state: &State) -> Option<Action> {
         let life = self.life?;
-        let queues: Vec<_> = self.queues.iter().cloned().collect();
+        let mut queues: Vec<_> = self.queues.iter().cloned().collect();
+        // The queues take turns, so that a refused one does not hold up the others.
+        let first = queues.partition_point(|queue| Some(queue) <= self.announced.as_ref());
+        queues.rotate_left(first);
         for queue in queues {
             let of_queue = self.servers.values().filter(|(of, _)| *of == queue);
             let sum = of_queue.fold(0_u32, |sum, (_, it)| sum.saturating_add(*it));
             // The state stores no more, and would have to be told again and again.
             let slots = if self.is_closing { 0 } else { sum.min(SLOTS_MAX) };
             if state.jobs().slots_of(&queue, life) != slots {
+                self.announced = Some(queue.clone());
                 return Some(Action::Serve { queue, slots });
             }
             if slots == 0 {
@@ -338,9 +345,9 @@ impl Dispatcher {
                 Action::Serve { queue, slots } => {
                     let jobs = self.jobs.clone();
                     self.announcing.spawn(async move {
-                        let step = JobStep::Serve { queue, slots };
+                        let step = JobStep::Serve { queue: queue.clone(), slots };
                         if let Err(error) = jobs.submit(step).await {
-                            warn!(%error, "could not tell the cluster yet which jobs this node runs");
+                            warn!(%queue, %error, "could not tell the cluster yet which jobs this node runs");
                             sleep(COMPARE_EVERY).await;
                         }
                     });

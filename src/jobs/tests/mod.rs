@@ -163,3 +163,14 @@ fn a_node_without_a_lease_starts_nothing_although_its_state_says_so() {
 
     assert_eq!(runs.look(&log.0, true), []);
 }
+
+#[test]
+fn a_queue_whose_name_is_refused_holds_up_no_other() {
+    let (log, mut runs) = served();
+    runs.serve(ServerId(3), "n".repeat(65).into(), 1);
+    runs.serve(ServerId(4), "reports".into(), 1);
+
+    let announced = [runs.announce(&log.0), runs.announce(&log.0)];
+
+    assert!(announced.contains(&Some(Action::Serve { queue: "reports".into(), slots: 1 })));
+}
