@@ -21,7 +21,7 @@ use super::{
     assigned::{AssignedJob, RunGuard},
 };
 use crate::lease::OwnLease;
-use crate::model::{BootEpoch, JobId, NodeId, RunToken};
+use crate::model::{BootEpoch, Format, JobId, NodeId, RunToken};
 use crate::state::{
     State,
     jobs::{JobRecord, JobStep, NodeLife, SLOTS_MAX},
@@ -289,7 +289,11 @@ impl Dispatcher {
                 let announcement = self.runs.announce(&state);
                 self.act(announcement);
             }
+            // Until the cluster knows that the slots are gone, it can give this node more jobs.
+            let may_get_jobs =
+                has_lease && state.format() >= Format::JOBS && !self.announcing.is_empty();
             if self.runs.is_closed()
+                && !may_get_jobs
                 && self.steps.is_empty()
                 && let Some(closed) = self.closed.take()
             {

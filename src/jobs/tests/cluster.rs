@@ -173,3 +173,15 @@ async fn the_end_of_the_lease_cancels_handlers_while_the_dispatcher_is_busy() {
         nodes.lease.lead_alone(1);
     }
 }
+
+#[tokio::test]
+async fn a_closed_node_has_no_slots_left() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let jobs = &nodes.jobs[&NODE];
+    let _server = jobs.serve("mail", 1);
+    until("it has a slot", || jobs.state().jobs().slots().count() == 1).await;
+
+    jobs.close(PATIENCE).await;
+
+    assert_eq!(jobs.state().jobs().slots().count(), 0);
+}
