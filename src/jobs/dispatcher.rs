@@ -171,7 +171,9 @@ impl LocalRuns {
             i64::from(*slots) - i64::try_from(busy).unwrap_or(i64::MAX)
         };
         let serving = self.servers.iter().filter(|(_, (of, _))| of == queue);
-        if self.is_closing { None } else { serving.max_by_key(free).map(|(id, _)| *id) }
+        // `max_by` counts nothing for a single worker, which is the usual case.
+        let freest = serving.max_by(|one, other| free(one).cmp(&free(other)));
+        freest.filter(|_| !self.is_closing).map(|(id, _)| *id)
     }
 
     /// What the cluster has to know of this node's workers, if it does not know it yet.
