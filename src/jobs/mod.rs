@@ -52,7 +52,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{Instant, sleep, sleep_until, timeout, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -207,11 +207,23 @@ impl Jobs {
                 JobOutcome::Refused(refusal) => refusal,
                 outcome => return Ok(outcome),
             };
-            let next = Instant::now() + RETRY_EVERY;
-            if !matches!(refusal, JobRefusal::Full { .. }) || next >= deadline {
+            let JobRefusal::Full { limit, more, .. } = refusal else { return Err(refusal.into()) };
+            // An attempt just before the deadline would end in doubt.
+            let last_attempt = deadline - self.within / 10;
+            if timeout_at(last_attempt, self.has_room(more, limit)).await.is_err() {
                 return Err(refusal.into());
             }
-            sleep_until(next).await;
+        }
+    }
+
+    /// Waits until `more` bytes fit below `limit`, as far as this node knows. A refused step is written to the log too,
+    /// so it is not repeated before that.
+    async fn has_room(&self, more: u64, limit: u64) {
+        loop {
+            sleep(RETRY_EVERY).await;
+            if self.state().jobs().bytes() + more <= limit {
+                return;
+            }
         }
     }
 
