@@ -62,7 +62,7 @@ use crate::model::{BootEpoch, Format, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::state::{
     Command, State,
-    jobs::{JobBatch, JobOutcome, JobStep, RunEnd},
+    jobs::{ERROR_BYTES_MAX, JobBatch, JobOutcome, JobStep, RunEnd},
 };
 use cron::CronSchedule;
 use dispatcher::{Dispatcher, Notice};
@@ -265,7 +265,11 @@ impl Jobs {
     /// [`JobsError::Refused`] if something that comes with the end was refused; the job then still runs.
     /// [`JobsError::Stopped`].
     pub async fn end(&self, id: JobId, run: RunToken, end: JobEnd) -> Result<bool, JobsError> {
-        let JobEnd { how, jobs, writes } = end;
+        let JobEnd { mut how, jobs, writes } = end;
+        if let RunEnd::Failed { error } | RunEnd::Again { error: Some(error), .. } = &mut how {
+            // No more is stored, and a very long error would not fit into a batch.
+            *error = Arc::from(&error[..error.floor_char_boundary(ERROR_BYTES_MAX)]);
+        }
         let ending = self.traffic.end(run, &how, self.state().jobs().get(id));
         let step = JobStep::End { job: id, run, how, jobs, writes };
         step.check()?;

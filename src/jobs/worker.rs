@@ -11,7 +11,10 @@ use tracing::{error, warn};
 use super::{AssignedJob, IntoJobEnd, JobEnd, JobError, JobRefusal, Jobs, JobsError, RunningJob};
 use crate::kv::Kv;
 use crate::model::{JobId, RunToken, panic_text};
-use crate::state::jobs::{JobRecord, RunEnd};
+use crate::state::{
+    jobs::{JobRecord, RunEnd},
+    kv::KvRefusal,
+};
 
 /// The first pause after a failed attempt. It doubles with each one: 12 attempts take 68 minutes, since Discord can be
 /// away for an hour.
@@ -97,7 +100,9 @@ impl Worker {
             Err(JobsError::Refused(refusal)) => refusal,
             Err(error) => return Err(error),
         };
-        let instead = if let JobRefusal::Full { .. } = refusal {
+        let instead = if let JobRefusal::Full { .. }
+        | JobRefusal::Write { refusal: KvRefusal::Full { .. }, .. } = refusal
+        {
             let after_ms = u64::try_from(ROOM_PAUSE.as_millis()).unwrap_or(u64::MAX);
             JobEnd::new(RunEnd::Again { after_ms, error: None })
         } else {
@@ -220,5 +225,32 @@ async fn handle(assigned: AssignedJob, worker: Worker, run: Arc<Run>, jobs: Jobs
             warn!(job = %id, %queue, "a job ended after it had been given to another node")
         }
         Err(error) => error!(job = %id, %queue, %error, "the end of a job was refused"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::jobs::{JobSpec, JobStatus};
+    use crate::model::UnixMillis;
+
+    #[test]
+    fn pauses_double_and_the_twelfth_attempt_is_the_last() {
+        let pause_seconds = |attempts| {
+            let job = JobRecord {
+                spec: Arc::new(JobSpec::new("mail".into(), "a".into(), Bytes::new())),
+                added_at: UnixMillis(0),
+                attempts,
+                losses: 0,
+                error: None,
+                status: JobStatus::Waiting { since_ms: 0 },
+            };
+            let end = Worker::default().after_failure(&job, "no", 0.5);
+            if let RunEnd::Again { after_ms, .. } = end { Some(after_ms / 1_000) } else { None }
+        };
+
+        assert_eq!([0, 1, 10, 11].map(pause_seconds), [Some(2), Some(4), Some(2_048), None]);
     }
 }

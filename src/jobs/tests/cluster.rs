@@ -185,3 +185,18 @@ async fn a_closed_node_has_no_slots_left() {
 
     assert_eq!(jobs.state().jobs().slots().count(), 0);
 }
+
+#[tokio::test]
+async fn a_job_fails_with_the_beginning_of_an_error_that_is_longer_than_a_batch() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let jobs = &nodes.jobs[&NODE];
+    let mut server = jobs.serve("mail", 1);
+    jobs.queue("mail").add("a", &()).await.unwrap();
+    let assigned = next_job(&mut server).await;
+
+    let failed = JobEnd::new(RunEnd::Failed { error: "€".repeat(50_000).into() });
+    jobs.end(assigned.id, assigned.run, failed).await.unwrap();
+
+    let error = jobs.queue("mail").get(assigned.id).unwrap().error.unwrap();
+    assert_eq!(error.to_string(), "€".repeat(85));
+}
