@@ -114,8 +114,10 @@ pub(super) async fn run(raft: RaftHandle, clock: Arc<dyn ClusterClock>) {
         let steps = clock.now().map(|now| calendar.due(state.jobs(), now)).unwrap_or_default();
         if !steps.is_empty() {
             let batch = JobBatch { steps, ..JobBatch::default() };
-            if let Err(error) = raft.propose_in(term, Command::Jobs(batch)).await {
-                debug!(%error, "could not start jobs at their time yet");
+            match raft.propose_in(term, Command::Jobs(batch)).await {
+                // More may be due than fits into one batch.
+                Ok(_) => continue,
+                Err(error) => debug!(%error, "could not start jobs at their time yet"),
             }
         }
         sleep(LOOK_EVERY).await;
