@@ -16,6 +16,9 @@ use crate::state::{
 /// How often the leader looks whether a time has come: jobs start at most this much late.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
+/// How often each node reads the cluster's clock, whether or not a date is waiting.
+const READ_CLOCK_EVERY: Duration = Duration::from_secs(1);
+
 /// The time of day, as most nodes of the cluster see it.
 pub trait ClusterClock: fmt::Debug + Send + Sync {
     /// The time. `None` while too few other clocks are known. It must not be early because one clock is wrong.
@@ -92,6 +95,14 @@ impl Planned {
 /// When a schedule adds its next job.
 pub(crate) fn next_time(schedule: &Schedule) -> Option<UnixMillis> {
     CronSchedule::parse(&schedule.pattern, &schedule.zone).ok()?.next(schedule.last)
+}
+
+/// Reads the clock until this is dropped. The clock notices that the machine's time was set by comparing two readings.
+pub(super) async fn watch_clock(clock: Arc<dyn ClusterClock>) {
+    loop {
+        clock.now();
+        sleep(READ_CLOCK_EVERY).await;
+    }
 }
 
 /// Runs until Raft stops.

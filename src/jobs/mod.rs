@@ -58,7 +58,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::batcher::{BatchQueue, DueWork};
 use crate::lease::OwnLease;
-use crate::model::{BootEpoch, Format, UnixMillis};
+use crate::model::{BootEpoch, Format};
 use crate::raft::RaftHandle;
 use crate::state::{
     Command, State,
@@ -133,6 +133,7 @@ impl Jobs {
                 batcher.run(),
                 dispatcher.run(lease),
                 DUE.run(raft.clone()),
+                calendar::watch_clock(Arc::clone(&clock)),
                 calendar::run(raft, clock),
             )
         });
@@ -249,12 +250,22 @@ impl Jobs {
         pattern: &str,
         zone: &str,
     ) -> Result<(), JobsError> {
-        let from = self.clock.now().unwrap_or_else(UnixMillis::now);
-        if CronSchedule::parse(pattern, zone)?.next(from).is_none() {
+        let cron = CronSchedule::parse(pattern, zone)?;
+        let deadline = Instant::now() + self.within;
+        // By this machine's clock alone, the schedule could fire for a time in the past, or skip one.
+        let from = loop {
+            match self.clock.now() {
+                Some(now) => break now,
+                None if Instant::now() >= deadline => return Err(JobsError::Unavailable),
+                None => sleep(RETRY_EVERY).await,
+            }
+        };
+        if cron.next(from).is_none() {
             return Err(ScheduleError::Never(pattern.to_owned()).into());
         }
         let (pattern, zone) = (pattern.into(), zone.into());
-        self.submit(JobStep::Schedule { spec, pattern, zone, from }).await.map(drop)
+        let jobs = self.within(deadline.saturating_duration_since(Instant::now()));
+        jobs.submit(JobStep::Schedule { spec, pattern, zone, from }).await.map(drop)
     }
 
     /// Reports how a run has ended, and returns once that is known. Returns false if the run was over already: then

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 
 use super::*;
 use crate::lease::{Clock, Timing};
+use crate::model::UnixMillis;
 use crate::raft::{
     ProposeError,
     tests::cluster::{Cluster, until},
@@ -199,4 +200,14 @@ async fn a_job_fails_with_the_beginning_of_an_error_that_is_longer_than_a_batch(
 
     let error = jobs.queue("mail").get(assigned.id).unwrap().error.unwrap();
     assert_eq!(error.to_string(), "€".repeat(85));
+}
+
+#[tokio::test]
+async fn no_schedule_is_set_while_the_clusters_time_is_unknown() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let queue = nodes.jobs[&NODE].within(Duration::from_millis(50)).queue("mail");
+
+    let set = queue.schedule("digest", "0 9 * * *", "UTC", &()).await;
+
+    assert!(matches!(set, Err(JobsError::Unavailable)), "{set:?}");
 }
