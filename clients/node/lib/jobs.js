@@ -35,7 +35,7 @@ export class Queue {
   async addBulk(jobs) {
     const add = { jobs: jobs.map(({ name, data, opts }) => toAdd(this.#name, name, data, opts)) };
     // With keys, the same jobs are not added twice.
-    const repeats = add.jobs.every(({ once }) => once !== undefined);
+    const repeats = add.jobs.every(({ once }) => typeof once === "string");
     return (await this.#connection.ask({ type: "jobs", ask: { add } }, { repeats })).data;
   }
 
@@ -85,7 +85,8 @@ class JobEnd {
 class Again {
   /** @param {number} afterMs */
   constructor(afterMs) {
-    this.frame = { type: "failed", afterMs };
+    // The node takes whole milliseconds, but Discord's `retry_after` has fractions.
+    this.frame = { type: "failed", afterMs: Math.max(0, Math.ceil(afterMs)) };
   }
 }
 
@@ -213,7 +214,9 @@ export class Workers {
       try {
         return void (await this.#connection.ask(frame, { repeats: true }));
       } catch (error) {
-        const { code, message } = /** @type {ApoloError} */ (error);
+        const { message } = /** @type {Error} */ (error);
+        // Other errors come from data that JSON can't express, such as a BigInt.
+        const code = error instanceof ApoloError ? error.code : "malformed";
         if (code === "overloaded") {
           await sleep(BUSY_MS);
         } else if (frame.type === "done" && (code === "malformed" || code === "tooLarge")) {

@@ -260,7 +260,7 @@ class Workers:
             if isinstance(returned, JobEnd):
                 end = {"type": "done", "writes": returned._writes, "jobs": returned._jobs}
             elif isinstance(returned, Again):
-                end = {"type": "failed", "afterMs": millis(returned.delay)}
+                end = {"type": "failed", "afterMs": millis(max(0.0, returned.delay))}
         except asyncio.CancelledError:
             end = {"type": "failed", "error": "the handler was cancelled"}
         except Exception as error:
