@@ -134,7 +134,8 @@ impl Test {
             }
             Fault::Restart => {
                 self.cluster.stop(nth).await?;
-                self.ends(nth, killed);
+                // An orderly stop waits for the handlers, so it is no reason to run a job again.
+                self.disturbed[nth].push(Vec::new());
                 self.cluster.nodes.start(nth)?;
             }
             Fault::Freeze => {

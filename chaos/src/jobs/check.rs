@@ -12,7 +12,7 @@ const ENDING_MS: u64 = 3_000;
 pub struct JobLife {
     /// What it recorded.
     pub records: Vec<JobRecord>,
-    /// When it was killed, stopped, frozen or cut off.
+    /// When it was killed, frozen or cut off.
     pub disturbed: Vec<Disturbance>,
 }
 
