@@ -2,14 +2,14 @@
 
 use apolo::{
     Token,
-    http::{JobAdded, JobRow, JobState, QueuesView},
+    http::{JobAdded, JobRow, JobState, QueuesView, RaftRole},
     jobs::{JobEnd, Jobs},
     state::jobs::RunEnd,
 };
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::support::{Cluster, DEADLINE, said};
+use super::support::{Cluster, DEADLINE, said, with_role};
 
 const SHARDS: u32 = 2;
 
@@ -121,4 +121,23 @@ async fn a_script_adds_all_jobs_or_none_over_http() {
     let ids: Vec<_> = rows.as_array().expect("a list").iter().map(|row| &row["id"]).collect();
     assert_eq!(ids, [&json!(added[0].id), &json!(added[1].id)]);
     assert_eq!(rows[0]["data"], json!({"user": 1}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_stops_returns_a_long_job_without_a_loss() {
+    let mut cluster = Cluster::of(3, SHARDS).await;
+    let leader = cluster.index_of(&with_role(&cluster.whole(3).await, RaftRole::Leader)[0]);
+    let follower = (leader + 1) % 3;
+    let [staying, stopping] = [leader, follower]
+        .map(|nth| cluster.places[nth].jobs.clone().expect("it has started").within(DEADLINE));
+    let mut first = stopping.serve("mail", 1);
+    staying.queue("mail").add("a", &()).await.expect("it is added");
+    let held = timeout(DEADLINE, first.next()).await.expect("it comes").expect("a job");
+    let mut second = staying.serve("mail", 1);
+
+    // The node waits for the job for longer than a lease lasts.
+    cluster.stop(follower).await;
+
+    let again = timeout(DEADLINE, second.next()).await.expect("it comes").expect("a job");
+    assert_eq!((again.id, again.job.attempts, again.job.losses), (held.id, 0, 0));
 }
