@@ -107,6 +107,9 @@ const FATAL_MAX: usize = 16;
 /// How long closing the connections and the last commit may take after the handlers have finished.
 const STOP_MARGIN: Duration = Duration::from_secs(1);
 
+/// How long jobs may take to finish. After that, they are returned, and start on another node.
+const JOBS_WITHIN: Duration = Duration::from_secs(8);
+
 /// What an agent needs.
 #[derive(Debug)]
 pub struct AgentOptions {
@@ -251,7 +254,8 @@ impl Agent {
                 }
             }
         }
-        self.stop().await;
+        let jobs = self.options.jobs.clone();
+        tokio::join!(self.stop(), jobs.close(JOBS_WITHIN));
         // The lease is renewed up to here, because handlers may only finish while the node may run shards.
         kept.cancel();
         let _ = lease_renewer.await;

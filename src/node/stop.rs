@@ -16,9 +16,6 @@ use crate::kubernetes::Pod;
 /// How long the agent may take to stop. After that, its tasks are dropped.
 const STOP_WITHIN: Duration = Duration::from_millis(9_500);
 
-/// How long jobs may take to finish. After that, they are returned, and start on another node.
-const JOBS_WITHIN: Duration = Duration::from_secs(8);
-
 /// How long handlers of messages from other shards may take to finish. Then senders that have lost their connection
 /// have the same time to ask again for an answer.
 const MESSAGES_WITHIN: Duration = Duration::from_millis(250);
@@ -120,9 +117,7 @@ impl Node {
         // 1. Stop the shards and the jobs.
         self.draining.cancel();
         self.stop.agent.cancel();
-        let (stopped, ()) =
-            tokio::join!(timeout(STOP_WITHIN, self.agent), self.jobs.close(JOBS_WITHIN));
-        if stopped.is_err() {
+        if timeout(STOP_WITHIN, self.agent).await.is_err() {
             warn!("the shards did not stop in time");
             self.member.lease.end();
         }
