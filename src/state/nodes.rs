@@ -6,7 +6,7 @@ use super::{
     Assignment, CommandRefusal, GONE_MAX, Lead, NodeLoss, NodePresence, NodeRecord, Outcome, Shard,
     ShardMove, ShardReport, State,
 };
-use crate::model::{BootEpoch, Epoch, LogIndex, NodeId};
+use crate::model::{BootEpoch, Epoch, Format, LogIndex, NodeId};
 
 /// More sessions than a shard begins between two messages to one of its voters.
 const SESSIONS_LEAP: u64 = 1 << 20;
@@ -164,7 +164,10 @@ impl State {
         self.generation += 1;
         self.lead = None;
         self.kv.leap();
-        self.jobs.leap();
+        // An older format can only be written with an empty job queue.
+        if self.format >= Format::JOBS {
+            self.jobs.leap();
+        }
         self.note_sessions(SESSIONS_LEAP);
         for shard in self.shards.values_mut().filter(|shard| !shard.is_owned_by(survivor)) {
             shard.lose_owner();

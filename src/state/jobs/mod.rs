@@ -194,11 +194,8 @@ impl JobsState {
     }
 
     /// Leaves out as many ids and tokens as those may have been given that a recovery forgets.
-    pub(super) fn leap(&mut self) {
-        // A format without jobs can only be written while this is empty.
-        if *self != Self::default() {
-            self.last += LEAP;
-        }
+    pub(super) const fn leap(&mut self) {
+        self.last += LEAP;
     }
 
     /// Forgets a node that never comes back.
