@@ -157,3 +157,29 @@ async fn a_node_whose_clock_is_days_off_says_so_and_joins_once_it_is_right() {
         late.says_no_more("the clock of").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_whose_clock_is_an_hour_ahead_starts_no_job_early() {
+    let Some(library) = library() else { return };
+    let machines = Machines::new(library, 3).await;
+    // The first node founds the cluster, so it usually leads.
+    let nodes =
+        [(0, "+1h"), (1, "+0"), (2, "+0")].map(|(nth, ahead)| machines.start(nth, 3, ahead));
+    nodes[1].says("is a member").await;
+    let jobs = |words: &[&str]| {
+        let mut jobs = Command::new(env!("CARGO_BIN_EXE_apolo"));
+        jobs.arg("jobs").args(words).arg("--data-dir").arg(&nodes[1].data_dir).env_clear();
+        jobs.output().expect("the binary was built")
+    };
+    let has = |state: &str, name: &str| said(&jobs(&["list", "--state", state])).contains(name);
+
+    for (name, minutes) in [("upcoming", 30), ("overdue", -30)] {
+        let at = i64::try_from(UnixMillis::now().0).expect("it fits") + minutes * 60_000;
+        let at = jiff::Timestamp::from_millisecond(at).expect("a time").to_string();
+        let add = ["add", "mail", name, "--once", name, "--at", at.as_str()];
+        until("it is added", || jobs(&add).status.success()).await;
+    }
+    until("the leader has looked at both", || has("waiting", "overdue")).await;
+
+    assert!(has("delayed", "upcoming"));
+}
