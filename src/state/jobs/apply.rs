@@ -14,7 +14,7 @@ use crate::{
     model::{JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis},
     state::{
         NodeRecord, Shard,
-        kv::{KvBatch, KvOperation, KvOutcome, KvState},
+        kv::{KvOperation, KvState},
     },
 };
 
@@ -176,11 +176,9 @@ impl JobsState {
         }
         if !writes.is_empty() {
             let mut kv = cluster.kv.clone();
-            let outcomes = kv.apply(KvBatch { sent: None, now_ms: now.ms, ops: writes });
-            for (nth, outcome) in outcomes.into_iter().enumerate() {
-                if let KvOutcome::Refused(refusal) = outcome {
-                    return Err(JobRefusal::Write { nth, refusal });
-                }
+            // Not as a batch, which would expire keys again for each step of the entry.
+            for (nth, write) in writes.into_iter().enumerate() {
+                kv.act(write).map_err(|refusal| JobRefusal::Write { nth, refusal })?;
             }
             *cluster.kv = kv;
         }

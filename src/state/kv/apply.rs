@@ -51,7 +51,8 @@ impl KvState {
         }
     }
 
-    fn act(&mut self, op: KvOperation) -> Done {
+    /// Applies one operation at the current logical time. Only its own key can expire.
+    pub(in crate::state) fn act(&mut self, op: KvOperation) -> Done {
         op.check()?;
         if self.table.get(op.path()).is_some_and(|entry| entry.is_over(self.now_ms)) {
             self.remove(op.path(), KeyChange::Expired);

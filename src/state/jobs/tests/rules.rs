@@ -1,6 +1,7 @@
 //! Tests of rules that meet: several queues or nodes, changed limits, and keys with events or schedules.
 
 use super::*;
+use crate::state::kv::EXPIRED_MAX;
 
 fn job_of(spec: JobSpec) -> NewJob {
     NewJob { spec: spec.into(), start: JobStart::default(), event: None }
@@ -115,4 +116,23 @@ fn the_oldest_failed_jobs_make_room_also_when_no_other_batch_follows() {
 
     assert!(rig.jobs.failed_bytes() <= FAILED_BYTES_MAX);
     assert_eq!((rig.status(JobId(1)), rig.jobs.next_due(&rig.nodes)), (None, None));
+}
+
+#[test]
+fn an_entry_expires_keys_once_although_several_steps_write() {
+    let mut rig = Rig::new();
+    let count = |nth: usize, ttl_ms| {
+        let path = KeyPath::new("default", format!("k{nth:05}").as_str());
+        KvOperation::Increment { path, by: 1, ttl_ms }
+    };
+    for nth in 0..EXPIRED_MAX + 10 {
+        rig.kv.act(count(nth, Some(1_000))).unwrap();
+    }
+    let before = rig.kv.revision();
+    let step = JobStep::Add { jobs: vec![job("a")], writes: vec![count(0, None)] };
+
+    rig.at(2_000, vec![step; 3]);
+
+    assert_eq!(rig.kv.revision() - before, EXPIRED_MAX as u64 + 3);
+    assert_eq!(rig.kv.next_due(), Some(1_000), "the rest is left to the next entry");
 }
