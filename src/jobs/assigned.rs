@@ -8,7 +8,7 @@ use std::sync::{
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::dispatcher::{Notice, ServerId};
+use super::dispatcher::{DispatcherNotice, ServerId};
 use crate::model::{JobId, RunToken};
 use crate::state::jobs::JobRecord;
 
@@ -41,12 +41,12 @@ impl AssignedJob {
 #[derive(Debug)]
 pub(super) struct RunGuard {
     pub(super) run: RunToken,
-    pub(super) notices: mpsc::UnboundedSender<Notice>,
+    pub(super) notices: mpsc::UnboundedSender<DispatcherNotice>,
 }
 
 impl Drop for RunGuard {
     fn drop(&mut self) {
-        let _ = self.notices.send(Notice::Ended(self.run));
+        let _ = self.notices.send(DispatcherNotice::Ended(self.run));
     }
 }
 
@@ -55,7 +55,7 @@ impl Drop for RunGuard {
 pub struct JobServer {
     id: ServerId,
     queue: Arc<str>,
-    notices: mpsc::UnboundedSender<Notice>,
+    notices: mpsc::UnboundedSender<DispatcherNotice>,
     jobs: mpsc::UnboundedReceiver<AssignedJob>,
 }
 
@@ -63,11 +63,15 @@ pub struct JobServer {
 static LAST: AtomicU64 = AtomicU64::new(0);
 
 impl JobServer {
-    pub(super) fn new(notices: mpsc::UnboundedSender<Notice>, queue: Arc<str>, slots: u32) -> Self {
+    pub(super) fn new(
+        notices: mpsc::UnboundedSender<DispatcherNotice>,
+        queue: Arc<str>,
+        slots: u32,
+    ) -> Self {
         let id = ServerId(LAST.fetch_add(1, Ordering::Relaxed));
         // Bounded by the slots: the state gives the node no more jobs.
         let (sink, jobs) = mpsc::unbounded_channel();
-        let _ = notices.send(Notice::Serve { id, queue: queue.clone(), slots, sink });
+        let _ = notices.send(DispatcherNotice::Serve { id, queue: queue.clone(), slots, sink });
         Self { id, queue, notices, jobs }
     }
 
@@ -79,7 +83,7 @@ impl JobServer {
 
     /// Changes how many jobs it runs at once.
     pub fn set_slots(&self, slots: u32) {
-        let _ = self.notices.send(Notice::Slots { id: self.id, slots });
+        let _ = self.notices.send(DispatcherNotice::Slots { id: self.id, slots });
     }
 
     /// Waits for the next job. Returns `None` after the node has stopped. You may drop the future without losing a job.
@@ -90,6 +94,6 @@ impl JobServer {
 
 impl Drop for JobServer {
     fn drop(&mut self) {
-        let _ = self.notices.send(Notice::Gone(self.id));
+        let _ = self.notices.send(DispatcherNotice::Gone(self.id));
     }
 }

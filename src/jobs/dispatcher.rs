@@ -37,7 +37,7 @@ pub(super) struct ServerId(pub(super) u64);
 
 /// What workers tell the dispatcher.
 #[derive(Debug)]
-pub(super) enum Notice {
+pub(super) enum DispatcherNotice {
     /// A worker runs jobs of a queue.
     Serve { id: ServerId, queue: Arc<str>, slots: u32, sink: mpsc::UnboundedSender<AssignedJob> },
     /// It runs more or fewer at once.
@@ -54,7 +54,7 @@ pub(super) enum Notice {
 
 /// What the dispatcher is to do.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) enum Action {
+pub(super) enum DispatcherAction {
     /// Give a job to a worker.
     Start { server: ServerId, run: RunToken, id: JobId, job: JobRecord },
     /// Cancel a run: its job was removed, or given to another node.
@@ -127,9 +127,9 @@ impl LocalRuns {
     }
 
     /// Returns the jobs of all runs.
-    pub(super) fn give_back(&mut self) -> Vec<Action> {
+    pub(super) fn give_back(&mut self) -> Vec<DispatcherAction> {
         let runs = std::mem::take(&mut self.runs).into_iter();
-        runs.map(|(run, (id, _))| Action::GiveBack { id, run }).collect()
+        runs.map(|(run, (id, _))| DispatcherAction::GiveBack { id, run }).collect()
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -138,7 +138,7 @@ impl LocalRuns {
 
     /// Looks for new jobs in the state. Without a lease, the state may be old: a process that was frozen would start jobs
     /// that other nodes have done in the meantime.
-    pub(super) fn look(&mut self, state: &State, has_lease: bool) -> Vec<Action> {
+    pub(super) fn look(&mut self, state: &State, has_lease: bool) -> Vec<DispatcherAction> {
         let mut actions = Vec::new();
         if !has_lease {
             return actions;
@@ -146,7 +146,8 @@ impl LocalRuns {
         let life = NodeLife::current(self.node, state.nodes()).filter(|it| it.boot == self.boot);
         if life != self.life {
             // The jobs of the earlier life start elsewhere.
-            actions.extend(std::mem::take(&mut self.runs).into_keys().map(Action::Cancel));
+            actions
+                .extend(std::mem::take(&mut self.runs).into_keys().map(DispatcherAction::Cancel));
             (self.life, self.seen) = (life, RunToken(0));
         }
         let Some(life) = life else { return actions };
@@ -156,9 +157,9 @@ impl LocalRuns {
             match self.freest(&job.spec.queue) {
                 Some(server) => {
                     self.runs.insert(run, (id, server));
-                    actions.push(Action::Start { server, run, id, job: job.clone() });
+                    actions.push(DispatcherAction::Start { server, run, id, job: job.clone() });
                 }
-                None => actions.push(Action::GiveBack { id, run }),
+                None => actions.push(DispatcherAction::GiveBack { id, run }),
             }
         }
         actions
@@ -177,7 +178,7 @@ impl LocalRuns {
     }
 
     /// What the cluster has to know of this node's workers, if it does not know it yet.
-    pub(super) fn announce(&mut self, state: &State) -> Option<Action> {
+    pub(super) fn announce(&mut self, state: &State) -> Option<DispatcherAction> {
         let life = self.life?;
         let mut queues: Vec<_> = self.queues.iter().cloned().collect();
         // The queues take turns, so that a refused one does not hold up the others.
@@ -190,7 +191,7 @@ impl LocalRuns {
             let slots = if self.is_closing { 0 } else { sum.min(SLOTS_MAX) };
             if state.jobs().slots_of(&queue, life) != slots {
                 self.announced = Some(queue.clone());
-                return Some(Action::Serve { queue, slots });
+                return Some(DispatcherAction::Serve { queue, slots });
             }
             if slots == 0 {
                 self.queues.remove(&queue);
@@ -201,7 +202,7 @@ impl LocalRuns {
 
     /// Compares the runs with the state: those that are over there are cancelled here, and those that no worker has are
     /// returned. The latter must be missing twice, since this node may not have applied yet that a run has ended.
-    pub(super) fn compare(&mut self, state: &State) -> Vec<Action> {
+    pub(super) fn compare(&mut self, state: &State) -> Vec<DispatcherAction> {
         let is_over = |(run, (id, _)): &(&RunToken, &(JobId, ServerId))| {
             state.jobs().current(*id, **run).is_none()
         };
@@ -209,14 +210,14 @@ impl LocalRuns {
         for run in &over {
             self.runs.remove(run);
         }
-        let cancelled = over.into_iter().map(Action::Cancel);
+        let cancelled = over.into_iter().map(DispatcherAction::Cancel);
         let assigned = self.life.into_iter().flat_map(|it| state.jobs().runs_on(it, RunToken(0)));
         let lost = assigned.filter(|(run, _)| *run <= self.seen && !self.runs.contains_key(run));
         let lost: Vec<_> = lost.collect();
         let before =
             std::mem::replace(&mut self.missing, lost.iter().map(|(run, _)| *run).collect());
         let lost = lost.into_iter().filter(|(run, _)| before.contains(run));
-        cancelled.chain(lost.map(|(run, id)| Action::GiveBack { id, run })).collect()
+        cancelled.chain(lost.map(|(run, id)| DispatcherAction::GiveBack { id, run })).collect()
     }
 }
 
@@ -224,7 +225,7 @@ impl LocalRuns {
 pub(super) struct Dispatcher {
     jobs: Jobs,
     runs: LocalRuns,
-    inbox: mpsc::UnboundedReceiver<Notice>,
+    inbox: mpsc::UnboundedReceiver<DispatcherNotice>,
     sinks: BTreeMap<ServerId, mpsc::UnboundedSender<AssignedJob>>,
     cancels: BTreeMap<RunToken, CancellationToken>,
     closed: Option<oneshot::Sender<()>>,
@@ -239,7 +240,7 @@ impl Dispatcher {
         node: NodeId,
         boot: BootEpoch,
         jobs: Jobs,
-        inbox: mpsc::UnboundedReceiver<Notice>,
+        inbox: mpsc::UnboundedReceiver<DispatcherNotice>,
     ) -> Self {
         Self {
             jobs,
@@ -304,43 +305,45 @@ impl Dispatcher {
         }
     }
 
-    fn note(&mut self, notice: Notice) {
+    fn note(&mut self, notice: DispatcherNotice) {
         match notice {
-            Notice::Serve { id, queue, slots, sink } => {
+            DispatcherNotice::Serve { id, queue, slots, sink } => {
                 self.sinks.insert(id, sink);
                 self.runs.serve(id, queue, slots);
             }
-            Notice::Slots { id, slots } => self.runs.set_slots(id, slots),
-            Notice::Gone(id) => {
+            DispatcherNotice::Slots { id, slots } => self.runs.set_slots(id, slots),
+            DispatcherNotice::Gone(id) => {
                 self.sinks.remove(&id);
                 self.runs.remove(id);
             }
-            Notice::Ended(run) => {
+            DispatcherNotice::Ended(run) => {
                 self.cancels.remove(&run);
                 self.runs.end(run);
                 self.jobs.traffic.forget(run);
             }
-            Notice::Close(closed) => {
+            DispatcherNotice::Close(closed) => {
                 self.closed = Some(closed);
                 self.runs.close();
             }
-            Notice::GiveBack => {
+            DispatcherNotice::GiveBack => {
                 let actions = self.runs.give_back();
                 self.act(actions);
             }
         }
     }
 
-    fn act(&mut self, actions: impl IntoIterator<Item = Action>) {
+    fn act(&mut self, actions: impl IntoIterator<Item = DispatcherAction>) {
         for action in actions {
             match action {
-                Action::Start { server, run, id, job } => self.start(server, run, id, job),
-                Action::Cancel(run) => {
+                DispatcherAction::Start { server, run, id, job } => {
+                    self.start(server, run, id, job)
+                }
+                DispatcherAction::Cancel(run) => {
                     if let Some(cancelled) = self.cancels.remove(&run) {
                         cancelled.cancel();
                     }
                 }
-                Action::GiveBack { id, run } => {
+                DispatcherAction::GiveBack { id, run } => {
                     let (jobs, cancelled) = (self.jobs.clone(), self.cancels.remove(&run));
                     self.steps.spawn(async move {
                         jobs.give_back(id, run).await;
@@ -348,7 +351,7 @@ impl Dispatcher {
                         cancelled.iter().for_each(CancellationToken::cancel);
                     });
                 }
-                Action::Serve { queue, slots } => {
+                DispatcherAction::Serve { queue, slots } => {
                     let jobs = self.jobs.clone();
                     self.announcing.spawn(async move {
                         let step = JobStep::Serve { queue: queue.clone(), slots };

@@ -65,7 +65,7 @@ use crate::state::{
     jobs::{ERROR_BYTES_MAX, JobBatch, JobOutcome, JobStep, RunEnd},
 };
 use cron::CronSchedule;
-use dispatcher::{Dispatcher, Notice};
+use dispatcher::{Dispatcher, DispatcherNotice};
 use traffic::Traffic;
 
 /// The most steps that wait on one node: a few batches. At most 24 MiB of the longest.
@@ -108,7 +108,7 @@ pub struct Options {
 pub struct Jobs {
     steps: BatchQueue<JobStep>,
     states: watch::Receiver<Arc<State>>,
-    notices: mpsc::UnboundedSender<Notice>,
+    notices: mpsc::UnboundedSender<DispatcherNotice>,
     traffic: Traffic,
     clock: Arc<dyn ClusterClock>,
     within: Duration,
@@ -186,9 +186,9 @@ impl Jobs {
     /// other nodes can run it.
     pub async fn close(&self, within: Duration) {
         let (closed, mut is_closed) = oneshot::channel();
-        let _ = self.notices.send(Notice::Close(closed));
+        let _ = self.notices.send(DispatcherNotice::Close(closed));
         if timeout(within, &mut is_closed).await.is_err() {
-            let _ = self.notices.send(Notice::GiveBack);
+            let _ = self.notices.send(DispatcherNotice::GiveBack);
             let _ = timeout(RETURN_WITHIN, is_closed).await;
         }
     }

@@ -5,7 +5,7 @@ mod cluster;
 use bytes::Bytes;
 
 use super::{
-    dispatcher::{Action, LocalRuns, ServerId},
+    dispatcher::{DispatcherAction, LocalRuns, ServerId},
     *,
 };
 use crate::model::{ClusterId, LogIndex, NodeId};
@@ -48,7 +48,7 @@ fn served() -> (Log, LocalRuns) {
     runs.serve(ServerId(1), "mail".into(), 2);
     runs.serve(ServerId(2), "mail".into(), 1);
     assert_eq!(runs.look(&log.0, true), []);
-    let Some(Action::Serve { queue, slots: 3 }) = runs.announce(&log.0) else {
+    let Some(DispatcherAction::Serve { queue, slots: 3 }) = runs.announce(&log.0) else {
         panic!("the cluster has to know of three slots");
     };
     log.step(JobStep::Serve { queue, slots: 3 });
@@ -56,9 +56,9 @@ fn served() -> (Log, LocalRuns) {
     (log, runs)
 }
 
-fn started(actions: &[Action]) -> Vec<(ServerId, RunToken)> {
+fn started(actions: &[DispatcherAction]) -> Vec<(ServerId, RunToken)> {
     let started = actions.iter().map(|action| match action {
-        Action::Start { server, run, .. } => (*server, *run),
+        DispatcherAction::Start { server, run, .. } => (*server, *run),
         other => panic!("{other:?}"),
     });
     started.collect()
@@ -81,7 +81,9 @@ fn jobs_go_to_the_worker_with_the_most_free_slots_and_each_starts_once() {
 fn a_worker_that_had_no_slots_for_a_while_gets_jobs_again() {
     let (mut log, mut runs) = served();
     let mut announce = |runs: &mut LocalRuns| {
-        let Some(Action::Serve { queue, slots }) = runs.announce(&log.0) else { return None };
+        let Some(DispatcherAction::Serve { queue, slots }) = runs.announce(&log.0) else {
+            return None;
+        };
         log.step(JobStep::Serve { queue, slots });
         assert_eq!(runs.announce(&log.0), None);
         Some(slots)
@@ -105,12 +107,15 @@ fn a_loss_of_the_node_cancels_its_runs_and_it_serves_again_when_it_is_back() {
 
     let loss = NodeLoss { node: NODE, boot: BOOT, losses: 0 };
     log.apply(Command::LoseNode { loss, reports: vec![], moves: vec![] });
-    assert_eq!(runs.look(&log.0, true), [Action::Cancel(run)]);
+    assert_eq!(runs.look(&log.0, true), [DispatcherAction::Cancel(run)]);
     assert_eq!(runs.announce(&log.0), None, "a lost node gets no jobs");
     log.apply(Command::ReturnNode(NodeLoss { losses: 1, ..loss }));
 
     assert_eq!(runs.look(&log.0, true), []);
-    assert_eq!(runs.announce(&log.0), Some(Action::Serve { queue: "mail".into(), slots: 3 }));
+    assert_eq!(
+        runs.announce(&log.0),
+        Some(DispatcherAction::Serve { queue: "mail".into(), slots: 3 })
+    );
 }
 
 #[test]
@@ -124,8 +129,8 @@ fn a_removed_job_is_cancelled_and_one_without_a_worker_is_returned() {
 
     runs.end(started[1].1);
     log.step(JobStep::Remove(vec![removed]));
-    assert_eq!(runs.compare(&log.0), [Action::Cancel(started[0].1)]);
-    let give_back = Action::GiveBack { id: dropped, run: started[1].1 };
+    assert_eq!(runs.compare(&log.0), [DispatcherAction::Cancel(started[0].1)]);
+    let give_back = DispatcherAction::GiveBack { id: dropped, run: started[1].1 };
     assert_eq!(runs.compare(&log.0), [give_back], "its end may have been on its way before");
 }
 
@@ -141,12 +146,15 @@ fn a_node_that_stops_takes_no_more_jobs_and_returns_the_rest() {
 
     runs.close();
     assert!(!runs.is_closed());
-    assert_eq!(runs.announce(&log.0), Some(Action::Serve { queue: "mail".into(), slots: 0 }));
+    assert_eq!(
+        runs.announce(&log.0),
+        Some(DispatcherAction::Serve { queue: "mail".into(), slots: 0 })
+    );
     log.add();
-    assert!(matches!(runs.look(&log.0, true)[..], [Action::GiveBack { .. }]));
+    assert!(matches!(runs.look(&log.0, true)[..], [DispatcherAction::GiveBack { .. }]));
     let actions = runs.give_back();
 
-    assert!(matches!(actions[..], [Action::GiveBack { run: back, .. }] if back == run));
+    assert!(matches!(actions[..], [DispatcherAction::GiveBack { run: back, .. }] if back == run));
     assert!(runs.is_closed());
 }
 
@@ -172,5 +180,7 @@ fn a_queue_whose_name_is_refused_holds_up_no_other() {
 
     let announced = [runs.announce(&log.0), runs.announce(&log.0)];
 
-    assert!(announced.contains(&Some(Action::Serve { queue: "reports".into(), slots: 1 })));
+    assert!(
+        announced.contains(&Some(DispatcherAction::Serve { queue: "reports".into(), slots: 1 }))
+    );
 }
