@@ -108,7 +108,7 @@ const FATAL_MAX: usize = 16;
 const STOP_MARGIN: Duration = Duration::from_secs(1);
 
 /// How long jobs may take to finish. After that, they are returned, and start on another node.
-const JOBS_WITHIN: Duration = Duration::from_secs(8);
+pub(crate) const JOBS_WITHIN: Duration = Duration::from_secs(8);
 
 /// What an agent needs.
 #[derive(Debug)]

@@ -50,6 +50,8 @@ pub(super) enum DispatcherNotice {
     Close(oneshot::Sender<()>),
     /// The node can't wait any longer for the runs to end.
     GiveBack,
+    /// The node does not stop after all.
+    Reopen,
 }
 
 /// What the dispatcher is to do.
@@ -124,6 +126,12 @@ impl LocalRuns {
     /// Accepts no more jobs.
     pub(super) const fn close(&mut self) {
         self.is_closing = true;
+    }
+
+    /// Accepts jobs again.
+    pub(super) fn reopen(&mut self) {
+        self.is_closing = false;
+        self.queues.extend(self.servers.values().map(|(queue, _)| queue.clone()));
     }
 
     /// Returns the jobs of all runs.
@@ -325,6 +333,7 @@ impl Dispatcher {
                 self.closed = Some(closed);
                 self.runs.close();
             }
+            DispatcherNotice::Reopen => self.runs.reopen(),
             DispatcherNotice::GiveBack => {
                 let actions = self.runs.give_back();
                 self.act(actions);

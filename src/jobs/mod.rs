@@ -193,6 +193,11 @@ impl Jobs {
         }
     }
 
+    /// Accepts jobs again after [`Jobs::close`].
+    pub(crate) fn reopen(&self) {
+        let _ = self.notices.send(DispatcherNotice::Reopen);
+    }
+
     /// Commits a step, and returns its outcome. If the queue is full, this waits for room until the deadline.
     ///
     /// # Errors

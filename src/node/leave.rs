@@ -1,12 +1,14 @@
-//! Handles `apolo leave`: the node hands off all shards, and the leader removes it from the cluster.
+//! Handles `apolo leave`: the node hands off all shards and jobs, and the leader removes it from the cluster.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use crate::agent::JOBS_WITHIN;
 use crate::api::ChangeResult;
 use crate::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
+use crate::jobs::Jobs;
 use crate::model::NodeId;
 use crate::raft::RaftHandle;
 use crate::state::{Command, State};
@@ -19,7 +21,7 @@ const HANDED_OFF_WITHIN: Duration = Duration::from_secs(60);
 /// another, and the leader may change.
 ///
 /// The last request may take 12 s longer. It is not cancelled, because it may still succeed. Together with 9 s for the
-/// handoff and 13 s for the rest of the stop, this fits into the 60 s that a pod has to stop.
+/// handoff and the jobs, and 13 s for the rest of the stop, this fits into the 60 s that a pod has to stop.
 const LET_GO_WITHIN: Duration = Duration::from_secs(15);
 
 /// How long to try to remove a node from the state if Raft has already removed it from the members.
@@ -55,15 +57,17 @@ pub(super) async fn check(
     })
 }
 
-/// Leaves the cluster. If that fails, the node accepts shards again.
+/// Leaves the cluster. If that fails, the node accepts shards and jobs again.
 pub(super) async fn leave(
     raft: &RaftHandle,
     admin: &AdminServer,
+    jobs: &Jobs,
     me: NodeId,
 ) -> Result<(), String> {
     info!("leaving the cluster: handing off shards");
-    let done = give_all_away(raft, admin, me).await;
+    let done = give_all_away(raft, admin, jobs, me).await;
     if done.is_err() {
+        jobs.reopen();
         stay(raft, me).await;
     }
     done
@@ -76,7 +80,12 @@ pub(super) async fn stay(raft: &RaftHandle, me: NodeId) {
     }
 }
 
-async fn give_all_away(raft: &RaftHandle, admin: &AdminServer, me: NodeId) -> Result<(), String> {
+async fn give_all_away(
+    raft: &RaftHandle,
+    admin: &AdminServer,
+    jobs: &Jobs,
+    me: NodeId,
+) -> Result<(), String> {
     let drain = Command::DrainNode { node: me, wanted: true };
     raft.propose(drain).await.map_err(|error| error.to_string())?;
     let mut states = raft.states();
@@ -84,6 +93,8 @@ async fn give_all_away(raft: &RaftHandle, admin: &AdminServer, me: NodeId) -> Re
     if timeout(HANDED_OFF_WITHIN, empty).await.is_err() {
         return Err("the other nodes did not take every shard in time".to_owned());
     }
+    // The jobs of a removed node count as lost, and their results are refused.
+    jobs.close(JOBS_WITHIN).await;
     let_go(raft, admin, me).await.map_err(|stays| stays.reason)
 }
 

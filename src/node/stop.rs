@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
@@ -11,6 +11,7 @@ use super::{
     leave::{self, RemovalFailure},
     member::ClusterMember,
 };
+use crate::agent::JOBS_WITHIN;
 use crate::kubernetes::Pod;
 
 /// How long the agent may take to stop. After that, its tasks are dropped.
@@ -35,7 +36,7 @@ impl Node {
     pub(super) async fn leave(&self, stop: &CancellationToken) -> bool {
         let raft = &self.member.raft;
         let left = tokio::select! {
-            left = leave::leave(raft, &self.admin, self.member.me) => left,
+            left = leave::leave(raft, &self.admin, &self.jobs, self.member.me) => left,
             () = stop.cancelled() => {
                 leave::stay(raft, self.member.me).await;
                 Err("the node was told to stop in the meantime".to_owned())
@@ -57,7 +58,7 @@ impl Node {
         self.draining.cancel();
         let ClusterMember { raft, me, boot, .. } = &self.member;
         let ((), scaled_away) =
-            tokio::join!(handoff::hand_off(raft, *me, *boot), is_scaled_away(self.pod.as_ref()),);
+            tokio::join!(handoff::hand_off(raft, *me, *boot), self.prepare_scale_in());
         let left = scaled_away && self.scale_in().await;
         let noted = if left { self.member.confirm_departure() } else { Ok(()) };
         self.end().await;
@@ -68,6 +69,18 @@ impl Node {
             info!("stopped");
         }
         Ok(())
+    }
+
+    /// Returns whether the pod is being scaled away. If so, this finishes or returns the node's jobs, which would count
+    /// as lost after its removal.
+    async fn prepare_scale_in(&self) -> bool {
+        let began = Instant::now();
+        let scaled_away = is_scaled_away(self.pod.as_ref()).await;
+        if scaled_away {
+            // This ends within the time limit of the handoff, so it needs no more of the pod's grace period.
+            self.jobs.close(JOBS_WITHIN.saturating_sub(began.elapsed())).await;
+        }
+        scaled_away
     }
 
     /// Leaves the cluster because the pod is being scaled away. Returns whether this node was removed.

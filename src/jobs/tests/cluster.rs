@@ -188,6 +188,20 @@ async fn a_closed_node_has_no_slots_left() {
 }
 
 #[tokio::test]
+async fn a_closed_node_runs_jobs_again_after_it_is_reopened() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let jobs = &nodes.jobs[&NODE];
+    let mut server = jobs.serve("mail", 1);
+    until("it has a slot", || jobs.state().jobs().slots().count() == 1).await;
+    jobs.close(PATIENCE).await;
+    let added = jobs.queue("mail").add("a", &()).await.unwrap();
+
+    jobs.reopen();
+
+    assert_eq!(next_job(&mut server).await.id, added.id);
+}
+
+#[tokio::test]
 async fn a_job_fails_with_the_beginning_of_an_error_that_is_longer_than_a_batch() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let jobs = &nodes.jobs[&NODE];

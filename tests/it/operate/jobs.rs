@@ -3,7 +3,7 @@
 use apolo::{
     Token,
     http::{JobAdded, JobRow, JobState, QueuesView, RaftRole},
-    jobs::{JobEnd, Jobs},
+    jobs::{AssignedJob, JobEnd, JobServer, Jobs},
     state::jobs::RunEnd,
 };
 use serde_json::{Value, json};
@@ -123,21 +123,50 @@ async fn a_script_adds_all_jobs_or_none_over_http() {
     assert_eq!(rows[0]["data"], json!({"user": 1}));
 }
 
+/// A job that one node never finishes, and a worker on another node that waits for it.
+pub(super) struct LongJob {
+    held: AssignedJob,
+    _first: JobServer,
+    second: JobServer,
+}
+
+impl LongJob {
+    pub(super) async fn start(cluster: &Cluster, stopping: usize, staying: usize) -> Self {
+        let [staying, stopping] = [staying, stopping]
+            .map(|nth| cluster.places[nth].jobs.clone().expect("it has started").within(DEADLINE));
+        let mut first = stopping.serve("mail", 1);
+        staying.queue("mail").add("a", &()).await.expect("it is added");
+        let held = timeout(DEADLINE, first.next()).await.expect("it comes").expect("a job");
+        Self { held, _first: first, second: staying.serve("mail", 1) }
+    }
+
+    pub(super) async fn assert_returned_without_a_loss(mut self) {
+        let again = timeout(DEADLINE, self.second.next()).await.expect("it comes").expect("a job");
+        assert_eq!((again.id, again.job.attempts, again.job.losses), (self.held.id, 0, 0));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_stops_returns_a_long_job_without_a_loss() {
     let mut cluster = Cluster::of(3, SHARDS).await;
     let leader = cluster.index_of(&with_role(&cluster.whole(3).await, RaftRole::Leader)[0]);
     let follower = (leader + 1) % 3;
-    let [staying, stopping] = [leader, follower]
-        .map(|nth| cluster.places[nth].jobs.clone().expect("it has started").within(DEADLINE));
-    let mut first = stopping.serve("mail", 1);
-    staying.queue("mail").add("a", &()).await.expect("it is added");
-    let held = timeout(DEADLINE, first.next()).await.expect("it comes").expect("a job");
-    let mut second = staying.serve("mail", 1);
+    let job = LongJob::start(&cluster, follower, leader).await;
 
     // The node waits for the job for longer than a lease lasts.
     cluster.stop(follower).await;
 
-    let again = timeout(DEADLINE, second.next()).await.expect("it comes").expect("a job");
-    assert_eq!((again.id, again.job.attempts, again.job.losses), (held.id, 0, 0));
+    job.assert_returned_without_a_loss().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_leaves_returns_a_long_job_without_a_loss() {
+    let mut cluster = Cluster::of(3, SHARDS).await;
+    let job = LongJob::start(&cluster, 2, 0).await;
+
+    let left = cluster.apolo(2, &["leave"]).await;
+
+    assert_eq!(left.status.code(), Some(0), "{}", said(&left));
+    cluster.ended(2).await.expect("it ends with status 0");
+    job.assert_returned_without_a_loss().await;
 }

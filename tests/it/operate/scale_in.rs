@@ -20,7 +20,10 @@ use tokio_rustls::{
     rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer},
 };
 
-use super::support::{Cluster, with_role};
+use super::{
+    jobs::LongJob,
+    support::{Cluster, with_role},
+};
 
 /// Serves `GET /apis/apps/v1/namespaces/bots/statefulsets/node` over TLS to clients that present the token.
 struct Kubernetes {
@@ -149,6 +152,18 @@ async fn pods_that_are_scaled_away_leave_and_come_back_as_new_nodes() {
     let truth = cluster.discord.truth();
     assert_eq!((truth.identifies_accepted, truth.resumes_refused), (6, 0));
     assert!(truth.broken.is_empty(), "{:?}", truth.broken);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_that_is_scaled_away_returns_a_long_job_without_a_loss() {
+    let (mut cluster, kubernetes) = on_kubernetes(3, "the pod's").await;
+    let job = LongJob::start(&cluster, 2, 0).await;
+
+    kubernetes.scale(2);
+    cluster.stop(2).await;
+
+    assert_eq!(cluster.whole(2).await.nodes.len(), 2, "the node has left");
+    job.assert_returned_without_a_loss().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
