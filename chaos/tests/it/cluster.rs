@@ -33,7 +33,7 @@ async fn jobs_are_neither_lost_nor_repeated_while_nodes_fail() {
     let _alone = crate::MACHINE.lock().await;
     let options = ClusterOptions { shards: 6, guilds: 60, event_rate: 100.0, ..options(3) };
 
-    let report = jobs(&options, 4, |_| ()).await.unwrap();
+    let report = jobs(&options, 5, |_| ()).await.unwrap();
 
     assert!(report.holds() && report.verdict.added > 100, "{report}");
 }
