@@ -6,6 +6,7 @@ static MACHINE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 mod cluster;
 mod durability;
+mod flood;
 mod kills;
 mod kubelet;
 mod linear;
