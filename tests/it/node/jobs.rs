@@ -2,13 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
 };
 
 use apolo::{
     Apolo, JobId,
     jobs::{JobsError, RunningJob, Worker},
 };
+use tokio::sync::mpsc;
 
 use super::*;
 
@@ -110,5 +111,50 @@ async fn an_orderly_stop_returns_a_job_that_takes_too_long_without_counting_it()
 
     assert!(left.is_none_or(|left| left == (0, 0)), "{left:?}");
     assert_eq!(begun.lock().unwrap()[&1], 2);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_is_delivered_again_adds_no_second_job_although_the_first_is_done() {
+    let discord = discord(1).await;
+    let directory = TempDir::new().expect("a directory");
+    let chosen = Arc::new(OnceLock::<u64>::new());
+    let (outcomes, mut added) = mpsc::unbounded_channel();
+    let begun = Begun::default();
+    let bot = |hangs: bool| {
+        let (chosen, outcomes, begun) = (chosen.clone(), outcomes.clone(), begun.clone());
+        let apolo = Apolo::new(config(&discord, directory.path())).on_event(move |context, _| {
+            // One event after READY and the guilds.
+            let sequence = context.sequence().0;
+            let is_chosen = sequence >= 20 && *chosen.get_or_init(|| sequence) == sequence;
+            let (queue, outcomes) = (context.jobs("mail"), outcomes.clone());
+            async move {
+                if is_chosen {
+                    let job = queue.add("a", &1_u32).once_per_event().await.expect("it is added");
+                    outcomes.send(job).expect("the test listens");
+                    if hangs {
+                        // The checkpoint stays before this event, as after a crash.
+                        std::future::pending::<()>().await;
+                    }
+                }
+            }
+        });
+        apolo.work("mail", Worker::at_once(1), move |_: RunningJob, number: u32| {
+            begins(&begun, number);
+            async {}
+        })
+    };
+    let node = bot(true).start().await.expect("it starts");
+    let first = timeout(DEADLINE, added.recv()).await.expect("the event comes").expect("a job");
+    discord.set_event_rate(0.0);
+    is_empty(&node).await;
+
+    node.shutdown().await;
+    let node = bot(false).start().await.expect("it starts");
+    let second = timeout(DEADLINE, added.recv()).await.expect("it comes again").expect("a job");
+    is_empty(&node).await;
+
+    assert_eq!((first.is_new, second.is_new, second.id), (true, false, first.id));
+    assert_eq!(begun.lock().unwrap()[&1], 1);
     node.shutdown().await;
 }
