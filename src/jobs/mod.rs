@@ -90,6 +90,13 @@ const DUE: DueWork = DueWork {
     tick: Duration::from_secs(1),
 };
 
+/// Removes old failed jobs. With the tick of [`DUE`], one failed job would cost an entry each second for two weeks.
+const EXPIRY: DueWork = DueWork {
+    next: |state| state.jobs().next_expiry(),
+    batch: || Command::Jobs(JobBatch::default()),
+    tick: Duration::from_mins(10),
+};
+
 /// What the job queue needs from its node.
 #[derive(Debug)]
 pub struct Options {
@@ -133,6 +140,7 @@ impl Jobs {
                 batcher.run(),
                 dispatcher.run(lease),
                 DUE.run(raft.clone()),
+                EXPIRY.run(raft.clone()),
                 calendar::watch_clock(Arc::clone(&clock)),
                 calendar::run(raft, clock),
             )

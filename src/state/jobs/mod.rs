@@ -171,6 +171,12 @@ impl JobsState {
         delayed.into_iter().chain(self.due_ms).min()
     }
 
+    /// The logical time from which a batch removes the oldest failed job, in milliseconds.
+    #[must_use]
+    pub fn next_expiry(&self) -> Option<u64> {
+        self.table.oldest_failed().map(|(since_ms, _)| since_ms.saturating_add(FAILED_MS_MAX))
+    }
+
     /// The jobs that start at a time of day, in order.
     pub fn dated(&self) -> impl Iterator<Item = (UnixMillis, JobId)> {
         self.table.dated()

@@ -136,3 +136,16 @@ fn an_entry_expires_keys_once_although_several_steps_write() {
     assert_eq!(rig.kv.revision() - before, EXPIRED_MAX as u64 + 3);
     assert_eq!(rig.kv.next_due(), Some(1_000), "the rest is left to the next entry");
 }
+
+#[test]
+fn a_failed_job_asks_for_the_batch_that_removes_it() {
+    let mut rig = Rig::served(1);
+    let id = rig.add(0, job("a")).id;
+    rig.end(5, id, RunEnd::Failed { error: "no".into() });
+
+    rig.at(4 + FAILED_MS_MAX, vec![]);
+    assert_eq!(rig.jobs.next_expiry(), Some(5 + FAILED_MS_MAX));
+    rig.at(5 + FAILED_MS_MAX, vec![]);
+
+    assert_eq!((rig.status(id), rig.jobs.next_expiry()), (None, None));
+}
