@@ -9,8 +9,9 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::cluster_time::SET_MS;
 use crate::lease::{Clock, Moment};
-use crate::model::{Ahead, CLOCK_OFF_MIN, SeenClock, UnixMillis, WrongClock};
+use crate::model::{Ahead, SeenClock, UnixMillis, WrongClock};
 use crate::state::State;
 use crate::transport::{Clocks, PeerClock, Transport};
 
@@ -82,13 +83,31 @@ async fn meet_again(transport: &Transport) {
     let mut known = began();
     loop {
         sleep(EVERY).await;
-        let moved = Ahead::between(began(), known);
-        if Duration::from_millis(moved.0.unsigned_abs()) >= CLOCK_OFF_MIN {
+        if let Some(moved) = clock_step(known, began()) {
             info!(
                 "this machine's clock was set: it is {moved}, compared with what it showed before"
             );
             known = began();
             transport.connected().iter().for_each(|peer| transport.refresh(peer.node));
         }
+    }
+}
+
+/// How far the clock was set, from two readings of when the machine was started. `None` if it is too little to matter
+/// for the dates of jobs.
+fn clock_step(before: UnixMillis, after: UnixMillis) -> Option<Ahead> {
+    let moved = Ahead::between(after, before);
+    (moved.0.unsigned_abs() >= SET_MS).then_some(moved)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_of_one_second_in_either_direction_is_noticed() {
+        let step = |after| clock_step(UnixMillis(5_000), UnixMillis(after)).map(|moved| moved.0);
+
+        assert_eq!([4_000, 4_001, 5_999, 6_000].map(step), [Some(-1_000), None, None, Some(1_000)]);
     }
 }

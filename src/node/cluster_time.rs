@@ -16,7 +16,7 @@ use crate::raft::ClusterMembers;
 use crate::transport::Clocks;
 
 /// How far this machine's clock may move against the time since its start before it counts as set.
-const SET_MS: u64 = 1_000;
+pub(super) const SET_MS: u64 = 1_000;
 
 /// How long the time is unknown after this machine's clock was set. By then, this node has connected to the others
 /// again, and knows how far their clocks differ from the new time.
