@@ -1,4 +1,4 @@
-//! Log lines, metrics, and the last words of a panic.
+//! Log lines, metrics, and panic messages.
 //!
 //! It starts what `tracing` and `metrics` write into; what is written is everybody else's business.
 
@@ -40,7 +40,7 @@ const SECONDS: &[f64] = &[
 #[error("{0} were already started in this process")]
 pub struct AlreadyStarted(&'static str);
 
-/// Sends this process's log lines to `writer`, and a panic's last words too.
+/// Sends this process's log lines and panic messages to `writer`.
 ///
 /// # Errors
 ///
