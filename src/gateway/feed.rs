@@ -58,7 +58,7 @@ impl Level {
 
 /// Creates a queue and returns its two ends.
 pub(crate) fn feed(limits: FeedLimits) -> (Intake, Feed) {
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(FeedState {
         limits,
         queue: Mutex::default(),
         unread: AtomicBool::new(false),
@@ -71,7 +71,7 @@ pub(crate) fn feed(limits: FeedLimits) -> (Intake, Feed) {
 /// The receiving end of a shard's queue.
 #[derive(Debug)]
 pub struct Feed {
-    shared: Arc<Shared>,
+    shared: Arc<FeedState>,
 }
 
 impl Feed {
@@ -210,7 +210,7 @@ impl Intake {
 
 /// Tells the receiver that no more items will come, once the last [`Intake`] is dropped.
 #[derive(Debug)]
-struct FeedSender(Arc<Shared>);
+struct FeedSender(Arc<FeedState>);
 
 impl Drop for FeedSender {
     fn drop(&mut self) {
@@ -225,7 +225,7 @@ impl Drop for FeedSender {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct FeedState {
     limits: FeedLimits,
     queue: Mutex<FeedQueue>,
     /// Whether the receiver is gone.
@@ -247,7 +247,7 @@ struct FeedQueue {
     finished: bool,
 }
 
-impl Shared {
+impl FeedState {
     fn queue(&self) -> MutexGuard<'_, FeedQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
