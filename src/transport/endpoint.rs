@@ -157,7 +157,7 @@ impl Network for QuicNetwork {
             loop {
                 let incoming = self.endpoint.accept().await?;
                 let Some((incoming, place)) = self.place(incoming) else { continue };
-                if JoinEndpoint::is_knock(&incoming) {
+                if JoinEndpoint::is_join_request(&incoming) {
                     self.join_endpoint.answer(incoming, place);
                     continue;
                 }

@@ -75,7 +75,7 @@ impl JoinEndpoint {
     }
 
     /// Whether the first packet is marked as a join request. The mark proves nothing.
-    pub(in crate::transport) fn is_knock(incoming: &Incoming) -> bool {
+    pub(in crate::transport) fn is_join_request(incoming: &Incoming) -> bool {
         incoming.orig_dst_cid().starts_with(JOIN_PREFIX)
     }
 
