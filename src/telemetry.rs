@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_one_line_whatever_its_names_hold() {
+    fn an_event_is_one_line_with_any_characters_in_its_names() {
         let forged = "a\n2026-01-01T00:00:00Z  INFO apolo: ready\u{202e}";
 
         let text = written(&Config::default(), || tracing::info!(name = %forged, "{forged}"));

@@ -87,7 +87,7 @@ mod tests {
     const B: Lane = Some(GuildId(2));
 
     #[test]
-    fn a_guilds_events_wait_for_each_other_and_for_nobody_else() {
+    fn a_guilds_events_wait_only_for_each_other() {
         let mut lanes = Lanes::default();
         lanes.start(A);
 

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_alone_has_nobody_to_be_compared_with() {
+    fn a_single_shard_has_no_other_to_be_compared_with() {
         let mut fleet = Fleet::of(1);
         fleet.pass(KNOWN, &[(0, 50)]);
 

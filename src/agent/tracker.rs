@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_that_nobody_can_fill_does_not_hold_the_checkpoint_for_ever() {
+    fn a_hole_that_cannot_be_filled_does_not_hold_the_checkpoint_for_ever() {
         let mut tracker = Tracker::new(Sequence(1));
         tracker.begin(Sequence(2));
         tracker.begin(Sequence(6));

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_events_wait_for_nobody_in_sight_is_not_ready() {
+    fn a_node_whose_events_wait_for_a_missing_consumer_is_not_ready() {
         let group = |name: &str, consumers, oldest_ms| ConsumerGroup {
             name: name.to_owned(),
             required: name == "bot",

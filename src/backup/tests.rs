@@ -179,7 +179,7 @@ fn op() -> impl Strategy<Value = KvOperation> {
 
 proptest! {
     #[test]
-    fn whatever_is_kept_comes_back(ops in prop::collection::vec(op(), 0..60)) {
+    fn a_backup_restores_any_data(ops in prop::collection::vec(op(), 0..60)) {
         let user = keeping(ops);
         let bytes = file(&user);
         let Backup { header, seed, digest, chunks } = read(&bytes).unwrap();

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_one_line_whatever_it_names() {
+    fn a_message_is_one_line_with_any_name_in_it() {
         let failure = CommandFailure::failed("there is no /tmp/a\nready\u{1b}[1m");
 
         assert_eq!(failure.message(), r"there is no /tmp/a\nready\u{1b}[1m");

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guild_is_summed_up_line_by_line_whatever_is_missing() {
+    fn a_guild_is_summed_up_line_by_line_even_if_fields_are_missing() {
         let json = r#"{"id":"7","name":"a\nb","member_count":1234,"roles":[{},{}],"new":[]}"#;
 
         let text = serde_json::from_str::<GuildSummary<'_>>(json).unwrap().describe();

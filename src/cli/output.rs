@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_is_one_line_whatever_it_holds() {
+    fn a_cell_is_one_line_with_any_content() {
         let forged = "a\n   2  \u{1b}[1mb".to_owned();
 
         let table = table(&["key"], [vec![forged]]);

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn localhost_is_this_machine_whatever_the_name_servers_say() {
+    async fn localhost_is_this_machine_regardless_of_the_name_servers() {
         let found = candidates(&["localhost:7401"], None).resolve().await;
 
         assert!(found.addresses.contains(&"127.0.0.1:7401".parse().unwrap()), "{found:?}");

@@ -20,7 +20,7 @@ fn errors_of(sources: &Sources) -> String {
 }
 
 #[test]
-fn what_nobody_sets_has_the_documented_default() {
+fn unset_settings_have_the_documented_defaults() {
     let Loaded { config, warnings } = load(&Sources::default()).unwrap();
 
     assert_eq!(config.data_dir, PathBuf::from("./apolo-data"));

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_shows_no_token_or_asks_for_something_else_is_told_what_is_missing() {
+    fn a_wrong_request_or_one_without_a_token_is_refused_with_the_reason() {
         let token = Token::parse("s3cret").unwrap();
         let status = |path: &str, headers: &[(&str, &str)]| {
             check(&request(path, headers), &token).unwrap_err().status.as_u16()

@@ -216,7 +216,7 @@ fn what_the_last_consumer_leaves_waits_in_a_required_group_and_ends_in_another()
 }
 
 #[test]
-fn a_shard_that_stops_leaves_what_nobody_has_to_its_next_owner() {
+fn a_shard_that_stops_leaves_unsent_events_to_its_next_owner() {
     let mut pool = pool(&["bot"]);
     let mut waits = give(&mut pool, 0);
     waits.offer.deliverable.stopping.cancel();

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn with_as_many_voters_as_wanted_nobody_is_promoted() {
+    fn with_as_many_voters_as_wanted_no_learner_is_promoted() {
         assert_eq!(Rig::new(3, 2).decide_after(STABLE * 100), None);
     }
 

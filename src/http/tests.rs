@@ -122,7 +122,7 @@ async fn health_turns_red_where_the_disk_does_not_answer() {
 }
 
 #[tokio::test]
-async fn startup_is_true_once_the_data_directory_is_open_whatever_the_node_waits_for() {
+async fn startup_is_true_once_the_data_directory_is_open_even_while_the_node_waits() {
     let running = start(None).await;
     let startup_of = async |started, waiting: Option<&str>| {
         let mut view = running.source.view.lock().unwrap().clone();

@@ -197,7 +197,7 @@ mod tests {
     use crate::model::UnixMillis;
 
     #[test]
-    fn a_shard_waits_on_whatever_the_ledger_refuses() {
+    fn a_shard_keeps_waiting_after_any_refusal_of_the_ledger() {
         let spent = CommandRefusal::BudgetSpent {
             remaining: 0,
             reserve: 100,

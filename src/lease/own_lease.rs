@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_brings_the_fence_down_though_nobody_asks() {
+    fn a_thread_brings_the_fence_down_even_if_it_is_never_checked() {
         let timing = Timing { ttl: Duration::from_millis(1_700), ..Timing::LAN };
         let lease = OwnLease::new(Clock::Boottime, timing);
         lease.grant(1, lease.clock().now() - Duration::from_millis(1_650));

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_for_a_change_goes_last() {
+    async fn a_connection_that_waits_for_a_change_is_closed_last() {
         let places = ConnectionPlaces::new(2, || {});
         let (first, second) = (places.take().await, places.take().await);
         let working = first.busy.begin();

@@ -13,7 +13,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panics_text_is_found_whatever_its_type() {
+    fn a_panics_text_is_found_for_each_payload_type() {
         assert_eq!(panic_text(&"plain"), "plain");
         assert_eq!(panic_text(&"owned".to_owned()), "owned");
         assert_eq!(panic_text(&7), "(no text)");

@@ -111,7 +111,7 @@ fn a_failover_is_told_in_four_lines_with_its_duration() {
 }
 
 #[test]
-fn a_shard_that_nobody_takes_keeps_a_failover_open() {
+fn a_shard_without_a_new_owner_keeps_a_failover_open() {
     let mut story = Story::begun(2);
     let moves = vec![story.step(0, TWO)];
     story.lose(ONE, moves);

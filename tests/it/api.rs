@@ -253,7 +253,7 @@ async fn a_list_is_whole_or_as_long_as_was_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_is_a_name_whatever_it_holds() {
+async fn special_characters_in_a_name_are_taken_literally() {
     let running = start(None).await;
     let dir = running.dir.path().to_str().expect("its name is text");
 

@@ -270,7 +270,7 @@ fn a_file_that_holds_no_join_token_ends_with_64_and_says_why() {
 }
 
 #[test]
-fn a_token_that_can_be_shown_to_nobody_ends_with_64() {
+fn a_join_token_without_a_peer_ends_with_64() {
     let output =
         apolo(&["join", "--join-token-file", "/does/not/exist"], &[("DISCORD_TOKEN", "any")]);
 

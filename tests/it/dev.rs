@@ -124,7 +124,7 @@ fn a_node_that_cannot_start_shows_its_log_and_takes_the_others_with_it() {
 }
 
 #[test]
-fn whoever_asks_twice_is_obeyed_at_once_and_no_process_stays_behind() {
+fn a_second_request_to_stop_is_obeyed_at_once_and_no_process_stays_behind() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("said");
     let file = std::fs::File::create(&path).expect("a file");

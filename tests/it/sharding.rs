@@ -72,7 +72,7 @@ fn a_senseless_knob_counts_as_one_guild_a_shard() {
 }
 
 #[test]
-fn the_count_is_bounded_whatever_is_asked() {
+fn the_count_is_bounded_for_any_input() {
     assert_eq!(shard_count(u64::MAX, 1), total(SHARDS_MAX));
 }
 

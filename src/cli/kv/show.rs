@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_one_line_whatever_was_named() {
+    fn a_change_is_one_line_with_any_name_in_it() {
         let forged = KvChange {
             revision: 7,
             key: "a\n8  deleted  b".to_owned(),

@@ -173,7 +173,7 @@ fn one_name_of_two_nodes_is_told() {
 }
 
 #[test]
-fn whoever_belongs_to_a_cluster_keeps_others_from_forming_one() {
+fn a_peer_that_belongs_to_a_cluster_keeps_others_from_forming_one() {
     let [two, _] = all_agree();
     for (third, is) in [(lost(3, Some(X)), Some(X)), (lost(3, None), None)] {
         let waits = Known::new([two.clone(), third]).waits();
@@ -184,7 +184,7 @@ fn whoever_belongs_to_a_cluster_keeps_others_from_forming_one() {
 }
 
 #[test]
-fn whoever_can_not_be_understood_is_waited_for() {
+fn a_peer_that_cannot_be_understood_is_waited_for() {
     let mut known = Known::new(all_agree());
     known.heard.insert(at(4), HeardPeer::Unclear("another version".to_owned()));
 
@@ -192,7 +192,7 @@ fn whoever_can_not_be_understood_is_waited_for() {
 }
 
 #[test]
-fn one_member_is_enough_to_join_whatever_else_is_heard() {
+fn one_member_is_enough_to_join_regardless_of_other_answers() {
     let told = PeerAnswer::Member {
         node: NodeId(3),
         name: "n3".to_owned(),
@@ -252,7 +252,7 @@ fn a_promise_binds() {
 }
 
 #[test]
-fn alone_is_enough_where_one_is_expected_and_nobody_is_named() {
+fn alone_is_enough_where_one_is_expected_and_no_peer_is_named() {
     let alone = Known::default();
     let mut silent = Known::default();
     silent.silent.insert(at(2));

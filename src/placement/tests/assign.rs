@@ -73,7 +73,7 @@ fn nodes_that_an_operator_drained_are_the_last_resort() {
 }
 
 #[test]
-fn a_stopping_node_is_given_nothing_even_if_nobody_else_is_there() {
+fn a_stopping_node_is_given_nothing_even_if_it_is_the_only_one() {
     let mut world = World::new(1, 8);
     world.drain(1);
     world.stop(1);

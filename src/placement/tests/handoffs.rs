@@ -275,7 +275,7 @@ fn a_troubled_node_is_given_neither_stuck_nor_healthy_shards() {
 }
 
 #[test]
-fn a_troubled_node_takes_a_drained_ones_shards_if_nobody_else_does() {
+fn a_troubled_node_takes_a_drained_ones_shards_if_no_other_node_does() {
     let mut world = World::spread(2, 4);
     world.drain(2);
     let seen = LeaderObservations { avoid: BTreeSet::from([NodeId(1)]), ..calm() };

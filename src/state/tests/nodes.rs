@@ -205,7 +205,7 @@ fn a_node_that_owns_nothing_is_removed_and_removing_it_again_is_no_error() {
 }
 
 #[test]
-fn commands_for_a_node_that_nobody_knows_are_refused() {
+fn commands_for_an_unknown_node_are_refused() {
     let mut log = Log::formed(1);
     let loss = NodeLoss { node: THIRD, boot: BootEpoch(1), losses: 0 };
 

@@ -181,7 +181,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_024))]
 
     #[test]
-    fn a_shard_changes_hands_by_release_loss_start_or_from_nobody_and_its_epoch_grows(
+    fn a_shard_changes_hands_by_release_loss_start_or_as_an_orphan_and_its_epoch_grows(
         commands in vec(any_command(), 1..60)
     ) {
         let mut log = Log::formed(4);

@@ -160,7 +160,7 @@ mod tests {
     const TEXT: &str = "apolo1.0000beef.AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE.AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI";
 
     #[test]
-    fn a_token_reads_back_what_it_writes_and_shows_its_secret_to_nobody_else() {
+    fn a_token_reads_back_what_it_writes_and_hides_its_secret_in_debug_output() {
         let token: JoinToken = TEXT.parse().unwrap();
 
         assert_eq!((token.id, token.pin), (TokenId(0xbeef), Pin([2; 32])));

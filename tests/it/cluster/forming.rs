@@ -27,7 +27,7 @@ async fn all_form(nodes: &[Running]) -> ClusterId {
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_form_one_cluster_whatever_the_order_of_their_starts() {
+async fn three_form_one_cluster_in_any_order_of_their_starts() {
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         for apart in [0, 40, 3000] {
             let pods = pods(3, 3);
@@ -111,7 +111,7 @@ async fn six_that_see_different_parts_of_each_other_form_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_names_nobody_is_a_cluster_at_once_and_one_that_names_a_silent_peer_waits() {
+async fn a_node_without_peers_is_a_cluster_at_once_and_one_that_names_a_silent_peer_waits() {
     let mut alone = pods(1, 1).remove(0);
     alone.peers = candidates(&[]);
     let mut waits = pods(1, 1).remove(0);
@@ -219,7 +219,7 @@ async fn a_founder_whose_disk_is_gone_is_refused_by_those_who_promised() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_asks_in_another_nodes_name_is_refused() {
+async fn a_request_in_another_nodes_name_is_refused() {
     let pods = pods(3, 3);
     let two = pods[1].start();
     let stranger = pods[0].transport(CertificateIdentity::joiner(NodeId(1)));

@@ -108,7 +108,7 @@ async fn five_wrong_tokens_keep_the_right_one_out_for_a_while() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_id_of_a_node_that_is_known_is_given_to_nobody_else() {
+async fn the_id_of_a_known_node_is_not_given_to_another() {
     let ca = ca();
     let (member, token) = open(&ca).await;
     let boot = apolo::model::BootEpoch(1);

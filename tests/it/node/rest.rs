@@ -93,7 +93,7 @@ async fn start(config: Config) -> Result<Node, NodeError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_resumes_every_shard_in_whatever_way_the_rest_api_fails() {
+async fn a_node_resumes_every_shard_despite_any_failure_of_the_rest_api() {
     let discord = discord(2).await;
     let directory = TempDir::new().expect("a directory");
     let node = start(config(&discord, directory.path())).await.expect("it starts");
@@ -144,7 +144,7 @@ async fn strict() -> Simulator {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_api_and_gateway_refuse_ends_its_node_and_halts_nobody() {
+async fn a_token_that_api_and_gateway_refuse_ends_its_node_and_does_not_halt_the_cluster() {
     let discord = strict().await;
     let directory = TempDir::new().expect("a directory");
     let with_token = |token| {

@@ -154,7 +154,7 @@ async fn of_nodes_that_race_for_one_token_exactly_one_is_let_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_is_wrong_revoked_ended_or_anothers_lets_nobody_in() {
+async fn a_token_that_is_wrong_revoked_ended_or_anothers_admits_no_node() {
     let bench = Bench::new().await;
     let one = begin(bench.config("one", &[])).await.expect("it starts");
     let dir = bench.dir("one");

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::support::{Cluster, DEADLINE, said};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_stops_as_a_whole_waits_for_nobody() {
+async fn a_cluster_that_stops_as_a_whole_does_not_wait_for_stopped_nodes() {
     let mut cluster = Cluster::of(3, 6).await;
     let began = Instant::now();
 

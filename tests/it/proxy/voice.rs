@@ -8,7 +8,8 @@ use super::{Beside, client::Process, discord, until};
 const CHANNEL: &str = "5";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_that_joins_a_voice_channel_is_told_where_to_connect_whoever_was_there_before() {
+async fn a_process_that_joins_a_voice_channel_is_told_where_to_connect_even_after_an_earlier_process()
+ {
     let discord = discord(1, 0.0).await;
     let beside = Beside::start(&discord).await;
 

@@ -178,7 +178,7 @@ async fn a_joiner_has_one_stream_whose_request_is_short() {
 /// Silent joiners can take all the places that there are for joiners, but only until they time out. Peers have their
 /// own places.
 #[tokio::test]
-async fn joiners_that_say_nothing_keep_nobody_out_for_long() {
+async fn silent_joiners_do_not_keep_others_out_for_long() {
     let ca = ca();
     let (one, _echo) = member(&ca, 1);
     let endpoint = joining_endpoint(b"apolo-join/1");
@@ -280,7 +280,7 @@ async fn a_joiner_knows_the_new_authority_by_a_new_token_alone() {
 }
 
 #[tokio::test]
-async fn nobody_at_the_address_is_silence() {
+async fn an_address_without_a_node_counts_as_silent() {
     let unused = std::net::UdpSocket::bind(anywhere()).unwrap();
 
     let wait = Duration::from_millis(100);

@@ -95,7 +95,7 @@ fn a_comparison_that_fails_without_a_reason_is_rejected() {
 }
 
 #[test]
-fn a_value_that_nobody_wrote_is_rejected() {
+fn a_value_that_was_never_written_is_rejected() {
     rejected([
         operation(1, (0, 10), anyway("a"), at(1)),
         operation(2, (5, 30), Ask::Get, row("b", 1, 1)),

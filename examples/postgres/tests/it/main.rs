@@ -27,7 +27,7 @@ type Coins = BTreeMap<u64, i64>;
 
 #[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[tokio::test(flavor = "multi_thread")]
-async fn each_message_earns_one_coin_whatever_is_killed() {
+async fn each_message_earns_one_coin_although_processes_are_killed() {
     let Some(postgres) = Postgres::start() else {
         return eprintln!("skipped: Debian's package `postgresql` is not installed");
     };

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_session_that_has_a_successor() {
+    fn a_session_that_has_a_successor_is_not_waited_for() {
         let given_up = SessionTruth { ended_ms: Some(4), ..session(0, 9) };
         let truth = Truth { sessions: vec![given_up, session(5, 20)], ..Truth::default() };
         let committed = |sequence| Checkpoints::from([((ShardId(3), SessionNumber(1)), sequence)]);

@@ -137,7 +137,7 @@ fn time_does_not_go_back() {
 }
 
 #[test]
-fn a_value_without_a_time_to_live_lives_for_good_whatever_was_there() {
+fn a_value_without_a_time_to_live_does_not_inherit_an_earlier_one() {
     let mut state = KvState::default();
     state.at(0, vec![put_for("a", b"1", Some(500)), put("a", b"2")]);
 

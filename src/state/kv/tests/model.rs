@@ -249,7 +249,7 @@ proptest! {
     }
 
     #[test]
-    fn whoever_follows_the_changes_knows_the_values(
+    fn a_watcher_that_follows_the_changes_knows_the_values(
         batches in prop::collection::vec((0..30_u64, prop::collection::vec(step(), 0..6)), 0..60),
     ) {
         let (mut state, mut now) = (KvState::default(), 0);

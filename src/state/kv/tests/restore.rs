@@ -159,7 +159,7 @@ fn tokens_grow_over_a_restore_whichever_cluster_gave_them() {
 }
 
 #[test]
-fn whoever_holds_a_lock_holds_it_over_a_restore() {
+fn a_lock_stays_held_over_a_restore() {
     let mut state = KvState::default();
     let held = state.one(0, acquire("holder", 60_000));
 
@@ -187,7 +187,7 @@ fn a_time_to_live_is_never_cut_short_and_the_time_of_the_restore_at_most_longer(
 }
 
 #[test]
-fn whoever_watches_is_told_to_begin_anew() {
+fn a_restore_tells_watchers_to_start_again() {
     let mut state = KvState::default();
     state.one(0, put("own", b"1"));
 

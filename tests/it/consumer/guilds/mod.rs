@@ -183,7 +183,7 @@ async fn a_consumer_that_does_not_ask_for_guilds_is_sent_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_takes_over_a_shard_within_a_group_gets_its_guilds() {
+async fn a_consumer_that_takes_over_a_shard_within_a_group_gets_its_guilds() {
     let discord = discord(SHARDS, 100.0).await;
     let beside = Beside::start(&discord, &["bot"]).await;
     beside.whole(SHARDS).await;
