@@ -170,6 +170,12 @@ impl Transport {
         self.shared.network.serve_join_requests(Box::new(join_handler));
     }
 
+    /// The old name of [`serve_join_requests`](Self::serve_join_requests).
+    #[doc(hidden)]
+    pub fn open_door(&self, join_handler: impl JoinHandler) {
+        self.serve_join_requests(join_handler);
+    }
+
     /// Sends one frame and waits for the answer, on a stream of its own.
     ///
     /// # Errors

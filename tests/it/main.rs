@@ -1,5 +1,6 @@
 //! apolo's integration tests.
 
+mod aliases;
 mod api;
 mod cli;
 mod cluster;

@@ -21,6 +21,8 @@ mod tests;
 mod verdict;
 
 pub use checker::check;
+#[doc(hidden)]
+pub use history::OperationEnd as End;
 pub use history::{
     Answer, Ask, Expected, Held, History, HistoryError, Operation, OperationEnd, Row,
 };
