@@ -41,8 +41,14 @@ impl From<CodecError> for io::Error {
 /// Encodes a value in the given version.
 #[must_use]
 pub fn encode(version: u8, value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, vec![version])
-        .expect("a Vec takes any length, and our types serialize")
+    append(Vec::new(), version, value)
+}
+
+/// Encodes a value behind other bytes.
+#[must_use]
+pub fn append(mut bytes: Vec<u8>, version: u8, value: &impl Serialize) -> Vec<u8> {
+    bytes.push(version);
+    postcard::to_extend(value, bytes).expect("a Vec takes any length, and our types serialize")
 }
 
 /// Decodes a value whose versions up to `newest` have the same layout.

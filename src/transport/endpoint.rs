@@ -5,10 +5,13 @@ use std::{fmt, net::SocketAddr, sync::Arc};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use quinn::{
     AckFrequencyConfig, ClientConfig, Endpoint, EndpointConfig, Incoming, ServerConfig,
-    TokioRuntime, TransportConfig, VarInt,
+    TransportConfig, VarInt,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::{
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
 
 use crate::model::canonical;
 
@@ -16,6 +19,7 @@ use super::{
     CloseCode, ConnectionEnded, Credentials, JoinHandler, PeerRefusal, Timings,
     TransportStartError,
     counters::TransportCounters,
+    driver::DriverRuntime,
     join::JoinEndpoint,
     limits::{
         CONNECTION_WINDOW, HALF_OPEN_MAX, HALF_OPEN_RETRY, INCOMING_BYTES, INCOMING_BYTES_TOTAL,
@@ -70,9 +74,9 @@ impl QuicNetwork {
         let bound = |reason| TransportStartError::Bind { address, reason };
         let socket = socket::bind(address).map_err(bound)?;
         let address = socket.local_addr().map_err(bound)?;
-        let endpoint =
-            Endpoint::new(EndpointConfig::default(), Some(server), socket, Arc::new(TokioRuntime))
-                .map_err(bound)?;
+        let runtime = Arc::new(DriverRuntime(Handle::current()));
+        let endpoint = Endpoint::new(EndpointConfig::default(), Some(server), socket, runtime)
+            .map_err(bound)?;
         Ok(Self {
             join_endpoint: JoinEndpoint::new(credentials, counters, timings.handshake)?,
             endpoint,

@@ -1,12 +1,13 @@
 //! Frames on a stream: a length of four bytes in big-endian order, followed by that many bytes.
 
-use std::{future::poll_fn, time::Duration};
+use std::{future::poll_fn, mem, pin::pin, time::Duration};
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::time::timeout;
 
 use super::{
     StreamError, StreamRefused,
+    driver::sending_here,
     limits::{FRAME, READ_CHUNK, READ_CHUNK_MIN},
     network::{ReceiveHalf, SendHalf},
 };
@@ -16,15 +17,26 @@ const HEADER: usize = 4;
 
 /// Several frames that are sent with one write.
 #[derive(Debug, Default)]
-pub struct FrameBatch(BytesMut);
+pub struct FrameBatch(Vec<u8>);
 
 impl FrameBatch {
     /// Adds a frame of at most [`Protocol::frame_max`](super::Protocol::frame_max) bytes.
     pub fn push(&mut self, frame: &[u8]) {
-        let length = u32::try_from(frame.len()).expect("it is no longer than a frame may be");
-        self.0.reserve(HEADER + frame.len());
-        self.0.put_u32(length);
-        self.0.put_slice(frame);
+        self.push_with(|mut bytes| {
+            bytes.extend_from_slice(frame);
+            bytes
+        });
+    }
+
+    /// Like [`push`](Self::push), for a frame that `append` encodes behind the bytes that it is given.
+    pub fn push_with(&mut self, append: impl FnOnce(Vec<u8>) -> Vec<u8>) {
+        self.0.reserve(READ_CHUNK_MIN);
+        self.0.extend_from_slice(&[0; HEADER]);
+        let start = self.0.len();
+        self.0 = append(mem::take(&mut self.0));
+        let length =
+            u32::try_from(self.0.len() - start).expect("it is no longer than a frame may be");
+        self.0[start - HEADER..start].copy_from_slice(&length.to_be_bytes());
     }
 
     /// The size of all frames together, with their length fields.
@@ -67,6 +79,9 @@ impl FrameReader {
     /// Returns the next frame, or `None` at the end of the stream. Waits up to `within`. Once a frame has begun, the
     /// rest must arrive within [`FRAME`]. Dropping this future loses no data.
     pub(super) async fn next(&mut self, within: Duration) -> Result<Option<Bytes>, StreamError> {
+        if let Some(frame) = self.buffered() {
+            return Ok(Some(frame));
+        }
         let read = match timeout(within, self.read()).await {
             Ok(read) => read,
             Err(_) => Err(StreamError::Late),
@@ -77,6 +92,16 @@ impl FrameReader {
             _ => {}
         }
         read
+    }
+
+    /// Takes the next frame if all of it has been read already.
+    fn buffered(&mut self) -> Option<Bytes> {
+        let (header, rest) = self.buffer.split_first_chunk::<HEADER>()?;
+        let length = u32::from_be_bytes(*header) as usize;
+        (length <= self.max.min(rest.len())).then(|| {
+            self.buffer.advance(HEADER);
+            self.buffer.split_to(length).freeze()
+        })
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, StreamError> {
@@ -186,16 +211,18 @@ impl FrameWriter {
 
     pub(super) async fn send_batch(
         &mut self,
-        batch: FrameBatch,
+        FrameBatch(mut bytes): FrameBatch,
         within: Duration,
     ) -> Result<(), StreamError> {
         if self.state != FrameState::Whole {
             return Err(StreamError::Truncated);
         }
-        match self.tag.take() {
-            Some(tag) => self.write(&[&[tag][..], &batch.0].concat(), within).await,
-            None => self.write(&batch.0, within).await,
+        if let Some(tag) = self.tag.take() {
+            bytes.insert(0, tag);
         }
+        // Nothing follows a batch that could share its packets, so it leaves at once.
+        let mut write = pin!(self.write(&bytes, within));
+        poll_fn(|context| sending_here(|| write.as_mut().poll(context))).await
     }
 
     async fn write(&mut self, bytes: &[u8], within: Duration) -> Result<(), StreamError> {

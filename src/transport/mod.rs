@@ -26,6 +26,7 @@ mod clocks;
 mod counters;
 mod debug_text;
 mod dial;
+mod driver;
 mod endpoint;
 mod error;
 mod frame;
