@@ -1,7 +1,7 @@
 //! The deduplication window remembers which messages have run, so that none runs twice. Pure.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     time::Duration,
 };
 
@@ -33,7 +33,7 @@ const DEADLINE_SLACK: Duration = Duration::from_secs(5);
 /// The messages that must not run again, each with a `T` that yields its answer.
 #[derive(Debug)]
 pub(super) struct DeduplicationWindow<T> {
-    entries: BTreeMap<Key, Entry<T>>,
+    entries: HashMap<Key, Entry<T>>,
     /// The messages that have run, by the deadline at which their senders stop asking.
     done: BTreeSet<(Instant, Key)>,
     running: usize,
@@ -56,7 +56,7 @@ struct Entry<T> {
 impl<T> Default for DeduplicationWindow<T> {
     fn default() -> Self {
         Self {
-            entries: BTreeMap::new(),
+            entries: HashMap::new(),
             done: BTreeSet::new(),
             running: 0,
             running_for: BTreeMap::new(),

@@ -13,8 +13,8 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::FutureExt as _;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
-    time::{Instant, sleep, sleep_until, timeout_at},
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, SetOnce},
+    time::{Instant, sleep, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -48,9 +48,8 @@ pub trait Residents: Send + Sync + 'static {
 
 /// A message that has arrived: where its answer will appear, and the token that tells its handler that the sender no
 /// longer waits.
-#[derive(Clone)]
 struct Arrival {
-    answered: watch::Receiver<Option<Answer>>,
+    answer: SetOnce<Answer>,
     cancelled: CancellationToken,
 }
 
@@ -60,7 +59,7 @@ pub(super) struct Local {
     boot: BootEpoch,
     pub(super) handlers: Handlers,
     pub(super) residents: Arc<dyn Residents>,
-    window: Mutex<DeduplicationWindow<Arrival>>,
+    window: Mutex<DeduplicationWindow<Arc<Arrival>>>,
     handler_slots: Mutex<BTreeMap<Receiver, Arc<Semaphore>>>,
     bytes: Arc<Semaphore>,
     closed: AtomicBool,
@@ -119,6 +118,34 @@ fn poll_once(job: &mut (impl Future<Output = ()> + Unpin)) -> bool {
     job.now_or_never().is_some()
 }
 
+/// Takes a slot. Returns `None` if none is free by the deadline.
+pub(super) async fn slot_by(slots: &Semaphore, deadline: Instant) -> Option<SemaphorePermit<'_>> {
+    match slots.try_acquire() {
+        Ok(slot) => Some(slot),
+        Err(_) => timeout_at(deadline, slots.acquire()).await.ok()?.ok(),
+    }
+}
+
+/// A message whose answer is known, or will be.
+pub(super) struct StartedJob {
+    arrival: Arc<Arrival>,
+    deadline: Instant,
+    _pass_cancellation: Option<PassCancellation>,
+}
+
+impl StartedJob {
+    /// The answer, if the handler has finished.
+    pub(super) fn answer_now(&self) -> Option<&Answer> {
+        self.arrival.answer.get()
+    }
+
+    /// Waits for the answer until the message's deadline.
+    pub(super) async fn answer(self) -> Answer {
+        let answered = timeout_at(self.deadline, self.arrival.answer.wait()).await;
+        answered.map_or(Err(Failure::Late), Clone::clone)
+    }
+}
+
 impl Local {
     pub(super) fn new(
         (me, boot): (NodeId, BootEpoch),
@@ -147,56 +174,54 @@ impl Local {
     /// Runs a message's handler, unless it is running or has run already, and waits for the answer. If the message has
     /// a single receiver, its handler starts in the caller's task. Otherwise, the handlers run in parallel.
     pub(super) async fn run(self: &Arc<Self>, job: Job, is_single: bool) -> Answer {
-        let deadline = job.deadline;
-        let (answer, answered) = watch::channel(None);
-        let cancelled = job.call.cancelled.clone();
-        let arrival = Arrival { answered, cancelled: cancelled.clone() };
-
-        // 1. Start the handler, or find the message's earlier arrival.
-        let (mut answered, _pass_cancellation) = match self.begin(&job, arrival.clone())? {
-            Some(earlier) => {
-                let pass = PassCancellation { from: cancelled, to: earlier.cancelled };
-                (earlier.answered, Some(pass))
-            }
-            None => {
-                let mut running = Arc::clone(self).run_handler(job, answer).boxed();
-                // Most handlers finish at the first poll, and need no task.
-                let is_done = is_single && poll_once(&mut running);
-                if !is_done {
-                    tokio::spawn(running);
-                }
-                (arrival.answered, None)
-            }
-        };
-
-        // 2. Wait for its answer.
-        match timeout_at(deadline, answered.wait_for(Option::is_some)).await {
-            Ok(Ok(answer)) => answer.clone().unwrap_or(Err(Failure::Late)),
-            // The message was withdrawn, because its handler has not run.
-            Ok(Err(_)) => Err(Failure::Moved),
-            Err(_) => Err(Failure::Late),
-        }
+        self.start(job, is_single)?.answer().await
     }
 
-    async fn run_handler(self: Arc<Self>, job: Job, answered: watch::Sender<Option<Answer>>) {
+    /// Starts a message's handler, or finds the message's earlier arrival.
+    pub(super) fn start(
+        self: &Arc<Self>,
+        job: Job,
+        is_single: bool,
+    ) -> Result<StartedJob, Failure> {
+        let (deadline, cancelled) = (job.deadline, job.call.cancelled.clone());
+        let arrival = Arc::new(Arrival { answer: SetOnce::new(), cancelled });
+        if let Some(earlier) = self.begin(&job, Arc::clone(&arrival))? {
+            let pass = PassCancellation { from: job.call.cancelled, to: earlier.cancelled.clone() };
+            return Ok(StartedJob { arrival: earlier, deadline, _pass_cancellation: Some(pass) });
+        }
+        let (this, own) = (Arc::clone(self), Arc::clone(&arrival));
+        let mut running = Box::pin(async move {
+            let answer = this.run_handler(job, &own.cancelled).await;
+            own.answer.set(answer).expect("a message has one handler");
+        });
+        // Most handlers finish at the first poll, and need no task.
+        if !(is_single && poll_once(&mut running)) {
+            tokio::spawn(running);
+        }
+        Ok(StartedJob { arrival, deadline, _pass_cancellation: None })
+    }
+
+    async fn run_handler(&self, job: Job, cancelled: &CancellationToken) -> Answer {
         let Job { call, address, data, deadline } = job;
         let key = (call.receiver, call.id);
+        let withdraw = || {
+            self.window().withdraw(key);
+            Err(Failure::Moved)
+        };
 
         // 1. Wait for a slot. In the meantime, the receiver may have moved, or the sender may have given up.
         let slots = self.handler_slots(call.receiver);
-        let slot = timeout_at(deadline, slots.acquire_owned()).await;
-        if slot.is_err() || call.cancelled.is_cancelled() || !self.is_here(&address) {
-            self.window().withdraw(key);
-            return;
+        let slot = slot_by(&slots, deadline).await;
+        if slot.is_none() || cancelled.is_cancelled() || !self.is_here(&address) {
+            return withdraw();
         }
 
         // 2. Run the handler. At the deadline, it is told that the sender no longer waits, but it may continue.
-        let cancelled = call.cancelled.clone();
-        let running = self.handlers.run(call, data.data.clone());
+        let running = self.handlers.run(call, data.data);
         tokio::pin!(running);
-        let answer = tokio::select! {
-            answer = &mut running => answer,
-            () = sleep_until(deadline) => {
+        let answer = match timeout_at(deadline, &mut running).await {
+            Ok(answer) => answer,
+            Err(_) => {
                 cancelled.cancel();
                 running.await
             }
@@ -205,12 +230,10 @@ impl Local {
         // 3. Keep the answer. A handler that reports a lack of room has not run, so the message may run if it is sent
         //    again.
         if matches!(answer, Err(Failure::Overloaded)) {
-            self.window().withdraw(key);
-            return;
+            return withdraw();
         }
-        let bytes = answer.as_ref().map_or(0, Bytes::len);
-        self.window().finish(key, bytes);
-        answered.send_replace(Some(answer));
+        self.window().finish(key, answer.as_ref().map_or(0, Bytes::len));
+        answer
     }
 
     /// Forgets a message, because its sender has the answer.
@@ -247,7 +270,7 @@ impl Local {
 
     /// Returns the message's earlier arrival, if there was one. Otherwise, the caller has to run the handler. All
     /// checks happen under one lock, because another copy of the message may arrive at the same time.
-    fn begin(&self, job: &Job, arrival: Arrival) -> Result<Option<Arrival>, Failure> {
+    fn begin(&self, job: &Job, arrival: Arc<Arrival>) -> Result<Option<Arc<Arrival>>, Failure> {
         let Job { call, address, deadline, .. } = job;
         let (key, now) = ((call.receiver, call.id), Instant::now());
         let mut window = self.window();
@@ -291,7 +314,7 @@ impl Local {
         Arc::clone(slots.or_insert_with(|| Arc::new(Semaphore::new(HANDLERS_MAX))))
     }
 
-    fn window(&self) -> MutexGuard<'_, DeduplicationWindow<Arrival>> {
+    fn window(&self) -> MutexGuard<'_, DeduplicationWindow<Arc<Arrival>>> {
         self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

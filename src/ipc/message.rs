@@ -15,6 +15,13 @@ pub const DATA_MAX: usize = 512 * 1024;
 #[serde(transparent)]
 pub struct MessageId(pub Uuid);
 
+impl MessageId {
+    /// A new id. `Uuid::new_v4` would make a system call for each.
+    pub(super) fn random() -> Self {
+        Self(uuid::Builder::from_random_bytes(rand::random::<u128>().to_le_bytes()).into_uuid())
+    }
+}
+
 impl fmt::Display for MessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
@@ -45,7 +52,7 @@ pub struct Sender {
 }
 
 /// The receiver that a handler runs for.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Receiver {
     /// A shard, wherever it runs.

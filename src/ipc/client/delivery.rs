@@ -15,7 +15,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     Receivers,
     attempt::{Header, run_here, send_to_node},
-    progress::{Outcome, Progress, Results, Slot},
+    progress::{DeliveryProgress, Outcome, Results, Slot},
     slots::ReceiverSlots,
 };
 use crate::ipc::{
@@ -48,7 +48,7 @@ pub(super) struct Delivery {
     local: Arc<Local>,
     states: watch::Receiver<Arc<State>>,
     transport: Option<Transport>,
-    progress: Progress,
+    progress: DeliveryProgress,
     /// The slots that limit the messages in progress to each receiver.
     receiver_slots: Arc<ReceiverSlots>,
     /// The slots that this message is queued for.
@@ -70,7 +70,7 @@ impl Delivery {
         (receiver_slots, closed): (Arc<ReceiverSlots>, CancellationToken),
     ) -> Self {
         Self {
-            progress: Progress::new(local.handlers.is_idempotent(&header.event)),
+            progress: DeliveryProgress::new(local.handlers.is_idempotent(&header.event)),
             header,
             local,
             states,

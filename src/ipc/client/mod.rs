@@ -16,7 +16,6 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use uuid::Uuid;
 
 use super::{
     error::IpcError,
@@ -118,11 +117,11 @@ pub struct Answers<A> {
 /// ```
 #[derive(Clone)]
 pub struct Ipc {
-    shared: Arc<Shared>,
+    shared: Arc<ClientState>,
     shard: Option<ShardId>,
 }
 
-struct Shared {
+struct ClientState {
     local: Arc<Local>,
     states: watch::Receiver<Arc<State>>,
     /// `None` after the node has stopped, so that a bot that keeps its [`Ipc`] does not keep the port open.
@@ -153,14 +152,14 @@ impl Ipc {
             server::serve(transport, &local);
             shared_stream::serve(transport, &local);
         }
-        let shared = Shared {
+        let shared = ClientState {
             local,
             states,
             transport: Mutex::new(transport),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             broadcasts: Arc::new(Semaphore::new(RECEIVERS_MAX)),
             slots: Arc::default(),
-            streams: SharedStreams::default(),
+            streams: SharedStreams::on_this_runtime(),
             closed: CancellationToken::new(),
         };
         Self { shared: Arc::new(shared), shard: None }
@@ -252,12 +251,14 @@ impl Ipc {
             return read(&answer?);
         }
         let earlier = location.filter(|_| matches!(first, Some(Outcome::InDoubt)));
-        let mut delivery = self.delivery(header);
-        delivery.wait_for_slot(receiver, earlier).await?;
-        let mut answers = delivery.run([receiver].into()).await;
-        let answer =
-            answers.remove(&receiver).unwrap_or(Err(IpcError::TimedOut { may_have_run: true }))?;
-        read(&answer)
+        // Boxed, because this future is large, and few requests need it.
+        let further_attempts = Box::pin(async {
+            let mut delivery = self.delivery(header);
+            delivery.wait_for_slot(receiver, earlier).await?;
+            let mut answers = delivery.run([receiver].into()).await;
+            answers.remove(&receiver).unwrap_or(Err(IpcError::TimedOut { may_have_run: true }))
+        });
+        read(&further_attempts.await?)
     }
 
     /// Sends a request to every shard, and waits up to [`TIMEOUT`] for all answers.
@@ -388,7 +389,7 @@ impl Ipc {
             return Err(IpcError::NoHandler { event: event.chars().take(EVENT_MAX).collect() });
         }
         Ok(Header {
-            id: MessageId(Uuid::new_v4()),
+            id: MessageId::random(),
             kind,
             event: event.into(),
             sender: Sender { node: self.shared.local.me, shard: self.shard },
@@ -399,14 +400,14 @@ impl Ipc {
     }
 
     fn delivery(&self, header: Header) -> Delivery {
-        let Shared { local, states, slots, closed, .. } = &*self.shared;
+        let ClientState { local, states, slots, closed, .. } = &*self.shared;
         let transport = self.shared.transport().clone();
         let bounds = (Arc::clone(slots), closed.clone());
         Delivery::new(header, Arc::clone(local), states.clone(), transport, bounds)
     }
 }
 
-impl Shared {
+impl ClientState {
     fn transport(&self) -> MutexGuard<'_, Option<Transport>> {
         self.transport.lock().unwrap_or_else(PoisonError::into_inner)
     }

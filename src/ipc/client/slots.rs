@@ -32,7 +32,7 @@ pub(super) struct Slots {
     /// For messages with many receivers.
     pub(super) many: Arc<Semaphore>,
     /// For messages on shared streams.
-    pub(super) shared: Arc<Semaphore>,
+    shared: Arc<Semaphore>,
 }
 
 impl Default for Slots {
@@ -47,5 +47,11 @@ impl ReceiverSlots {
     pub(super) fn of(&self, receiver: Receiver) -> Slots {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slots.entry(receiver).or_default().clone()
+    }
+
+    /// Only the slots for messages on shared streams.
+    pub(super) fn shared(&self, receiver: Receiver) -> Arc<Semaphore> {
+        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(&slots.entry(receiver).or_default().shared)
     }
 }

@@ -1,16 +1,17 @@
 //! The client side of a shared stream, which sends requests.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use bytes::Bytes;
 use tokio::{
+    runtime::Handle,
     sync::{Notify, oneshot},
     task::{JoinSet, yield_now},
-    time::sleep,
+    time::{Instant, sleep, timeout_at},
 };
 use tracing::debug;
 
@@ -29,8 +30,8 @@ use crate::transport::{
 };
 
 /// The number of shared streams to one node. Each receiver always uses the same one. With several streams, a lost
-/// packet delays only some of the requests.
-const STREAMS: usize = 4;
+/// packet delays only some of the requests. With more than two, batches get small, and each costs a packet.
+const STREAMS: usize = 2;
 
 /// How long a stream may take to open.
 const OPEN_WITHIN: Duration = Duration::from_secs(2);
@@ -51,8 +52,12 @@ pub(in crate::ipc) enum Reply {
 }
 
 /// This node's streams to others.
-#[derive(Debug, Default)]
-pub(in crate::ipc) struct SharedStreams(Mutex<OpenStreams>);
+#[derive(Debug)]
+pub(in crate::ipc) struct SharedStreams {
+    open: Mutex<OpenStreams>,
+    /// Runs the drivers. A caller's own runtime might stand still while other callers wait.
+    runtime: Option<Handle>,
+}
 
 #[derive(Debug, Default)]
 struct OpenStreams {
@@ -73,12 +78,12 @@ struct CloseOnDrop(Arc<SharedStream>);
 
 /// One stream, from the callers' side.
 #[derive(Debug, Default)]
-struct SharedStream {
+pub(in crate::ipc) struct SharedStream {
     state: Mutex<StreamState>,
     /// Signalled when there is something to write.
     wake: Notify,
-    /// Signalled when there is an answer to confirm.
-    answered: Notify,
+    /// Signalled when [`StreamState::due`] has become earlier.
+    due_sooner: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +92,9 @@ struct StreamState {
     last: u64,
     /// Requests up to this number may have left this node.
     sent: u64,
-    waiting: HashMap<u64, oneshot::Sender<Reply>>,
+    waiting: BTreeMap<u64, WaitingCaller>,
+    /// When to look for late requests and unconfirmed answers. One timer serves all requests.
+    due: Option<Instant>,
     batch: FrameBatch,
     /// Answers that have arrived, but are not confirmed yet. The other node keeps them until then.
     unconfirmed: Vec<u64>,
@@ -97,6 +104,12 @@ struct StreamState {
     is_refused: bool,
 }
 
+#[derive(Debug)]
+struct WaitingCaller {
+    replied: oneshot::Sender<Reply>,
+    deadline: Instant,
+}
+
 /// Cancels a request when its caller is dropped.
 struct CancelOnDrop<'a> {
     stream: &'a SharedStream,
@@ -104,28 +117,17 @@ struct CancelOnDrop<'a> {
 }
 
 impl SharedStreams {
-    /// Sends a request to a receiver on another node. Returns `None` if that node is not connected, or if it runs an
-    /// older version of apolo that does not support these streams.
-    pub(in crate::ipc) async fn request(
-        &self,
-        transport: &Transport,
-        node: NodeId,
-        request: SharedRequest<'_>,
-    ) -> Option<Reply> {
-        let stream = self.stream(transport, node, request.receiver)?;
-        let (number, reply) = stream.begin(request)?;
-        let cancel = CancelOnDrop { stream: &stream, number };
-        let reply = reply.await.unwrap_or(Reply::InDoubt);
-        std::mem::forget(cancel);
-        Some(reply)
+    pub(in crate::ipc) fn on_this_runtime() -> Self {
+        Self { open: Mutex::default(), runtime: Handle::try_current().ok() }
     }
 
-    /// Returns the stream for a receiver. Opens it if necessary.
-    fn stream(
+    /// Returns the stream for a receiver on another node, and opens it if necessary. Returns `None` if that node is not
+    /// connected, or if it runs an older version of apolo that does not support these streams.
+    pub(in crate::ipc) fn to(
         &self,
-        transport: &Transport,
         node: NodeId,
         receiver: Receiver,
+        transport: impl FnOnce() -> Option<Transport>,
     ) -> Option<Arc<SharedStream>> {
         let place = match receiver {
             Receiver::Shard(shard) => shard.0 as usize % STREAMS,
@@ -136,13 +138,21 @@ impl SharedStreams {
         if let Some(open) = known.filter(|open| !open.stream.state().is_closed) {
             return Some(Arc::clone(&open.stream));
         }
+        let transport = transport()?;
         let boot = transport.watch(node)?.borrow().as_ref()?.boot;
         if known.is_some_and(|open| open.boot == boot && open.stream.state().is_refused) {
             return None;
         }
         let stream = Arc::new(SharedStream::default());
         while drivers.try_join_next().is_some() {}
-        drivers.spawn(Arc::clone(&stream).run(transport.clone(), node));
+        let closes = CloseOnDrop(Arc::clone(&stream));
+        let _runtime = self.runtime.as_ref().map(Handle::enter);
+        drivers.spawn(async move {
+            tokio::select! {
+                () = closes.0.run(transport, node) => {}
+                () = closes.0.keep_time() => {}
+            }
+        });
         by_place.insert((node, place), OpenStream { stream: Arc::clone(&stream), boot });
         Some(stream)
     }
@@ -153,13 +163,30 @@ impl SharedStreams {
     }
 
     fn lock(&self) -> MutexGuard<'_, OpenStreams> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl SharedStream {
+    /// Sends a request, and waits for the reply until the deadline. Returns `None` if the stream has just closed.
+    pub(in crate::ipc) async fn request(
+        &self,
+        request: SharedRequest<'_>,
+        deadline: Instant,
+    ) -> Option<Reply> {
+        let (number, reply) = self.begin(request, deadline)?;
+        let cancel = CancelOnDrop { stream: self, number };
+        let reply = reply.await.unwrap_or(Reply::InDoubt);
+        std::mem::forget(cancel);
+        Some(reply)
+    }
+
     /// Adds a request to the next batch. Returns `None` if the stream has just closed.
-    fn begin(&self, mut request: SharedRequest<'_>) -> Option<(u64, oneshot::Receiver<Reply>)> {
+    fn begin(
+        &self,
+        mut request: SharedRequest<'_>,
+        deadline: Instant,
+    ) -> Option<(u64, oneshot::Receiver<Reply>)> {
         let (replied, reply) = oneshot::channel();
         let mut state = self.state();
         if state.is_closed {
@@ -168,16 +195,16 @@ impl SharedStream {
         state.last += 1;
         let number = state.last;
         request.number = number;
-        state.batch.push(&wire::encode(&CallerFrame::Request(request)));
-        state.waiting.insert(number, replied);
+        wire::push(&mut state.batch, &CallerFrame::Request(request));
+        state.waiting.insert(number, WaitingCaller { replied, deadline });
+        self.look_by(&mut state, deadline);
         drop(state);
         self.wake.notify_one();
         Some((number, reply))
     }
 
     /// Opens the stream, and reads and writes until it ends.
-    async fn run(self: Arc<Self>, transport: Transport, node: NodeId) {
-        let _closes = CloseOnDrop(Arc::clone(&self));
+    async fn run(&self, transport: Transport, node: NodeId) {
         let opened = transport.open(node, Protocol::IpcShared, OPEN_WITHIN).await;
         drop(transport);
         match opened {
@@ -202,17 +229,12 @@ impl SharedStream {
 
     /// Writes batches until the stream ends.
     async fn write(&self, mut sender: StreamSender) -> Result<(), StreamError> {
-        let confirms = async || {
-            self.answered.notified().await;
-            sleep(CONFIRM_WITHIN).await;
-        };
         loop {
-            tokio::select! {
-                () = self.wake.notified() => {}
-                () = confirms() => {}
+            self.wake.notified().await;
+            if self.state().has_many_callers() {
+                // Gives other callers that are ready a chance to join this batch.
+                yield_now().await;
             }
-            // Gives other callers that are ready a chance to join this batch.
-            yield_now().await;
             let batch = self.state().take_batch();
             if batch.bytes() > 0 {
                 sender.send_batch(batch, WRITE_WITHIN).await?;
@@ -232,13 +254,38 @@ impl SharedStream {
             let mut state = self.state();
             // A cancelled request has no caller any more.
             if let Some(waiting) = state.waiting.remove(&number) {
+                if state.unconfirmed.is_empty() {
+                    self.look_by(&mut state, Instant::now() + CONFIRM_WITHIN);
+                }
                 state.unconfirmed.push(number);
                 drop(state);
-                let _ = waiting.send(reply);
-                self.answered.notify_one();
+                let _ = waiting.replied.send(reply);
             }
         }
         Ok(())
+    }
+
+    /// Ends late requests, and lets the writer confirm answers that no request has followed. Never returns.
+    async fn keep_time(&self) {
+        loop {
+            let (due, sooner) = (self.state().due, self.due_sooner.notified());
+            let Some(due) = due else {
+                sooner.await;
+                continue;
+            };
+            if timeout_at(due, sooner).await.is_err() {
+                self.state().expire(Instant::now());
+                self.wake.notify_one();
+            }
+        }
+    }
+
+    /// Makes [`keep_time`](Self::keep_time) look at the stream no later than `at`.
+    fn look_by(&self, state: &mut StreamState, at: Instant) {
+        if state.due.is_none_or(|due| at < due) {
+            state.due = Some(at);
+            self.due_sooner.notify_one();
+        }
     }
 
     /// Accepts no more requests, and waits for the missing answers.
@@ -265,8 +312,9 @@ impl SharedStream {
         let mut state = self.state();
         state.is_closed = true;
         let sent = state.sent;
-        for (number, waiting) in state.waiting.drain() {
-            let _ = waiting.send(if number <= sent { Reply::InDoubt } else { Reply::Unsent });
+        for (number, waiting) in std::mem::take(&mut state.waiting) {
+            let _ =
+                waiting.replied.send(if number <= sent { Reply::InDoubt } else { Reply::Unsent });
         }
     }
 
@@ -276,11 +324,25 @@ impl SharedStream {
 }
 
 impl StreamState {
+    /// Whether more than one caller is waiting, or has just been answered.
+    fn has_many_callers(&self) -> bool {
+        self.waiting.len() > 1 || self.unconfirmed.len() > 1
+    }
+
+    /// Ends and cancels the requests whose deadline has passed.
+    fn expire(&mut self, now: Instant) {
+        for (number, late) in self.waiting.extract_if(.., |_, waiting| waiting.deadline <= now) {
+            wire::push(&mut self.batch, &CallerFrame::Cancel { number });
+            let _ = late.replied.send(Reply::Answered(Err(Failure::Late)));
+        }
+        self.due = self.waiting.values().map(|waiting| waiting.deadline).min();
+    }
+
     fn take_batch(&mut self) -> FrameBatch {
         self.sent = self.last;
         if !self.unconfirmed.is_empty() {
             let numbers = std::mem::take(&mut self.unconfirmed);
-            self.batch.push(&wire::encode(&CallerFrame::Confirm { numbers }));
+            wire::push(&mut self.batch, &CallerFrame::Confirm { numbers });
         }
         std::mem::take(&mut self.batch)
     }
@@ -296,7 +358,7 @@ impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         let mut state = self.stream.state();
         if state.waiting.remove(&self.number).is_some() {
-            state.batch.push(&wire::encode(&CallerFrame::Cancel { number: self.number }));
+            wire::push(&mut state.batch, &CallerFrame::Cancel { number: self.number });
             drop(state);
             self.stream.wake.notify_one();
         }

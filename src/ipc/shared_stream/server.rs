@@ -8,7 +8,15 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::FutureExt as _;
-use tokio::{runtime::Handle, sync::Notify, task::yield_now, time::Instant};
+use tokio::{
+    runtime::Handle,
+    sync::Notify,
+    task::{
+        coop::{consume_budget, has_budget_remaining},
+        yield_now,
+    },
+    time::Instant,
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{debug, warn};
 
@@ -24,13 +32,10 @@ use crate::ipc::{
     message::{MessageKind, Sender},
     wire::{Address, Failure, Json},
 };
-use crate::transport::{
-    FrameBatch, Peer, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,
-};
+use crate::transport::{FrameBatch, Peer, Protocol, Stream, StreamError, Transport};
 
-/// The most bytes of answers that may wait because the other node does not read them. Beyond this, the stream is
-/// closed, and the sender asks again.
-const ANSWERS_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Answers are sent once they have this many bytes, even if more requests have arrived. Their callers can then go on.
+const BATCH_BYTES: usize = 64 * 1024;
 
 /// The state that the requests of a stream share.
 struct Answering {
@@ -39,7 +44,8 @@ struct Answering {
     /// Requests without an answer, or whose answer is not confirmed.
     open: Mutex<HashMap<u64, (Key, CancellationToken)>>,
     batch: Mutex<FrameBatch>,
-    wake: Notify,
+    /// Signalled when a task has added an answer to the batch.
+    answered: Notify,
 }
 
 /// Serves other nodes' shared streams. Handlers run on the caller's runtime, because the transport's threads must stay
@@ -49,8 +55,8 @@ pub(in crate::ipc) fn serve(transport: &Transport, local: &Arc<Local>) {
     transport.register(Protocol::IpcShared, move |peer: Peer, _: Protocol, stream: Stream| {
         let local = Arc::clone(&local);
         let served = here.spawn(async move {
-            let (open, batch, wake) = (Mutex::default(), Mutex::default(), Notify::new());
-            let answering = Arc::new(Answering { local, peer, open, batch, wake });
+            let (open, batch, answered) = (Mutex::default(), Mutex::default(), Notify::new());
+            let answering = Arc::new(Answering { local, peer, open, batch, answered });
             answering.run(stream).await;
         });
         async move {
@@ -63,52 +69,63 @@ pub(in crate::ipc) fn serve(transport: &Transport, local: &Arc<Local>) {
 
 impl Answering {
     async fn run(self: Arc<Self>, stream: Stream) {
-        let Stream { sender, mut receiver, .. } = stream;
-        receiver.read_ahead();
-        let ended = tokio::select! {
-            written = self.write(sender) => written,
-            read = self.read(receiver) => read,
-        };
+        let ended = self.exchange(stream).await;
         // The handlers continue. If the connection was lost, the sender asks for their answers again.
         debug!(node = %self.peer.node, ?ended, "a shared stream has ended");
     }
 
-    async fn write(&self, mut sender: StreamSender) -> Result<(), StreamError> {
+    async fn exchange(self: &Arc<Self>, mut stream: Stream) -> Result<(), StreamError> {
+        stream.receiver.read_ahead();
         loop {
-            self.wake.notified().await;
-            // Gives other answers that are ready a chance to join this batch.
-            yield_now().await;
+            // 1. Wait for a frame, or for the answer of a handler that had to wait.
+            let mut arrived = tokio::select! {
+                biased;
+                frame = stream.receive(FRAME_WITHIN) => Some(frame),
+                () = self.answered.notified() => {
+                    // Gives other answers that are ready a chance to join this batch.
+                    yield_now().await;
+                    None
+                }
+            };
+
+            // 2. Take the frames that have arrived, until their answers fill a batch.
+            while let Some(frame) = arrived.take() {
+                let Some(frame) = frame? else { return Ok(()) };
+                self.take(&frame)?;
+                consume_budget().await;
+                if has_budget_remaining() && self.batch().bytes() < BATCH_BYTES {
+                    arrived = stream.receive(FRAME_WITHIN).now_or_never();
+                }
+            }
+
+            // 3. Send the answers. No requests are taken meanwhile, so answers can't pile up for a node that does not
+            //    read them.
             let batch = std::mem::take(&mut *self.batch());
             if batch.bytes() > 0 {
-                sender.send_batch(batch, WRITE_WITHIN).await?;
+                stream.sender.send_batch(batch, WRITE_WITHIN).await?;
+            }
+            if !has_budget_remaining() {
+                yield_now().await;
             }
         }
     }
 
-    async fn read(self: &Arc<Self>, mut receiver: StreamReceiver) -> Result<(), StreamError> {
-        while let Some(frame) = receiver.receive(FRAME_WITHIN).await? {
-            match wire::decode(&frame) {
-                Ok(CallerFrame::Request(request)) => self.begin(&request),
-                Ok(CallerFrame::Cancel { number }) => {
-                    if let Some((_, cancelled)) = self.open().remove(&number) {
-                        cancelled.cancel();
-                    }
-                }
-                Ok(CallerFrame::Confirm { numbers }) => {
-                    for number in numbers {
-                        let confirmed = self.open().remove(&number);
-                        if let Some((key, _)) = confirmed {
-                            self.local.confirm(key);
-                        }
-                    }
-                }
-                Err(error) => {
-                    warn!(node = %self.peer.node, %error, "received an unreadable message");
-                    return Err(StreamError::Truncated);
+    fn take(self: &Arc<Self>, frame: &[u8]) -> Result<(), StreamError> {
+        match wire::decode(frame) {
+            Ok(CallerFrame::Request(request)) => self.begin(&request),
+            Ok(CallerFrame::Cancel { number }) => {
+                if let Some((_, cancelled)) = self.open().remove(&number) {
+                    cancelled.cancel();
                 }
             }
-            if self.batch().bytes() > ANSWERS_BYTES_MAX {
-                return Err(StreamError::Late);
+            Ok(CallerFrame::Confirm { numbers }) => {
+                let mut open = self.open();
+                let confirmed = numbers.iter().filter_map(|number| open.remove(number));
+                confirmed.for_each(|(key, _)| self.local.confirm(key));
+            }
+            Err(error) => {
+                warn!(node = %self.peer.node, %error, "received an unreadable message");
+                return Err(StreamError::Truncated);
             }
         }
         Ok(())
@@ -137,16 +154,18 @@ impl Answering {
             Address { receiver: request.receiver, epoch: request.epoch, earlier_boot: None };
         let left = Duration::from_millis(request.left_ms.into()).min(TIMEOUT_MAX);
         let job = Job { call, address, data, deadline: Instant::now() + left };
+        let started = match self.local.start(job, true) {
+            Ok(started) => started,
+            Err(failure) => return self.answer(number, &Err(failure)),
+        };
+        if let Some(answer) = started.answer_now() {
+            return self.answer(number, answer);
+        }
         let this = Arc::clone(self);
-        let mut running = async move {
-            let answer = this.local.run(job, true).await;
-            this.answer(number, &answer);
-        }
-        .boxed();
-        // Most handlers finish at the first poll, and need no task.
-        if (&mut running).now_or_never().is_none() {
-            tokio::spawn(running);
-        }
+        tokio::spawn(async move {
+            this.answer(number, &started.answer().await);
+            this.answered.notify_one();
+        });
     }
 
     fn answer(&self, number: u64, answer: &Answer) {
@@ -159,8 +178,7 @@ impl Answering {
     }
 
     fn reply(&self, frame: &ReceiverFrame<'_>) {
-        self.batch().push(&wire::encode(frame));
-        self.wake.notify_one();
+        wire::push(&mut self.batch(), frame);
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<u64, (Key, CancellationToken)>> {

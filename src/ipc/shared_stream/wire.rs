@@ -9,6 +9,7 @@ use crate::ipc::{
     wire::{Failure, Json},
 };
 use crate::model::{ShardId, UnixMillis};
+use crate::transport::FrameBatch;
 
 const VERSION: u8 = 1;
 
@@ -53,8 +54,8 @@ pub(super) enum ReceiverFrame<'a> {
     Busy { number: u64 },
 }
 
-pub(super) fn encode(frame: &impl Serialize) -> Vec<u8> {
-    codec::encode(VERSION, frame)
+pub(super) fn push(batch: &mut FrameBatch, frame: &impl Serialize) {
+    batch.push_with(|bytes| codec::append(bytes, VERSION, frame));
 }
 
 pub(super) fn decode<'a, T: Deserialize<'a>>(frame: &'a [u8]) -> Result<T, CodecError> {
@@ -100,12 +101,12 @@ mod tests {
             let _ = writeln!(recorded, "{hex}");
         };
         for frame in &from_caller {
-            let bytes = encode(frame);
+            let bytes = codec::encode(VERSION, frame);
             assert_eq!(&decode::<CallerFrame<'_>>(&bytes).unwrap(), frame);
             note(bytes);
         }
         for frame in &from_receiver {
-            let bytes = encode(frame);
+            let bytes = codec::encode(VERSION, frame);
             assert_eq!(&decode::<ReceiverFrame<'_>>(&bytes).unwrap(), frame);
             note(bytes);
         }

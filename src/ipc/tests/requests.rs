@@ -190,3 +190,41 @@ async fn a_handler_is_told_when_its_sender_gives_up() {
         timeout(PATIENCE, call.cancelled.cancelled()).await.expect("it is told");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn requests_on_one_stream_each_end_at_their_own_deadline() {
+    let world = World::of(2);
+    world.greeters();
+    let _: String = world.ipc(1).request(shard(2), "greet", &"hello").await.unwrap();
+    // The other node can't say that they are late.
+    world.network.partition(address(NodeId(1)), address(NodeId(2)));
+    let began = tokio::time::Instant::now();
+    let ask = async |ms| {
+        let options = RequestOptions { timeout: Duration::from_millis(ms) };
+        let answer = world.ipc(1).request_with::<String>(options, shard(2), "greet", &"").await;
+        assert_eq!(answer, Err(IpcError::TimedOut { may_have_run: true }));
+        began.elapsed().as_millis()
+    };
+
+    let ended = tokio::join!(ask(300), ask(10), ask(200));
+
+    assert_eq!(ended, (300, 10, 200));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_many_requests_at_once_gets_its_own_answer() {
+    let world = World::of(2);
+    world.ipc(2).register_handler("repeat", |_: Call, times: usize| async move {
+        if times.is_multiple_of(7) {
+            tokio::task::yield_now().await;
+        }
+        Ok("x".repeat(times))
+    });
+    let ask = async |times: usize| {
+        world.ipc(1).request::<String>(shard(2), "repeat", &times).await.unwrap().len()
+    };
+
+    let lengths = futures_util::future::join_all((0..2_000).map(ask)).await;
+
+    assert_eq!(lengths, (0..2_000).collect::<Vec<_>>());
+}

@@ -50,10 +50,10 @@ pub(super) enum Outcome {
 
 /// A message's receivers: those without an answer yet, and the answers of the others.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct DeliveryProgress {
     /// Whether the handler may run twice for the message.
     idempotent: bool,
-    open: BTreeMap<Receiver, Stage>,
+    open: BTreeMap<Receiver, ReceiverStage>,
     answers: Results,
 }
 
@@ -62,7 +62,7 @@ pub(super) struct Progress {
 /// `unreached` is set if no node ran the receiver when it was last looked up, or if the last attempt did not leave this
 /// node. `doubt` is where the message may have arrived.
 #[derive(Debug)]
-enum Stage {
+enum ReceiverStage {
     /// It needs a slot, and may be queued for one.
     NoSlot { queued: bool, unreached: bool },
     /// It is sent as soon as a node runs the receiver.
@@ -71,7 +71,7 @@ enum Stage {
     Sent { slot: Slot, to: Location, doubt: Option<Location> },
 }
 
-impl Progress {
+impl DeliveryProgress {
     pub(super) const fn new(idempotent: bool) -> Self {
         Self { idempotent, open: BTreeMap::new(), answers: BTreeMap::new() }
     }
@@ -79,7 +79,7 @@ impl Progress {
     /// Adds receivers that the message has not been sent to.
     pub(super) fn add(&mut self, receivers: BTreeSet<Receiver>) {
         for receiver in receivers {
-            let new = Stage::NoSlot { queued: false, unreached: false };
+            let new = ReceiverStage::NoSlot { queued: false, unreached: false };
             self.open.entry(receiver).or_insert(new);
         }
     }
@@ -87,15 +87,15 @@ impl Progress {
     /// Gives the message its slot at a receiver. A slot that is not needed any more is released.
     pub(super) fn grant(&mut self, receiver: Receiver, slot: Slot) {
         if let Some(stage) = self.open.get_mut(&receiver)
-            && let Stage::NoSlot { unreached, .. } = *stage
+            && let ReceiverStage::NoSlot { unreached, .. } = *stage
         {
-            *stage = Stage::Ready { slot, unreached, doubt: None };
+            *stage = ReceiverStage::Ready { slot, unreached, doubt: None };
         }
     }
 
     /// Notes that an earlier attempt may have arrived at this location, although there was no answer.
     pub(super) fn doubt(&mut self, receiver: Receiver, earlier: Location) {
-        if let Some(Stage::Ready { doubt, .. }) = self.open.get_mut(&receiver) {
+        if let Some(ReceiverStage::Ready { doubt, .. }) = self.open.get_mut(&receiver) {
             *doubt = Some(earlier);
         }
     }
@@ -107,9 +107,12 @@ impl Progress {
 
     /// Whether a receiver has to be looked up again. This is not necessary while the message is queued for a slot.
     pub(super) fn needs_retry(&self) -> bool {
-        self.open
-            .values()
-            .any(|stage| matches!(stage, Stage::NoSlot { queued: false, .. } | Stage::Ready { .. }))
+        self.open.values().any(|stage| {
+            matches!(
+                stage,
+                ReceiverStage::NoSlot { queued: false, .. } | ReceiverStage::Ready { .. }
+            )
+        })
     }
 
     /// Returns the attempts that can be made now, by node, and marks them as sent. `take_slot` returns a slot at a
@@ -124,9 +127,9 @@ impl Progress {
         self.open.retain(|&receiver, stage| {
             // 1. Find out where to send the message.
             let earlier = match stage {
-                Stage::Sent { .. } => return true,
-                Stage::Ready { doubt, .. } => doubt.filter(|_| !idempotent),
-                Stage::NoSlot { .. } => None,
+                ReceiverStage::Sent { .. } => return true,
+                ReceiverStage::Ready { doubt, .. } => doubt.filter(|_| !idempotent),
+                ReceiverStage::NoSlot { .. } => None,
             };
             let to = match next_location(state, receiver, earlier) {
                 Ok(Some(to)) => to,
@@ -140,11 +143,11 @@ impl Progress {
                 }
             };
             // 2. Take a slot, or queue for one.
-            if let Stage::NoSlot { queued, unreached } = *stage {
+            if let ReceiverStage::NoSlot { queued, unreached } = *stage {
                 let slot = if queued { None } else { take_slot(receiver) };
                 *stage = match slot {
-                    Some(slot) => Stage::Ready { slot, unreached, doubt: None },
-                    None => Stage::NoSlot { queued: true, unreached },
+                    Some(slot) => ReceiverStage::Ready { slot, unreached, doubt: None },
+                    None => ReceiverStage::NoSlot { queued: true, unreached },
                 };
             }
             // 3. Send it.
@@ -163,7 +166,7 @@ impl Progress {
 
     /// Applies the result of an attempt. Returns whether another one is needed.
     pub(super) fn settle(&mut self, state: &State, receiver: Receiver, outcome: Outcome) -> bool {
-        let Some(Stage::Sent { slot, to, doubt }) = self.open.remove(&receiver) else {
+        let Some(ReceiverStage::Sent { slot, to, doubt }) = self.open.remove(&receiver) else {
             panic!("an attempt for {receiver} ended that was not under way");
         };
         let (unreached, doubt) = match outcome {
@@ -180,7 +183,7 @@ impl Progress {
                 (false, doubt.filter(|earlier| *earlier != to || is_there()))
             }
         };
-        self.open.insert(receiver, Stage::Ready { slot, unreached, doubt });
+        self.open.insert(receiver, ReceiverStage::Ready { slot, unreached, doubt });
         true
     }
 
@@ -188,13 +191,14 @@ impl Progress {
     pub(super) fn give_up_unreached(&mut self) {
         self.open.retain(|receiver, stage| {
             let error = match stage {
-                Stage::Ready { unreached: true, doubt: Some(_), .. } => {
+                ReceiverStage::Ready { unreached: true, doubt: Some(_), .. } => {
                     IpcError::OwnerLost { may_have_run: true }
                 }
-                Stage::Ready { unreached: true, .. } | Stage::NoSlot { unreached: true, .. } => {
-                    IpcError::NoQuorum
-                }
-                Stage::Ready { .. } | Stage::NoSlot { .. } | Stage::Sent { .. } => return true,
+                ReceiverStage::Ready { unreached: true, .. }
+                | ReceiverStage::NoSlot { unreached: true, .. } => IpcError::NoQuorum,
+                ReceiverStage::Ready { .. }
+                | ReceiverStage::NoSlot { .. }
+                | ReceiverStage::Sent { .. } => return true,
             };
             self.answers.insert(*receiver, Err(error));
             false
@@ -205,9 +209,9 @@ impl Progress {
     pub(super) fn finish(mut self) -> Results {
         for (receiver, stage) in self.open {
             let may_have_run = match stage {
-                Stage::NoSlot { .. } => false,
-                Stage::Ready { doubt, .. } => doubt.is_some(),
-                Stage::Sent { .. } => true,
+                ReceiverStage::NoSlot { .. } => false,
+                ReceiverStage::Ready { doubt, .. } => doubt.is_some(),
+                ReceiverStage::Sent { .. } => true,
             };
             self.answers.insert(receiver, Err(IpcError::TimedOut { may_have_run }));
         }
@@ -215,7 +219,7 @@ impl Progress {
     }
 }
 
-impl Stage {
+impl ReceiverStage {
     /// Notes that no node currently runs the receiver.
     const fn set_unreached(&mut self) {
         match self {

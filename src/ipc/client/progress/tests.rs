@@ -58,7 +58,7 @@ struct World {
     state: State,
     index: u64,
     runs: bool,
-    progress: Progress,
+    progress: DeliveryProgress,
     slots: Arc<Semaphore>,
     /// Copies in transit, their destinations, and whether the sender waits for the answer.
     copies: Vec<(Address, NodeId, bool)>,
@@ -69,7 +69,7 @@ struct World {
 
 impl World {
     fn new(idempotent: bool) -> Self {
-        let mut progress = Progress::new(idempotent);
+        let mut progress = DeliveryProgress::new(idempotent);
         progress.add([RECEIVER].into());
         let mut world = Self {
             state: State::default(),
@@ -197,7 +197,7 @@ proptest! {
         let mut world = World::new(idempotent);
 
         events.into_iter().for_each(|event| world.happen(event));
-        let progress = mem::replace(&mut world.progress, Progress::new(idempotent));
+        let progress = mem::replace(&mut world.progress, DeliveryProgress::new(idempotent));
         let mut results = progress.finish();
         for (address, node, _) in mem::take(&mut world.copies) {
             world.arrive(address, node);
