@@ -19,7 +19,7 @@ use std::{
 
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use crate::model::BootEpoch;
@@ -28,6 +28,10 @@ use crate::state::{Command, Outcome, kv::BatchSender};
 
 /// The pause between two proposals of the same batch, while its outcome is unknown.
 const RETRY: Duration = Duration::from_millis(20);
+
+/// How long the next batch waits for the callers of the last one to wake up. They usually take some microseconds each;
+/// this limit is for a bot whose threads are busy.
+const WAKE_WITHIN: Duration = Duration::from_millis(1);
 
 /// A change that can be committed together with others.
 pub(crate) trait BatchedChange: Clone + fmt::Debug + Send + Sync + 'static {
@@ -81,13 +85,19 @@ impl Claim {
     }
 }
 
+/// Goes with each outcome of a batch. Its channel closes when all callers have taken theirs.
+type Receipt = Arc<oneshot::Sender<()>>;
+
+/// What a caller is told.
+type Answer<C> = Result<(<C as BatchedChange>::Outcome, Receipt), SubmitError>;
+
 /// A change that is waiting for a batch.
 #[derive(Debug)]
 struct Queued<C: BatchedChange> {
     change: C,
     claim: Claim,
     /// The channel for the outcome, if a caller is waiting for it.
-    reply: Option<oneshot::Sender<Result<C::Outcome, SubmitError>>>,
+    reply: Option<oneshot::Sender<Answer<C>>>,
 }
 
 /// The changes that wait on this node. Cheap to clone.
@@ -140,7 +150,7 @@ impl<C: BatchedChange> BatchQueue<C> {
             Err(_) => return Err(SubmitError::Busy),
         }
         match timeout_at(deadline, answer).await {
-            Ok(Ok(outcome)) => outcome,
+            Ok(Ok(answer)) => answer.map(|(outcome, _receipt)| outcome),
             // The batcher has ended, perhaps while the change was in flight.
             Ok(Err(_)) if claim.take() => Err(SubmitError::Stopped),
             Err(_) if claim.take() => Err(SubmitError::Busy),
@@ -207,10 +217,7 @@ impl<C: BatchedChange> Batcher<C> {
             match self.raft.propose(C::command(sent, changes.clone())).await {
                 Ok(outcome) => {
                     if let Some(outcomes) = C::outcomes(outcome) {
-                        for (queued, outcome) in batch.into_iter().zip(outcomes) {
-                            self.orphans.extend(queued.answer(outcome));
-                        }
-                        return;
+                        return self.answer(batch, outcomes).await;
                     }
                     // The batches of a removed node are refused, including those that were committed before.
                     break if doubtful { SubmitError::InDoubt } else { SubmitError::Stopped };
@@ -233,6 +240,20 @@ impl<C: BatchedChange> Batcher<C> {
             let _ = reply.send(Err(error));
         }
     }
+
+    /// Sends the outcomes, and waits until the callers have them. Many callers make their next change at once. Without
+    /// the wait, the first of these would be proposed alone, and all others would wait for two commits.
+    async fn answer(&mut self, batch: Vec<Queued<C>>, outcomes: Vec<C::Outcome>) {
+        let (receipt, all_taken) = oneshot::channel();
+        let receipt = Arc::new(receipt);
+        for (queued, outcome) in batch.into_iter().zip(outcomes) {
+            self.orphans.extend(queued.answer(outcome, Arc::clone(&receipt)));
+        }
+        drop(receipt);
+        if self.inbox.len() < C::WEIGHT_MAX {
+            let _ = timeout(WAKE_WITHIN, all_taken).await;
+        }
+    }
 }
 
 impl<C: BatchedChange> Queued<C> {
@@ -241,8 +262,8 @@ impl<C: BatchedChange> Queued<C> {
     }
 
     /// Sends the outcome to the caller. If the caller has given up, returns what takes the change back.
-    fn answer(self, outcome: C::Outcome) -> Option<Self> {
-        let unheard = self.reply?.send(Ok(outcome)).err()?.ok()?;
+    fn answer(self, outcome: C::Outcome, receipt: Receipt) -> Option<Self> {
+        let (unheard, _) = self.reply?.send(Ok((outcome, receipt))).err()?.ok()?;
         let change = self.change.undo(&unheard)?;
         Some(Self { change, claim: Claim::default(), reply: None })
     }

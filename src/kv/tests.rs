@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt as _, join_all};
 
 use super::*;
 use crate::raft::tests::cluster::Cluster;
@@ -89,6 +89,38 @@ async fn what_waits_shares_a_batch() {
     assert_eq!(sums, (1..=500).collect::<Vec<_>>());
     let entries = place.cluster.leader().await.states().borrow().applied().0 - before;
     assert!(entries < 100, "{entries} entries");
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_wake_one_after_the_other_share_the_next_batch() {
+    let place = Place::of(1).await;
+    let node = &place.all()[0];
+    let applied = async || place.cluster.leader().await.states().borrow().applied().0;
+    let (mut first, mut second) = (Box::pin(node.put("a", "")), Box::pin(node.put("b", "")));
+    assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
+    first.await.unwrap();
+    let before = applied().await;
+
+    let wakes_later = async {
+        tokio::task::yield_now().await;
+        second.await.unwrap();
+        node.put("b", "").await
+    };
+    tokio::try_join!(node.put("a", ""), wakes_later).unwrap();
+
+    assert_eq!(applied().await, before + 1);
+}
+
+#[tokio::test]
+async fn a_caller_that_does_not_take_its_outcome_holds_up_no_other() {
+    let place = Place::of(1).await;
+    let node = &place.all()[0];
+    let mut stalled = Box::pin(node.increment("n", 1));
+    assert!((&mut stalled).now_or_never().is_none());
+
+    node.increment("n", 1).await.unwrap();
+
+    assert_eq!(node.increment("n", 1).await.unwrap(), 3);
 }
 
 #[tokio::test]
