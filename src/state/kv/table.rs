@@ -37,7 +37,7 @@ impl KeyTable {
     }
 
     pub(super) fn place(&mut self, path: KeyPath, entry: KeyEntry) {
-        self.take(&path);
+        self.uncount(&path);
         self.bytes += entry.bytes(&path);
         if let Some(at) = entry.expires_at {
             self.due.insert_mut((at, path.clone()));
@@ -47,12 +47,17 @@ impl KeyTable {
 
     /// Removes a key. Returns whether it existed.
     pub(super) fn take(&mut self, path: &KeyPath) -> bool {
+        self.uncount(path) && self.entries.remove_mut(path)
+    }
+
+    /// Removes a key from the derived data. Returns whether it exists.
+    fn uncount(&mut self, path: &KeyPath) -> bool {
         let Some(entry) = self.entries.get(path) else { return false };
         self.bytes -= entry.bytes(path);
         if let Some(at) = entry.expires_at {
             self.due.remove_mut(&(at, path.clone()));
         }
-        self.entries.remove_mut(path)
+        true
     }
 }
 
