@@ -91,7 +91,7 @@ fn copy_directory(from: &Path, to: &Path) {
 
 /// Counts the results of the trials.
 #[derive(Debug, Default)]
-struct Tally {
+struct OutcomeCounts {
     unharmed: u32,
     repaired: u32,
     quarantined: u32,
@@ -99,7 +99,7 @@ struct Tally {
 }
 
 /// Opens a damaged copy, and compares the result with what was stored.
-fn judge(lived: &Lived, path: &Path, what: &str, tally: &mut Tally) {
+fn judge(lived: &Lived, path: &Path, what: &str, counts: &mut OutcomeCounts) {
     let options = StoreOptions { open_within: Duration::from_secs(10), ..StoreOptions::default() };
     let begun = Instant::now();
     let opened = open(path, &options);
@@ -116,7 +116,7 @@ fn judge(lived: &Lived, path: &Path, what: &str, tally: &mut Tally) {
             drop(opened.store);
             let again = start(path).recovered;
             assert_eq!(again.records.len(), found.records.len() + 3, "{what}: written in vain");
-            if opened.repairs.is_empty() { tally.unharmed += 1 } else { tally.repaired += 1 }
+            if opened.repairs.is_empty() { counts.unharmed += 1 } else { counts.repaired += 1 }
         }
         Err(OpenError::Quarantined { moved, damage, tombstone, .. }) => {
             assert!(moved.read_dir().unwrap().count() > 0, "{what}: nothing was kept");
@@ -124,11 +124,11 @@ fn judge(lived: &Lived, path: &Path, what: &str, tally: &mut Tally) {
             assert!(tombstone.cluster.is_none_or(|cluster| cluster == lived.cluster), "{what}");
             let again = open(path, &options).unwrap_err();
             assert!(matches!(again, OpenError::Lost { .. }), "{what}: {again}");
-            tally.quarantined += 1;
+            counts.quarantined += 1;
         }
         Err(error) => {
             assert!(error.to_string().contains(&path.display().to_string()), "{what}: {error}");
-            tally.refused += 1;
+            counts.refused += 1;
         }
     }
 }
@@ -185,8 +185,8 @@ fn files(path: &Path, class: &str) -> Vec<PathBuf> {
     files
 }
 
-fn trials(lived: &Lived, class: &str) -> Tally {
-    let mut tally = Tally::default();
+fn trials(lived: &Lived, class: &str) -> OutcomeCounts {
+    let mut counts = OutcomeCounts::default();
     for seed in 0..TRIALS {
         let mut random = StdRng::seed_from_u64(seed);
         let copy = lived.copy();
@@ -196,45 +196,49 @@ fn trials(lived: &Lived, class: &str) -> Tally {
 
         let how = damage(file, &mut random);
 
-        judge(lived, copy.path(), &format!("{class}, seed {seed}: {how}"), &mut tally);
+        judge(lived, copy.path(), &format!("{class}, seed {seed}: {how}"), &mut counts);
     }
-    tally
+    counts
 }
 
 #[test]
 fn sleds_file() {
-    let tally = trials(&Lived::new(true), "sled/db");
+    let counts = trials(&Lived::new(true), "sled/db");
 
-    assert!(tally.quarantined > 0, "{tally:?}");
+    assert!(counts.quarantined > 0, "{counts:?}");
 }
 
 #[test]
 fn sleds_index() {
-    let tally = trials(&Lived::new(true), "sled/snap.");
+    let counts = trials(&Lived::new(true), "sled/snap.");
 
-    assert!(tally.repaired > 0, "sled rebuilds it: {tally:?}");
-    assert_eq!((tally.quarantined, tally.refused), (0, 0), "{tally:?}");
+    assert!(counts.repaired > 0, "sled rebuilds it: {counts:?}");
+    assert_eq!((counts.quarantined, counts.refused), (0, 0), "{counts:?}");
 }
 
 #[test]
 fn sleds_settings() {
-    let tally = trials(&Lived::new(true), "sled/conf");
+    let counts = trials(&Lived::new(true), "sled/conf");
 
-    assert_eq!((tally.quarantined, tally.refused), (0, 0), "{tally:?}");
+    assert_eq!((counts.quarantined, counts.refused), (0, 0), "{counts:?}");
 }
 
 #[test]
 fn the_identity_file() {
-    let tally = trials(&Lived::new(true), "identity");
+    let counts = trials(&Lived::new(true), "identity");
 
-    assert!(tally.quarantined > 0, "{tally:?}");
+    assert!(counts.quarantined > 0, "{counts:?}");
 }
 
 #[test]
 fn the_snapshot() {
-    let tally = trials(&Lived::new(true), "snapshot");
+    let counts = trials(&Lived::new(true), "snapshot");
 
-    assert_eq!((tally.unharmed, tally.repaired), (0, 0), "the log under it is purged: {tally:?}");
+    assert_eq!(
+        (counts.unharmed, counts.repaired),
+        (0, 0),
+        "the log under it is purged: {counts:?}"
+    );
 }
 
 #[test]
