@@ -27,8 +27,7 @@ use crate::model::ShardId;
 /// How many payloads are handled before other tasks get their turn. This takes some tens of microseconds.
 ///
 /// A larger number spreads the cost of waking two tasks over more payloads. A smaller one keeps the payloads in the
-/// processor's caches until they are delivered, and shortens commits: a commit takes a dozen turns of the tasks behind
-/// this one, and would wait for every shard's burst in each of them.
+/// processor's caches until they are delivered.
 const BURST: usize = 16;
 
 /// Reading may pause for the heartbeat interval divided by this, in total between two acknowledged heartbeats, while
