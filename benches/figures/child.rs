@@ -63,6 +63,11 @@ impl Node {
         resident(&self.0.id().to_string())
     }
 
+    /// The most resident memory that the node has had, in bytes.
+    pub(crate) fn peak(&self) -> Result<f64, Failure> {
+        memory(&self.0.id().to_string(), "VmHWM:")
+    }
+
     /// Kills the node with `kill -9`.
     pub(crate) fn kill(mut self) -> Result<(), Failure> {
         self.0.kill()?;
@@ -86,8 +91,12 @@ pub(crate) fn own_resident() -> Result<f64, Failure> {
 
 /// A process's resident memory, in bytes.
 pub(crate) fn resident(process: &str) -> Result<f64, Failure> {
+    memory(process, "VmRSS:")
+}
+
+fn memory(process: &str, field: &str) -> Result<f64, Failure> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("no VmRSS")?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).ok_or("no such field")?;
     let kib: f64 = line.trim().trim_end_matches(" kB").parse()?;
     Ok(kib * 1024.0)
 }

@@ -17,7 +17,7 @@ use crate::{
     etcd::{self, Etcd},
     group::Group,
     member::{Answer, Ask},
-    report::Report,
+    report::{Goal, Report},
     server::Server,
 };
 
@@ -99,7 +99,9 @@ impl Contenders {
             if contender != Contender::Apolo {
                 let ratios = own.iter().zip(&turns.rates).map(|(own, other)| own / other);
                 let what = format!("{name}, rate of apolo to {who}");
-                report.add(what, "ratio", None, ratios.collect());
+                let goal =
+                    (contender == Contender::Etcd && writers > 1).then_some(Goal::AtLeast(5.0));
+                report.add(what, "ratio", goal, ratios.collect());
             }
             turns.tell(report, &format!("{name}, {who}"));
         }

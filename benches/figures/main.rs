@@ -90,10 +90,10 @@ What the figures of the cluster mean:
                proposes its loss once no lease can be in force, commits it, the new owners connect and send RESUME, and
                hand the replay to the handlers up to RESUMED.
   ipc          a request from one process to another and its answer, which is what was sent: apolo between two nodes with a
-               simulated Discord, over mutual TLS; Redis as the seed used it, a message to the channel of each shard, and
+               simulated Discord, over mutual TLS; Redis pub/sub, with a message to the channel of each shard, and
                NATS' own requests, both over plain TCP to a server beside; quinn alone, with mutual TLS and a stream for
                each. They take turns; a ratio is of two turns in one round. Then broadcasts to 1,000 shards on five nodes,
-               each to the end of its last handler, and the letters that each brought over a link.
+               each to the end of its last handler, and the frames that each brought over a link.
   kv           a put of 128 bytes under one of as many keys as there are writers: apolo as in commits, through the queue of
                its key-value; etcd as in commits; one Redis with appendfsync always, over one connection. They take turns.
   jobs         a job of 128 bytes that does nothing, added by one process and done in two others: apolo in three processes
@@ -130,6 +130,8 @@ enum Group {
     Resume,
     /// Requests between nodes beside Redis, NATS and bare quinn (needs `redis-server` and `nats-server`), and broadcasts.
     Ipc,
+    /// Raft's round trip beside 1,000 requests at a time, and without them.
+    Storm,
     /// Durable puts of the key-value beside etcd and Redis (needs `etcd` 3.4 and `redis-server`), and local reads.
     Kv,
     /// Jobs of the queue beside BullMQ on Redis (needs `redis-server`, `node` and `npm ci --prefix benches/bullmq`).
@@ -206,6 +208,9 @@ fn measure(options: &Options) -> Result<Report, Failure> {
     }
     if wanted(Group::Ipc) {
         ipc::measure(&mut report, rounds)?;
+    }
+    if wanted(Group::Storm) {
+        ipc::measure_storm(&mut report, rounds)?;
     }
     if wanted(Group::Kv) {
         kv::measure(&mut report, rounds)?;

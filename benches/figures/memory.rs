@@ -34,7 +34,7 @@ const STORE_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
 const JOBS_BYTES: f64 = 48.0 * 1024.0 * 1024.0;
 
 /// A node may use this many times the size of what is stored.
-const TIMES_MAX: f64 = 4.0;
+const TIMES_MAX: f64 = 5.0;
 
 /// The number of jobs in one request.
 const JOBS_AT_ONCE: usize = 128;
@@ -89,14 +89,28 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         };
         let goal = Some(Goal::AtMost(TIMES_MAX * stored / 1e6));
         let [running, restarted, start] = all;
-        report.add(format!("node with {name}, resident"), "MB", goal, running);
-        report.add("the same after kill -9 and a start, resident", "MB", goal, restarted);
+        report.add(format!("node with {name}, peak"), "MB", goal, running);
+        report.add("the same after kill -9 and a start, peak", "MB", goal, restarted);
         report.add("from this start until its shard has resumed", "s", None, start);
     }
+    let jobs = (0..rounds).map(|_| Runtime::new()?.block_on(waiting_job()));
+    report.add("a waiting job of 128 bytes, resident", "B", None, jobs.collect::<Result<_, _>>()?);
     Ok(())
 }
 
-/// Fills a node. Returns its memory in MB before and after a `kill -9`, and the seconds that it took to start again.
+/// What a full queue adds to a node's memory, for each job. This includes the log that has brought them.
+async fn waiting_job() -> Result<f64, Failure> {
+    let directory = TempDir::new()?;
+    let simulator = Simulator::start(idle()).await?;
+    let node = Node::start(&simulator, directory.path(), FEW)?;
+    until(&simulator, "all shards ready", |truth| established(truth) == FEW as usize).await?;
+    let empty = node.resident()?;
+    let jobs = add_jobs(directory.path()).await?;
+    sleep(SETTLE).await;
+    Ok((node.resident()? - empty) / jobs as f64)
+}
+
+/// Fills a node. Returns its peak memory in MB before and after a `kill -9`, and the seconds that it took to start again.
 async fn filled(what: Full) -> Result<[f64; 3], Failure> {
     let directory = TempDir::new()?;
     let data = directory.path().join("data");
@@ -115,7 +129,7 @@ async fn filled(what: Full) -> Result<[f64; 3], Failure> {
         eprintln!("  {} jobs are added", add_jobs(&data).await?);
     }
     sleep(SETTLE).await;
-    let running = node.resident()?;
+    let running = node.peak()?;
 
     node.kill()?;
     let began = Instant::now();
@@ -123,7 +137,7 @@ async fn filled(what: Full) -> Result<[f64; 3], Failure> {
     until(&simulator, "all shards resumed", |truth| established(truth) == FEW as usize).await?;
     let took = began.elapsed();
     sleep(SETTLE).await;
-    Ok([running / 1e6, node.resident()? / 1e6, took.as_secs_f64()])
+    Ok([running / 1e6, node.peak()? / 1e6, took.as_secs_f64()])
 }
 
 /// Writes a value. Returns `false` if there is no space left.

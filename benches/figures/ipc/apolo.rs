@@ -17,6 +17,7 @@ use apolo::{
     bot::ClosureBot,
     config::Config,
     ipc::{Answers, Call, Ipc, Receiver, Target},
+    kv::Kv,
     node::Options,
 };
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,7 @@ pub(super) struct Place {
 pub(super) struct Member {
     id: NodeId,
     ipc: Ipc,
+    pub(super) kv: Kv,
     /// The number of requests that were answered here.
     echoes: Arc<AtomicU64>,
     stamps: Stamps,
@@ -85,7 +87,7 @@ impl Member {
         config.token = Token::parse("a.benchmark.token");
         config.total_shards = Some(ShardTotal::new(place.shards)?);
         let node = Node::start(Options::new(config, Arc::new(ClosureBot::default()))).await?;
-        let (id, ipc) = (node.id(), node.ipc().clone());
+        let (id, ipc, kv) = (node.id(), node.ipc().clone(), node.kv().clone());
         let stamps = Stamps::default();
         let echoes = Arc::new(AtomicU64::new(0));
         let echoed = Arc::clone(&echoes);
@@ -105,7 +107,7 @@ impl Member {
             // The next request to this process then fails, and the error shows the log.
             process::exit(1);
         });
-        Ok(Self { id, ipc, echoes, stamps })
+        Ok(Self { id, ipc, kv, echoes, stamps })
     }
 
     /// Sends requests to shards of other nodes: to all of them in turn, or to one.

@@ -96,7 +96,7 @@ struct Broadcasts {
     /// The 99th percentile of each round.
     p99: Vec<f64>,
     /// The number of frames to each other node.
-    letters: Vec<f64>,
+    frames: Vec<f64>,
 }
 
 impl Broadcasts {
@@ -112,8 +112,8 @@ impl Broadcasts {
         self.p99.push(quantile(&took, 0.99));
         self.took.extend(took);
         for (_, sight) in seen.iter().enumerate().filter(|(node, _)| *node != sender) {
-            let letters = began.keys().filter_map(|broadcast| sight.get(broadcast));
-            self.letters.extend(letters.map(|it| it.letters as f64));
+            let frames = began.keys().filter_map(|broadcast| sight.get(broadcast));
+            self.frames.extend(frames.map(|it| it.frames as f64));
         }
     }
 
@@ -123,6 +123,6 @@ impl Broadcasts {
         let goal = Some(Goal::AtMost(P99_MS_MAX));
         report.add(format!("{name}, p99 of a round"), "ms", goal, self.p99);
         let goal = Some(Goal::AtMost(1.0));
-        report.add(format!("{name}, letters over a link"), "letters", goal, self.letters);
+        report.add(format!("{name}, frames over a link"), "frames", goal, self.frames);
     }
 }

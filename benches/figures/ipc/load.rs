@@ -39,6 +39,14 @@ pub(super) struct Took {
     pub(super) span: Duration,
 }
 
+impl Took {
+    pub(super) fn sorted_ms(&self) -> Vec<f64> {
+        let mut all: Vec<_> = self.micros.iter().map(|micros| f64::from(*micros) / 1e3).collect();
+        all.sort_by(f64::total_cmp);
+        all
+    }
+}
+
 impl Load {
     pub(super) async fn run(self, requester: impl Requester) -> Result<Took, Failure> {
         let data: Arc<str> = "x".repeat(self.bytes).into();

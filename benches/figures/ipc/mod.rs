@@ -14,6 +14,7 @@ mod peer;
 mod peers;
 mod redis;
 mod stamps;
+mod storm;
 mod turns;
 
 use std::time::Duration;
@@ -81,6 +82,11 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         Ok::<_, Failure>(())
     })?;
     broadcast::measure(report, rounds)
+}
+
+pub(crate) fn measure_storm(report: &mut Report, rounds: u32) -> Result<(), Failure> {
+    eprintln!("Raft beside a storm of requests, {rounds} rounds");
+    Runtime::new()?.block_on(storm::measure(report, rounds))
 }
 
 async fn compare(

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
 use tokio::{runtime::Runtime, sync::OnceCell};
 
@@ -22,6 +23,7 @@ use super::{
     nats::Nats,
     redis::Redis,
     stamps::Sight,
+    storm::probe,
 };
 use crate::Failure;
 
@@ -60,6 +62,10 @@ pub(super) enum Ask {
         every: Duration,
     },
     Seen,
+    /// Measures Raft's round trip, beside this load if there is one.
+    Probe {
+        storm: Option<(Contender, Load)>,
+    },
 }
 
 /// The answer to a command.
@@ -129,6 +135,12 @@ impl Peer {
             Ask::Load { contender, load } => self.load(contender, load).await.map(Answer::Took),
             Ask::Broadcast { first, count, every } => {
                 self.apolo.broadcast(first, count, every).await.map(Answer::Began)
+            }
+            Ask::Probe { storm } => {
+                let storm = storm.map(|(contender, load)| self.load(contender, load));
+                let (took, storm) =
+                    tokio::join!(probe(self.apolo.kv.clone()), OptionFuture::from(storm));
+                storm.transpose().and(took).map(Answer::Took)
             }
             Ask::Seen => Ok(Answer::Seen(self.apolo.seen())),
         }

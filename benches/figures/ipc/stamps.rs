@@ -17,7 +17,7 @@ pub(super) struct Seen {
     /// When the last handler ran, in nanoseconds of [`monotonic`].
     pub(super) last: u64,
     /// The number of frames that brought the broadcast to this node.
-    pub(super) letters: usize,
+    pub(super) frames: usize,
 }
 
 /// What a node has recorded about all broadcasts, by number.
@@ -33,7 +33,7 @@ struct Stamped {
     last: u64,
     /// The name of the message in each frame. All receivers of a frame share one copy of the name, so the copies tell
     /// the frames apart. They are kept, so that no other copy gets the same address.
-    letters: Vec<Arc<str>>,
+    frames: Vec<Arc<str>>,
 }
 
 impl Stamps {
@@ -43,16 +43,16 @@ impl Stamps {
         let stamped = stamps.entry(broadcast).or_default();
         stamped.handlers += 1;
         stamped.last = stamped.last.max(now);
-        if !stamped.letters.iter().any(|letter| Arc::ptr_eq(letter, &call.event)) {
-            stamped.letters.push(Arc::clone(&call.event));
+        if !stamped.frames.iter().any(|frame| Arc::ptr_eq(frame, &call.event)) {
+            stamped.frames.push(Arc::clone(&call.event));
         }
     }
 
     pub(super) fn sight(&self) -> Sight {
         let stamps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let seen = stamps.iter().map(|(broadcast, stamped)| {
-            let Stamped { handlers, last, letters } = stamped;
-            (*broadcast, Seen { handlers: *handlers, last: *last, letters: letters.len() })
+            let Stamped { handlers, last, frames } = stamped;
+            (*broadcast, Seen { handlers: *handlers, last: *last, frames: frames.len() })
         });
         seen.collect()
     }

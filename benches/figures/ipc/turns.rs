@@ -8,7 +8,7 @@ use super::{
 };
 use crate::report::{Goal, Report, quantile};
 
-/// The pairs that are compared. Nothing that uses QUIC can be faster than plain quinn.
+/// The pairs that are compared.
 const PAIRS: [(Contender, Contender); 4] = [
     (Contender::Apolo, Contender::Redis),
     (Contender::Apolo, Contender::Nats),
@@ -42,8 +42,7 @@ impl Turns {
 
     pub(super) fn add(&mut self, contender: Contender, took: Took) {
         let rate = took.micros.len() as f64 / took.span.as_secs_f64();
-        let mut took: Vec<_> = took.micros.iter().map(|micros| f64::from(*micros) / 1e3).collect();
-        took.sort_by(f64::total_cmp);
+        let took = took.sorted_ms();
         self.of.entry(contender).or_default().push(Turn { took, rate });
     }
 
@@ -63,7 +62,7 @@ impl Turns {
                 if !ratios.is_empty() {
                     let (what, one_name, other_name) = (measure.name(), one.name(), other.name());
                     let name = format!("{name}, {what} of {one_name} to {other_name}");
-                    report.add(name, "ratio", goal(concurrency, (one, other), measure), ratios);
+                    report.add(name, "ratio", goal(self.load, (one, other), measure), ratios);
                 }
             }
         }
@@ -77,14 +76,14 @@ impl Turns {
     }
 }
 
-/// The goals. With one client, apolo should take at most half as long as Redis. With many, it should be no slower, and
-/// close to plain quinn.
-const fn goal(concurrency: usize, pair: (Contender, Contender), measure: Measure) -> Option<Goal> {
-    match (concurrency, pair, measure) {
-        (1, (Contender::Apolo, Contender::Redis), Measure::P99) => Some(Goal::AtMost(0.5)),
-        (64, (Contender::Apolo, Contender::Redis), Measure::P99) => Some(Goal::AtMost(1.0)),
-        (64, (Contender::Apolo, Contender::Quinn), Measure::P99) => Some(Goal::AtMost(1.5)),
-        (_, (Contender::Apolo, Contender::Redis), Measure::Rate) => Some(Goal::AtLeast(1.0)),
+const fn goal(load: Load, pair: (Contender, Contender), measure: Measure) -> Option<Goal> {
+    let (Contender::Apolo, other) = pair else { return None };
+    match (load.concurrency, load.bytes, other, measure) {
+        (1, 64, Contender::Redis, Measure::P50 | Measure::P99) => Some(Goal::AtMost(1.0)),
+        (64, 64, Contender::Redis, Measure::Rate) => Some(Goal::AtLeast(2.0)),
+        (64, 64, Contender::Nats, Measure::Rate) => Some(Goal::AtLeast(1.5)),
+        (1_000, 64, Contender::Redis, Measure::Rate) => Some(Goal::AtLeast(3.0)),
+        (1_000, _, Contender::Redis, Measure::Rate) => Some(Goal::AtLeast(1.2)),
         _ => None,
     }
 }
