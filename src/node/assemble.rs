@@ -278,7 +278,8 @@ impl Parts {
         if let Some(endpoint) = &self.endpoint {
             let token = self.token.clone();
             endpoint.open(|consumers, group| {
-                proxy::Hub::new((consumers, group), registry.clone(), states(), member.me, token)
+                let states = (states(), member.raft.restored_state());
+                proxy::Hub::new((consumers, group), registry.clone(), states, member.me, token)
             });
         }
     }

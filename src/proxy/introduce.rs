@@ -69,14 +69,29 @@ impl Connection<'_> {
         if library.keeps_guilds() {
             // The process may still have guilds of shards that were on this node earlier. They are marked as
             // unavailable. This comes last, because Eris is not ready while it knows of unavailable guilds.
-            for guild in self.hub.sources(share).guilds_elsewhere() {
+            for guild in self.outdated_guilds(share, &ids) {
                 self.line.feed(session.outage(guild)).await?;
                 self.hear_all(Some(&mut session)).await?;
             }
         }
         session.told_guilds();
         self.line.flush().await?;
+        self.hub.claims.with_record(share, |record| record.has_begun = true);
         Ok(session)
+    }
+
+    /// The guilds that a process may have in its cache, although they are not among those that it was just `sent`.
+    fn outdated_guilds(&self, share: ShardShare, sent: &[GuildId]) -> Vec<GuildId> {
+        let mut outdated = self.hub.sources(share).guilds_elsewhere();
+        // The first process may have outlived the node. A bot on another node has reported the leaves since then.
+        if !self.hub.claims.with_record(share, |record| record.has_begun) {
+            let mut left = self.hub.guilds_left(share);
+            for guild in sent {
+                left.remove(guild);
+            }
+            outdated.extend(left);
+        }
+        outdated
     }
 
     /// Tells a running bot about the shards that have moved to this node, and about those that have left it.

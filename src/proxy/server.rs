@@ -1,6 +1,7 @@
 //! The port of the Discord-compatible endpoint.
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     fmt,
     sync::{Arc, OnceLock},
@@ -33,7 +34,7 @@ use crate::agent::ShardRegistry;
 use crate::consumer::{Consumers, Group, accept_upgrade, switch_to_websocket};
 use crate::gateway::RefusedUrl;
 use crate::listener::{Busy, ConnectionPlaces, accept_each};
-use crate::model::{NodeId, ShardShare, ShardTotal, Token};
+use crate::model::{GuildId, NodeId, ShardShare, ShardTotal, Token};
 use crate::state::State;
 
 /// The maximum number of connections for HTTP requests. A new connection then replaces the oldest idle one.
@@ -55,6 +56,8 @@ pub(crate) struct Hub {
     pub(crate) group: Group,
     pub(crate) registry: ShardRegistry,
     pub(crate) states: watch::Receiver<Arc<State>>,
+    /// The state when the node's last process ended.
+    restored: Arc<State>,
     pub(crate) me: NodeId,
     /// The bot's token. Bots use the same one here as at Discord.
     pub(crate) token: Token,
@@ -74,18 +77,32 @@ impl Hub {
     pub(crate) fn new(
         (consumers, group): (Consumers, Group),
         registry: ShardRegistry,
-        states: watch::Receiver<Arc<State>>,
+        (states, restored): (watch::Receiver<Arc<State>>, Arc<State>),
         me: NodeId,
         token: Token,
     ) -> Self {
         let (claims, calls, tasks) = (Arc::default(), VoiceCalls::default(), TaskTracker::new());
-        Self { consumers, group, registry, states, me, token, claims, calls, tasks }
+        Self { consumers, group, registry, states, restored, me, token, claims, calls, tasks }
     }
 
     /// The source of guilds for a process with this share of the shards.
     pub(super) fn sources(&self, share: ShardShare) -> Sources<'_> {
         let Self { me, registry, states, claims, .. } = self;
         Sources { me: *me, registry, states, claims, share }
+    }
+
+    /// The guilds in this share that the bot has left since the node's last process ended.
+    pub(super) fn guilds_left(&self, share: ShardShare) -> BTreeSet<GuildId> {
+        let state = Arc::clone(&self.states.borrow());
+        let mut left = BTreeSet::new();
+        for (shard, before) in self.restored.guild_counts().iter().filter(|(it, _)| share.has(**it))
+        {
+            let Some(now) = state.guild_counts().get(shard) else { continue };
+            let is_left =
+                |id: &GuildId| now.guilds().binary_search_by_key(id, |it| it.guild).is_err();
+            left.extend(before.guilds().iter().map(|size| size.guild).filter(is_left));
+        }
+        left
     }
 
     /// The intents of the cluster.

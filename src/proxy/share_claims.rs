@@ -62,6 +62,8 @@ enum ClaimState {
 #[derive(Debug, Default)]
 pub(super) struct ShareRecord {
     pub(super) suspects: Suspects,
+    /// Whether a process has got its guilds since the node started.
+    pub(super) has_begun: bool,
     /// When a process was last asked to identify again.
     renewed: Option<Instant>,
     /// When a process last ended after it had taken over from one that is still running.

@@ -37,6 +37,7 @@ pub struct RaftHandle {
     pub(super) leader_clock: Arc<LeaderClock>,
     pub(super) states: watch::Receiver<Arc<State>>,
     pub(super) cluster: watch::Receiver<Arc<State>>,
+    pub(super) restored: Arc<State>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) members: watch::Receiver<ClusterMembers>,
     pub(super) failure: watch::Receiver<Option<RaftFailure>>,
@@ -52,6 +53,12 @@ impl fmt::Debug for RaftHandle {
 }
 
 impl RaftHandle {
+    /// The state that this node found on its disk at its start, without key-value data and jobs.
+    #[must_use]
+    pub fn restored_state(&self) -> Arc<State> {
+        Arc::clone(&self.restored)
+    }
+
     /// For this node and each connected peer: the newest data format to which it lets the cluster be raised.
     #[must_use]
     pub fn allowed_formats(&self) -> BTreeMap<NodeId, Format> {

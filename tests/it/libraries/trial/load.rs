@@ -138,6 +138,15 @@ impl Load {
         self.world().is_settled = true;
     }
 
+    /// Lets a guild of these shards remove the bot, if one has not just added it.
+    pub(super) fn leave_one_of(&self, shards: &[ShardId]) {
+        let mut world = self.world();
+        let mut guilds = shards.iter().flat_map(|shard| world.discord.guild_ids(*shard, total()));
+        if let Some(guild) = guilds.find(|guild| !world.has_moved(*guild)) {
+            world.join_or_leave(guild, EventKind::GuildDelete);
+        }
+    }
+
     fn world(&self) -> MutexGuard<'_, World> {
         self.world.lock().expect("no panic")
     }
@@ -187,9 +196,12 @@ impl World {
         } else {
             (guild, EventKind::GuildDelete)
         };
-        if !self.may_move(guild) {
-            return;
+        if self.may_move(guild) {
+            self.join_or_leave(guild, kind);
         }
+    }
+
+    fn join_or_leave(&mut self, guild: GuildId, kind: EventKind) {
         let joins = kind == EventKind::GuildCreate;
         let moves = if joins { &mut self.happened.joins } else { &mut self.happened.leaves };
         moves.insert(guild.to_string());
@@ -200,6 +212,10 @@ impl World {
     fn may_move(&self, guild: GuildId) -> bool {
         let is_lost = Some(shard_for_guild(guild, total())) == self.lost;
         let is_settled = self.is_settled || Instant::now() < self.moves_from;
-        !is_lost && !is_settled && !self.moved.iter().any(|moved| moved.contains(&guild))
+        !is_lost && !is_settled && !self.has_moved(guild)
+    }
+
+    fn has_moved(&self, guild: GuildId) -> bool {
+        self.moved.iter().any(|moved| moved.contains(&guild))
     }
 }

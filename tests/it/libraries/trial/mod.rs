@@ -115,7 +115,7 @@ impl Trial {
 
     async fn strike(&mut self, trouble: Trouble) {
         if matches!(trouble, Trouble::KillNode(..) | Trouble::RestartAll) {
-            // A bot without a connection can't notice that it leaves a guild, and most libraries then keep the guild.
+            // Some libraries report no join right after they have identified again.
             self.load.settle();
         }
         match trouble {
@@ -125,9 +125,12 @@ impl Trial {
             }
             Trouble::KillNode(nth, returns) => {
                 self.outlived[nth] += 1;
+                let shards = self.nodes.shards().await;
                 self.nodes.kill(nth);
                 if matches!(returns, Returns::Later) {
                     self.nodes.are_moved().await;
+                    // The bot beside the dead node still has this guild, and misses the event.
+                    self.load.leave_one_of(&shards[nth]);
                 }
                 self.nodes.run(nth);
             }
