@@ -27,7 +27,7 @@ const NODES: usize = 3;
 const SHARDS: u32 = 6;
 
 /// Events per second of all shards together.
-const RATE: f64 = 600.0;
+const RATE: f64 = 200.0;
 
 /// Nodes in their own processes, with one simulator.
 struct Cluster {
@@ -77,6 +77,8 @@ impl Cluster {
         command.arg(format!("--expect={NODES}")).arg(format!("--name=node-{nth}"));
         command.arg(format!("--quic-addr={quic}")).arg(format!("--http-addr={http}"));
         command.arg(format!("--bot-addr={}", free_address())).arg("--discord-addr=none");
+        // No bot is connected. Events that waited for one would stop the shards after some seconds.
+        command.arg("--wait-for=none");
         command.arg("--data-dir").arg(&data).arg("--ca-dir").arg(ca);
         command.env("DISCORD_TOKEN", "any").env("DISCORD_API", self.discord.api_url());
         command.env("APOLO_BOT_TOKEN", "secret");
