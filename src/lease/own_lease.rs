@@ -255,7 +255,8 @@ pub struct Fence {
 impl Default for Fence {
     /// A fence that only [`Fence::take_down`] brings down.
     fn default() -> Self {
-        let lease = OwnLease::unwatched(Clock::Boottime, Timing::LAN);
+        // This lease never ends, so any clock will do. Reading the boot time crashes under valgrind.
+        let lease = OwnLease::unwatched(Clock::Simulated(tokio::time::Instant::now()), Timing::LAN);
         lease.lead_alone(0);
         lease.fence()
     }

@@ -9,7 +9,13 @@ pub(crate) fn assert_budget(budget: u64, work: impl Fn(u64)) {
     // Warm up first, so that one-time allocations do not count.
     work(RUNS / 10);
 
-    let each = measure(|| work(RUNS)).count_total.div_ceil(RUNS);
+    let each = measure(|| counted_work(&work, RUNS)).count_total.div_ceil(RUNS);
 
     assert!(each <= budget + budget / 10, "{each} allocations each, and the budget is {budget}");
+}
+
+/// `.ci/instructions` counts the instructions within this function, which it finds by its name.
+#[inline(never)]
+fn counted_work(work: &dyn Fn(u64), runs: u64) {
+    work(runs);
 }

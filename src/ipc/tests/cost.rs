@@ -11,7 +11,7 @@ fn a_request_to_another_node_stays_within_its_budget() {
     let world = runtime.block_on(async { World::of(2) });
     world.ipc(2).register_handler("echo", |_: Call, data: u64| async move { Ok(data) });
 
-    assert_budget(35, |times| {
+    assert_budget(26, |times| {
         runtime.block_on(async {
             for n in 0..times {
                 let answer: u64 = world.ipc(1).request(shard(3), "echo", &n).await.unwrap();
