@@ -132,7 +132,8 @@ async function fill(port, adders) {
     const queue = new Queue("bench", { connection });
     await queue.drain();
     let acknowledged = 0;
-    const isGone = once(connection, "close");
+    // `once` of node:events would fail with the error that may come first.
+    const isGone = new Promise((resolve) => connection.once("close", resolve));
     const one = async () => {
         for (;;) {
             await queue.add("noop", { at: now() });
