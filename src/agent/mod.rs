@@ -29,6 +29,7 @@ mod lanes;
 mod lease_renewer;
 mod live_guild_counts;
 mod outcome;
+mod paced_permits;
 mod progress;
 mod proposing;
 mod report;
@@ -88,6 +89,7 @@ use guild_count_proposer::GuildCountProposer;
 use halted::HaltedShards;
 use lease_renewer::LeaseRenewer;
 use live_guild_counts::LiveGuildCounts;
+use paced_permits::PacedPermits;
 use session_log::RaftSessionLog;
 use shard::{HANDLER_GRACE, RunningShard, ShardEnd};
 use silence::Silence;
@@ -184,7 +186,10 @@ pub struct Agent {
 impl Agent {
     /// Creates an agent. It does nothing until [`Agent::run`] is called.
     #[must_use]
-    pub fn new(raft: RaftHandle, options: AgentOptions) -> Self {
+    pub fn new(raft: RaftHandle, mut options: AgentOptions) -> Self {
+        if let Some(behind_since) = options.guilds.as_ref().and_then(Guilds::behind_since) {
+            options.permits = Arc::new(PacedPermits { permits: options.permits, behind_since });
+        }
         Self {
             final_reports: FinalReports::new(raft.clone()),
             guild_counts: GuildCountProposer::new(raft.clone()),

@@ -70,6 +70,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
+use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
 pub use copy::GuildCopy;
@@ -121,6 +122,12 @@ impl Guilds {
             warn!(%error, "this node keeps no copies of its guilds, because it can't use their folder");
         });
         Self { writer: writer.ok().map(Arc::new) }
+    }
+
+    /// Since when guilds arrive faster than they are written, if they do. `None` if the node keeps no copies.
+    #[must_use]
+    pub fn behind_since(&self) -> Option<watch::Receiver<Option<Instant>>> {
+        self.writer.as_ref().map(|writer| writer.queue.behind_since.subscribe())
     }
 
     /// Opens the copy of a shard that starts on this node.

@@ -6,6 +6,7 @@ use tokio::{
     sync::{oneshot, watch},
     time::Instant,
 };
+use tracing::warn;
 
 use super::{
     lend::{Follower, Lend},
@@ -144,7 +145,10 @@ impl OpenCopy {
                 copy.take(effect, sequence, &payload)?
             }
             CopyWork::Pass(sequence) if !is_given_up => copy.pass(sequence),
-            CopyWork::Miss(sequence) => copy.begin(self.session.as_ref(), sequence)?,
+            CopyWork::Miss(sequence) => {
+                warn_of_first_miss(self.shard, copy);
+                copy.begin(self.session.as_ref(), sequence)?;
+            }
             CopyWork::Commit(checkpoint) if !is_given_up => copy.commit(checkpoint),
             CopyWork::Fill(Fill::Finish(done)) => {
                 let is_filled = !is_given_up && copy.finish()?;
@@ -270,6 +274,15 @@ impl OpenCopy {
             copy.rewrite()?;
         }
         Ok(is_behind)
+    }
+}
+
+fn warn_of_first_miss(shard: ShardId, copy: &ShardCopy) {
+    if !copy.is_lacking() {
+        warn!(
+            shard = shard.0,
+            "guilds arrived faster than this node could write them, so it fetches them again; give it more processor time or a faster disk"
+        );
     }
 }
 

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
 
 use super::{
     lend::{GuildRecords, Lend},
@@ -21,6 +24,10 @@ pub(super) const GATHERED_FOR: Duration = Duration::from_millis(50);
 
 /// With more than this many bytes, the thread starts at once.
 const GATHERED_MAX: usize = 1024 * 1024;
+
+/// With more than this many bytes, the thread is behind, and the node begins no new sessions. That leaves room for the
+/// guilds of the sessions that have begun.
+const BEHIND_BYTES: usize = 32 * 1024 * 1024;
 
 /// The most bytes of waiting payloads. This is only reached if the disk hangs while all shards of a large node start.
 /// Then the copies lose events, but the node does not run out of memory.
@@ -122,6 +129,8 @@ pub(super) enum CopyWork {
 pub(super) struct WorkQueue {
     waiting: Mutex<QueuedWork>,
     bell: Condvar,
+    /// Changed only while `waiting` is locked.
+    pub(super) behind_since: watch::Sender<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -188,6 +197,9 @@ impl WorkQueue {
                 waiting.bytes += payload.len();
             }
         }
+        if waiting.bytes > BEHIND_BYTES && self.behind_since.borrow().is_none() {
+            self.behind_since.send_replace(Some(Instant::now()));
+        }
         let is_urgent = work.is_urgent() || waiting.bytes > GATHERED_MAX;
         let rings = waiting.work.is_empty() || is_urgent && !waiting.is_urgent;
         waiting.is_urgent |= is_urgent;
@@ -214,7 +226,12 @@ impl WorkQueue {
     /// Returns the waiting work. Waits up to `patience` for the first item, and then a moment for more. Returns `None`
     /// once the queue is closed and empty.
     pub(super) fn next(&self, patience: Duration) -> Option<Vec<(CopyId, CopyWork)>> {
-        let mut waiting = self.wait(self.lock(), patience, |waiting| waiting.work.is_empty());
+        let waiting = self.lock();
+        // All earlier work is done by now.
+        if waiting.bytes <= BEHIND_BYTES {
+            self.behind_since.send_if_modified(|since| since.take().is_some());
+        }
+        let mut waiting = self.wait(waiting, patience, |waiting| waiting.work.is_empty());
         if !waiting.work.is_empty() && !patience.is_zero() {
             waiting = self.wait(waiting, GATHERED_FOR, |waiting| !waiting.is_urgent);
         }
@@ -252,5 +269,25 @@ impl WorkQueue {
 
     fn lock(&self) -> MutexGuard<'_, QueuedWork> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_thread_is_behind_until_it_has_written_a_large_backlog() {
+        let queue = WorkQueue::default();
+        let is_behind = || queue.behind_since.borrow().is_some();
+        let add = |bytes| queue.push(CopyId::NONE, CopyWork::Fill(Fill::Guild("x".repeat(bytes))));
+
+        add(BEHIND_BYTES);
+        assert!(!is_behind());
+        add(1);
+        queue.next(Duration::ZERO);
+        assert!(is_behind(), "the work is only taken");
+        queue.next(Duration::ZERO);
+        assert!(!is_behind());
     }
 }
