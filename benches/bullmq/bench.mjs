@@ -130,10 +130,13 @@ async function lost(port, jobs) {
 async function fill(port, adders) {
     const connection = connect(port);
     const queue = new Queue("bench", { connection });
-    await queue.drain();
     let acknowledged = 0;
     // `once` of node:events would fail with the error that may come first.
     const isGone = new Promise((resolve) => connection.once("close", resolve));
+    // Without Redis, the queue would wait for ever.
+    if (await Promise.race([queue.drain().then(() => false), isGone.then(() => true)])) {
+        throw new Error("Redis was killed before the first job; measure on an idle machine");
+    }
     const one = async () => {
         for (;;) {
             await queue.add("noop", { at: now() });
