@@ -9,7 +9,10 @@ use twilight_model::gateway::event::{
     GatewayEventDeserializer,
 };
 
-use super::route::{data_within, guild_of};
+use super::{
+    one_pass,
+    route::{data_within, guild_of},
+};
 use crate::gateway::EventName;
 use crate::model::GuildId;
 
@@ -117,6 +120,11 @@ fn decode_forgotten(name: &EventName, data: &str) -> Option<serde_json::Result<D
 /// Decodes the event without reading the envelope again. Returns `None` on any problem, and leaves it to [`decode`] to
 /// say what is wrong.
 fn decode_data(name: &EventName, data: &str) -> Option<Box<DispatchEvent>> {
+    match name.kind()? {
+        EventType::MessageCreate => return one_pass::message_create(data).map(Box::new),
+        EventType::GuildCreate => return one_pass::guild_create(data).map(Box::new),
+        _ => {}
+    }
     if let Some(event) = decode_forgotten(name, data) {
         return event.ok().map(Box::new);
     }

@@ -11,6 +11,7 @@ mod context;
 mod event;
 mod known;
 mod notice;
+mod one_pass;
 mod point;
 mod route;
 mod unacknowledged;

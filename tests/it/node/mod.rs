@@ -8,6 +8,7 @@ mod halt;
 mod jobs;
 mod rest;
 mod tokens;
+mod typed;
 mod volume;
 mod waits;
 
