@@ -18,8 +18,8 @@ pub(crate) fn guild_of(name: &str, json: &str) -> Option<GuildId> {
         _ => "guild_id",
     };
     let mut scan = JsonScan { bytes: json.as_bytes(), at: 0 };
-    let mut data = JsonScan { bytes: scan.member("d")?, at: 0 };
-    let value = data.member(key)?;
+    scan.enter("d")?;
+    let value = scan.member(key)?;
     let digits = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
     str::from_utf8(digits).ok()?.parse().ok().map(GuildId)
 }
@@ -38,16 +38,23 @@ struct JsonScan<'a> {
 impl<'a> JsonScan<'a> {
     /// Returns the value of the object's member `wanted`, as bytes.
     fn member(&mut self, wanted: &str) -> Option<&'a [u8]> {
+        self.enter(wanted)?;
+        let start = self.at;
+        self.value()?;
+        self.bytes.get(start..self.at)
+    }
+
+    /// Moves to the value of the object's member `wanted`.
+    fn enter(&mut self, wanted: &str) -> Option<()> {
         self.expect(b'{')?;
         loop {
             let key = self.string()?;
             self.expect(b':')?;
             self.space();
-            let start = self.at;
-            self.value()?;
             if key == wanted.as_bytes() {
-                return self.bytes.get(start..self.at);
+                return Some(());
             }
+            self.value()?;
             self.expect(b',')?;
         }
     }
