@@ -49,7 +49,10 @@ impl FrameBatch {
 /// The receiving half of a stream, frame by frame.
 pub(super) struct FrameReader {
     half: Box<dyn ReceiveHalf>,
+    /// The bytes that have arrived, and then room for the next read.
     buffer: BytesMut,
+    /// How many bytes of the buffer have arrived.
+    filled: usize,
     max: usize,
     /// How many bytes each read asks for at least.
     chunk_min: usize,
@@ -58,7 +61,14 @@ pub(super) struct FrameReader {
 
 impl FrameReader {
     pub(super) fn new(half: Box<dyn ReceiveHalf>, max: usize) -> Self {
-        Self { half, buffer: BytesMut::new(), max, chunk_min: READ_CHUNK_MIN, over: false }
+        Self {
+            half,
+            buffer: BytesMut::new(),
+            filled: 0,
+            max,
+            chunk_min: READ_CHUNK_MIN,
+            over: false,
+        }
     }
 
     /// Reads larger chunks from now on. This pays off when many frames arrive at once.
@@ -73,7 +83,10 @@ impl FrameReader {
     /// Reads the first byte of a stream. `None` if the stream ended without one.
     pub(super) async fn byte(&mut self, within: Duration) -> Result<Option<u8>, StreamError> {
         let filled = timeout(within, self.fill(1)).await.map_err(|_| StreamError::Late)??;
-        Ok(filled.then(|| self.buffer.get_u8()))
+        Ok(filled.then(|| {
+            self.filled -= 1;
+            self.buffer.get_u8()
+        }))
     }
 
     /// Returns the next frame, or `None` at the end of the stream. Waits up to `within`. Once a frame has begun, the
@@ -96,12 +109,16 @@ impl FrameReader {
 
     /// Takes the next frame if all of it has been read already.
     fn buffered(&mut self) -> Option<Bytes> {
-        let (header, rest) = self.buffer.split_first_chunk::<HEADER>()?;
+        let (header, rest) = self.buffer[..self.filled].split_first_chunk::<HEADER>()?;
         let length = u32::from_be_bytes(*header) as usize;
-        (length <= self.max.min(rest.len())).then(|| {
-            self.buffer.advance(HEADER);
-            self.buffer.split_to(length).freeze()
-        })
+        (length <= self.max.min(rest.len())).then(|| self.take(length))
+    }
+
+    /// Takes a frame of this length out of the buffer.
+    fn take(&mut self, length: usize) -> Bytes {
+        self.filled -= HEADER + length;
+        self.buffer.advance(HEADER);
+        self.buffer.split_to(length).freeze()
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, StreamError> {
@@ -124,30 +141,23 @@ impl FrameReader {
         if !self.fill(HEADER + length).await? {
             return Err(StreamError::Truncated);
         }
-        self.buffer.advance(HEADER);
-        Ok(self.buffer.split_to(length).freeze())
+        Ok(self.take(length))
     }
 
     /// Reads until the buffer holds `wanted` bytes, and returns false if the stream ends first. The buffer grows with
     /// the bytes that have arrived, not with the announced length.
     async fn fill(&mut self, wanted: usize) -> Result<bool, StreamError> {
-        while self.buffer.len() < wanted {
+        while self.filled < wanted {
             if self.over {
                 return Ok(false);
             }
-            let have = self.buffer.len();
-            let room = (wanted - have).clamp(self.chunk_min, READ_CHUNK);
-            let read = poll_fn(|context| {
-                self.buffer.resize(have + room, 0);
-                let read = self.half.poll_read(context, &mut self.buffer[have..]);
-                let got = match &read {
-                    std::task::Poll::Ready(Ok(got)) => *got,
-                    _ => 0,
-                };
-                self.buffer.truncate(have + got);
-                read
-            })
-            .await?;
+            if self.filled == self.buffer.len() {
+                let room = (wanted - self.filled).clamp(self.chunk_min, READ_CHUNK);
+                self.buffer.resize(self.filled + room, 0);
+            }
+            let room = &mut self.buffer[self.filled..];
+            let read = poll_fn(|context| self.half.poll_read(context, room)).await?;
+            self.filled += read;
             self.over = read == 0;
         }
         Ok(true)
