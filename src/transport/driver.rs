@@ -21,6 +21,8 @@ use futures_util::{future::BoxFuture, task::AtomicWaker};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::Handle;
 
+use super::udp::PacketSocket;
+
 thread_local! {
     /// The drivers that this thread has woken within [`sending_here`]. `None` outside of it.
     static WOKEN: RefCell<Option<Vec<Arc<DriverWaker>>>> = const { RefCell::new(None) };
@@ -64,8 +66,7 @@ impl Runtime for DriverRuntime {
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        let _here = self.0.enter();
-        TokioRuntime.wrap_udp_socket(socket)
+        Ok(Arc::new(PacketSocket::new(socket, &self.0)?))
     }
 
     fn now(&self) -> Instant {

@@ -4,8 +4,8 @@ use std::{fmt, net::SocketAddr, sync::Arc};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use quinn::{
-    AckFrequencyConfig, ClientConfig, Endpoint, EndpointConfig, Incoming, ServerConfig,
-    TransportConfig, VarInt,
+    AckFrequencyConfig, ClientConfig, Endpoint, EndpointConfig, Incoming, MtuDiscoveryConfig,
+    ServerConfig, TransportConfig, VarInt,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
 use tokio::{
@@ -23,7 +23,7 @@ use super::{
     join::JoinEndpoint,
     limits::{
         CONNECTION_WINDOW, HALF_OPEN_MAX, HALF_OPEN_RETRY, INCOMING_BYTES, INCOMING_BYTES_TOTAL,
-        INCOMING_MAX, INITIAL_ROUND_TRIP, SEND_WINDOW, STREAM_WINDOW, STREAMS_MAX,
+        INCOMING_MAX, INITIAL_ROUND_TRIP, PACKET_MAX, SEND_WINDOW, STREAM_WINDOW, STREAMS_MAX,
     },
     network::{Connected, DialTarget, IncomingHandshake, Network},
     quic::{QuicConnection, ended},
@@ -75,8 +75,9 @@ impl QuicNetwork {
         let socket = socket::bind(address).map_err(bound)?;
         let address = socket.local_addr().map_err(bound)?;
         let runtime = Arc::new(DriverRuntime(Handle::current()));
-        let endpoint = Endpoint::new(EndpointConfig::default(), Some(server), socket, runtime)
-            .map_err(bound)?;
+        let mut config = EndpointConfig::default();
+        config.max_udp_payload_size(PACKET_MAX).map_err(|error| unusable(&error))?;
+        let endpoint = Endpoint::new(config, Some(server), socket, runtime).map_err(bound)?;
         Ok(Self {
             join_endpoint: JoinEndpoint::new(credentials, counters, timings.handshake)?,
             endpoint,
@@ -118,8 +119,11 @@ fn transport(
     let idle = timings.idle.try_into();
     let idle =
         idle.map_err(|_| TransportStartError::Quic("the idle timeout is too long".to_owned()))?;
+    let mut discovery = MtuDiscoveryConfig::default();
+    discovery.upper_bound(PACKET_MAX);
     let mut transport = TransportConfig::default();
     transport
+        .mtu_discovery_config(Some(discovery))
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(timings.keep_alive))
         .initial_rtt(INITIAL_ROUND_TRIP)

@@ -75,8 +75,8 @@ pub(super) const HELLO_MAX: usize = 4 * 1024;
 /// A frame's buffer grows by at most this much at a time, as data arrives. An announced length alone allocates nothing.
 pub(super) const READ_CHUNK: usize = 16 * 1024;
 
-/// A frame's buffer grows by at least this much. It is small because most frames are small, and each read first fills
-/// the new part of the buffer with zeros.
+/// A frame's buffer grows by at least this much. It is small because most frames are small, and the new part of
+/// the buffer is first filled with zeros.
 pub(super) const READ_CHUNK_MIN: usize = 512;
 
 /// How many streams of the control protocols one side may have open at once on a connection.
@@ -108,6 +108,13 @@ pub(super) const SEND_WINDOW: u64 = 4 * 1024 * 1024;
 
 /// The size of the UDP socket's buffers. With the usual 208 KiB, a burst on loopback lost 14,000 packets.
 pub(super) const SOCKET_BUFFER: usize = 4 * 1024 * 1024;
+
+/// How long a connection pauses when the socket's send buffer is full. This is the shortest time that tokio can wait.
+pub(super) const FULL_SOCKET_PAUSE: Duration = Duration::from_millis(1);
+
+/// The largest packet, in bytes. A connection starts with 1,200, and probes how much its network carries. quinn passes
+/// up to ten packets to the kernel at once, which refuses more than 65,507 bytes.
+pub(super) const PACKET_MAX: u16 = 6_500;
 
 /// If the buffers are smaller than this, the operator is told how to enlarge them.
 pub(super) const SOCKET_BUFFER_WANTED: usize = 1024 * 1024;

@@ -49,6 +49,7 @@ mod simulated;
 mod socket;
 mod stream;
 mod tls;
+mod udp;
 
 pub use clocks::{Clocks, PeerClock};
 pub use counters::TransportCounters;

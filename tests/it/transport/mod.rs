@@ -9,6 +9,7 @@ mod handshakes;
 mod join_endpoint;
 mod joiner;
 mod limits;
+mod packets;
 mod peers;
 mod rank;
 mod renewal;

@@ -22,7 +22,16 @@ pub(crate) struct Relay {
     pub(crate) mute: Arc<AtomicBool>,
     /// How many datagrams for the node have arrived.
     pub(crate) seen: Arc<AtomicUsize>,
+    pub(crate) sizes: Arc<Sizes>,
     _tasks: JoinSet<()>,
+}
+
+/// The sizes of the datagrams to the node, in bytes.
+pub(crate) struct Sizes {
+    /// Larger ones are dropped.
+    pub(crate) limit: AtomicUsize,
+    /// The largest that was passed on.
+    pub(crate) largest: AtomicUsize,
 }
 
 impl Relay {
@@ -31,9 +40,10 @@ impl Relay {
         let address = outside.local_addr().expect("it is bound");
         let [deaf, mute] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
         let seen = Arc::new(AtomicUsize::new(0));
+        let sizes = Arc::new(Sizes { limit: usize::MAX.into(), largest: 0.into() });
         let mut tasks = JoinSet::new();
-        tasks.spawn(carry(outside, node, deaf.clone(), mute.clone(), seen.clone()));
-        Self { address, deaf, mute, seen, _tasks: tasks }
+        tasks.spawn(carry(outside, node, deaf.clone(), mute.clone(), seen.clone(), sizes.clone()));
+        Self { address, deaf, mute, seen, sizes, _tasks: tasks }
     }
 
     pub(crate) fn cut(&self, cut: bool) {
@@ -48,6 +58,7 @@ async fn carry(
     deaf: Arc<AtomicBool>,
     mute: Arc<AtomicBool>,
     seen: Arc<AtomicUsize>,
+    sizes: Arc<Sizes>,
 ) {
     let mut inside: BTreeMap<SocketAddr, Arc<UdpSocket>> = BTreeMap::new();
     let mut backs = JoinSet::new();
@@ -69,7 +80,8 @@ async fn carry(
                 }
             });
         }
-        if !deaf.load(SeqCst) {
+        if !deaf.load(SeqCst) && length <= sizes.limit.load(SeqCst) {
+            sizes.largest.fetch_max(length, SeqCst);
             let _ = inside[&from].send_to(&buffer[..length], node).await;
         }
     }
