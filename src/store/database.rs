@@ -205,13 +205,15 @@ impl Database {
         Ok(())
     }
 
-    /// Adds all of these records, or none of them.
+    /// Adds records in order. If this is interrupted, the log may end with an incomplete entry. That entry was not
+    /// acknowledged, and the next start removes it.
+    ///
+    /// One of sled's batches would prevent this, but costs two more writes to the disk for each commit.
     pub(super) fn append(&self, records: &[Linked]) -> Result<(), DatabaseError> {
-        let mut batch = Batch::default();
         for (key, value) in records.iter().flat_map(frame::encode) {
-            batch.insert(&key, value);
+            self.records.insert(key, value)?;
         }
-        Ok(self.records.apply_batch(batch)?)
+        Ok(())
     }
 
     /// Deletes the records from `index` on, newest first, but only a limited number of chunks. Returns `true` if more

@@ -68,6 +68,7 @@ impl DiskStore {
             identity,
             chains,
             purged,
+            deleting: None,
             failure: failed,
             pulse: pulse.clone(),
         };

@@ -40,16 +40,30 @@ pub(super) struct StoreWriter {
     /// For the index of each entry in the log: its term, and the chained checksum up to it.
     pub(super) chains: BTreeMap<u64, (u64, u32)>,
     pub(super) purged: Option<Purged>,
+    /// Purged entries up to this index are not all deleted yet.
+    pub(super) deleting: Option<u64>,
     pub(super) failure: watch::Sender<Option<WriteError>>,
     pub(super) pulse: Pulse,
 }
 
 impl StoreWriter {
-    /// Writes until the queue is closed and empty.
+    /// Writes until the queue is closed and empty. Commits take turns with the deletion of purged entries, so none of
+    /// them waits for a whole purge.
     pub(super) fn run(mut self, queue: &Receiver<WriteJob>) {
-        while let Ok(first) = queue.recv() {
+        loop {
+            let first = if self.deleting.is_some() {
+                queue.try_recv().ok()
+            } else {
+                let Ok(first) = queue.recv() else { return };
+                Some(first)
+            };
             self.pulse.begin();
-            self.commit(gather(first, queue));
+            if let Some(first) = first {
+                self.commit(gather(first, queue));
+            }
+            if let Err(error) = self.delete_some() {
+                self.fail(error);
+            }
             self.pulse.end();
         }
     }
@@ -175,8 +189,8 @@ impl StoreWriter {
         Ok(())
     }
 
-    /// Saves the purged position first, and then deletes the oldest entries. So the next start can finish a purge that
-    /// was interrupted.
+    /// Saves the purged position first, and then begins to delete the oldest entries. So the next start can finish a
+    /// purge that was interrupted.
     fn purge(&mut self, to: LogPosition) -> Result<(), WriteError> {
         // Raft repeats a purge after a restart. The entry and its checksum are gone by then, but the first purge has
         // saved both.
@@ -195,12 +209,26 @@ impl StoreWriter {
             None if last.is_none_or(|last| last.term <= to.term) => frame::seed(to),
             None => return Err(invalid(OTHER_ENTRY)),
         };
+        // The log stays bounded even if entries come faster than they are deleted.
+        while self.deleting.is_some() {
+            self.delete_some()?;
+        }
         self.chains = self.chains.split_off(&(to.index + 1));
         let purged = Purged { position: to, chain };
         self.purged = Some(purged);
         self.log.note("purged", &purged).map_err(|error| failed("purge", error))?;
-        while self.log.delete_to(to.index).map_err(|error| failed("purge", error))? {
+        self.deleting = Some(to.index);
+        self.delete_some()
+    }
+
+    /// Deletes as many purged entries as fit between two barriers.
+    fn delete_some(&mut self) -> Result<(), WriteError> {
+        let Some(to) = self.deleting.take().filter(|_| self.failure.borrow().is_none()) else {
+            return Ok(());
+        };
+        if self.log.delete_to(to).map_err(|error| failed("purge", error))? {
             self.log.barrier().map_err(|error| failed("purge", error))?;
+            self.deleting = Some(to);
         }
         Ok(())
     }

@@ -1,12 +1,14 @@
 //! Tests that a process can be killed while it writes. At each barrier, sled's files contain everything that sled was
 //! given so far. The copy must open with the content from before the write or after it.
 
-use std::path::Path;
+use std::{path::Path, sync::mpsc};
 
-use super::{damage::copy_of, hold::Hold, record, snapshot, start, vote, write};
+use super::{PATIENCE, damage::copy_of, hold::Hold, record, records, snapshot, start, vote, write};
 use crate::store::{
     Backend as _, Barrier, DiskStore, LogPosition, Record, Recovered, Repair, StoreOptions,
-    StoreWrite, StoredSnapshot, open,
+    StoreWrite, StoredSnapshot,
+    frame::{self, Linked},
+    open,
 };
 
 /// Each of these records has ten chunks, so that a batch of deletions can end in the middle of an entry.
@@ -119,4 +121,46 @@ fn what_is_left_of_a_purge_is_removed_and_said() {
 
     assert_eq!(repairs, [Repair::PurgeFinished]);
     assert_eq!(start(copies[0].path()).repairs, []);
+}
+
+#[test]
+fn between_the_chunks_of_an_entry() {
+    let top = tempfile::tempdir().unwrap();
+    write(&start(top.path()).store, StoreWrite::Append(large(0..3))).unwrap();
+    let killed = copy_of(top.path());
+    let database = sled::open(killed.path().join("sled")).unwrap();
+    let chunks = frame::encode(&Linked { record: record(1, 3, 40_000), chain: 0 });
+    for (key, value) in chunks.into_iter().take(4) {
+        database.open_tree("records").unwrap().insert(key, value).unwrap();
+    }
+    database.flush().unwrap();
+
+    let copy = copy_of(killed.path());
+    let opened = start(copy.path());
+
+    assert_eq!(opened.recovered.records, large(0..3));
+    assert_eq!(opened.repairs, [Repair::Trimmed]);
+}
+
+#[test]
+fn a_commit_does_not_wait_for_the_end_of_a_purge() {
+    let (top, hold) = (tempfile::tempdir().unwrap(), Hold::leak());
+    let store = open_with(top.path(), hold);
+    write(&store, StoreWrite::Append(records(1, 0..2_000))).unwrap();
+    store.save_snapshot(&snapshot(1_990)).unwrap();
+    hold.hold();
+    store.submit(StoreWrite::Purge(LogPosition { term: 1, index: 1_990 }), Box::new(drop));
+    hold.until_reached();
+
+    let ((copied, copy), path) = (mpsc::channel(), top.path().to_owned());
+    store
+        .submit(StoreWrite::Vote(vote(7)), Box::new(move |_| copied.send(copy_of(&path)).unwrap()));
+    hold.release();
+    let at_the_commit = copy.recv_timeout(PATIENCE).unwrap();
+    drop(store);
+
+    let opened = start(at_the_commit.path());
+    assert_eq!(opened.recovered.vote, Some(vote(7)));
+    assert_eq!(opened.repairs, [Repair::PurgeFinished]);
+    assert_eq!(start(top.path()).repairs, [], "the purge has ended before the store closed");
 }
