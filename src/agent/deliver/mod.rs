@@ -123,6 +123,8 @@ pub(crate) struct Deliverer {
     wanted: EventTypeFlags,
     /// The node's copy of the shard's guilds.
     guilds: GuildCopy,
+    /// Whether the published progress has handled events that the copy had not written by then.
+    waits_for_copy: bool,
     introductions: Introductions,
     points: PointRequests,
 }
@@ -192,6 +194,7 @@ impl Deliverer {
             outcomes: Outcomes::default(),
             wanted,
             guilds,
+            waits_for_copy: false,
             introductions,
             points,
             shared,
@@ -232,7 +235,7 @@ impl Deliverer {
                     self.tell_point();
                     0
                 }
-                () = self.guilds.changed(), if self.waits_for_copy() => 0,
+                () = self.guilds.changed(), if self.waits_for_copy => 0,
                 () = self.introductions.due(), if self.has_room() => 0,
                 changed = self.states.changed(), if self.is_ahead() || self.unreported => {
                     if changed.is_err() {
@@ -277,11 +280,6 @@ impl Deliverer {
     /// without waiting for the first report, because until then the session would be lost together with this node.
     fn awaits_session(&self) -> bool {
         self.session == SessionNumber::default()
-    }
-
-    /// Whether the checkpoint has to wait for the copy of the guilds.
-    fn waits_for_copy(&self) -> bool {
-        self.guilds.written().is_some_and(|written| written < self.tracker.handled())
     }
 
     const fn ahead(&self) -> u64 {
@@ -378,6 +376,7 @@ impl Deliverer {
             open: self.tracker.open(),
             outcomes: self.outcomes.totals(),
         };
+        self.waits_for_copy = progress.kept() < handled;
         drop(progress);
         if self.ahead() >= AHEAD_REPORT && handled > self.committed {
             self.report_early.notify_one();
