@@ -217,7 +217,7 @@ pub(super) fn without<'a>(object: &'a str, names: &[&str]) -> JsonNode<'a> {
 impl ElementList {
     /// Returns the element with this id.
     fn find<'n, 'a>(&self, guild: &'n mut JsonNode<'a>, id: &str) -> Option<&'n mut JsonNode<'a>> {
-        guild.list(self.name)?.iter_mut().find(|element| element.at(self.id) == Some(id))
+        guild.list(self.name)?.iter_mut().find(|element| element.has_at(self.id, id))
     }
 
     /// Adds an element. If there is already one with its id, their fields are merged, because an update may leave out
@@ -233,7 +233,7 @@ impl ElementList {
 
     fn remove(&self, guild: &mut JsonNode<'_>, id: &str) {
         if let Some(elements) = guild.list(self.name) {
-            elements.retain(|element| element.at(self.id) != Some(id));
+            elements.retain(|element| !element.has_at(self.id, id));
         }
     }
 }

@@ -134,6 +134,8 @@ impl<K: Copy + Ord> Index<K> {
             }
             _ => {
                 is_ripe = entry.place.kind == RecordKind::Gone || !history.entries.is_empty();
+                // Many guilds never change, and a vector would start with room for four records.
+                history.entries.reserve_exact(1);
                 history.entries.push(entry);
             }
         }

@@ -55,6 +55,12 @@ impl<'a> JsonNode<'a> {
         }
     }
 
+    /// Whether `value` is the text at the end of a path of field names.
+    pub(super) fn has_at(&self, path: &[&str], value: &str) -> bool {
+        // Searching the text is much faster than parsing it, and rules out most elements of a list.
+        !matches!(self, Self::Raw(text) if !text.contains(value)) && self.at(path) == Some(value)
+    }
+
     /// Parses an object.
     fn members(&mut self) -> Option<&mut Vec<(&'a str, Self)>> {
         if let Self::Raw(text) = self {

@@ -40,6 +40,7 @@
 //! event changes what, and `apply` makes the change.
 
 mod apply;
+mod cleanup;
 mod copy;
 mod file;
 mod fill;

@@ -230,7 +230,7 @@ impl OpenCopy {
     }
 
     /// Writes everything that has been collected, and publishes the progress.
-    fn publish(&mut self) -> io::Result<()> {
+    pub(super) fn publish(&mut self) -> io::Result<()> {
         self.members.iter_mut().for_each(MemberLists::flush);
         let Some(copy) = &mut self.copy else {
             self.flushing.clear();
@@ -262,9 +262,8 @@ impl OpenCopy {
         self.follower.as_ref().is_some_and(|follower| follower.is_awaited(Instant::now()))
     }
 
-    /// Writes and cleans up. Returns whether there are more guilds to fold. Only one file is rewritten at a time.
+    /// Cleans up. Returns whether there are more guilds to fold. Only one file is rewritten at a time.
     pub(super) fn tidy(&mut self, is_rewritten: &mut bool) -> io::Result<bool> {
-        self.publish()?;
         let members = self.members.as_mut();
         let is_behind = members.is_some_and(|members| members.tidy(is_rewritten));
         let Some(copy) = &mut self.copy else { return Ok(is_behind) };

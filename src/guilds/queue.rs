@@ -25,6 +25,10 @@ pub(super) const GATHERED_FOR: Duration = Duration::from_millis(50);
 /// With more than this many bytes, the thread starts at once.
 const GATHERED_MAX: usize = 1024 * 1024;
 
+/// This many items are written at once. When events come that fast, shards would otherwise get too far ahead of their
+/// checkpoints, and have to wait.
+pub(super) const GATHERED_ITEMS_MAX: usize = 256;
+
 /// With more than this many bytes, the thread is behind, and the node begins no new sessions. That leaves room for the
 /// guilds of the sessions that have begun.
 const BEHIND_BYTES: usize = 32 * 1024 * 1024;
@@ -200,7 +204,9 @@ impl WorkQueue {
         if waiting.bytes > BEHIND_BYTES && self.behind_since.borrow().is_none() {
             self.behind_since.send_replace(Some(Instant::now()));
         }
-        let is_urgent = work.is_urgent() || waiting.bytes > GATHERED_MAX;
+        let is_urgent = work.is_urgent()
+            || waiting.bytes > GATHERED_MAX
+            || waiting.work.len() >= GATHERED_ITEMS_MAX;
         let rings = waiting.work.is_empty() || is_urgent && !waiting.is_urgent;
         waiting.is_urgent |= is_urgent;
         waiting.work.push((copy, work));
@@ -275,6 +281,17 @@ impl WorkQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_small_items_are_written_without_a_wait() {
+        let queue = WorkQueue::default();
+        let add = || queue.pass(queue.new_copy(), Sequence(1));
+
+        (0..GATHERED_ITEMS_MAX).for_each(|_| add());
+        assert!(!queue.lock().is_urgent);
+        add();
+        assert!(queue.lock().is_urgent);
+    }
 
     #[test]
     fn the_thread_is_behind_until_it_has_written_a_large_backlog() {

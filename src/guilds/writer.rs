@@ -13,11 +13,12 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{
+    cleanup::CleanupSchedule,
     json::field,
     lend::Lend,
     members::{self, MemberLists},
     open_copy::OpenCopy,
-    queue::{CopyId, CopyWork, GATHERED_FOR, WorkQueue},
+    queue::{CopyId, CopyWork, GATHERED_FOR, GATHERED_ITEMS_MAX, WorkQueue},
     shard::ShardCopy,
 };
 use crate::model::ShardId;
@@ -57,8 +58,7 @@ pub(super) struct CopyWriter {
     /// The size of all member lists.
     member_bytes: u64,
     unknown: BTreeSet<Box<str>>,
-    /// Whether there are more guilds to fold.
-    is_behind: bool,
+    cleanup: CleanupSchedule,
 }
 
 pub(super) fn free_bytes(folder: &Path) -> io::Result<u64> {
@@ -77,7 +77,7 @@ impl CopyWriter {
             given_up: None,
             member_bytes: 0,
             unknown: BTreeSet::new(),
-            is_behind: false,
+            cleanup: CleanupSchedule::new(Instant::now()),
         }
     }
 
@@ -88,19 +88,23 @@ impl CopyWriter {
         let (mut tidied, mut is_tidy) = (Instant::now(), true);
         loop {
             let patience = match self.given_up {
-                _ if self.is_behind => Duration::ZERO,
                 _ if self.copies.values().any(OpenCopy::awaits_standby) => GATHERED_FOR,
                 _ if !is_tidy => GATHERED_FOR,
                 Some(_) => LOOK_EVERY,
                 None => IDLE,
             };
-            let work = queue.next(patience);
+            let cleanup = self.cleanup.due_in(Instant::now());
+            let work = queue.next(cleanup.map_or(patience, |due| due.min(patience)));
             let is_over = work.is_none();
+            let is_much = work.as_ref().is_some_and(|work| work.len() >= GATHERED_ITEMS_MAX);
             for (id, work) in work.into_iter().flatten() {
                 self.work(id, work);
             }
             // Not after every item, because then each request would cost a write of every file.
-            is_tidy = self.is_behind || is_over || tidied.elapsed() >= GATHERED_FOR;
+            is_tidy = cleanup == Some(Duration::ZERO)
+                || is_over
+                || is_much
+                || tidied.elapsed() >= GATHERED_FOR;
             if is_tidy {
                 self.look_at_disk();
                 self.tidy();
@@ -202,22 +206,29 @@ impl CopyWriter {
 
     /// Writes everything that has been collected, and does a part of the cleanup.
     fn tidy(&mut self) {
-        self.is_behind = false;
         self.delete_unused();
-        let mut is_rewritten = false;
         let ids: Vec<_> = self.copies.keys().copied().collect();
-        for id in ids {
-            let is_given_up = self.given_up.is_some();
-            let Some(kept) = self.copies.get_mut(&id) else { continue };
-            let tidied = if is_given_up { Ok(false) } else { kept.tidy(&mut is_rewritten) };
-            match tidied {
-                Ok(is_behind) => self.is_behind |= is_behind,
-                Err(error) => self.fail(id, &error),
-            }
+        for id in &ids {
+            self.write(*id, OpenCopy::publish);
+        }
+        let (mut next, mut is_rewritten) = (self.cleanup.first(Instant::now(), &ids), false);
+        while let Some(id) = next {
+            let has_more = self.write(id, |kept| kept.tidy(&mut is_rewritten));
+            next = self.cleanup.next(Instant::now(), has_more == Some(true));
         }
         let copies = self.copies.values().filter_map(|kept| kept.copy.as_ref());
         gauge!("apolo_guild_copies_bytes").set(copies.map(ShardCopy::bytes).sum::<u64>() as f64);
         self.bound_members();
+    }
+
+    /// Changes a copy's files, unless the copies are suspended.
+    fn write<T>(
+        &mut self,
+        id: CopyId,
+        change: impl FnOnce(&mut OpenCopy) -> io::Result<T>,
+    ) -> Option<T> {
+        let kept = self.copies.get_mut(&id).filter(|_| self.given_up.is_none())?;
+        change(kept).inspect_err(|error| self.fail(id, error)).ok()
     }
 
     /// Drops member lists if they are too large together, or if there is little room on the disk. The guilds need it
