@@ -25,7 +25,6 @@ use crate::{
     child::{Node, established, until},
     ports,
     report::{Goal, Report},
-    throughput,
 };
 
 /// The number of guilds for the bot that restarts. It has one shard.
@@ -33,6 +32,9 @@ const GUILDS: u64 = 2_500;
 
 /// The number of shards and guilds of the large node.
 const LARGE: (u32, u64) = (90, 200_000);
+
+/// How often the large node is measured at most. A round takes two minutes.
+const SIZE_ROUNDS_MAX: u32 = 3;
 
 /// The time between two kills of the bot. After this, its events count as handled, and the next kill is not considered
 /// a crash on the same event.
@@ -44,10 +46,9 @@ const WRITTEN: Duration = Duration::from_secs(10);
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     eprintln!("a discord.js bot with {GUILDS} guilds, {rounds} restarts");
     Runtime::new()?.block_on(restarts(report, rounds))?;
-    throughput::with_copy(report, rounds)?;
     let (shards, guilds) = LARGE;
     eprintln!("{shards} shards with {guilds} guilds, with the copy of them and without");
-    Runtime::new()?.block_on(sizes(report))
+    Runtime::new()?.block_on(sizes(report, rounds.min(SIZE_ROUNDS_MAX)))
 }
 
 /// The bot's process. It is killed when this is dropped.
@@ -135,48 +136,59 @@ async fn read_guilds(node: SocketAddr) -> Result<Duration, Failure> {
     Ok(began.elapsed())
 }
 
-async fn sizes(report: &mut Report) -> Result<(), Failure> {
-    let (shards, guilds) = LARGE;
-    let mut resident = Vec::new();
-    for with_copy in [false, true] {
-        let directory = TempDir::new()?;
-        let options = Options {
-            guilds,
-            recommended_shards: ShardTotal::new(shards)?,
-            event_rate: 0.0,
-            ..Options::default()
-        };
-        let simulator = Simulator::start(options).await?;
-        let data = directory.path().join("data");
-        let endpoint = format!("--discord-addr={}", ports::free(1)?[0]);
-        let switch = if with_copy { "--guild-state=on" } else { "--guild-state=off" };
-        let node = Node::start_with(&simulator, &data, shards, &[&endpoint, switch])?;
-        until(&simulator, "all shards ready", |truth| established(truth) == shards as usize)
-            .await?;
-        let copy = data.join("guilds");
-        let mut bytes = None;
-        // This also waits until all guilds have arrived.
-        loop {
-            sleep(WRITTEN).await;
-            let now = size(&copy)?;
-            if bytes.replace(now) == Some(now) {
-                break;
-            }
-        }
-        resident.push(node.resident()?);
-        if let Some(bytes) = bytes.filter(|_| with_copy) {
-            report.add("200,000 guilds: their copy on disk", "GB", None, vec![bytes / 1e9]);
-        }
+/// What the large node uses once it has all guilds, in bytes.
+struct NodeSize {
+    disk: f64,
+    resident: f64,
+    peak: f64,
+}
+
+async fn sizes(report: &mut Report, rounds: u32) -> Result<(), Failure> {
+    let (mut disk, mut resident, mut peak, mut added) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        let without = large_node("--guild-state=off").await?;
+        let with = large_node("--guild-state=on").await?;
+        disk.push(with.disk / 1e9);
+        resident.push(with.resident / 1e6);
+        peak.push(with.peak / 1e6);
+        added.push((with.resident - without.resident) / 1e6);
     }
-    let own = (resident[1] - resident[0]) / 1e6;
-    report.add("200,000 guilds: node, resident", "MB", None, vec![resident[1] / 1e6]);
+    report.add("200,000 guilds: their copy on disk", "GB", None, disk);
+    report.add("200,000 guilds: node, peak while they arrive", "MB", None, peak);
+    report.add("200,000 guilds: node, resident", "MB", None, resident);
     report.add(
         "200,000 guilds: what their copy adds to it",
         "MB",
         Some(Goal::AtMost(120.0)),
-        vec![own],
+        added,
     );
     Ok(())
+}
+
+async fn large_node(switch: &str) -> Result<NodeSize, Failure> {
+    let (shards, guilds) = LARGE;
+    let directory = TempDir::new()?;
+    let options = Options {
+        guilds,
+        recommended_shards: ShardTotal::new(shards)?,
+        event_rate: 0.0,
+        ..Options::default()
+    };
+    let simulator = Simulator::start(options).await?;
+    let data = directory.path().join("data");
+    let endpoint = format!("--discord-addr={}", ports::free(1)?[0]);
+    let node = Node::start_with(&simulator, &data, shards, &[&endpoint, switch])?;
+    until(&simulator, "all shards ready", |truth| established(truth) == shards as usize).await?;
+    let mut before = None;
+    // This also waits until all guilds have arrived.
+    loop {
+        sleep(WRITTEN).await;
+        let disk = size(&data.join("guilds"))?;
+        if before.replace(disk) == Some(disk) {
+            return Ok(NodeSize { disk, resident: node.resident()?, peak: node.peak()? });
+        }
+    }
 }
 
 /// The size of the files in a directory, in bytes. 0 if it does not exist.

@@ -61,7 +61,8 @@ struct Options {
     /// Writes the figures to this file, as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
-    /// Only repeats this run of the throughput, for a profiler: bare-typed, bare-raw, apolo-typed or apolo-raw.
+    /// Only repeats this run of the throughput, for a profiler: bare-typed, bare-raw, apolo-typed, apolo-raw, copy or
+    /// no-copy.
     #[arg(long, hide = true)]
     profile: Option<String>,
     /// Runs as a member of a Raft group, whose seat this is.
@@ -119,6 +120,8 @@ enum Group {
     /// A discord.js bot that restarts beside its node (needs `node` and `npm ci --prefix tests/libraries`), and the size of
     /// the copy of 200,000 guilds.
     Guilds,
+    /// Events a second with the copy of the guilds, beside those without it.
+    GuildEvents,
     /// The copies of 1,000,000 guilds on three nodes: their size, and how soon they are whole after starts and a failover
     /// (needs 12 GB of disk).
     MillionGuilds,
@@ -190,6 +193,9 @@ fn measure(options: &Options) -> Result<Report, Failure> {
     }
     if wanted(Group::Guilds) {
         guilds::measure(&mut report, rounds)?;
+    }
+    if wanted(Group::GuildEvents) {
+        throughput::with_copy(&mut report, rounds)?;
     }
     if wanted(Group::MillionGuilds) {
         million::measure(&mut report)?;

@@ -66,6 +66,8 @@ pub(crate) fn profile(report: &mut Report, name: &str, rounds: u32) -> Result<()
         "bare-raw" => (Subject::Bare, Form::Raw),
         "apolo-typed" => (Subject::Apolo, Form::Typed),
         "apolo-raw" => (Subject::Apolo, Form::Raw),
+        "copy" => (Subject::Guilds { has_copy: true }, Form::Raw),
+        "no-copy" => (Subject::Guilds { has_copy: false }, Form::Raw),
         other => return Err(format!("no run is called {other}").into()),
     };
     let recording = Arc::new(record()?);

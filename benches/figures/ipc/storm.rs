@@ -1,7 +1,8 @@
 //! Measures how much a storm of messages delays Raft.
 //!
 //! The probe is a linearizable read, for which the leader exchanges a heartbeat with its follower. It needs no disk. A
-//! storm through Redis shares only the processors with Raft, so it shows how much of the delay is theirs.
+//! storm through Redis shares only the processors with Raft, so it shows how much of the delay is theirs. A storm
+//! through plain quinn shows what a connection and a port of their own for messages would change.
 
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,7 @@ pub(super) async fn measure(report: &mut Report, rounds: u32) -> Result<(), Fail
     for bytes in BYTES {
         let load = Load { concurrency: AT_ONCE, bytes, span: TURN };
         storms.push(Some((Contender::Apolo, load)));
+        storms.push(Some((Contender::Quinn, load)));
         storms.extend(peers.redis.is_some().then_some(Some((Contender::Redis, load))));
     }
     let mut turns = vec![Vec::new(); storms.len()];
