@@ -139,6 +139,8 @@ impl CopySender {
                 tokio::select! {
                     () = standby.bell.notified() => {}
                     () = sleep_until(standby.wakes_at()) => {}
+                    // No answer is due, so the stream has ended. The standby may have restarted.
+                    ended = stream.receive(QUIET_MAX) => return refusal(ended.err()),
                     changed = self.wanted.changed() => if changed.is_err() { return StreamEnd::Broken },
                 }
                 continue;
