@@ -9,7 +9,8 @@ mod nodes;
 use std::{collections::BTreeSet, io::Write as _, sync::Arc};
 
 use apolo::{
-    ShardId,
+    GuildId, ShardId,
+    model::shard_for_guild,
     simulator::{Fault, When},
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
@@ -55,6 +56,8 @@ struct Trial {
     outlived: [u32; NODES],
     /// The joins and leaves before the last comparison. A bot may report them a second time.
     before: [BTreeSet<String>; 2],
+    /// The shards whose bot or node the last fault has killed. Their unacknowledged events come once more.
+    interrupted: Vec<ShardId>,
     /// How many identifies were unavoidable.
     identifies: u64,
     /// How many messages have reached a bot.
@@ -76,6 +79,7 @@ impl Trial {
             last: None,
             outlived: [0; NODES],
             before: Default::default(),
+            interrupted: Vec::new(),
             messages: 0,
         };
         trial.is_well().await;
@@ -106,6 +110,12 @@ impl Trial {
     async fn survives(&mut self, trouble: Trouble) {
         say(&format!("{trouble:?}"));
         self.last = if let Trouble::KillBot(nth) = trouble { Some(nth) } else { None };
+        self.interrupted = match trouble {
+            Trouble::KillBot(nth) | Trouble::KillNode(nth, _) => {
+                self.nodes.shards().await[nth].clone()
+            }
+            Trouble::Drain(_) | Trouble::RestartAll | Trouble::DropSession(_) => Vec::new(),
+        };
         let began = Instant::now();
         self.strike(trouble).await;
         let struck = began.elapsed();
@@ -125,14 +135,14 @@ impl Trial {
             }
             Trouble::KillNode(nth, returns) => {
                 self.outlived[nth] += 1;
-                let shards = self.nodes.shards().await;
                 self.nodes.kill(nth);
                 if matches!(returns, Returns::Later) {
                     self.nodes.are_moved().await;
                     // The bot beside the dead node still has this guild, and misses the event.
-                    self.load.leave_one_of(&shards[nth]);
+                    self.load.leave_one_of(&self.interrupted);
                 }
                 self.nodes.run(nth);
+                self.nodes.stay_whole().await;
             }
             Trouble::Drain(nth) => {
                 let name = nodes::name(nth);
@@ -213,7 +223,12 @@ impl Trial {
             );
             let wrong: Vec<_> = heard.difference(&(&happened | before)).cloned().collect();
             assert!(wrong.is_empty(), "a {event} that did not happen: {wrong:?}");
-            *before = happened;
+            // An event that was just delivered again is not acknowledged yet, so the next fault may repeat it too.
+            before.retain(|guild| {
+                let guild = GuildId(guild.parse().expect("an id"));
+                self.interrupted.contains(&shard_for_guild(guild, nodes::total()))
+            });
+            before.extend(happened);
         }
         let truth = self.nodes.discord.truth();
         assert!(truth.broken.is_empty(), "{:?}", truth.broken);

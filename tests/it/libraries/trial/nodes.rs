@@ -177,8 +177,8 @@ impl Nodes {
         }
     }
 
-    /// Waits until they have been whole for a while. Only after a moment does a node say that the guilds of a new session
-    /// have no second copy yet.
+    /// Waits until they have been whole for a while. Only after a moment does a node say that guilds have no second
+    /// copy, because their session is new or their standby has restarted.
     pub(super) async fn stay_whole(&self) {
         let since = Cell::new(Instant::now());
         until("the nodes stay whole", async || {
