@@ -54,12 +54,29 @@ pub struct DirectoryIdentity {
     pub(super) chain: u32,
     /// Whether the database had been created when this was written. Before that, nothing was acknowledged.
     pub(super) ready: bool,
+    /// If the last change was a truncation: the end of the log before it. This is known from the older slot.
+    #[serde(skip)]
+    pub(super) truncated: Option<LogPosition>,
 }
 
 impl DirectoryIdentity {
     /// The identity of a new directory.
     pub(super) const fn new(node: NodeId, cluster: Option<ClusterId>) -> Self {
-        Self { cluster, node, boot: BootEpoch(0), vote: None, last: None, chain: 0, ready: false }
+        Self {
+            cluster,
+            node,
+            boot: BootEpoch(0),
+            vote: None,
+            last: None,
+            chain: 0,
+            ready: false,
+            truncated: None,
+        }
+    }
+
+    /// Whether the acknowledged log ends before this index.
+    pub(super) fn ends_before(&self, index: u64) -> bool {
+        self.last.is_none_or(|last| last.index < index)
     }
 }
 
@@ -81,6 +98,8 @@ pub(super) enum FoundIdentity {
 pub(super) struct IdentityFile {
     file: File,
     sequence: u64,
+    /// The content of the last write.
+    written: Option<DirectoryIdentity>,
 }
 
 impl IdentityFile {
@@ -109,16 +128,22 @@ impl IdentityFile {
 
     fn open(path: &Path, sequence: u64) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).mode(FILE_MODE).open(path)?;
-        Ok(Self { file, sequence })
+        Ok(Self { file, sequence, written: None })
     }
 
-    /// Writes `identity` to the older slot, and returns once it is durable.
+    /// Writes `identity` to the older slot, and returns once it is durable. An unchanged identity is not written
+    /// again, so the two slots always show the last change.
     pub(super) fn write(&mut self, identity: &DirectoryIdentity) -> io::Result<()> {
         sync::cut()?;
+        if self.written.as_ref() == Some(identity) {
+            return Ok(());
+        }
         self.sequence += 1;
         let offset = (self.sequence % 2) * SLOT_DISTANCE;
         self.file.write_all_at(&encode(identity, self.sequence), offset)?;
-        self.file.sync_data()
+        self.file.sync_data()?;
+        self.written = Some(identity.clone());
+        Ok(())
     }
 }
 
@@ -138,8 +163,15 @@ pub(super) fn encode(identity: &DirectoryIdentity, sequence: u64) -> [u8; SLOT_B
 
 fn decode(bytes: &[u8]) -> FoundIdentity {
     let distance = usize::try_from(SLOT_DISTANCE).unwrap_or(usize::MAX);
-    let slots = [0, distance].map(|offset| decode_slot(bytes.get(offset..offset + SLOT_BYTES)));
-    slots.into_iter().max_by_key(FoundIdentity::precedence).unwrap_or(FoundIdentity::Unreadable)
+    let mut slots = [0, distance].map(|offset| decode_slot(bytes.get(offset..offset + SLOT_BYTES)));
+    slots.sort_by_key(FoundIdentity::precedence);
+    let [older, mut newer] = slots;
+    if let FoundIdentity::Identity { identity: before, .. } = older
+        && let FoundIdentity::Identity { identity, .. } = &mut newer
+    {
+        identity.truncated = before.last.filter(|end| identity.ends_before(end.index));
+    }
+    newer
 }
 
 impl FoundIdentity {

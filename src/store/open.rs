@@ -79,7 +79,7 @@ pub enum Repair {
     StrayRemoved,
     /// sled's index or settings were unreadable. Both were rebuilt from its log.
     IndexRebuilt,
-    /// The last entries were incomplete, and had never been acknowledged. They were deleted.
+    /// The last entries were deleted: they were incomplete and never acknowledged, or left over from a truncation.
     Trimmed,
     /// A purge had been interrupted, and was completed.
     PurgeFinished,
@@ -291,6 +291,7 @@ fn settle(
     identity.boot = identity.boot.next();
     identity.last = verdict.last;
     identity.chain = verdict.chain;
+    identity.truncated = None;
     log.note("owner", &owner(identity))?;
     log.barrier()?;
     let sled = path.join(SLED);

@@ -18,7 +18,7 @@ pub(super) struct StartupVerdict {
     pub(super) last: Option<LogPosition>,
     /// The chained checksum up to it.
     pub(super) chain: u32,
-    /// Delete all records from this index on. They are incomplete, and were never acknowledged.
+    /// Delete all records from this index on. They are incomplete and were never acknowledged, or were truncated.
     pub(super) trim_from: Option<u64>,
     /// Delete all records up to this index. Their purge was interrupted.
     pub(super) purge_to: Option<u64>,
@@ -83,11 +83,15 @@ fn log(identity: &DirectoryIdentity, scan: &mut DatabaseScan) -> Result<StartupV
         trim_from: None,
         purge_to: scan.purged.filter(|_| scan.half_purged).map(|purged| purged.position.index),
     };
-    let trimmable = |index| identity.last.is_none_or(|last| index > last.index);
+    let is_truncating = has_truncated_entries(identity, scan);
     for linked in mem::take(&mut scan.records) {
         let position = linked.record.position;
+        if is_truncating && identity.ends_before(position.index) {
+            verdict.trim_from = Some(position.index);
+            return Ok(verdict);
+        }
         if let Err(damage) = follows(&verdict, &linked) {
-            if !trimmable(position.index) {
+            if !identity.ends_before(position.index) {
                 return Err(damage);
             }
             verdict.trim_from = Some(position.index);
@@ -98,12 +102,18 @@ fn log(identity: &DirectoryIdentity, scan: &mut DatabaseScan) -> Result<StartupV
         verdict.records.push(linked);
     }
     if let Some(broken) = scan.broken {
-        if !trimmable(broken.index) {
+        if !identity.ends_before(broken.index) {
             return Err(Damage::EntryBroken { index: broken.index });
         }
         verdict.trim_from = Some(broken.index);
     }
     Ok(verdict)
+}
+
+/// Whether the database has missed the last truncation. Entries that replace truncated ones have another term.
+fn has_truncated_entries(identity: &DirectoryIdentity, scan: &DatabaseScan) -> bool {
+    let found = scan.records.last().map(|linked| linked.record.position);
+    identity.truncated.zip(found).is_some_and(|(end, found)| found.term == end.term)
 }
 
 fn follows(verdict: &StartupVerdict, linked: &Linked) -> Result<(), Damage> {

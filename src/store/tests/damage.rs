@@ -313,3 +313,40 @@ fn a_database_that_forgot_what_it_acknowledged_is_noticed() {
     assert_eq!(damage(entry), Damage::EntryLost { acknowledged });
     assert_eq!(damage(cluster), Damage::Disagree("cluster id"));
 }
+
+#[test]
+fn a_truncation_that_the_database_has_lost_is_repeated() {
+    let top = tempfile::tempdir().unwrap();
+    let first = start(top.path());
+    write(&first.store, StoreWrite::Append(records(1, 0..20))).unwrap();
+    let before = copy_of(top.path());
+    write(&first.store, StoreWrite::Truncate(Some(LogPosition { term: 1, index: 9 }))).unwrap();
+    write(&first.store, StoreWrite::Committed(Some(LogPosition { term: 1, index: 9 }))).unwrap();
+    fs::copy(top.path().join("identity"), before.path().join("identity")).unwrap();
+
+    let second = start(before.path());
+
+    assert_eq!(second.identity.last, Some(LogPosition { term: 1, index: 9 }));
+    assert_eq!(second.recovered.records, records(1, 0..10));
+    assert_eq!(second.repairs, [Repair::Trimmed]);
+}
+
+#[test]
+fn entries_after_a_truncation_stay_even_if_the_identity_file_has_lost_them() {
+    // A new leader may send entries of an earlier term than the truncated ones, or of a later one.
+    for term in [2, 4] {
+        let top = tempfile::tempdir().unwrap();
+        let first = start(top.path());
+        let log = [records(1, 0..10), records(3, 10..20)].concat();
+        write(&first.store, StoreWrite::Append(log)).unwrap();
+        write(&first.store, StoreWrite::Truncate(Some(LogPosition { term: 1, index: 9 }))).unwrap();
+        let identity = fs::read(top.path().join("identity")).unwrap();
+        write(&first.store, StoreWrite::Append(records(term, 10..15))).unwrap();
+        drop(first);
+        fs::write(top.path().join("identity"), identity).unwrap();
+
+        let second = start(top.path());
+
+        assert_eq!(second.recovered.records, [records(1, 0..10), records(term, 10..15)].concat());
+    }
+}
