@@ -68,6 +68,8 @@ pub(super) struct SimulatorCore {
 #[derive(Debug)]
 struct OpenConnection {
     truth: ConnectionTruth,
+    /// When its socket was found closed, if that was before its task noticed it.
+    ended_ms: Option<u64>,
     orders: mpsc::Sender<Order>,
     valve: Arc<Valve>,
     kill: CancellationToken,
@@ -300,7 +302,8 @@ impl SimulatorCore {
             closed_ms: None,
             end: None,
         };
-        lock(&self.connections).insert(id, OpenConnection { truth, orders, valve, kill });
+        let open = OpenConnection { truth, ended_ms: None, orders, valve, kill };
+        lock(&self.connections).insert(id, open);
         id
     }
 
@@ -311,13 +314,24 @@ impl SimulatorCore {
         }
     }
 
+    /// Notes the time if a connection of this session has already ended. On a busy machine its task may run later than
+    /// that of the next connection, and the two would seem to overlap.
+    pub(super) fn note_ended(&self, session: &str) {
+        for open in lock(&self.connections).values_mut() {
+            if open.truth.session.as_deref() == Some(session) && open.valve.has_ended() {
+                open.ended_ms.get_or_insert_with(|| self.now_ms());
+            }
+        }
+    }
+
     /// Records that a connection has ended. Its session can be resumed, unless the client closed it with code 1000 or
     /// 1001.
     pub(super) fn closed(&self, connection: u64, end: ConnectionEnd) {
+        let now_ms = self.now_ms();
         let Some(open) = lock(&self.connections).remove(&connection) else { return };
         let mut truth = open.truth;
         truth.received_bytes = open.valve.received();
-        truth.closed_ms = Some(self.now_ms());
+        truth.closed_ms = Some(open.ended_ms.unwrap_or(now_ms));
         truth.end = Some(end);
         if let Some(session) = truth.session.as_deref()
             && let Some(shard) = self.session_shard(session)

@@ -164,6 +164,7 @@ fn begin(
 /// Answers a RESUME.
 pub(super) fn resume(line: &ConnectionLine, resume: &Resume) -> LoginAnswer {
     let core = &line.core;
+    core.note_ended(&resume.session_id);
     let at_ms = core.now_ms();
     let shard = core.session_shard(&resume.session_id);
     let place = shard.as_ref().map(|shard| (shard.id.0, shard.total.get()));

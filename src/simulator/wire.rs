@@ -4,7 +4,7 @@ use std::{
     io,
     pin::Pin,
     sync::{
-        Arc,
+        Arc, Mutex, Weak,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     task::{Context, Poll, ready},
@@ -12,16 +12,19 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
     time::{Instant, Sleep, sleep_until},
 };
 
+use super::core::lock;
+
 /// A TCP stream that is controlled by its [`Valve`].
 #[derive(Debug)]
 pub(super) struct ThrottledStream {
-    stream: TcpStream,
+    stream: Arc<Mutex<TcpStream>>,
     valve: Arc<Valve>,
     /// When the next byte may be written, if the stream is slowed down.
     next_byte: Pin<Box<Sleep>>,
@@ -38,6 +41,7 @@ pub(super) struct Valve {
     reader: AtomicWaker,
     /// The number of bytes received.
     received: AtomicU64,
+    stream: Weak<Mutex<TcpStream>>,
 }
 
 /// How fast a stream may write.
@@ -82,11 +86,19 @@ impl Valve {
     pub(super) fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
+
+    /// Whether the TCP connection has ended. The kernel knows this before the stream is read to its end.
+    pub(super) fn has_ended(&self) -> bool {
+        let Some(stream) = self.stream.upgrade() else { return true };
+        let stream = lock(&stream);
+        poll(&mut [PollFd::new(&*stream, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+    }
 }
 
 impl ThrottledStream {
     pub(super) fn new(stream: TcpStream) -> (Self, Arc<Valve>) {
-        let valve = Arc::new(Valve::default());
+        let stream = Arc::new(Mutex::new(stream));
+        let valve = Arc::new(Valve { stream: Arc::downgrade(&stream), ..Valve::default() });
         let next_byte = Box::pin(sleep_until(Instant::now()));
         (Self { stream, valve: valve.clone(), next_byte }, valve)
     }
@@ -108,7 +120,7 @@ impl ThrottledStream {
 
 impl AsyncRead for ThrottledStream {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
@@ -117,7 +129,7 @@ impl AsyncRead for ThrottledStream {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        ready!(Pin::new(&mut *lock(&self.stream)).poll_read(cx, buffer))?;
         let count = buffer.filled().len() - before;
         self.valve.received.fetch_add(count as u64, Ordering::Relaxed);
         Poll::Ready(Ok(()))
@@ -131,7 +143,7 @@ impl AsyncWrite for ThrottledStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let allowed = ready!(self.poll_allowance(cx)).min(bytes.len());
-        Pin::new(&mut self.stream).poll_write(cx, &bytes[..allowed])
+        Pin::new(&mut *lock(&self.stream)).poll_write(cx, &bytes[..allowed])
     }
 
     fn poll_write_vectored(
@@ -141,23 +153,23 @@ impl AsyncWrite for ThrottledStream {
     ) -> Poll<io::Result<usize>> {
         let allowed = ready!(self.poll_allowance(cx));
         if allowed == usize::MAX {
-            return Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+            return Pin::new(&mut *lock(&self.stream)).poll_write_vectored(cx, slices);
         }
         let first = slices.iter().find(|slice| !slice.is_empty());
         let bytes = first.map_or(&[][..], |slice| slice);
-        Pin::new(&mut self.stream).poll_write(cx, &bytes[..allowed.min(bytes.len())])
+        Pin::new(&mut *lock(&self.stream)).poll_write(cx, &bytes[..allowed.min(bytes.len())])
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        lock(&self.stream).is_write_vectored()
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.stream)).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.stream)).poll_shutdown(cx)
     }
 }
 
@@ -165,7 +177,7 @@ impl Drop for ThrottledStream {
     fn drop(&mut self) {
         if self.valve.reset.load(Ordering::Acquire) {
             // If this fails, the peer sees a FIN instead of a RST. It has to handle both.
-            let _ = self.stream.set_zero_linger();
+            let _ = lock(&self.stream).set_zero_linger();
         }
     }
 }

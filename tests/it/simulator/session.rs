@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apolo::simulator::{ConnectionEnd, SessionEnd, world::EventKind};
+use apolo::simulator::{ConnectionEnd, Fault, SessionEnd, world::EventKind};
 use serde_json::{Value, json};
 
 use super::client::{Came, Client, heartbeat, identify, resume, start, until};
@@ -266,6 +266,27 @@ async fn a_resume_takes_the_session_from_an_open_connection() {
 
     assert!(first["op"] == 0 || first["op"] == 9, "{first}");
     assert_eq!(end, Came::Closed(Some(4000)));
+}
+
+#[tokio::test]
+async fn connections_overlap_only_if_the_client_has_not_closed_the_old_one() {
+    for (stays_open, overlaps) in [(true, vec![(1, 2)]), (false, vec![])] {
+        let simulator = start(|_| {}).await;
+        let (mut old, ready) = Client::ready(&simulator, 0, 1).await;
+        let session = ready["session_id"].as_str().unwrap();
+        old.sequences_through(20).await;
+        // The simulator does not get round to reading the old connection, as on a busy machine.
+        simulator.inject(Fault::HalfOpen).unwrap();
+        old.send(heartbeat(21)).await;
+        let _old = stays_open.then_some(old);
+
+        let mut new = Client::resume(&simulator.gateway_url(), session, 21).await;
+        new.sequences_until("RESUMED").await;
+        let truth =
+            until(&simulator, |truth| truth.connections.iter().any(|it| it.end.is_some())).await;
+
+        assert_eq!(truth.overlaps(0), overlaps);
+    }
 }
 
 #[tokio::test]
