@@ -4,7 +4,7 @@ use std::fmt;
 
 use apolo::{
     http::StatusView,
-    simulator::{ShardTruth, Truth},
+    simulator::{ConnectionTruth, ShardTruth, Truth},
 };
 
 use crate::kills::Audit;
@@ -49,6 +49,8 @@ pub struct Account {
     pub resumes: (u64, u64),
     /// The number of pairs of connections that had the same shard at the same time.
     pub overlaps: usize,
+    /// The connections of the first of these pairs.
+    first_overlap: Vec<ConnectionTruth>,
     /// The rules of Discord that were broken.
     pub broken: Vec<String>,
     /// The cluster's counts of guilds and members. `None` if no node is left to ask.
@@ -58,12 +60,15 @@ pub struct Account {
 impl Account {
     pub(super) fn new(shards: usize, audit: Audit, truth: &Truth, totals: Option<Totals>) -> Self {
         let broken = truth.broken.iter();
+        let overlaps = truth.overlaps(0);
+        let is_first = |id| overlaps.first().is_some_and(|&(old, new)| id == old || id == new);
         Self {
             shards,
             audit,
             identifies: truth.identifies_accepted + truth.identifies_refused,
             resumes: (truth.resumes_accepted, truth.resumes_refused),
-            overlaps: truth.overlaps(0).len(),
+            overlaps: overlaps.len(),
+            first_overlap: truth.connections.iter().filter(|it| is_first(it.id)).cloned().collect(),
             totals,
             broken: broken
                 .map(|(rule, broken)| format!("{rule:?} × {}: {}", broken.count, broken.last))
@@ -99,6 +104,9 @@ impl fmt::Display for Account {
         writeln!(f, "lost               {lost}, of {told} the bot was told")?;
         writeln!(f, "twice, not marked  {unmarked}")?;
         writeln!(f, "two owners at once {}", self.overlaps)?;
+        for ConnectionTruth { shard, established_ms, closed_ms, end, .. } in &self.first_overlap {
+            writeln!(f, "  shard {shard:?} from {established_ms:?} to {closed_ms:?} ms: {end:?}")?;
+        }
         writeln!(f, "identifies         {} for {} shards", self.identifies, self.shards)?;
         writeln!(f, "resumes            {} accepted, {} refused", self.resumes.0, self.resumes.1)?;
         if let Some(Totals { guilds, members, wrong }) = self.totals {
