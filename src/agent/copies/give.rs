@@ -134,8 +134,8 @@ impl CopySender {
             }
             // 2. Collect changes and guilds. If there are none, wait.
             standby.fill(&self.guilds, &mut frame).await;
-            self.count(&standby);
             if frame.items.is_empty() && standby.spoke.elapsed() < QUIET_MAX / 3 {
+                self.count(&standby);
                 tokio::select! {
                     () = standby.bell.notified() => {}
                     () = sleep_until(standby.wakes_at()) => {}
@@ -158,10 +158,11 @@ impl CopySender {
             };
             let Some(taken) = taken else { return StreamEnd::Broken };
             standby.taken(&self.guilds, taken);
+            self.count(&standby);
         }
     }
 
-    /// Publishes the number of complete copies, if it has changed.
+    /// Publishes the number of complete copies, if it has changed. No frame may be unacknowledged.
     fn count(&self, standby: &StandbyStream) {
         let complete = standby.copies.values().filter(|it| it.is_complete()).count();
         self.complete.send_if_modified(|before| std::mem::replace(before, complete) != complete);
@@ -325,6 +326,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::{super::keep, *};
+    use crate::guilds::GuildCopy;
     use crate::model::{BootEpoch, ClusterId, Sequence, SessionId};
     use crate::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
 
@@ -357,8 +359,17 @@ mod tests {
         })
     }
 
-    #[tokio::test]
-    async fn a_copy_of_a_session_that_has_ended_does_not_count() {
+    /// A shard whose copy is complete on the standby.
+    struct CopiedShard {
+        copy: GuildCopy,
+        standby: Transport,
+        counted: watch::Receiver<usize>,
+        _sending: AbortOnDropHandle<()>,
+        _wanted: watch::Sender<BTreeSet<ShardId>>,
+        _folders: [TempDir; 2],
+    }
+
+    async fn copied_shard() -> CopiedShard {
         let folders = [(); 2].map(|()| TempDir::new().unwrap());
         let [(guilds, transport), (others, other)] = nodes(&folders);
         keep::serve(&other, NodeId(2), others, watch::Sender::default().subscribe());
@@ -379,9 +390,24 @@ mod tests {
         };
         let _sending = AbortOnDropHandle::new(tokio::spawn(copy_sender.run()));
         timeout(WITHIN, counted.wait_for(|copies| *copies == 1)).await.unwrap().unwrap();
+        CopiedShard { copy, standby: other, counted, _sending, _wanted: wanted, _folders: folders }
+    }
 
-        copy.begin_session(&SessionId("second".to_owned()));
+    #[tokio::test]
+    async fn a_copy_of_a_session_that_has_ended_does_not_count() {
+        let mut shard = copied_shard().await;
 
-        timeout(WITHIN, counted.wait_for(|copies| *copies == 0)).await.unwrap().unwrap();
+        shard.copy.begin_session(&SessionId("second".to_owned()));
+
+        timeout(WITHIN, shard.counted.wait_for(|copies| *copies == 0)).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_owner_with_nothing_to_send_notices_that_its_standby_is_gone() {
+        let mut shard = copied_shard().await;
+
+        shard.standby.stop().await;
+
+        timeout(WITHIN, shard.counted.wait_for(|copies| *copies == 0)).await.unwrap().unwrap();
     }
 }
