@@ -57,7 +57,7 @@ pub(crate) fn decide(state: &State, me: NodeId, doing: &CurrentShards) -> Vec<Sh
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use uuid::Uuid;
 
     use super::*;
@@ -67,7 +67,7 @@ mod tests {
 
     const ME: NodeId = NodeId(1);
 
-    fn state() -> (State, Epoch) {
+    pub(in crate::agent) fn state() -> (State, Epoch) {
         let total = ShardTotal::new(3).unwrap();
         let mut state = State::default();
         let boot = BootEpoch(1);

@@ -29,6 +29,7 @@ mod lanes;
 mod lease_renewer;
 mod live_guild_counts;
 mod outcome;
+mod ownership;
 mod paced_permits;
 mod progress;
 mod proposing;
@@ -89,6 +90,7 @@ use guild_count_proposer::GuildCountProposer;
 use halted::HaltedShards;
 use lease_renewer::LeaseRenewer;
 use live_guild_counts::LiveGuildCounts;
+use ownership::fence_of_owner;
 use paced_permits::PacedPermits;
 use session_log::RaftSessionLog;
 use shard::{HANDLER_GRACE, RunningShard, ShardEnd};
@@ -297,7 +299,12 @@ impl Agent {
         };
         for action in decide(state, self.options.me, &doing) {
             match action {
-                ShardAction::Start(shard, epoch) => self.start(state, shard, epoch),
+                ShardAction::Start(shard, epoch) => {
+                    let latest = || Arc::clone(&self.raft.states().borrow());
+                    if let Some(fence) = fence_of_owner(&self.options.lease, latest, shard, epoch) {
+                        self.start(state, shard, epoch, fence);
+                    }
+                }
                 ShardAction::Stop(shard) => {
                     if let Some(held) = self.running.get(&shard) {
                         held.stop.cancel();
@@ -341,7 +348,7 @@ impl Agent {
         })
     }
 
-    fn start(&mut self, state: &State, shard: ShardId, epoch: Epoch) {
+    fn start(&mut self, state: &State, shard: ShardId, epoch: Epoch, fence: Fence) {
         let (Some(cluster_config), Some(held)) =
             (state.cluster_config(), state.shards().get(&shard))
         else {
@@ -356,7 +363,6 @@ impl Agent {
         let (supervisor, handles) = Supervisor::new(options, Arc::clone(&self.options.permits))
             .expect("the gateway's URL was admitted when the node started");
         let stop = CancellationToken::new();
-        let fence = self.options.lease.fence();
         let owned = (shard, cluster_config.total, epoch);
         let guilds = self.copy_of(shard, held);
         let commands = handles.commands.clone();

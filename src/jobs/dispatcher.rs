@@ -292,8 +292,10 @@ impl Dispatcher {
                 }
                 Ok(()) = begun.changed() => (fence, has_cancelled) = (lease.fence(), false),
             }
+            // The lease first: a state from before it may show jobs that other nodes have taken over.
+            let had_lease = !fence.is_down();
             let state = Arc::clone(&states.borrow_and_update());
-            let has_lease = !fence.is_down();
+            let has_lease = had_lease && !fence.is_down();
             let actions = self.runs.look(&state, has_lease);
             self.act(actions);
             if has_lease && self.announcing.is_empty() {

@@ -169,7 +169,7 @@ impl OwnLease {
         (until != Moment::FOREVER).then(|| until.since(self.0.clock.now()))
     }
 
-    /// A fence for a shard that starts now. Without a valid lease it is down from the start.
+    /// A fence for a shard that starts now. Without a valid lease it is down until one begins.
     #[must_use]
     pub fn fence(&self) -> Fence {
         let generation = self.0.generation.load(SeqCst);
@@ -178,6 +178,8 @@ impl OwnLease {
 
     /// Brings the fences down if the lease has ended. Simulations call it, since they have no thread that does.
     pub fn look(&self) {
+        // No grant may begin a new lease before the fences of the old one are down.
+        let _terms = self.terms();
         self.0.look();
     }
 
@@ -235,17 +237,17 @@ impl SharedLease {
 fn watch(lease: &Weak<SharedLease>) {
     loop {
         thread::sleep(LOOK_EVERY);
-        let Some(lease) = lease.upgrade() else { return };
-        let before = lease.generation.load(SeqCst);
+        let Some(lease) = lease.upgrade().map(OwnLease) else { return };
+        let before = lease.0.generation.load(SeqCst);
         lease.look();
-        if lease.generation.load(SeqCst) != before && !lease.over.load(SeqCst) {
+        if lease.0.generation.load(SeqCst) != before && !lease.0.over.load(SeqCst) {
             warn!("the lease has ended: this node runs no shard until it has a new one");
         }
     }
 }
 
-/// Stops a shard whose lease has ended. It is checked before every delivery and every poll. Once it is down, it stays
-/// down, even if the node gets a new lease.
+/// Stops a shard whose lease has ended. It is checked before every delivery and every poll. Once its lease has ended, it
+/// stays down, even if the node gets a new one.
 #[derive(Clone, Debug)]
 pub struct Fence {
     lease: Arc<SharedLease>,

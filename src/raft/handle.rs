@@ -129,6 +129,8 @@ impl RaftHandle {
 
     /// The state without key-value data. It is updated only after batches that contain more than key-value operations,
     /// so that loops need not wake up hundreds of times a second. Its `applied` is that of the last such batch.
+    ///
+    /// It is published after [`Self::states`], so it can be older than the state by which a lease took effect.
     #[must_use]
     pub fn cluster_states(&self) -> watch::Receiver<Arc<State>> {
         self.cluster.clone()
