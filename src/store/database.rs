@@ -1,13 +1,14 @@
-//! A thin layer over sled: trees, batches, the barrier, and reading everything back. It makes no decisions.
+//! A thin layer over sled: trees, the barrier, and reading everything back. It makes no decisions.
 
 use std::{
+    cell::Cell,
     fs::{File, OpenOptions},
     io,
     path::Path,
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use sled::{Batch, Config, Db, Mode, Tree};
+use sled::{Config, Db, IVec, Mode, Tree};
 
 use crate::model::{BootEpoch, ClusterId, NodeId};
 
@@ -19,14 +20,18 @@ use super::{
 /// The size of sled's page cache, in bytes. It can be small, because the log is read only once, at the start.
 const CACHE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// The most bytes that are written between two barriers.
+/// The most bytes of entries that are added between two barriers.
 ///
-/// sled reuses a segment that it has emptied without waiting for our barrier. Writing half a segment at a time prevents
-/// it from overwriting data that the last barrier made durable.
-pub(super) const BARRIER_BYTES: usize = 256 * 1024;
+/// The header of each of sled's segments (512 KiB) says how much of its log is on the disk, without waiting for our
+/// barrier. If sled begins two segments between barriers, a power failure can leave a header that vouches for lost data,
+/// and the database is unreadable. sled rewrites whole pages, so it writes about six times what it is given.
+const BARRIER_BYTES: usize = 40 * 1024;
 
-/// The most chunks that are deleted between two barriers. About every tenth deletion rewrites a page.
-pub(super) const BARRIER_DELETIONS: usize = 256;
+/// The least that a change counts as, because a small one can also make sled rewrite a large page.
+const CHANGE_BYTES_MIN: usize = 512;
+
+/// The most chunks that are deleted at once, while commits wait.
+const DELETIONS_MAX: usize = 64;
 
 /// The facts from the identity file that are also kept in sled, to compare the two.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -133,6 +138,8 @@ pub(super) struct Database {
     /// page cache and in the drive's cache.
     file: File,
     barrier: Barrier,
+    /// The bytes that were changed since the last barrier.
+    unsynced: Cell<usize>,
 }
 
 impl Database {
@@ -154,7 +161,7 @@ impl Database {
             .write(true)
             .open(path.join("db"))
             .map_err(DatabaseError::Io)?;
-        let log = Self { db, records, facts, file, barrier };
+        let log = Self { db, records, facts, file, barrier, unsynced: Cell::new(0) };
         let scan = log.scan().map_err(DatabaseError::Damaged)?;
         Ok((log, scan))
     }
@@ -168,7 +175,7 @@ impl Database {
             ..DatabaseScan::default()
         };
         let unreadable = |error: sled::Error| Damage::Unreadable(error.to_string());
-        // A purge deletes the chunks of an entry in several batches, so an interrupted purge may leave incomplete
+        // A purge deletes the chunks of an entry one by one, so an interrupted purge may leave incomplete
         // entries.
         let first = scan.purged.map_or(0, |purged| purged.position.index.saturating_add(1));
         let purged = self.records.range(..frame::key(first, 0)).next();
@@ -211,6 +218,7 @@ impl Database {
     /// One of sled's batches would prevent this, but costs two more writes to the disk for each commit.
     pub(super) fn append(&self, records: &[Linked]) -> Result<(), DatabaseError> {
         for (key, value) in records.iter().flat_map(frame::encode) {
+            self.make_room(value.len())?;
             self.records.insert(key, value)?;
         }
         Ok(())
@@ -220,33 +228,45 @@ impl Database {
     /// are left; they may be deleted after the next barrier. If this is interrupted, the log ends earlier, perhaps with
     /// an incomplete entry.
     pub(super) fn delete_from(&self, index: u64) -> Result<bool, DatabaseError> {
-        self.delete(self.records.range(frame::key(index, 0)..).keys().rev())
+        self.delete(self.records.range(frame::key(index, 0)..).rev())
     }
 
     /// Deletes the records up to `index`, oldest first, but only a limited number of chunks. Returns `true` if more are
     /// left; they may be deleted after the next barrier. If this is interrupted, the log may begin in the middle of an
     /// entry.
     pub(super) fn delete_to(&self, index: u64) -> Result<bool, DatabaseError> {
-        self.delete(self.records.range(..=frame::key(index, u16::MAX)).keys())
+        self.delete(self.records.range(..=frame::key(index, u16::MAX)))
     }
 
     fn delete(
         &self,
-        doomed: impl Iterator<Item = sled::Result<sled::IVec>>,
+        doomed: impl Iterator<Item = sled::Result<(IVec, IVec)>>,
     ) -> Result<bool, DatabaseError> {
-        let mut batch = Batch::default();
         let mut count = 0;
-        for key in doomed.take(BARRIER_DELETIONS) {
-            batch.remove(key?);
+        for chunk in doomed.take(DELETIONS_MAX) {
+            let (key, value) = chunk?;
+            // sled writes about half as much to delete a chunk as to add it.
+            self.make_room(value.len() / 2)?;
+            self.records.remove(key)?;
             count += 1;
         }
-        self.records.apply_batch(batch)?;
-        Ok(count == BARRIER_DELETIONS)
+        Ok(count == DELETIONS_MAX)
+    }
+
+    /// Counts a change of this size. If it would exceed [`BARRIER_BYTES`], a barrier comes first.
+    fn make_room(&self, bytes: usize) -> Result<(), DatabaseError> {
+        let bytes = bytes.max(CHANGE_BYTES_MIN);
+        if self.unsynced.get() + bytes > BARRIER_BYTES {
+            self.barrier()?;
+        }
+        self.unsynced.update(|unsynced| unsynced + bytes);
+        Ok(())
     }
 
     /// Returns once all earlier changes are on the disk.
     pub(super) fn barrier(&self) -> Result<(), DatabaseError> {
         self.db.flush()?;
+        self.unsynced.set(0);
         match self.barrier {
             Barrier::Synced => self.file.sync_data().map_err(DatabaseError::Io),
             Barrier::FlushOnly => Ok(()),
@@ -272,4 +292,44 @@ pub(super) fn decode_fact<T: DeserializeOwned>(
 ) -> Result<T, Damage> {
     let bytes = frame::open_fact(name.as_bytes(), value).ok_or(Damage::Fact(name))?;
     postcard::from_bytes(bytes).map_err(|_| Damage::Fact(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt as _;
+
+    use super::{super::Record, *};
+
+    const SEGMENT_BYTES: u64 = 512 * 1024;
+
+    /// The number of the newest segment in sled's file. A header has a checksum, and then its inverted place in the log.
+    fn newest_segment(file: &File) -> u64 {
+        let places = (0..).map_while(|nth| {
+            let mut place = [0; 8];
+            file.read_exact_at(&mut place, nth * SEGMENT_BYTES + 4).ok()?;
+            Some(u64::from_le_bytes(place) ^ (u64::MAX >> 1))
+        });
+        places.filter(|place| place.is_multiple_of(SEGMENT_BYTES)).max().unwrap_or(0)
+            / SEGMENT_BYTES
+    }
+
+    #[test]
+    fn sled_begins_at_most_one_segment_between_barriers() {
+        let top = tempfile::tempdir().unwrap();
+        let (log, _) = Database::open(top.path(), Barrier::Synced).unwrap();
+        let mut synced = 0;
+
+        for index in 0..500 {
+            let before = log.unsynced.get();
+            let record = Record { position: LogPosition { term: 1, index }, bytes: vec![7; 4_000] };
+            log.append(&[Linked { record, chain: 0 }]).unwrap();
+
+            let newest = newest_segment(&log.file);
+            assert!(newest <= synced + 1, "segment {newest} follows {synced} without a barrier");
+            if log.unsynced.get() <= before {
+                synced = newest;
+            }
+        }
+        assert!(synced > 5, "only {synced} segments were written");
+    }
 }

@@ -14,7 +14,7 @@ use crate::model::ClusterId;
 use super::{
     DirectoryIdentity, LogPosition, Promise, Pulse, Record, StoreWrite, StoredVote, WriteDone,
     WriteError,
-    database::{BARRIER_BYTES, Database, DatabaseError, Purged},
+    database::{Database, DatabaseError, Purged},
     frame::{self, Linked, RECORD_BYTES_MAX},
     identity::IdentityFile,
     open::owner,
@@ -24,6 +24,9 @@ use super::{
 /// The most writes that share one barrier. Without a limit, the first of them could wait forever while the queue keeps
 /// growing.
 const GROUP_MAX: usize = 256;
+
+/// The size at which a group takes no more writes, for the same reason.
+const GROUP_BYTES_MAX: usize = 256 * 1024;
 
 /// A write, and the function to call when it is durable, if anything waits for that.
 pub(super) struct WriteJob {
@@ -139,7 +142,6 @@ impl StoreWriter {
 
     fn append(&mut self, records: Vec<Record>) -> Result<(), WriteError> {
         let mut batch = Vec::new();
-        let mut bytes = 0;
         for record in records {
             if record.bytes.len() > RECORD_BYTES_MAX {
                 return Err(invalid("append an entry of that size"));
@@ -153,14 +155,7 @@ impl StoreWriter {
             let position = record.position;
             let chain = frame::link(chain, &record);
             self.chains.insert(position.index, (position.term, chain));
-            bytes += record.bytes.len();
             batch.push(Linked { record, chain });
-            if bytes >= BARRIER_BYTES {
-                self.log.append(&batch).map_err(|error| failed("append", error))?;
-                self.log.barrier().map_err(|error| failed("make entries durable", error))?;
-                batch.clear();
-                bytes = 0;
-            }
         }
         (self.identity.last, self.identity.chain) = self.end();
         self.log.append(&batch).map_err(|error| failed("append", error))
@@ -221,7 +216,7 @@ impl StoreWriter {
         self.delete_some()
     }
 
-    /// Deletes as many purged entries as fit between two barriers.
+    /// Deletes a limited number of purged entries.
     fn delete_some(&mut self) -> Result<(), WriteError> {
         let Some(to) = self.deleting.take().filter(|_| self.failure.borrow().is_none()) else {
             return Ok(());
@@ -285,7 +280,7 @@ impl StoreWriter {
 fn gather(first: WriteJob, queue: &Receiver<WriteJob>) -> Vec<WriteJob> {
     let mut bytes = first.write.len();
     let mut group = vec![first];
-    while group.len() < GROUP_MAX && bytes < BARRIER_BYTES {
+    while group.len() < GROUP_MAX && bytes < GROUP_BYTES_MAX {
         match queue.try_recv() {
             Ok(job) => {
                 bytes += job.write.len();
