@@ -93,6 +93,7 @@ mod apolo;
 pub mod cli;
 #[doc(hidden)]
 pub mod consumer;
+mod groups;
 #[doc(hidden)]
 pub mod http;
 mod listener;

@@ -11,17 +11,14 @@ use tracing::error;
 
 use super::{
     connection::ConsumerConnection,
-    group::Group,
     incoming::{ConsumerCall, ConsumerMessage, ConsumerRequest, MessageTarget},
-    members::WantedEvents,
     memory::ReservedMemory,
-    offer::DeliverableEvent,
     outgoing::{self, RequestProblem},
-    pool::NotJoined,
     server::ConsumerHub,
     traffic,
 };
 use crate::api::{KvProblem, KvRequest};
+use crate::groups::{DeliverableEvent, Group, NotJoined, WantedEvents};
 use crate::ipc::{
     Answers, Everyone, Failure, Ipc, IpcError, MessageId, Receiver, RequestOptions, TIMEOUT, Target,
 };

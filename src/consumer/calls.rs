@@ -10,7 +10,8 @@ use futures_util::future::FutureExt as _;
 use serde_json::value::RawValue;
 use tokio::sync::{mpsc::error::TrySendError, oneshot};
 
-use super::{Consumers, bot::ConsumerLine, outgoing, pool::ConsumerId};
+use super::{Consumers, bot::ConsumerLine, outgoing};
+use crate::groups::ConsumerId;
 use crate::ipc::{Answer, Call, Failure, Handlers, MessageId, Receiver};
 
 /// The maximum number of message names that a node's consumers can have handlers for.

@@ -24,11 +24,11 @@ use super::{
     incoming::{ConsumerCall, FRAME_BYTES_MAX},
     memory::ReservedMemory,
     outgoing,
-    pool::ConsumerId,
     server::ConsumerHub,
     traffic,
     workers::ConsumerWorkers,
 };
+use crate::groups::{ConsumerId, count_connected};
 
 /// The maximum number of frames that wait to be sent, without events. If the outbox is full, messages are refused and
 /// notices are missed. An answer waits, which also delays the consumer's next requests.
@@ -110,7 +110,7 @@ impl<'a> ConsumerConnection<'a> {
             known: Arc::clone(&known),
         };
         hub.consumers.lines().insert(id, line);
-        traffic::connected(1.0);
+        count_connected(1.0);
         Self {
             hub,
             calls,
@@ -205,7 +205,7 @@ impl Drop for ConsumerConnection<'_> {
         self.hub.consumers.pool().leave(self.id, Instant::now());
         self.hub.consumers.lines().remove(&self.id);
         self.hub.consumers.introduce_again();
-        traffic::connected(-1.0);
+        count_connected(-1.0);
     }
 }
 

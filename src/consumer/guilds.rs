@@ -19,14 +19,9 @@ use tokio::{
     time::timeout,
 };
 
-use super::{
-    Consumers,
-    bot::OutgoingFrame,
-    offer::DeliverableEvent,
-    outgoing,
-    pool::{ConsumerId, Handed},
-};
+use super::{Consumers, bot::OutgoingFrame, outgoing};
 use crate::bot::Context;
+use crate::groups::{ConsumerId, DeliverableEvent, Handed};
 use crate::guilds::GuildReader;
 use crate::model::{Epoch, GuildId, Sequence, ShardId};
 

@@ -8,12 +8,8 @@ use serde::{
 };
 use serde_json::{Value, value::RawValue};
 
-use super::{
-    group::{GROUP_DEFAULT, Group},
-    members::WantedEvents,
-    pool::{WINDOW_DEFAULT, WINDOW_MAX},
-};
 use crate::api::{JobToAdd, JobsRequest, KvAsk, KvRequest};
+use crate::groups::{GROUP_DEFAULT, Group, WINDOW_DEFAULT, WINDOW_MAX, WantedEvents};
 use crate::ipc::{DATA_MAX, MessageId, TIMEOUT_MAX};
 use crate::jobs::{JobEnd, JobId, NewJob, RunToken, Worker};
 use crate::model::{GuildId, ShardId};

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::pool::ConsumerId;
+use crate::groups::ConsumerId;
 
 /// The memory for all consumers of a node. Messages from other nodes have the same limit.
 const BYTES_MAX: usize = 64 * 1024 * 1024;

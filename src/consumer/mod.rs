@@ -16,7 +16,7 @@
 //! not encrypted, and by default only this machine can reach the port.
 //!
 //! ```text
-//!  Deliverer ─▶ Consumers (a bot) ─▶ pool ─▶ connection ─▶ consumer ─▶ ack ─▶ pool ─▶ handled
+//!  Deliverer ─▶ Consumers (a bot) ─▶ groups ─▶ connection ─▶ consumer ─▶ ack ─▶ groups ─▶ handled
 //!  messages from other shards ─▶ calls ─▶ connection ─▶ consumer ─▶ answer
 //!  the node's copy of the guilds ─▶ guilds ─▶ connection ─▶ consumer
 //!  the job queue ─▶ workers ─▶ connection ─▶ consumer ─▶ how the job ended ─▶ the job queue
@@ -29,31 +29,19 @@ mod asks;
 mod bot;
 mod calls;
 mod connection;
-mod group;
 mod guilds;
 mod handshake;
 mod incoming;
-mod members;
 mod memory;
-mod offer;
 mod outgoing;
-mod points;
-mod pool;
 mod server;
-mod subscription;
-#[cfg(test)]
-mod tests;
 mod token;
 mod traffic;
 mod workers;
 
+pub use crate::groups::{GROUP_DEFAULT, Group, GroupError};
 pub use bot::Consumers;
-pub use group::{GROUP_DEFAULT, Group, GroupError};
 pub use server::{ConsumerServer, PATH};
 pub use token::{TOKEN_FILE, TokenError, token};
 
-pub(crate) use {
-    handshake::{accept_upgrade, switch_to_websocket},
-    server::ConsumerHub,
-    subscription::{Subscription, TakenEvent},
-};
+pub(crate) use server::ConsumerHub;

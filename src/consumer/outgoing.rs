@@ -3,13 +3,10 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{
-    incoming::MessageTarget,
-    offer::DeliverableEvent,
-    pool::{Handed, Missed},
-};
+use super::incoming::MessageTarget;
 use crate::api;
 use crate::bot::{Context, Notice};
+use crate::groups::{DeliverableEvent, Handed, Missed};
 use crate::ipc::{Call, IpcError, MessageKind, Receiver};
 use crate::jobs::{JobId, JobRecord, JobSpec, RunToken, nonce};
 use crate::model::{ClusterId, GuildId, ShardId, ShardTotal, UnixMillis};

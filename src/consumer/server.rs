@@ -21,15 +21,14 @@ use super::{
     Consumers,
     calls::Calls,
     connection::{self, ConsumerConnection},
-    handshake::{self, switch_to_websocket},
-    traffic,
+    handshake, traffic,
     workers::ConsumerWorkers,
 };
 use crate::agent::ShardRegistry;
 use crate::api::Source;
 use crate::ipc::{Handlers, Ipc};
 use crate::jobs::Jobs;
-use crate::listener::{ConnectionPlaces, accept_each};
+use crate::listener::{ConnectionPlaces, accept_each, switch_to_websocket};
 use crate::model::Token;
 use crate::state::State;
 

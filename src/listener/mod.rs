@@ -3,6 +3,8 @@
 
 mod accept;
 mod places;
+mod upgrade;
 
 pub(crate) use accept::accept_each;
 pub(crate) use places::{Busy, ConnectionPlaces};
+pub(crate) use upgrade::{accept_upgrade, switch_to_websocket};

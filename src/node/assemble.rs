@@ -279,7 +279,13 @@ impl Parts {
             let token = self.token.clone();
             endpoint.open(|consumers, group| {
                 let states = (states(), member.raft.restored_state());
-                proxy::Hub::new((consumers, group), registry.clone(), states, member.me, token)
+                proxy::Hub::new(
+                    (consumers.all_groups().clone(), group),
+                    registry.clone(),
+                    states,
+                    member.me,
+                    token,
+                )
             });
         }
     }

@@ -25,7 +25,7 @@ use super::{
     traffic,
     voice::ProcessCalls,
 };
-use crate::consumer::Subscription;
+use crate::groups::Subscription;
 use crate::listener::Busy;
 use crate::model::ShardShare;
 
@@ -463,7 +463,7 @@ impl Hub {
     async fn subscribe(&self, share: ShardShare) -> Subscription {
         let mut was_told = false;
         loop {
-            match self.consumers.subscribe(&self.group, share) {
+            match self.groups.subscribe(&self.group, share) {
                 Ok(subscription) => return subscription,
                 Err(_) if !was_told => {
                     was_told = true;

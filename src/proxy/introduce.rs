@@ -18,7 +18,7 @@ use super::{
     session::Session,
     succession::Predecessor,
 };
-use crate::consumer::{Subscription, TakenEvent};
+use crate::groups::{Subscription, TakenEvent};
 use crate::model::{GuildId, ShardId, ShardShare};
 
 /// How many guilds are read from the copy at the same time.

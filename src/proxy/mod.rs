@@ -9,7 +9,7 @@
 //! - The connection is not encrypted, and by default only this machine can reach the port.
 //!
 //! ```text
-//!  bot ── HTTP ──▶ server ── upgrade ──▶ connection ◀── session ◀── consumer::Subscription (events)
+//!  bot ── HTTP ──▶ server ── upgrade ──▶ connection ◀── session ◀── groups::Subscription (events)
 //!                    │                     │     ▲
 //!                    │                     │     └── opening ◀── guilds::GuildReader (READY and guilds)
 //!                    │                     ├── commands ──▶ agent::ShardRegistry (gateway commands)

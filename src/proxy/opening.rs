@@ -25,7 +25,7 @@ use super::{
 };
 use crate::agent::ShardRegistry;
 use crate::bot::DeliveryPoint;
-use crate::consumer::{Subscription, TakenEvent};
+use crate::groups::{Subscription, TakenEvent};
 use crate::guilds::GuildReader;
 use crate::model::{
     Checkpoint, Epoch, GuildId, NodeId, Sequence, SessionNumber, ShardId, ShardShare, UnixMillis,

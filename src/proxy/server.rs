@@ -31,9 +31,9 @@ use super::{
     voice::VoiceCalls,
 };
 use crate::agent::ShardRegistry;
-use crate::consumer::{Consumers, Group, accept_upgrade, switch_to_websocket};
 use crate::gateway::RefusedUrl;
-use crate::listener::{Busy, ConnectionPlaces, accept_each};
+use crate::groups::{Group, Groups};
+use crate::listener::{Busy, ConnectionPlaces, accept_each, accept_upgrade, switch_to_websocket};
 use crate::model::{GuildId, NodeId, ShardShare, ShardTotal, Token};
 use crate::state::State;
 
@@ -52,7 +52,7 @@ const MEMBER_WITHIN: Duration = Duration::from_secs(10);
 
 /// The parts of the node that the endpoint uses once the node is a member of a cluster.
 pub(crate) struct Hub {
-    pub(crate) consumers: Consumers,
+    pub(crate) groups: Groups,
     pub(crate) group: Group,
     pub(crate) registry: ShardRegistry,
     pub(crate) states: watch::Receiver<Arc<State>>,
@@ -75,14 +75,14 @@ impl fmt::Debug for Hub {
 impl Hub {
     /// Connects the endpoint to the node's events and guilds.
     pub(crate) fn new(
-        (consumers, group): (Consumers, Group),
+        (groups, group): (Groups, Group),
         registry: ShardRegistry,
         (states, restored): (watch::Receiver<Arc<State>>, Arc<State>),
         me: NodeId,
         token: Token,
     ) -> Self {
         let (claims, calls, tasks) = (Arc::default(), VoiceCalls::default(), TaskTracker::new());
-        Self { consumers, group, registry, states, restored, me, token, claims, calls, tasks }
+        Self { groups, group, registry, states, restored, me, token, claims, calls, tasks }
     }
 
     /// The source of guilds for a process with this share of the shards.

@@ -16,7 +16,7 @@ use super::{
     suspects::EventIdentity,
     voice::ProcessCalls,
 };
-use crate::consumer::{Subscription, TakenEvent};
+use crate::groups::{Subscription, TakenEvent};
 use crate::model::{GuildId, Sequence, ShardId, ShardShare, ShardTotal};
 
 /// How long the events of a shard wait for its guilds. After this, the bot gets the events without the guilds, and most

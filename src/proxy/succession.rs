@@ -25,7 +25,7 @@ use super::{
     suspects::EventIdentity,
 };
 use crate::bot::Event;
-use crate::consumer::TakenEvent;
+use crate::groups::TakenEvent;
 use crate::guilds::changes_guilds;
 use crate::model::{GuildId, ShardShare};
 

@@ -59,17 +59,18 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("api", &["model", "state", "timeline"]),
     ("listener", &[]),
     ("http", &["model", "state", "timeline", "api", "listener"]),
+    ("groups", &["model", "gateway", "guilds", "lease", "bot", "api"]),
     (
         "consumer",
         &[
             "model", "state", "gateway", "guilds", "lease", "ipc", "jobs", "bot", "agent", "api",
-            "listener",
+            "listener", "groups",
         ],
     ),
     (
         "proxy",
         // For the names of intents in messages to the operator.
-        &["model", "config", "state", "gateway", "guilds", "bot", "agent", "listener", "consumer"],
+        &["model", "config", "state", "gateway", "guilds", "bot", "agent", "listener", "groups"],
     ),
     (
         "node",
@@ -144,7 +145,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("rcgen", &["transport"]),
     ("x509_parser", &["transport"]),
     ("socket2", &["transport"]),
-    ("base64", &["transport", "consumer"]),
+    ("base64", &["transport", "listener"]),
     // Only benchmarks use these, for comparison.
     ("redis", &[]),
     ("async_nats", &[]),

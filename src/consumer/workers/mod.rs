@@ -31,7 +31,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::{outgoing, pool::ConsumerId};
+use super::outgoing;
+use crate::groups::ConsumerId;
 use crate::jobs::{AssignedJob, FinishedRun, JobEnd, JobId, Jobs, JobsError, RunToken, Worker};
 use crate::state::{
     State,

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::{sync::Notify, time::Instant};
 
-use crate::consumer::pool::ConsumerId;
+use crate::groups::ConsumerId;
 use crate::jobs::{AssignedJob, JobId, RunToken, Worker};
 use crate::state::jobs::QUEUES_MAX;
 

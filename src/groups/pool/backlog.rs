@@ -12,7 +12,7 @@ const EVENT_BYTES: usize = 512;
 
 /// Identifies events that are sent one after another, the next when the last one is acknowledged. These are the events
 /// of one guild.
-pub(in crate::consumer) type Lane = (ShardId, Option<GuildId>);
+pub(crate) type Lane = (ShardId, Option<GuildId>);
 
 /// The events of one consumer, by number.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::{sync::Notify, time::Instant};
 
 use super::{Backlog, Consumer, ConsumerId, Missed, NotJoined, Pool};
-use crate::consumer::{
+use crate::groups::{
     group::Group,
     members::{GroupMembers, WantedEvents},
 };
@@ -14,7 +14,7 @@ use crate::model::ShardShare;
 impl Pool {
     /// Adds a consumer that gets all events of its share of the shards. The group can have others of this kind, if
     /// their shares don't overlap.
-    pub(in crate::consumer) fn join_in_order(
+    pub(crate) fn join_in_order(
         &mut self,
         id: ConsumerId,
         group: &Group,

@@ -5,28 +5,28 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::Pool;
-use crate::consumer::group::Group;
+use crate::groups::group::Group;
 
 /// The status of a group.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(in crate::consumer) struct GroupStanding {
-    pub(in crate::consumer) required: bool,
-    pub(in crate::consumer) consumers: usize,
-    pub(in crate::consumer) waiting: usize,
-    pub(in crate::consumer) unacknowledged: usize,
+pub(crate) struct GroupStanding {
+    pub(crate) required: bool,
+    pub(crate) consumers: usize,
+    pub(crate) waiting: usize,
+    pub(crate) unacknowledged: usize,
     /// How long the oldest of these events has been unacknowledged.
-    pub(in crate::consumer) oldest: Option<Duration>,
+    pub(crate) oldest: Option<Duration>,
     /// How long a consumer has acknowledged nothing although it has events.
-    pub(in crate::consumer) stalled: Option<Duration>,
+    pub(crate) stalled: Option<Duration>,
     /// How long a required group has had no consumer.
-    pub(in crate::consumer) absent: Option<Duration>,
+    pub(crate) absent: Option<Duration>,
     /// The number of events that the group's consumers have missed.
-    pub(in crate::consumer) missed: u64,
+    pub(crate) missed: u64,
 }
 
 impl Pool {
     /// The status of each group.
-    pub(in crate::consumer) fn standing(&self, now: Instant) -> BTreeMap<Group, GroupStanding> {
+    pub(crate) fn standing(&self, now: Instant) -> BTreeMap<Group, GroupStanding> {
         let mut all: BTreeMap<Group, GroupStanding> = BTreeMap::new();
         for group in &self.required {
             all.entry(group.clone()).or_default().required = true;

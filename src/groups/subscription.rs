@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::{
-    Consumers, Group,
+    Group, Groups,
     offer::DeliverableEvent,
     pool::{ConsumerId, Handed},
     traffic,
@@ -22,7 +22,7 @@ use crate::model::{Epoch, Sequence, SessionNumber, ShardId, ShardShare};
 /// A place in a consumer group. When it is dropped, the unacknowledged events go to the next consumer.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    consumers: Consumers,
+    groups: Groups,
     id: ConsumerId,
     wake: Arc<Notify>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Occupied;
 #[derive(Clone, Debug)]
 pub(crate) struct TakenEvent(Handed);
 
-impl Consumers {
+impl Groups {
     /// Joins a group, and gets all events of these shards.
     pub(crate) fn subscribe(
         &self,
@@ -46,14 +46,14 @@ impl Consumers {
         let joined = self.pool().join_in_order(id, group, share, Arc::clone(&wake), Instant::now());
         joined.map_err(|_| Occupied)?;
         traffic::connected(1.0);
-        Ok(Subscription { consumers: self.clone(), id, wake })
+        Ok(Subscription { groups: self.clone(), id, wake })
     }
 }
 
 impl Subscription {
     /// The next event. The events of a shard are in order.
     pub(crate) fn take(&self) -> Option<TakenEvent> {
-        let taken = self.consumers.pool().take(self.id, Instant::now());
+        let taken = self.groups.pool().take(self.id, Instant::now());
         taken.map(TakenEvent)
     }
 
@@ -67,7 +67,7 @@ impl Subscription {
         let now = Instant::now();
         for TakenEvent(handed) in events {
             // The event may have been withdrawn by its shard.
-            let _ = self.consumers.pool().acknowledge(self.id, handed.offer.number, None, now);
+            let _ = self.groups.pool().acknowledge(self.id, handed.offer.number, None, now);
         }
     }
 
@@ -79,7 +79,7 @@ impl Subscription {
 
     /// The number of events that were dropped since the last call. Only optional groups miss events.
     pub(crate) fn missed(&self) -> u64 {
-        let missed = self.consumers.pool().missed(self.id, Instant::now());
+        let missed = self.groups.pool().missed(self.id, Instant::now());
         missed.map_or(0, |missed| missed.events)
     }
 
@@ -89,7 +89,7 @@ impl Subscription {
         shards: &[ShardId],
         within: Duration,
     ) -> BTreeMap<ShardId, DeliveryPoint> {
-        let points = self.consumers.points();
+        let points = self.groups.points();
         match timeout(within, points.of(shards)).await {
             Ok(all) => all,
             Err(_) => points.so_far(shards),
@@ -99,7 +99,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.consumers.pool().leave(self.id, Instant::now());
+        self.groups.pool().leave(self.id, Instant::now());
         traffic::connected(-1.0);
     }
 }

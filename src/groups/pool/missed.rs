@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{ConsumerId, Pool};
-use crate::consumer::{group::Group, traffic};
+use crate::groups::{group::Group, traffic};
 
 /// How often a consumer is told what it has missed. Otherwise there could be a frame for each dropped event.
 const TELL_EVERY: Duration = Duration::from_secs(1);
@@ -15,21 +15,21 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// What a consumer was not sent because it was too slow.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(in crate::consumer) struct Missed {
-    pub(in crate::consumer) events: u64,
-    pub(in crate::consumer) notices: u64,
+pub(crate) struct Missed {
+    pub(crate) events: u64,
+    pub(crate) notices: u64,
 }
 
 impl Pool {
     /// Records that a consumer missed a notice because it does not read.
-    pub(in crate::consumer) fn miss_notice(&mut self, id: ConsumerId) {
+    pub(crate) fn miss_notice(&mut self, id: ConsumerId) {
         if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.missed.notices += 1;
         }
     }
 
     /// What the consumer has missed since it was last told. At most once a second.
-    pub(in crate::consumer) fn missed(&mut self, id: ConsumerId, now: Instant) -> Option<Missed> {
+    pub(crate) fn missed(&mut self, id: ConsumerId, now: Instant) -> Option<Missed> {
         let consumer = self.consumers.get_mut(&id)?;
         let was_told = consumer.told.is_some_and(|at| now.duration_since(at) < TELL_EVERY);
         if was_told || consumer.missed == Missed::default() {
@@ -40,7 +40,7 @@ impl Pool {
     }
 
     /// The number of missed events to log, and the group that missed the last one. At most once a minute.
-    pub(in crate::consumer) fn missed_to_log(&mut self, now: Instant) -> Option<(Group, u64)> {
+    pub(crate) fn missed_to_log(&mut self, now: Instant) -> Option<(Group, u64)> {
         let was_told = self.logged.is_some_and(|at| now.duration_since(at) < LOG_EVERY);
         let missed = if was_told { None } else { self.unlogged.take() }?;
         self.logged = Some(now);

@@ -27,30 +27,30 @@ use super::{
 };
 use crate::model::ShardId;
 use backlog::{Backlog, Lane};
-pub(super) use missed::Missed;
-pub(super) use standing::GroupStanding;
+pub(crate) use missed::Missed;
+pub(crate) use standing::GroupStanding;
 
 /// The maximum number of groups that events don't wait for. Each gets a copy of every event.
-pub(super) const GROUPS_MAX: usize = 16;
+pub(crate) const GROUPS_MAX: usize = 16;
 
 /// The default number of events that a consumer can have unacknowledged. A shard of a busy bot has some hundred events
 /// a second, so this covers a round trip without a pause.
-pub(super) const WINDOW_DEFAULT: usize = 1_024;
+pub(crate) const WINDOW_DEFAULT: usize = 1_024;
 
 /// The maximum that a consumer can ask for. All these events are sent again if the consumer disconnects.
-pub(super) const WINDOW_MAX: usize = 65_536;
+pub(crate) const WINDOW_MAX: usize = 65_536;
 
 /// The memory for copies to groups that events don't wait for, shared evenly among them. It is enough for the
 /// GUILD_CREATEs of some large shards, which all arrive at once, and small compared with the memory of a node.
-pub(super) const COPIES_BYTES_MAX: usize = 128 * 1024 * 1024;
+pub(crate) const COPIES_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Identifies a consumer's connection. Ids are not used again in a process.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct ConsumerId(pub(super) u64);
+pub(crate) struct ConsumerId(pub(crate) u64);
 
 /// All consumers and groups, and all events without an outcome.
 #[derive(Debug, Default)]
-pub(super) struct Pool {
+pub(crate) struct Pool {
     /// The groups that every event waits for.
     required: BTreeSet<Group>,
     groups: BTreeMap<Group, GroupMembers>,
@@ -77,36 +77,36 @@ struct Consumer {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Handed {
-    pub(super) offer: Arc<Offer>,
+pub(crate) struct Handed {
+    pub(crate) offer: Arc<Offer>,
     /// Whether the event was sent to a consumer before.
-    pub(super) again: bool,
+    pub(crate) again: bool,
     /// Set for a copy, whose events are sent one after another for each guild. For required groups, the deliverer keeps
     /// the order.
-    pub(super) lane: Option<Lane>,
+    pub(crate) lane: Option<Lane>,
     /// Identifies the period in which the consumer has the shard.
-    pub(super) turn: u64,
+    pub(crate) turn: u64,
 }
 
 impl Handed {
     /// Whether this is a copy for a group that events don't wait for.
-    pub(super) const fn is_copy(&self) -> bool {
+    pub(crate) const fn is_copy(&self) -> bool {
         self.lane.is_some()
     }
 }
 
 /// An event that was offered to all required groups.
 #[derive(Debug)]
-pub(super) struct Offered {
-    pub(super) offer: Arc<Offer>,
-    pub(super) settled: oneshot::Receiver<OfferOutcome>,
+pub(crate) struct Offered {
+    pub(crate) offer: Arc<Offer>,
+    pub(crate) settled: oneshot::Receiver<OfferOutcome>,
     /// Whether other groups want a copy.
-    pub(super) wants_copies: bool,
+    pub(crate) wants_copies: bool,
 }
 
 /// Why a consumer can't join a group.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) enum NotJoined {
+pub(crate) enum NotJoined {
     /// There are too many groups.
     TooMany,
     /// The group's other consumers want other events.
@@ -117,19 +117,19 @@ pub(super) enum NotJoined {
 }
 
 /// The consumers that were sent a withdrawn event.
-pub(super) type Holders = Vec<ConsumerId>;
+pub(crate) type Holders = Vec<ConsumerId>;
 
 impl Pool {
     /// Creates a pool with these required groups. The numbers of offers begin after `before`, which is random. So a
     /// consumer can't acknowledge an event with a number from an earlier process.
-    pub(super) fn new(required: BTreeSet<Group>, before: u64, now: Instant) -> Self {
+    pub(crate) fn new(required: BTreeSet<Group>, before: u64, now: Instant) -> Self {
         let absent = required.iter().map(|group| (group.clone(), now)).collect();
         Self { required, offers: before, absent, ..Self::default() }
     }
 
     /// Offers an event to the required groups that want it. A group without consumers may want it. `None` if no group
     /// wants the event.
-    pub(super) fn offer(&mut self, deliverable: DeliverableEvent) -> Option<Offered> {
+    pub(crate) fn offer(&mut self, deliverable: DeliverableEvent) -> Option<Offered> {
         let name = deliverable.event.name();
         let wants =
             |group: &&Group| self.present(group).is_none_or(|members| members.wanted.wants(name));
@@ -151,7 +151,7 @@ impl Pool {
 
     /// Passes a copy of an event to each other group that wants it. If it does not fit into a consumer's share of
     /// [`COPIES_BYTES_MAX`], the consumer's oldest copies are dropped and counted.
-    pub(super) fn copy(&mut self, offer: &Arc<Offer>, lane: Lane) {
+    pub(crate) fn copy(&mut self, offer: &Arc<Offer>, lane: Lane) {
         let name = offer.deliverable.event.name();
         let wants = |(_, members): &(&Group, &GroupMembers)| members.wanted.wants(name);
         let groups: Vec<Group> =
@@ -164,7 +164,7 @@ impl Pool {
 
     /// Adds a consumer to a group, and gives it its part of the shards. It gets the events that the group has waited
     /// for, except those that it does not want. A consumer that is already in the group keeps its events.
-    pub(super) fn join(
+    pub(crate) fn join(
         &mut self,
         id: ConsumerId,
         (group, wanted, window): (Group, WantedEvents, usize),
@@ -214,7 +214,7 @@ impl Pool {
     }
 
     /// Stops giving events to a consumer. It may finish the events that it has.
-    pub(super) fn drain(&mut self, id: ConsumerId, now: Instant) {
+    pub(crate) fn drain(&mut self, id: ConsumerId, now: Instant) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         let (group, unsent) = (consumer.group.clone(), consumer.backlog.take_unsent());
         self.forget(id, &group, now);
@@ -226,7 +226,7 @@ impl Pool {
     }
 
     /// Removes a consumer. Its events go to other consumers of the group, or wait.
-    pub(super) fn leave(&mut self, id: ConsumerId, now: Instant) {
+    pub(crate) fn leave(&mut self, id: ConsumerId, now: Instant) {
         let Some(gone) = self.consumers.remove(&id) else { return };
         let group = gone.group;
         self.forget(id, &group, now);
@@ -237,7 +237,7 @@ impl Pool {
     }
 
     /// The next event for a consumer.
-    pub(super) fn take(&mut self, id: ConsumerId, now: Instant) -> Option<Handed> {
+    pub(crate) fn take(&mut self, id: ConsumerId, now: Instant) -> Option<Handed> {
         let share = self.share(&self.consumers.get(&id)?.group);
         let consumer = self.consumers.get_mut(&id)?;
         let mut late = 0;
@@ -261,7 +261,7 @@ impl Pool {
     }
 
     /// Handles an acknowledgement, which can contain an error. Returns the event if the consumer had it.
-    pub(super) fn acknowledge(
+    pub(crate) fn acknowledge(
         &mut self,
         id: ConsumerId,
         number: u64,
@@ -282,7 +282,7 @@ impl Pool {
     }
 
     /// Removes an offer that is no longer needed. Returns the consumers that it was sent to.
-    pub(super) fn withdraw(&mut self, number: u64) -> Holders {
+    pub(crate) fn withdraw(&mut self, number: u64) -> Holders {
         for members in self.groups.values_mut() {
             members.waiting.remove(&number);
         }
@@ -297,7 +297,7 @@ impl Pool {
     }
 
     /// The offer's shard is stopping. The event is left to the next owner, unless a consumer has it.
-    pub(super) fn stop(&mut self, offer: &Offer) {
+    pub(crate) fn stop(&mut self, offer: &Offer) {
         let has_it = |consumer: &&Consumer| consumer.backlog.has_sent(offer.number);
         for consumer in self.consumers.values().filter(has_it) {
             // Wakes consumers that delay their acknowledgements, so that they send them now.
@@ -310,7 +310,7 @@ impl Pool {
     }
 
     /// Chooses the consumer that should run a shard's message handlers: the one that gets the shard's events.
-    pub(super) fn holder(
+    pub(crate) fn holder(
         &self,
         shard: ShardId,
         among: &BTreeSet<ConsumerId>,
@@ -324,7 +324,7 @@ impl Pool {
     }
 
     /// For each group, the consumer that gets the shard's events, and the number of its turn.
-    pub(super) fn holders(
+    pub(crate) fn holders(
         &mut self,
         shard: ShardId,
         over: &CancellationToken,

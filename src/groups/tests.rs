@@ -8,14 +8,12 @@ use std::{
 
 use proptest::prelude::*;
 use tokio::{
-    sync::{Notify, mpsc, oneshot},
+    sync::{Notify, oneshot},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Consumers,
-    bot::ConsumerLine,
     group::Group,
     members::WantedEvents,
     offer::{DeliverableEvent, Offer, OfferOutcome},
@@ -391,30 +389,6 @@ fn a_copy_waits_for_the_last_one_of_its_guild_and_for_no_other() {
     assert_eq!(taken(&mut pool, next), [(two, true), (other, true)]);
     assert!(pool.acknowledge(next, two, None, now()).is_some());
     assert_eq!(taken(&mut pool, next), [(three, false)]);
-}
-
-#[test]
-fn notices_do_not_wait_for_a_consumer_that_does_not_read() {
-    let consumers = Consumers::new(BTreeSet::new());
-    let connect = |id| {
-        let (outbox, inbox) = mpsc::channel(2);
-        consumers.lines().insert(
-            ConsumerId(id),
-            ConsumerLine { outbox, wants_notices: true, known: Arc::default() },
-        );
-        join(&mut consumers.pool(), id, "bot");
-        inbox
-    };
-    let (_stuck, mut reads) = (connect(1), connect(2));
-
-    for _ in 0..5 {
-        consumers.tell_notice("{}");
-        assert!(reads.try_recv().is_ok());
-    }
-
-    let mut pool = consumers.pool();
-    assert_eq!(pool.missed(ConsumerId(1), now()), Some(Missed { events: 0, notices: 3 }));
-    assert_eq!(pool.missed(ConsumerId(2), now()), None);
 }
 
 #[test]

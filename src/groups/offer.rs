@@ -16,25 +16,25 @@ use crate::model::{Epoch, Sequence, SessionNumber, ShardId};
 
 /// An event, with the conditions under which it may be delivered.
 #[derive(Debug)]
-pub(super) struct DeliverableEvent {
-    pub(super) event: Event,
-    pub(super) shard: ShardId,
-    pub(super) session: SessionNumber,
-    pub(super) sequence: Sequence,
-    pub(super) epoch: Epoch,
-    pub(super) redelivered: bool,
-    pub(super) fence: Fence,
+pub(crate) struct DeliverableEvent {
+    pub(crate) event: Event,
+    pub(crate) shard: ShardId,
+    pub(crate) session: SessionNumber,
+    pub(crate) sequence: Sequence,
+    pub(crate) epoch: Epoch,
+    pub(crate) redelivered: bool,
+    pub(crate) fence: Fence,
     /// The node's copy of the shard's guilds.
-    pub(super) guilds: GuildReader,
+    pub(crate) guilds: GuildReader,
     /// Cancelled when the shard stops and takes no more events.
-    pub(super) stopping: CancellationToken,
+    pub(crate) stopping: CancellationToken,
     /// Cancelled when the shard no longer runs.
-    pub(super) over: CancellationToken,
+    pub(crate) over: CancellationToken,
 }
 
 /// The outcome of an event.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) enum OfferOutcome {
+pub(crate) enum OfferOutcome {
     /// Every required group has acknowledged the event, possibly with an error.
     Handled(Result<(), String>),
     /// No consumer has the event, and the shard is stopping. The consumers of its next owner get the event.
@@ -46,9 +46,9 @@ pub(super) enum OfferOutcome {
 
 /// An event that waits for the acknowledgement of each required group.
 #[derive(Debug)]
-pub(super) struct Offer {
-    pub(super) number: u64,
-    pub(super) deliverable: DeliverableEvent,
+pub(crate) struct Offer {
+    pub(crate) number: u64,
+    pub(crate) deliverable: DeliverableEvent,
     pending: Mutex<PendingGroup>,
 }
 
@@ -81,7 +81,7 @@ impl PendingGroup {
 }
 
 impl DeliverableEvent {
-    pub(super) fn new(context: &Context, event: Event) -> Self {
+    pub(crate) fn new(context: &Context, event: Event) -> Self {
         Self {
             event,
             shard: context.shard(),
@@ -100,7 +100,7 @@ impl DeliverableEvent {
 impl Offer {
     /// Creates an offer that waits for `groups`, and the receiver of its outcome. Without groups, the event is handled
     /// at once.
-    pub(super) fn new(
+    pub(crate) fn new(
         number: u64,
         deliverable: DeliverableEvent,
         groups: BTreeSet<Group>,
@@ -119,7 +119,7 @@ impl Offer {
     }
 
     /// Records that a group has acknowledged the event, or does not want it.
-    pub(super) fn settle(&self, group: &Group, error: Option<String>) {
+    pub(crate) fn settle(&self, group: &Group, error: Option<String>) {
         let mut pending = self.pending();
         pending.groups.remove(group);
         pending.error = pending.error.take().or(error);
@@ -127,7 +127,7 @@ impl Offer {
     }
 
     /// Records that a group that reads its events in order has been given this one.
-    pub(super) fn pass(&self, group: &Group) {
+    pub(crate) fn pass(&self, group: &Group) {
         let mut pending = self.pending();
         if !pending.was_passed && pending.groups.contains(group) {
             pending.passed.insert(group.clone());
@@ -136,17 +136,17 @@ impl Offer {
     }
 
     /// The receiver of the final outcome, after [`OfferOutcome::Passed`].
-    pub(super) fn later(&self) -> Option<oneshot::Receiver<OfferOutcome>> {
+    pub(crate) fn later(&self) -> Option<oneshot::Receiver<OfferOutcome>> {
         self.pending().later.take()
     }
 
     /// Whether all groups have acknowledged the event, or don't want it.
-    pub(super) fn is_handled(&self) -> bool {
+    pub(crate) fn is_handled(&self) -> bool {
         self.pending().groups.is_empty()
     }
 
     /// Gives the event up, because no consumer will handle it here.
-    pub(super) fn abandon(&self) {
+    pub(crate) fn abandon(&self) {
         if let Some(told) = self.pending().told.take() {
             let _ = told.send(OfferOutcome::Unhandled);
         }

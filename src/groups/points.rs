@@ -13,7 +13,7 @@ use crate::model::ShardId;
 
 /// The latest answer of each shard, and the way to ask for new ones.
 #[derive(Debug)]
-pub(super) struct Points {
+pub(crate) struct Points {
     asked: watch::Sender<u64>,
     told: Mutex<BTreeMap<ShardId, DeliveryPoint>>,
     changed: Notify,
@@ -27,11 +27,11 @@ impl Default for Points {
 }
 
 impl Points {
-    pub(super) fn asked(&self) -> watch::Receiver<u64> {
+    pub(crate) fn asked(&self) -> watch::Receiver<u64> {
         self.asked.subscribe()
     }
 
-    pub(super) fn take(&self, point: DeliveryPoint) {
+    pub(crate) fn take(&self, point: DeliveryPoint) {
         self.told().insert(point.shard, point);
         self.changed.notify_waiters();
     }

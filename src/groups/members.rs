@@ -9,50 +9,50 @@ use crate::model::{ShardId, ShardShare};
 
 /// The types of events that a consumer wants.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum WantedEvents {
+pub(crate) enum WantedEvents {
     All,
     Named(BTreeSet<Box<str>>),
 }
 
 #[derive(Debug)]
-pub(super) struct GroupMembers {
+pub(crate) struct GroupMembers {
     /// The events that all consumers of the group want. They must want the same ones, because a shard can move from one
     /// consumer to another.
-    pub(super) wanted: WantedEvents,
-    pub(super) consumers: BTreeSet<ConsumerId>,
+    pub(crate) wanted: WantedEvents,
+    pub(crate) consumers: BTreeSet<ConsumerId>,
     /// For bots on the Discord-compatible endpoint: the shards that each process gets. Such bots read their events in
     /// order, and can't share a group with consumers of the WebSocket API.
-    pub(super) shares: BTreeMap<ConsumerId, ShardShare>,
+    pub(crate) shares: BTreeMap<ConsumerId, ShardShare>,
     /// The consumer that gets each shard's events.
-    pub(super) shards: BTreeMap<ShardId, HeldShard>,
+    pub(crate) shards: BTreeMap<ShardId, HeldShard>,
     /// Counts how often a shard was given to a consumer.
     turns: u64,
     /// Events that wait for a consumer to connect, by number.
-    pub(super) waiting: BTreeMap<u64, Handed>,
+    pub(crate) waiting: BTreeMap<u64, Handed>,
     /// The number of events that the group's consumers have missed.
-    pub(super) missed: u64,
+    pub(crate) missed: u64,
 }
 
 /// A shard whose events go to one consumer.
 #[derive(Debug)]
-pub(super) struct HeldShard {
-    pub(super) holder: ConsumerId,
+pub(crate) struct HeldShard {
+    pub(crate) holder: ConsumerId,
     /// Changes each time the shard is given to a consumer.
-    pub(super) turn: u64,
+    pub(crate) turn: u64,
     /// Cancelled when the shard no longer runs on this node.
     over: CancellationToken,
 }
 
 /// Shards that were moved to another consumer of the group.
 #[derive(Debug, Default, Eq, PartialEq)]
-pub(super) struct MovedShards {
-    pub(super) shards: Vec<ShardId>,
+pub(crate) struct MovedShards {
+    pub(crate) shards: Vec<ShardId>,
     /// The consumers that had them before.
-    pub(super) from: BTreeMap<ConsumerId, Vec<ShardId>>,
+    pub(crate) from: BTreeMap<ConsumerId, Vec<ShardId>>,
 }
 
 impl WantedEvents {
-    pub(super) fn wants(&self, name: &str) -> bool {
+    pub(crate) fn wants(&self, name: &str) -> bool {
         match self {
             Self::All => true,
             Self::Named(names) => names.contains(name),
@@ -61,14 +61,14 @@ impl WantedEvents {
 }
 
 impl GroupMembers {
-    pub(super) fn of(wanted: WantedEvents) -> Self {
+    pub(crate) fn of(wanted: WantedEvents) -> Self {
         let (consumers, shards, waiting) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
         let shares = BTreeMap::new();
         Self { wanted, consumers, shares, shards, turns: 0, waiting, missed: 0 }
     }
 
     /// Whether every shard has a consumer.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         let has_all =
             self.shares.is_empty() || ShardShare::cover_all(self.shares.values().copied());
         !self.consumers.is_empty() && has_all
@@ -76,7 +76,7 @@ impl GroupMembers {
 
     /// The consumer that gets a shard's events: the one that had them before, or else the one with the fewest shards.
     /// `None` if the shard belongs to a process that is not connected.
-    pub(super) fn holder(
+    pub(crate) fn holder(
         &mut self,
         shard: ShardId,
         over: &CancellationToken,
@@ -98,7 +98,7 @@ impl GroupMembers {
     }
 
     /// Moves shards to a new consumer until their number is even. Moves no more than necessary.
-    pub(super) fn balance(&mut self, newcomer: ConsumerId) -> MovedShards {
+    pub(crate) fn balance(&mut self, newcomer: ConsumerId) -> MovedShards {
         self.forget_the_gone();
         let mut moved = MovedShards::default();
         loop {

@@ -1,0 +1,100 @@
+//! Decides which process beside a node gets an event of the node's shards. It knows no protocol: `consumer` and
+//! `proxy/per_node` do the sending.
+//!
+//! Each group gets all events, and gives each to one of its consumers. An event is handled when every required group
+//! has acknowledged it. Other groups get copies, and miss them if they are too slow.
+//!
+//! ```text
+//!  Deliverer ─▶ Groups::deliver ─▶ pool ─▶ take ─▶ a process ─▶ acknowledge ─▶ pool ─▶ handled
+//! ```
+
+mod deliver;
+mod group;
+mod members;
+mod offer;
+mod points;
+mod pool;
+mod subscription;
+#[cfg(test)]
+mod tests;
+mod traffic;
+
+pub use group::{GROUP_DEFAULT, Group, GroupError};
+pub(crate) use {
+    members::WantedEvents,
+    offer::DeliverableEvent,
+    pool::{ConsumerId, Handed, Missed, NotJoined, Pool, WINDOW_DEFAULT, WINDOW_MAX},
+    subscription::{Subscription, TakenEvent},
+    traffic::connected as count_connected,
+};
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::api::ConsumerGroup;
+use points::Points;
+use pool::GroupStanding;
+
+/// The first number of a delivery is random, and below this. JavaScript represents twice as many numbers exactly.
+const NUMBERS: u64 = 1 << 52;
+
+/// The groups of a node. Clones share them.
+#[derive(Clone, Debug)]
+pub(crate) struct Groups(Arc<GroupsState>);
+
+#[derive(Debug)]
+struct GroupsState {
+    pool: Mutex<Pool>,
+    ids: AtomicU64,
+    points: Points,
+}
+
+impl Groups {
+    /// Every event waits until each group in `required` has acknowledged it.
+    pub(crate) fn new(required: BTreeSet<Group>) -> Self {
+        let pool = Mutex::new(Pool::new(required, rand::random_range(0..NUMBERS), Instant::now()));
+        Self(Arc::new(GroupsState { pool, ids: AtomicU64::new(0), points: Points::default() }))
+    }
+
+    /// The status of each group.
+    pub(crate) fn status(&self) -> Vec<ConsumerGroup> {
+        let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        let row = |(group, standing): (Group, GroupStanding)| ConsumerGroup {
+            name: group.to_string(),
+            required: standing.required,
+            consumers: standing.consumers,
+            waiting: standing.waiting,
+            unacknowledged: standing.unacknowledged,
+            oldest_ms: standing.oldest.map(millis),
+            stalled_ms: standing.stalled.map(millis),
+            absent_ms: standing.absent.map(millis),
+            missed: standing.missed,
+        };
+        self.pool().standing(Instant::now()).into_iter().map(row).collect()
+    }
+
+    /// Updates the metrics.
+    pub(crate) fn publish(&self) {
+        traffic::show(&self.pool());
+    }
+
+    pub(crate) fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.0.pool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn points(&self) -> &Points {
+        &self.0.points
+    }
+
+    pub(crate) fn next_id(&self) -> ConsumerId {
+        ConsumerId(self.0.ids.fetch_add(1, Relaxed))
+    }
+}
