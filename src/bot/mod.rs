@@ -14,6 +14,7 @@ mod notice;
 mod one_pass;
 mod point;
 mod route;
+mod suspects;
 mod unacknowledged;
 
 pub use closure::{ClosureBot, IntoHandlerResult};
@@ -26,6 +27,7 @@ pub(crate) use {
     context::{EventPosition, ShardContext},
     known::KnownGuilds,
     route::guild_of,
+    suspects::{EventIdentity, Suspects},
     unacknowledged::Unacknowledged,
 };
 

@@ -78,6 +78,7 @@ pub use copy::GuildCopy;
 pub use filler::GuildFiller;
 pub use lend::{Feed, Followed, GuildRecords, Held, Snapshot};
 pub use members::MemberList;
+pub(crate) use members::MemberRequest;
 pub use reader::GuildReader;
 pub use table::changes_guilds;
 

@@ -18,11 +18,13 @@
 //!
 //! Lists are not sent to other nodes, and a standby has none.
 
+mod answer;
 mod block;
 mod file;
 mod gather;
 mod list;
 mod lists;
+mod request;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +32,7 @@ use std::path::{Path, PathBuf};
 
 pub use list::MemberList;
 pub(super) use lists::{MemberLists, MemberWork};
+pub(crate) use request::MemberRequest;
 
 use super::{GuildReader, queue::CopyWork};
 use crate::model::{GuildId, Sequence, ShardId};

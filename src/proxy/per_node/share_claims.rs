@@ -14,7 +14,8 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{session::Session, succession::Predecessor, suspects::Suspects};
+use super::{session::Session, succession::Predecessor};
+use crate::bot::Suspects;
 use crate::model::ShardShare;
 
 /// How long a session can be resumed after its connection has ended. Libraries try this within seconds.

@@ -15,9 +15,9 @@ use serde_json::{json, value::RawValue};
 use tracing::{debug, info};
 use uuid::Uuid;
 
-use super::bot_payload::Command;
 use crate::agent::ShardRegistry;
 use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use crate::proxy::connection::bot_payload::Command;
 
 /// The guilds in which the bot has joined a voice channel, and the process that has joined it.
 #[derive(Clone, Debug, Default)]

@@ -1,5 +1,11 @@
 //! The HTTP part of the endpoint. The node answers requests for the gateway's URL, and forwards all others to Discord.
 
+mod body;
+mod forward;
+mod route;
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
 use http::{HeaderMap, Request, Response, StatusCode, header, uri::Authority};
@@ -14,11 +20,11 @@ use tokio::{
 use tracing::warn;
 use url::Url;
 
-use super::{
-    rest_forward::{Forward, ForwardError},
-    rest_route::{Route, answered_interaction},
-};
 use crate::{gateway::RefusedUrl, model::Token};
+use {
+    forward::{Forward, ForwardError},
+    route::{Route, answered_interaction},
+};
 
 /// How long a request for the gateway's URL waits until the node is a member of a cluster. Bot and node often start
 /// together. discord.js gives up after 15 s.

@@ -5,16 +5,14 @@
 
 use std::future::pending;
 
-use metrics::counter;
-use tokio::{sync::mpsc, task::spawn_blocking};
+use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    bot_payload::Command, connection::Connection, library::Library, line::BotDisconnect,
-    member_request::MemberRequest, opening::GuildAtSequence, server::Hub, session::Session,
-};
+use super::{Hub, connection::Connection, session::Session};
 use crate::guilds::GuildReader;
-use crate::model::{Sequence, shard_for_guild};
+use crate::guilds::MemberRequest;
+use crate::model::shard_for_guild;
+use crate::proxy::{connection::bot_payload::Command, connection::line::BotDisconnect};
 
 /// The maximum number of requests that wait for an answer. discord.py sends at most 110 a minute. Further requests go
 /// to Discord.
@@ -23,13 +21,8 @@ const WAITING_MAX: usize = 1_024;
 /// How many chunks are prepared in advance. Each has half a megabyte.
 const AHEAD: usize = 1;
 
-/// Guilds with more blocks of members are sent without their members. This is the size of 5,000 members, or two
-/// megabytes.
-const TOLD_BLOCKS_MAX: usize = 10;
-
-/// The intents `GUILD_MEMBERS` and `GUILD_PRESENCES`.
+/// The intent `GUILD_MEMBERS`.
 const MEMBERS: u64 = 1 << 1;
-const PRESENCES: u64 = 1 << 8;
 
 /// Answers a bot's requests for members.
 #[derive(Debug, Default)]
@@ -123,63 +116,9 @@ impl Worker {
 
 async fn work(mut requests: mpsc::Receiver<Asked>, answers: mpsc::Sender<Answer>) {
     while let Some(Asked { request, reader, command }) = requests.recv().await {
-        let is_known = answer(&request, &reader, &answers).await;
-        let by = if is_known { "node" } else { "discord" };
-        counter!("apolo_discord_endpoint_member_requests_total", "answered_by" => by).increment(1);
+        let is_known = reader.answer_members(&request, &answers, Answer::Chunk).await;
         if !is_known && answers.send(Answer::Unknown(command)).await.is_err() {
             return;
         }
     }
-}
-
-/// Answers a request. Returns `false` if the node does not know the members.
-async fn answer(
-    request: &MemberRequest,
-    reader: &GuildReader,
-    answers: &mpsc::Sender<Answer>,
-) -> bool {
-    loop {
-        let list = match &request.nonce {
-            Some(nonce) if request.is_for_all() => {
-                reader.members_or_expect(request.guild, nonce).await
-            }
-            _ => reader.members(request.guild, Sequence(u64::MAX)).await,
-        };
-        let Some(list) = list else { return false };
-        let (asked, answers) = (request.clone(), answers.clone());
-        let answered = spawn_blocking(move || {
-            let mut has_begun = false;
-            let answered = asked.answer(&list, |chunk| {
-                has_begun = true;
-                answers.blocking_send(Answer::Chunk(chunk)).is_ok()
-            });
-            (answered, has_begun)
-        });
-        match answered.await {
-            Ok((Err(_), has_begun)) => {
-                // The file is damaged. The list is forgotten, so that the next request goes to Discord.
-                reader.forget_members(request.guild);
-                if has_begun {
-                    return true;
-                }
-            }
-            Ok((Ok(()), _)) | Err(_) => return true,
-        }
-    }
-}
-
-/// Whether a library gets each guild together with its members, if the node knows them. Otherwise, discord.py and
-/// disnake would request them, 110 guilds a minute, and not be ready before. With the intent for presences they do this
-/// anyway, because the node does not store presences.
-pub(super) fn are_told(library: Library, intents: u64) -> bool {
-    library == Library::Python && intents & (MEMBERS | PRESENCES) == MEMBERS
-}
-
-/// Adds the members to a guild, if the node knows them and there are not too many.
-pub(super) async fn put_into(shown: &GuildAtSequence, guild: String) -> String {
-    let list = shown.reader.members(shown.guild, shown.before).await;
-    let Some(list) = list.filter(|list| list.blocks() <= TOLD_BLOCKS_MAX) else { return guild };
-    let alone = guild.clone();
-    let whole = spawn_blocking(move || list.put_into(&guild).ok()).await;
-    whole.ok().flatten().unwrap_or(alone)
 }

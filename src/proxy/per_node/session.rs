@@ -6,18 +6,20 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::{
-    answers::dispatch,
-    journal::Journal,
     known::{EventSummary, Known, Verdict},
-    library::Prelude,
     members::MemberAnswers,
-    ready::{Ready, availability, unavailable},
     succession::{Predecessor, Returned},
-    suspects::EventIdentity,
     voice::ProcessCalls,
 };
+use crate::bot::EventIdentity;
 use crate::groups::{Subscription, TakenEvent};
 use crate::model::{GuildId, Sequence, ShardId, ShardShare, ShardTotal};
+use crate::proxy::{
+    connection::answers::dispatch,
+    guilds::library::Prelude,
+    guilds::ready::{Ready, availability, unavailable},
+    session::journal::Journal,
+};
 
 /// How long the events of a shard wait for its guilds. After this, the bot gets the events without the guilds, and most
 /// libraries ignore them.

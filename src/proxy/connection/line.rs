@@ -32,19 +32,19 @@ const READ_WITHIN: Duration = Duration::from_secs(60);
 /// How long the node waits for the answer to its close frame.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-pub(super) type Socket = WebSocketStream<TokioIo<Upgraded>>;
+pub(in crate::proxy) type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// A bot's connection.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(in crate::proxy) struct Line {
     sink: SplitSink<Socket, Message>,
-    pub(super) heard: mpsc::Receiver<BotFrame>,
+    pub(in crate::proxy) heard: mpsc::Receiver<BotFrame>,
     compression: Compression,
 }
 
 /// A frame from a bot.
 #[derive(Debug)]
-pub(super) enum BotFrame {
+pub(in crate::proxy) enum BotFrame {
     Payload(BotPayload),
     Pong(Vec<u8>),
     /// A frame that Discord would refuse.
@@ -57,7 +57,7 @@ pub(super) enum BotFrame {
 
 /// Why a connection ends.
 #[derive(Debug)]
-pub(super) enum BotDisconnect {
+pub(in crate::proxy) enum BotDisconnect {
     /// The bot has ended its session.
     Done,
     /// The connection broke, and the bot may resume its session.
@@ -69,7 +69,7 @@ pub(super) enum BotDisconnect {
 }
 
 /// The WebSocket on a stream, after the handshake.
-pub(super) fn socket(stream: TokioIo<Upgraded>) -> Socket {
+pub(in crate::proxy) fn socket(stream: TokioIo<Upgraded>) -> Socket {
     let config = Config::default().frame_size(usize::MAX).flush_threshold(FLUSH_THRESHOLD);
     let limits = Limits::default().max_payload_len(Some(FRAME_BYTES_MAX));
     ServerBuilder::new().config(config).limits(limits).serve(stream)
@@ -78,7 +78,7 @@ pub(super) fn socket(stream: TokioIo<Upgraded>) -> Socket {
 impl Line {
     /// Returns the connection, and a future that reads from it. The future never ends, and must be polled together with
     /// everything else.
-    pub(super) fn new(
+    pub(in crate::proxy) fn new(
         socket: Socket,
         compression: Compression,
     ) -> (Self, impl Future<Output = Infallible>) {
@@ -88,13 +88,13 @@ impl Line {
     }
 
     /// Writes a payload at once.
-    pub(super) async fn write(&mut self, payload: String) -> Result<(), BotDisconnect> {
+    pub(in crate::proxy) async fn write(&mut self, payload: String) -> Result<(), BotDisconnect> {
         self.feed(payload).await?;
         self.flush().await
     }
 
     /// Writes a payload to the buffer. [`Line::flush`] sends it.
-    pub(super) async fn feed(&mut self, payload: String) -> Result<(), BotDisconnect> {
+    pub(in crate::proxy) async fn feed(&mut self, payload: String) -> Result<(), BotDisconnect> {
         let message = match self.compression.pack(payload) {
             Packed::Text(text) => Message::text(text),
             Packed::Binary(bytes) => Message::binary(bytes),
@@ -103,16 +103,16 @@ impl Line {
     }
 
     /// Sends a ping. The answer shows how far the process has read.
-    pub(super) async fn ping(&mut self, payload: [u8; 8]) -> Result<(), BotDisconnect> {
+    pub(in crate::proxy) async fn ping(&mut self, payload: [u8; 8]) -> Result<(), BotDisconnect> {
         within(self.sink.feed(Message::ping(payload.to_vec()))).await
     }
 
-    pub(super) async fn flush(&mut self) -> Result<(), BotDisconnect> {
+    pub(in crate::proxy) async fn flush(&mut self) -> Result<(), BotDisconnect> {
         within(self.sink.flush()).await
     }
 
     /// Sends a close frame, and waits a moment for the answer.
-    pub(super) async fn close(mut self, code: u16, reason: &str) {
+    pub(in crate::proxy) async fn close(mut self, code: u16, reason: &str) {
         let goodbye = async {
             let message = Message::close(CloseCode::try_from(code).ok(), reason);
             if self.sink.send(message).await.is_ok() {

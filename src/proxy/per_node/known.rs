@@ -7,12 +7,12 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{
-    library::{Library, Prelude},
-    ready::Availability,
-    suspects::EventIdentity,
-};
+use crate::bot::EventIdentity;
 use crate::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, shard_for_guild};
+use crate::proxy::{
+    guilds::library::{Library, Prelude},
+    guilds::ready::Availability,
+};
 
 /// A shard that restarts gets events again from its checkpoint on. At most this many numbers have to be remembered to
 /// recognise them: the deliverer's limit of events ahead of the checkpoint, and as many again that may be on their way.

@@ -10,16 +10,17 @@ use uuid::Uuid;
 use super::{
     connection::{Connection, LOOK_EVERY},
     known::Moves,
-    library::Library,
-    line::BotDisconnect,
-    members::{self, are_told},
     opening::{Arrival, GuildAtSequence, Opening},
-    ready::{self, Ready},
     session::Session,
     succession::Predecessor,
 };
 use crate::groups::{Subscription, TakenEvent};
 use crate::model::{GuildId, ShardId, ShardShare};
+use crate::proxy::{
+    connection::line::BotDisconnect,
+    guilds::library::Library,
+    guilds::ready::{self, Ready},
+};
 
 /// How many guilds are read from the copy at the same time.
 const READ_AT_ONCE: usize = 16;
@@ -51,7 +52,7 @@ impl Connection<'_> {
         };
         self.line.write(ready).await?;
         session.follow(predecessor);
-        let with_members = are_told(library, self.hub.intents());
+        let with_members = library.gets_members(self.hub.intents());
         let read = |shown| read(shown, with_members);
         let read = stream::iter(guilds).map(read).buffered(READ_AT_ONCE);
         tokio::pin!(read);
@@ -148,7 +149,7 @@ impl Connection<'_> {
             "the bot gets the guilds of shards that have come to this node"
         );
         let (bot, total) = (session.bot(), hub.known_total().await);
-        let with_members = are_told(session.known.library, hub.intents());
+        let with_members = session.known.library.gets_members(hub.intents());
         let read = |shown| read(shown, with_members);
         for batch in guilds.chunks(BATCH) {
             let read = stream::iter(batch.to_vec()).map(read).buffered(READ_AT_ONCE);
@@ -173,9 +174,6 @@ impl Connection<'_> {
 
 /// The data of a guild's GUILD_CREATE. `None` if the guild is unavailable or gone.
 async fn read(shown: GuildAtSequence, with_members: bool) -> (GuildId, Option<String>) {
-    let data = shown.reader.guild(shown.guild, shown.before).await;
-    match data.and_then(ready::introduction) {
-        Some(data) if with_members => (shown.guild, Some(members::put_into(&shown, data).await)),
-        data => (shown.guild, data),
-    }
+    let data = shown.reader.guild_for_bot(shown.guild, shown.before, with_members).await;
+    (shown.guild, data.and_then(ready::introduction))
 }

@@ -21,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The events that were sent in a bot's session and are not handled yet.
 #[derive(Debug)]
-pub(super) struct Journal<T> {
+pub(in crate::proxy) struct Journal<T> {
     /// The sequence number (`s`) of the last payload.
     sequence: u64,
     /// The sequence number of the last payload that can't be sent again.
@@ -47,7 +47,7 @@ struct Entry<T> {
 }
 
 impl<T> Journal<T> {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(in crate::proxy) fn new(now: Instant) -> Self {
         Self {
             sequence: 0,
             own: 0,
@@ -61,22 +61,22 @@ impl<T> Journal<T> {
     }
 
     /// A journal that continues after the payload with this sequence number.
-    pub(super) fn after(sequence: u64, now: Instant) -> Self {
+    pub(in crate::proxy) fn after(sequence: u64, now: Instant) -> Self {
         Self { sequence, own: sequence, ..Self::new(now) }
     }
 
     /// The sequence number of the last payload.
-    pub(super) const fn last_sequence(&self) -> u64 {
+    pub(in crate::proxy) const fn last_sequence(&self) -> u64 {
         self.sequence
     }
 
     /// The current position. [`Journal::has_read`] tells whether the process has read everything before it.
-    pub(super) const fn position(&self) -> u64 {
+    pub(in crate::proxy) const fn position(&self) -> u64 {
         self.position
     }
 
     /// Whether the process has read everything up to this position.
-    pub(super) fn has_read(&self, position: u64) -> bool {
+    pub(in crate::proxy) fn has_read(&self, position: u64) -> bool {
         self.last_read() >= position
     }
 
@@ -85,7 +85,7 @@ impl<T> Journal<T> {
     }
 
     /// The sequence number for the next payload.
-    pub(super) const fn next_sequence(&mut self) -> u64 {
+    pub(in crate::proxy) const fn next_sequence(&mut self) -> u64 {
         self.sequence += 1;
         self.position += 1;
         self.sequence
@@ -93,18 +93,18 @@ impl<T> Journal<T> {
 
     /// The sequence number for a payload that the endpoint creates itself, such as a guild from the node's copy. The
     /// payload is not stored, so the session can't be resumed before it.
-    pub(super) const fn next_own_sequence(&mut self) -> u64 {
+    pub(in crate::proxy) const fn next_own_sequence(&mut self) -> u64 {
         self.own = self.next_sequence();
         self.own
     }
 
     /// Records the event of the last payload.
-    pub(super) fn sent(&mut self, event: T) {
+    pub(in crate::proxy) fn sent(&mut self, event: T) {
         self.note(event, true);
     }
 
     /// Records an event that is not sent. It counts as handled together with the events before it.
-    pub(super) fn passed_over(&mut self, event: T) {
+    pub(in crate::proxy) fn passed_over(&mut self, event: T) {
         self.position += 1;
         self.note(event, false);
     }
@@ -115,7 +115,7 @@ impl<T> Journal<T> {
     }
 
     /// The payload of a ping, if one is due. With `hurry`, a ping for new events is due at once.
-    pub(super) fn ping(&mut self, now: Instant, hurry: bool) -> Option<[u8; 8]> {
+    pub(in crate::proxy) fn ping(&mut self, now: Instant, hurry: bool) -> Option<[u8; 8]> {
         let is_news = hurry && self.asked.0 < self.position;
         if !is_news && now < self.next_ping() {
             return None;
@@ -125,7 +125,7 @@ impl<T> Journal<T> {
     }
 
     /// When the next ping is due.
-    pub(super) fn next_ping(&self) -> Instant {
+    pub(in crate::proxy) fn next_ping(&self) -> Instant {
         let (asked, at) = self.asked;
         if asked < self.position {
             return at + PING_EVERY;
@@ -138,7 +138,7 @@ impl<T> Journal<T> {
     }
 
     /// Handles the answer to a ping.
-    pub(super) fn pong(&mut self, payload: &[u8], now: Instant) {
+    pub(in crate::proxy) fn pong(&mut self, payload: &[u8], now: Instant) {
         // Unsolicited pongs are allowed (RFC 6455, 5.5.3). They only show that the process is alive.
         self.heard = now;
         while let Some((position, _)) = self.read.pop_front_if(|(_, at)| now >= *at + LIVES_FOR) {
@@ -152,7 +152,7 @@ impl<T> Journal<T> {
     }
 
     /// Removes and returns the handled events.
-    pub(super) fn handled(&mut self) -> Vec<T> {
+    pub(in crate::proxy) fn handled(&mut self) -> Vec<T> {
         let mut handled = Vec::new();
         while let Some(entry) = self.open.pop_front_if(|entry| entry.position <= self.handled) {
             handled.push(entry.event);
@@ -161,14 +161,14 @@ impl<T> Journal<T> {
     }
 
     /// Removes and returns the events that were read and for which `is_urgent` returns true.
-    pub(super) fn read_and(&mut self, is_urgent: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(in crate::proxy) fn read_and(&mut self, is_urgent: impl Fn(&T) -> bool) -> Vec<T> {
         let read = self.last_read();
         self.take_out(|entry| entry.position <= read && is_urgent(&entry.event))
     }
 
     /// Removes and returns the events for which `is_meant` returns true, because the process has shown that it has
     /// handled them.
-    pub(super) fn shown(&mut self, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(in crate::proxy) fn shown(&mut self, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
         self.take_out(|entry| is_meant(&entry.event))
     }
 
@@ -181,7 +181,11 @@ impl<T> Journal<T> {
     /// Continues after a lost connection. The process says that it has read everything up to `sequence`. Returns the
     /// events that it has read, and those that must be sent again. `None` if the number is impossible, or if the
     /// process lacks something that can't be sent again.
-    pub(super) fn resume(&mut self, sequence: u64, now: Instant) -> Option<(Vec<T>, Vec<T>)> {
+    pub(in crate::proxy) fn resume(
+        &mut self,
+        sequence: u64,
+        now: Instant,
+    ) -> Option<(Vec<T>, Vec<T>)> {
         if !(self.own..=self.sequence).contains(&sequence) {
             return None;
         }
@@ -198,16 +202,16 @@ impl<T> Journal<T> {
     }
 
     /// The events that were sent and are not handled yet.
-    pub(super) fn unhandled(&self) -> impl Iterator<Item = &T> {
+    pub(in crate::proxy) fn unhandled(&self) -> impl Iterator<Item = &T> {
         self.open.iter().filter(|entry| entry.was_sent).map(|entry| &entry.event)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::proxy) fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
     /// Whether the process has not answered for too long.
-    pub(super) fn is_silent(&self, now: Instant) -> bool {
+    pub(in crate::proxy) fn is_silent(&self, now: Instant) -> bool {
         now >= self.heard + SILENCE_MAX
     }
 }

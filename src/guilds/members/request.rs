@@ -5,7 +5,7 @@ use std::{fmt::Write as _, io};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::guilds::MemberList;
+use super::MemberList;
 use crate::model::GuildId;
 
 /// The number of members in all chunks except the last one. discord.js considers a smaller chunk the last one (Gateway
@@ -20,10 +20,10 @@ const BLOCKS_KEPT: usize = 16;
 
 /// A request that the node can answer.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct MemberRequest {
-    pub(super) guild: GuildId,
+pub(crate) struct MemberRequest {
+    pub(crate) guild: GuildId,
     /// Repeated in each chunk. As JSON.
-    pub(super) nonce: Option<String>,
+    pub(crate) nonce: Option<String>,
     wanted: Wanted,
 }
 
@@ -53,7 +53,7 @@ struct Asked {
 
 impl MemberRequest {
     /// Parses the frame of a request about this guild. `None` if only Discord can answer it.
-    pub(super) fn read(guild: GuildId, frame: &str) -> Option<Self> {
+    pub(crate) fn read(guild: GuildId, frame: &str) -> Option<Self> {
         #[derive(Deserialize)]
         struct Frame {
             op: u64,
@@ -82,12 +82,12 @@ impl MemberRequest {
     }
 
     /// Whether the request is for all members of the guild.
-    pub(super) const fn is_for_all(&self) -> bool {
+    pub(crate) const fn is_for_all(&self) -> bool {
         matches!(self.wanted, Wanted::Any(0))
     }
 
     /// Calls `send` with the data of each chunk, until it returns `false`. Reads from the disk.
-    pub(super) fn answer(
+    pub(crate) fn answer(
         &self,
         list: &MemberList,
         mut send: impl FnMut(String) -> bool,

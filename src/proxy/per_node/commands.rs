@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde_json::{Value, json};
 use tracing::{debug, warn};
 
-use super::bot_payload::Command;
 use crate::agent::ShardRegistry;
 use crate::gateway::CommandError;
 use crate::model::{SessionNumber, ShardId, ShardShare, ShardTotal, shard_for_guild};
+use crate::proxy::connection::bot_payload::Command;
+use crate::proxy::session::presence::in_full;
 
 /// The most commands that wait because their shards' queues are full. A library sends at most 120 a minute.
 const WAITING_MAX: usize = 256;
@@ -112,25 +113,6 @@ fn split(command: Command, total: ShardTotal) -> Vec<(ShardId, String)> {
             shards.into_iter().map(|(shard, ids)| (shard, frame(ids).to_string())).collect()
         }
     }
-}
-
-/// The presence in the form that Discord documents. In IDENTIFY, Python libraries still write `game`, as in older
-/// versions of the API.
-fn in_full(mut presence: Value) -> Value {
-    if let Some(fields) = presence.as_object_mut() {
-        if let Some(game) = fields.remove("game")
-            && !fields.contains_key("activities")
-        {
-            let games = if game.is_null() { json!([]) } else { json!([game]) };
-            fields.insert("activities".to_owned(), games);
-        }
-        for (key, value) in
-            [("since", Value::Null), ("afk", false.into()), ("activities", json!([]))]
-        {
-            fields.entry(key).or_insert(value);
-        }
-    }
-    presence
 }
 
 #[cfg(test)]

@@ -12,19 +12,19 @@ const VERSION: u32 = 10;
 
 /// The data for the READY of a bot's session.
 #[derive(Debug)]
-pub(super) struct Ready {
+pub(in crate::proxy) struct Ready {
     /// The READY that Discord sent to one of the node's shards, without the guilds.
-    pub(super) discords: String,
-    pub(super) session: String,
+    pub(in crate::proxy) discords: String,
+    pub(in crate::proxy) session: String,
     /// The URL at which the bot can resume the session.
-    pub(super) url: String,
+    pub(in crate::proxy) url: String,
     /// The process's share of the shards, which its library sees as a single shard.
-    pub(super) share: ShardShare,
+    pub(in crate::proxy) share: ShardShare,
 }
 
 impl Ready {
     /// The id of the bot's user.
-    pub(super) fn bot(&self) -> Option<String> {
+    pub(in crate::proxy) fn bot(&self) -> Option<String> {
         #[derive(Deserialize)]
         struct Ready {
             user: User,
@@ -37,7 +37,10 @@ impl Ready {
     }
 
     /// The data of a READY with these guilds. `None` if Discord's READY can't be read.
-    pub(super) fn naming(&self, guilds: impl IntoIterator<Item = GuildId>) -> Option<String> {
+    pub(in crate::proxy) fn naming(
+        &self,
+        guilds: impl IntoIterator<Item = GuildId>,
+    ) -> Option<String> {
         let mut ready: BTreeMap<&str, Box<RawValue>> = serde_json::from_str(&self.discords).ok()?;
         let guilds: Vec<_> = guilds.into_iter().map(unavailable).collect();
         let own = [
@@ -59,21 +62,21 @@ impl Ready {
 }
 
 /// An unavailable guild.
-pub(super) fn unavailable(guild: GuildId) -> serde_json::Value {
+pub(in crate::proxy) fn unavailable(guild: GuildId) -> serde_json::Value {
     json!({ "id": guild.0.to_string(), "unavailable": true })
 }
 
 /// What a GUILD_CREATE or GUILD_DELETE says about the guild. If the field `unavailable` is missing, the bot has joined
 /// or left the guild.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Availability {
+pub(in crate::proxy) enum Availability {
     Unavailable,
     Available,
     JoinedOrLeft,
 }
 
 /// Reads this from the event's data.
-pub(super) fn availability(data: &str) -> Availability {
+pub(in crate::proxy) fn availability(data: &str) -> Availability {
     #[derive(Deserialize)]
     struct Guild {
         unavailable: Option<bool>,
@@ -87,7 +90,7 @@ pub(super) fn availability(data: &str) -> Availability {
 
 /// The data for a GUILD_CREATE that is not a join. If `unavailable` is missing in the copy, it is added, because
 /// libraries would report a join. `None` while the guild is unavailable.
-pub(super) fn introduction(data: String) -> Option<String> {
+pub(in crate::proxy) fn introduction(data: String) -> Option<String> {
     match availability(&data) {
         Availability::Available => Some(data),
         Availability::Unavailable => None,

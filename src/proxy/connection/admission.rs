@@ -8,18 +8,18 @@ use crate::model::{ShardShare, ShardTotal, Token};
 
 /// Why a bot is turned away.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) struct Refusal {
+pub(in crate::proxy) struct Refusal {
     /// Discord's close code for this.
-    pub(super) code: u16,
+    pub(in crate::proxy) code: u16,
     /// What the bot's library may show.
-    pub(super) reason: &'static str,
+    pub(in crate::proxy) reason: &'static str,
     /// What to change, for the node's log.
-    pub(super) advice: String,
+    pub(in crate::proxy) advice: String,
 }
 
 /// Compares an IDENTIFY with the node's own token and intents, and returns the process's share of the bot's `total`
 /// shards. With fewer intents than the node has, the bot still gets all events.
-pub(super) fn check(
+pub(in crate::proxy) fn check(
     identify: &Identify,
     token: &Token,
     intents: u64,
@@ -63,7 +63,7 @@ fn share(shard: Option<[u64; 2]>, total: ShardTotal) -> Result<ShardShare, Refus
 }
 
 /// Compares the token of an IDENTIFY or a RESUME with the node's.
-pub(super) fn check_token(shown: &str, token: &Token) -> Result<(), Refusal> {
+pub(in crate::proxy) fn check_token(shown: &str, token: &Token) -> Result<(), Refusal> {
     let shown = shown.strip_prefix("Bot ").unwrap_or(shown).as_bytes();
     if shown.ct_eq(token.expose().as_bytes()).into() {
         return Ok(());

@@ -10,24 +10,26 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::{
-    admission::{self, Refusal},
-    answers,
-    bot_payload::{BotPayload, Command, Identify, Resume},
+    Hub,
     commands::Outgoing,
-    compression::Compression,
-    library::Library,
-    line::{BotDisconnect, BotFrame, Line, Socket},
-    server::Hub,
     session::Session,
     share_claims::{RESUMABLE_FOR, ShareGuard},
     succession::succession,
-    suspects::EventIdentity,
-    traffic,
     voice::ProcessCalls,
 };
+use crate::bot::EventIdentity;
 use crate::groups::Subscription;
 use crate::listener::Busy;
 use crate::model::ShardShare;
+use crate::proxy::{
+    connection::admission::{self, Refusal},
+    connection::answers,
+    connection::bot_payload::{BotPayload, Command, Identify, Resume},
+    connection::compression::Compression,
+    connection::line::{BotDisconnect, BotFrame, Line, Socket},
+    guilds::library::Library,
+    traffic,
+};
 
 /// How many events are sent before the bot's frames are read again.
 const BURST: usize = 64;
@@ -52,7 +54,7 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(5);
 const OCCUPIED_PAUSE: Duration = Duration::from_millis(500);
 
 /// A connection, from its handshake to its end.
-pub(super) struct Connection<'a> {
+pub(in crate::proxy) struct Connection<'a> {
     pub(super) hub: &'a Arc<Hub>,
     pub(super) line: Line,
     /// The URL at which the bot can reach this node.
@@ -88,7 +90,7 @@ enum SessionBeginning {
 
 impl<'a> Connection<'a> {
     /// Serves a bot until it goes, or the node stops.
-    pub(super) async fn serve(
+    pub(in crate::proxy) async fn serve(
         hub: &'a Arc<Hub>,
         socket: Socket,
         (compression, url): (Compression, String),

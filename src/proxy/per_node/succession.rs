@@ -16,18 +16,17 @@ use tokio::{
 };
 use tracing::info;
 
-use super::{
-    answers::{self, dispatch},
-    connection::Connection,
-    journal::Journal,
-    line::{BotDisconnect, BotFrame},
-    session::interaction_id,
-    suspects::EventIdentity,
-};
+use super::{connection::Connection, session::interaction_id};
 use crate::bot::Event;
+use crate::bot::EventIdentity;
 use crate::groups::TakenEvent;
 use crate::guilds::changes_guilds;
 use crate::model::{GuildId, ShardShare};
+use crate::proxy::{
+    connection::answers::{self, dispatch},
+    connection::line::{BotDisconnect, BotFrame},
+    session::journal::Journal,
+};
 
 /// How many events can wait until the old process reads them. If there are more, the new process gets them.
 const LENT_MAX: usize = 256;

@@ -18,10 +18,8 @@ use tracing::warn;
 
 use super::{
     known::{Known, Running},
-    ready::Availability,
     session::{happened, interaction_id},
     share_claims::ShareClaims,
-    traffic,
 };
 use crate::agent::ShardRegistry;
 use crate::bot::DeliveryPoint;
@@ -30,6 +28,7 @@ use crate::guilds::GuildReader;
 use crate::model::{
     Checkpoint, Epoch, GuildId, NodeId, Sequence, SessionNumber, ShardId, ShardShare, UnixMillis,
 };
+use crate::proxy::{guilds::ready::Availability, traffic};
 use crate::state::{Shard, State};
 
 /// How long READY waits for shards that are starting. The guilds of later ones follow.

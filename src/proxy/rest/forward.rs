@@ -8,7 +8,7 @@ use thiserror::Error;
 use tokio::{sync::oneshot, time::sleep};
 use url::Url;
 
-use super::rest_body::{BodyError, ForwardedBody};
+use super::body::{BodyError, ForwardedBody};
 use crate::gateway::{RefusedUrl, api_origin};
 
 /// How long connecting to Discord may take, including TLS. After this, the bot gets an error and tries again.

@@ -7,7 +7,7 @@ use crate::model::GuildId;
 
 /// A frame from a bot.
 #[derive(Debug)]
-pub(super) enum BotPayload {
+pub(in crate::proxy) enum BotPayload {
     Heartbeat,
     Identify(Box<Identify>),
     Resume(Resume),
@@ -18,34 +18,34 @@ pub(super) enum BotPayload {
 
 /// Op 2.
 #[derive(Debug, Deserialize)]
-pub(super) struct Identify {
+pub(in crate::proxy) struct Identify {
     /// If the token is missing, the bot gets the error for a wrong token.
     #[serde(default)]
-    pub(super) token: String,
+    pub(in crate::proxy) token: String,
     #[serde(default)]
-    pub(super) shard: Option<[u64; 2]>,
+    pub(in crate::proxy) shard: Option<[u64; 2]>,
     #[serde(default)]
-    pub(super) intents: u64,
+    pub(in crate::proxy) intents: u64,
     #[serde(default)]
-    pub(super) presence: Option<Value>,
+    pub(in crate::proxy) presence: Option<Value>,
     #[serde(default)]
-    pub(super) properties: Value,
+    pub(in crate::proxy) properties: Value,
 }
 
 /// Op 6.
 #[derive(Debug, Deserialize)]
-pub(super) struct Resume {
-    pub(super) token: String,
+pub(in crate::proxy) struct Resume {
+    pub(in crate::proxy) token: String,
     /// discord.py sends `null` if it has lost its connection between op 9 and its next IDENTIFY. It then goes on with
     /// that until it gets op 9 again.
-    pub(super) session_id: Option<String>,
+    pub(in crate::proxy) session_id: Option<String>,
     #[serde(default)]
-    pub(super) seq: Option<u64>,
+    pub(in crate::proxy) seq: Option<u64>,
 }
 
 /// A gateway command for Discord.
 #[derive(Debug)]
-pub(super) enum Command {
+pub(in crate::proxy) enum Command {
     /// For every shard.
     Presence(Value),
     /// Sent unchanged to the shard of this guild.
@@ -86,7 +86,7 @@ impl<'de> Deserialize<'de> for Id {
 
 impl BotPayload {
     /// Reads a frame. `None` if Discord would close the connection with 4002.
-    pub(super) fn read(text: &str) -> Option<Self> {
+    pub(in crate::proxy) fn read(text: &str) -> Option<Self> {
         let frame: Frame<'_> = serde_json::from_str(text).ok()?;
         let data = frame.d.map_or("null", RawValue::get);
         Some(match frame.op {

@@ -7,9 +7,13 @@
 use super::ready::{Availability, availability};
 use crate::model::GuildId;
 
+/// The intents `GUILD_MEMBERS` and `GUILD_PRESENCES`.
+const MEMBERS: u64 = 1 << 1;
+const PRESENCES: u64 = 1 << 8;
+
 /// A library, or a group of libraries that behave in the same way.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) enum Library {
+pub(in crate::proxy) enum Library {
     DiscordJs,
     /// discord.py and disnake. They add new channels to a known guild, but never remove missing ones.
     Python,
@@ -21,7 +25,7 @@ pub(super) enum Library {
 
 /// What is sent before a GUILD_CREATE.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Prelude {
+pub(in crate::proxy) enum Prelude {
     /// A GUILD_DELETE with `unavailable`. The GUILD_CREATE then looks like the end of an outage.
     Outage,
     /// Another READY that names the guild, for discord.js. It ignores outages of guilds that it does not have.
@@ -30,7 +34,7 @@ pub(super) enum Prelude {
 
 impl Library {
     /// The library with this name, which IDENTIFY has in `browser`.
-    pub(super) fn of(browser: &str) -> Self {
+    pub(in crate::proxy) fn of(browser: &str) -> Self {
         let name = browser.split([' ', '/']).next().unwrap_or_default();
         match name {
             "@discordjs" | "discord.js" => Self::DiscordJs,
@@ -42,7 +46,7 @@ impl Library {
 
     /// What must be sent before a guild that the bot does not have, or that it has in its cache and must replace.
     /// `None` if only a new READY helps.
-    pub(super) const fn prelude(self, is_cached: bool) -> Option<Prelude> {
+    pub(in crate::proxy) const fn prelude(self, is_cached: bool) -> Option<Prelude> {
         match (self, is_cached) {
             (Self::DiscordJs, false) => Some(Prelude::Ready),
             (Self::DiscordJs | Self::Others, _) | (Self::Python, false) => Some(Prelude::Outage),
@@ -50,9 +54,16 @@ impl Library {
         }
     }
 
+    /// Whether the library gets each guild together with its members, if the node knows them. Otherwise, discord.py and
+    /// disnake would request them, 110 guilds a minute, and not be ready before. With the intent for presences they do
+    /// this anyway, because the node does not store presences.
+    pub(in crate::proxy) fn gets_members(self, intents: u64) -> bool {
+        self == Self::Python && intents & (MEMBERS | PRESENCES) == MEMBERS
+    }
+
     /// Whether a process may still have guilds of an earlier session, which it keeps if READY does not name them. When
     /// a node was down, most libraries identify again instead of resuming, so an old process looks like a new one.
-    pub(super) fn keeps_guilds(self) -> bool {
+    pub(in crate::proxy) fn keeps_guilds(self) -> bool {
         self != Self::Python
     }
 
@@ -63,7 +74,7 @@ impl Library {
     ///   rest of the guild.
     /// - The bot may join a guild that the process considers unavailable. This happens if the bot left the guild while
     ///   its shard was on another node, or if the join is sent twice. The guild would stay unavailable.
-    pub(super) fn mend(
+    pub(in crate::proxy) fn mend(
         self,
         name: &str,
         guild: Option<GuildId>,

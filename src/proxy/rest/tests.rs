@@ -17,7 +17,7 @@ use tokio::{
 };
 use url::Url;
 
-use super::rest::Rest;
+use super::Rest;
 use crate::model::Token;
 
 /// A time limit that is never reached on loopback if the test works.

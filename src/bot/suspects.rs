@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::model::{Sequence, SessionNumber, ShardId};
 
 /// Identifies an event.
-pub(super) type EventIdentity = (ShardId, SessionNumber, Sequence);
+pub(crate) type EventIdentity = (ShardId, SessionNumber, Sequence);
 
 /// After this many crashes, an event is suspected. A single crash may have any cause, such as a `kill -9`.
 const DEATHS_MAX: u32 = 2;
@@ -22,7 +22,7 @@ const GROUP_MIN: usize = 8;
 
 /// Counts the crashes for each unhandled event.
 #[derive(Debug, Default)]
-pub(super) struct Suspects {
+pub(crate) struct Suspects {
     deaths: BTreeMap<EventIdentity, u32>,
     /// The group on which a third process crashed.
     condemned: BTreeSet<EventIdentity>,
@@ -31,7 +31,7 @@ pub(super) struct Suspects {
 impl Suspects {
     /// Records that a process has crashed while these events were unhandled. Earlier suspects that are not among them
     /// are cleared. With `in_groups`, the events are a single group, which is then skipped.
-    pub(super) fn died(&mut self, with: impl Iterator<Item = EventIdentity>, in_groups: bool) {
+    pub(crate) fn died(&mut self, with: impl Iterator<Item = EventIdentity>, in_groups: bool) {
         if in_groups {
             self.condemned = with.collect();
             return;
@@ -43,7 +43,7 @@ impl Suspects {
     }
 
     /// The size of the groups in which these events have to be sent. `None` if none is suspected.
-    pub(super) fn group(&self, waiting: impl Iterator<Item = EventIdentity>) -> Option<usize> {
+    pub(crate) fn group(&self, waiting: impl Iterator<Item = EventIdentity>) -> Option<usize> {
         let is_suspect =
             |place: &EventIdentity| self.deaths.get(place).is_some_and(|it| *it >= DEATHS_MAX);
         let suspects = waiting.filter(is_suspect).count();
@@ -51,7 +51,7 @@ impl Suspects {
     }
 
     /// Whether to skip an event. Returns `true` once for each.
-    pub(super) fn is_condemned(&mut self, place: EventIdentity) -> bool {
+    pub(crate) fn is_condemned(&mut self, place: EventIdentity) -> bool {
         self.condemned.remove(&place)
     }
 }

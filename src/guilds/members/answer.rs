@@ -1,0 +1,81 @@
+//! Gives a bot the members that the node knows: as the answer to a request, or together with their guild.
+
+use metrics::counter;
+use tokio::{sync::mpsc, task::spawn_blocking};
+
+use super::MemberRequest;
+use crate::guilds::GuildReader;
+use crate::model::{GuildId, Sequence};
+
+/// Guilds with more blocks of members are sent without their members. This is the size of 5,000 members, or two
+/// megabytes.
+const TOLD_BLOCKS_MAX: usize = 10;
+
+impl GuildReader {
+    /// Like [`GuildReader::guild`]. `with_members` adds the members, if the node knows them and there are not too many.
+    pub(crate) async fn guild_for_bot(
+        &self,
+        id: GuildId,
+        before: Sequence,
+        with_members: bool,
+    ) -> Option<String> {
+        let guild = self.guild(id, before).await?;
+        let list = if with_members { self.members(id, before).await } else { None };
+        let Some(list) = list.filter(|list| list.blocks() <= TOLD_BLOCKS_MAX) else {
+            return Some(guild);
+        };
+        let alone = guild.clone();
+        let whole = spawn_blocking(move || list.put_into(&guild).ok()).await;
+        Some(whole.ok().flatten().unwrap_or(alone))
+    }
+
+    /// Sends the data of each GUILD_MEMBERS_CHUNK that answers a request, after `wrap`. Returns `false` if the node does
+    /// not know the members. The caller must then send the request to Discord.
+    pub(crate) async fn answer_members<T: Send + 'static>(
+        &self,
+        request: &MemberRequest,
+        chunks: &mpsc::Sender<T>,
+        wrap: fn(String) -> T,
+    ) -> bool {
+        let is_known = self.send_chunks(request, chunks, wrap).await;
+        let by = if is_known { "node" } else { "discord" };
+        counter!("apolo_discord_endpoint_member_requests_total", "answered_by" => by).increment(1);
+        is_known
+    }
+
+    async fn send_chunks<T: Send + 'static>(
+        &self,
+        request: &MemberRequest,
+        chunks: &mpsc::Sender<T>,
+        wrap: fn(String) -> T,
+    ) -> bool {
+        loop {
+            let list = match &request.nonce {
+                Some(nonce) if request.is_for_all() => {
+                    self.members_or_expect(request.guild, nonce).await
+                }
+                _ => self.members(request.guild, Sequence(u64::MAX)).await,
+            };
+            let Some(list) = list else { return false };
+            let (asked, chunks) = (request.clone(), chunks.clone());
+            let answered = spawn_blocking(move || {
+                let mut has_begun = false;
+                let answered = asked.answer(&list, |chunk| {
+                    has_begun = true;
+                    chunks.blocking_send(wrap(chunk)).is_ok()
+                });
+                (answered, has_begun)
+            });
+            match answered.await {
+                Ok((Err(_), has_begun)) => {
+                    // The file is damaged. The list is forgotten, so that the next request goes to Discord.
+                    self.forget_members(request.guild);
+                    if has_begun {
+                        return true;
+                    }
+                }
+                Ok((Ok(()), _)) | Err(_) => return true,
+            }
+        }
+    }
+}

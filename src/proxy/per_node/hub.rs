@@ -1,0 +1,88 @@
+//! What the connections of the port share.
+
+use std::{collections::BTreeSet, fmt, sync::Arc};
+
+use tokio::sync::watch;
+use tokio_util::task::TaskTracker;
+
+use super::{opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
+use crate::agent::ShardRegistry;
+use crate::groups::{Group, Groups};
+use crate::model::{GuildId, NodeId, ShardShare, ShardTotal, Token};
+use crate::state::State;
+
+/// The parts of the node that the endpoint uses once the node is a member of a cluster.
+pub(crate) struct Hub {
+    pub(crate) groups: Groups,
+    pub(crate) group: Group,
+    pub(crate) registry: ShardRegistry,
+    pub(crate) states: watch::Receiver<Arc<State>>,
+    /// The state when the node's last process ended.
+    restored: Arc<State>,
+    pub(crate) me: NodeId,
+    /// The bot's token. Bots use the same one here as at Discord.
+    pub(crate) token: Token,
+    pub(super) claims: Arc<ShareClaims>,
+    pub(super) calls: VoiceCalls,
+    pub(super) tasks: TaskTracker,
+}
+
+impl fmt::Debug for Hub {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hub").finish_non_exhaustive()
+    }
+}
+
+impl Hub {
+    /// Connects the endpoint to the node's events and guilds.
+    pub(crate) fn new(
+        (groups, group): (Groups, Group),
+        registry: ShardRegistry,
+        (states, restored): (watch::Receiver<Arc<State>>, Arc<State>),
+        me: NodeId,
+        token: Token,
+    ) -> Self {
+        let (claims, calls, tasks) = (Arc::default(), VoiceCalls::default(), TaskTracker::new());
+        Self { groups, group, registry, states, restored, me, token, claims, calls, tasks }
+    }
+
+    /// The source of guilds for a process with this share of the shards.
+    pub(super) fn sources(&self, share: ShardShare) -> Sources<'_> {
+        let Self { me, registry, states, claims, .. } = self;
+        Sources { me: *me, registry, states, claims, share }
+    }
+
+    /// The guilds in this share that the bot has left since the node's last process ended.
+    pub(super) fn guilds_left(&self, share: ShardShare) -> BTreeSet<GuildId> {
+        let state = Arc::clone(&self.states.borrow());
+        let mut left = BTreeSet::new();
+        for (shard, before) in self.restored.guild_counts().iter().filter(|(it, _)| share.has(**it))
+        {
+            let Some(now) = state.guild_counts().get(shard) else { continue };
+            let is_left =
+                |id: &GuildId| now.guilds().binary_search_by_key(id, |it| it.guild).is_err();
+            left.extend(before.guilds().iter().map(|size| size.guild).filter(is_left));
+        }
+        left
+    }
+
+    /// The intents of the cluster.
+    pub(super) fn intents(&self) -> u64 {
+        self.states.borrow().cluster_config().map_or(u64::MAX, |config| config.intents)
+    }
+
+    /// The bot's number of shards, once the cluster has decided it.
+    pub(super) async fn known_total(&self) -> ShardTotal {
+        loop {
+            if let Some(total) = self.total() {
+                return total;
+            }
+            // An error would mean that the node has ended, but the node outlives its endpoint.
+            let _ = self.states.clone().changed().await;
+        }
+    }
+
+    pub(super) fn total(&self) -> Option<ShardTotal> {
+        self.states.borrow().cluster_config().map(|config| config.total)
+    }
+}

@@ -1,0 +1,34 @@
+//! The port of `--discord-addr`, where a process gets the guilds of its own node.
+//!
+//! ```text
+//!  bot ── HTTP ──▶ server ── upgrade ──▶ connection ◀── session ◀── groups::Subscription (events)
+//!                    │                     │     ▲
+//!                    │                     │     └── opening ◀── guilds::GuildReader (READY and guilds)
+//!                    │                     ├── commands ──▶ agent::ShardRegistry (gateway commands)
+//!                    │                     └── members ──▶ guilds::MemberList (requests for members)
+//!                    └── other requests ──▶ rest ──▶ Discord's API
+//! ```
+//!
+//! A connection in order:
+//!
+//! 1. `connection` sends HELLO and waits for IDENTIFY or RESUME, which `admission` checks.
+//! 2. `share_claims` waits until the process that has these shards hands over. With `succession`, the old process
+//!    handles some events until the new one is ready.
+//! 3. `opening` gathers the guilds and the unhandled events, and `introduce` sends READY and the guilds.
+//! 4. `session` sends the events. `known` decides which ones, and `journal` tracks what the process has read.
+//! 5. When shards move, `introduce` sends the bot their guilds, in the way that its `library` needs.
+
+mod commands;
+mod connection;
+mod hub;
+mod introduce;
+mod known;
+mod members;
+mod opening;
+mod session;
+mod share_claims;
+mod succession;
+mod voice;
+
+pub(super) use connection::Connection;
+pub(crate) use hub::Hub;

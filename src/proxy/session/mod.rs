@@ -1,0 +1,4 @@
+//! A bot's session.
+
+pub(super) mod journal;
+pub(super) mod presence;
