@@ -51,7 +51,11 @@ impl<const CLIENT: bool> Flags<CLIENT> {
     #[must_use]
     pub fn words(&self, without: &[&str]) -> Vec<String> {
         let texts = self.texts.iter().filter(|(key, _)| !without.contains(*key));
-        let mut words: Vec<_> = texts.map(|(key, text)| format!("--{key}={text}")).collect();
+        let word = |(key, text): (&&str, &String)| {
+            let is_bare = SETTINGS.iter().any(|it| it.key == *key && it.placeholder.is_empty());
+            if is_bare { format!("--{key}") } else { format!("--{key}={text}") }
+        };
+        let mut words: Vec<_> = texts.map(word).collect();
         words.extend(self.file.iter().map(|file| format!("--config={}", file.display())));
         words
     }
@@ -76,11 +80,11 @@ impl<const CLIENT: bool> clap::Args for Flags<CLIENT> {
             Arg::new(*name).long(*name).hide(true).num_args(0..).action(ArgAction::Append)
         });
         let settings = settings(CLIENT).map(|setting| {
-            Arg::new(setting.key)
-                .long(setting.key)
-                .value_name(setting.placeholder)
-                .allow_hyphen_values(true)
-                .help(help(setting))
+            let flag = Arg::new(setting.key).long(setting.key).help(help(setting));
+            match setting.placeholder {
+                "" => flag.action(ArgAction::Set).num_args(0).default_missing_value("on"),
+                placeholder => flag.value_name(placeholder).allow_hyphen_values(true),
+            }
         });
         command.args(settings).arg(config).args(refused)
     }

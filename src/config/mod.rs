@@ -50,6 +50,12 @@ pub struct Config {
     pub bot_addr: Option<SocketAddr>,
     /// Address for bots that connect to the node as if it were Discord, if they may.
     pub discord_addr: Option<SocketAddr>,
+    /// Address of the cluster's gateway at this node, where a bot in any library gets any of its shards.
+    pub gateway_addr: Option<SocketAddr>,
+    /// Whether a new process of the bot waits until the one that has its shard ends, instead of taking over.
+    pub spares: bool,
+    /// How many bytes of events a shard keeps for processes that are slow or away.
+    pub backlog_size: u64,
     /// Consumer groups that every event waits for.
     pub wait_for: Vec<String>,
     /// Token that consumers authenticate with. By default, the node creates one.
@@ -158,6 +164,9 @@ impl Default for Config {
             http_addr: any,
             bot_addr: None,
             discord_addr: None,
+            gateway_addr: None,
+            spares: false,
+            backlog_size: 0,
             wait_for: Vec::new(),
             bot_token: None,
             quic_addr: any,

@@ -13,7 +13,7 @@ pub struct Setting {
     pub key: &'static str,
     /// Its environment variables. The first one that is set wins.
     pub env: &'static [&'static str],
-    /// The placeholder for its value in the help.
+    /// The placeholder for its value in the help. Empty for a flag without a value, which means `on`.
     pub placeholder: &'static str,
     /// Its description in the help.
     pub help: &'static str,
@@ -109,10 +109,47 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| config.bot_addr.map(|address| address.to_string()),
     },
     Setting {
+        key: "gateway-addr",
+        env: &["APOLO_GATEWAY_ADDR"],
+        placeholder: "ADDR",
+        help: "Address where bots in any library connect instead of to Discord (not encrypted), or none",
+        expected: "an IP address and a port, such as 127.0.0.1:7420, or none",
+        default: Some("127.0.0.1:7420"),
+        scope: Scope::Node,
+        set: |config, text| {
+            value::or_none(text, value::address).map(|address| config.gateway_addr = address)
+        },
+        show: |config| config.gateway_addr.map(|address| address.to_string()),
+    },
+    Setting {
+        key: "spares",
+        env: &["APOLO_SPARES"],
+        placeholder: "",
+        help: "Let a new process of the bot wait until the running one ends, instead of taking over",
+        expected: "on or off",
+        default: Some("off"),
+        scope: Scope::Node,
+        set: |config, text| value::switch(text).map(|on| config.spares = on),
+        show: |config| Some(if config.spares { "on" } else { "off" }.to_owned()),
+    },
+    Setting {
+        key: "backlog-size",
+        env: &["APOLO_BACKLOG_SIZE"],
+        placeholder: "SIZE",
+        help: "Memory for each shard's events that wait for a slow or absent bot; a node uses at most eight times this",
+        expected: "a size between 1MiB and 4GiB, such as 32MiB",
+        default: Some("32MiB"),
+        scope: Scope::Node,
+        set: |config, text| {
+            value::size(text, 1 << 20..=4 << 30).map(|bytes| config.backlog_size = bytes)
+        },
+        show: |config| Some(value::shown_size(config.backlog_size)),
+    },
+    Setting {
         key: "discord-addr",
         env: &["APOLO_DISCORD_ADDR"],
         placeholder: "ADDR",
-        help: "Address where bots in any library connect instead of to Discord (not encrypted), or none",
+        help: "Address where a bot gets only this node's guilds, or none; prefer --gateway-addr",
         expected: "an IP address and a port, such as 127.0.0.1:3002, or none",
         default: Some("127.0.0.1:3002"),
         scope: Scope::Node,

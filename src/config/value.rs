@@ -144,6 +144,32 @@ pub(super) fn span(text: &str, millis: RangeInclusive<u64>) -> Result<Duration, 
     }
 }
 
+/// A number of bytes, with a unit as Kubernetes or Docker write it: `32MiB`, `32Mi`, `32MB` or `32m`.
+pub(super) fn size(text: &str, range: RangeInclusive<u64>) -> Result<u64, Invalid> {
+    let (number, unit) =
+        text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let unit: u64 = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" | "ki" | "kib" => 1 << 10,
+        "m" | "mi" | "mib" => 1 << 20,
+        "g" | "gi" | "gib" => 1 << 30,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        _ => return Err(Invalid::new("is not a whole number with a unit such as MiB")),
+    };
+    let number: u64 = number.parse().map_err(|_| Invalid::new("is not a size"))?;
+    let bytes = number.checked_mul(unit).filter(|bytes| range.contains(bytes));
+    let (least, most) = (shown_size(*range.start()), shown_size(*range.end()));
+    bytes.ok_or_else(|| Invalid::new(format!("is not between {least} and {most}")))
+}
+
+pub(super) fn shown_size(bytes: u64) -> String {
+    let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
+    let unit = units.into_iter().find(|(unit, _)| bytes.is_multiple_of(*unit));
+    unit.map_or_else(|| bytes.to_string(), |(unit, name)| format!("{}{name}", bytes / unit))
+}
+
 pub(super) fn profile(text: &str) -> Result<Profile, Invalid> {
     let words = Profile::ALL.map(Profile::as_str);
     text.to_ascii_lowercase()

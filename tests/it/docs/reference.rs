@@ -48,7 +48,7 @@ fn settings() -> String {
         let variables: Vec<_> = setting.env.iter().map(|name| format!("`{name}`")).collect();
         let default = setting.default.map(|text| format!("`{text}`")).unwrap_or_default();
         let row = [
-            format!("`--{key} {placeholder}`"),
+            format!("`{}`", format!("--{key} {placeholder}").trim_end()),
             variables.join(", "),
             default,
             cell(help),
