@@ -28,6 +28,7 @@ use crate::proxy::{
     connection::compression::Compression,
     connection::line::{BotDisconnect, BotFrame, Line, Socket},
     guilds::library::Library,
+    session::presence::is_empty,
     traffic,
 };
 
@@ -208,7 +209,7 @@ impl<'a> Connection<'a> {
         let (token, intents) = (&self.hub.token, self.hub.intents());
         let share = admission::check(&identify, token, intents, total).map_err(refused)?;
         self.outgoing.share = share;
-        if let Some(presence) = identify.presence {
+        if let Some(presence) = identify.presence.filter(|presence| !is_empty(presence)) {
             self.outgoing.show(presence);
         }
         let library = identify.properties["browser"].as_str().unwrap_or("unknown").to_owned();
