@@ -16,7 +16,7 @@ stringData:
   ca.crt: ""
   ca.key: ""
 ---
-# api-token is for changes over port 3000 (`--endpoint`), bot-token for bots beside the node. Any long random text.
+# api-token is for changes over port 3000 (`--endpoint`), bot-token for the WebSocket API. Any long random text.
 apiVersion: v1
 kind: Secret
 metadata:

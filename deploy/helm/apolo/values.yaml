@@ -1,6 +1,6 @@
 # With these defaults, the chart creates the objects of deploy/kubernetes/base, whose comments explain them.
 
-# All objects' names begin with this: apolo-bot, apolo-bot-service, apolo-bot-peers, apolo-config.
+# All objects' names begin with this: apolo-bot, apolo-bot-gateway, apolo-config, apolo-app and so on.
 name: apolo
 
 image:
@@ -27,6 +27,8 @@ settings:
   SHARDS_PER_POD: "64"
   APOLO_HTTP_ADDR: "[::]:3000"
   APOLO_QUIC_ADDR: "[::]:7400"
+  # This one cannot be removed; `none` closes the port.
+  APOLO_GATEWAY_ADDR: "[::]:7420"
   APOLO_VOTERS: "3"
   APOLO_PROFILE: lan
   APOLO_LOG_FORMAT: json
@@ -49,7 +51,26 @@ secrets:
   apiToken: ""
   botToken: ""
 
-# A bot in another language beside each node (docs/websocket-api.md).
+# Your discord.js, discord.py or other bot, as a Deployment of its own. It finds the nodes' addresses in DISCORD_API_URL
+# and DISCORD_GATEWAY_URL, and its token in DISCORD_TOKEN. It shares `image.pullPolicy`, `image.pullSecrets`,
+# `nodeSelector`, `tolerations` and `priorityClassName` with the nodes.
+app:
+  enabled: false
+  # Include the tag.
+  image: ""
+  env: []
+  # More than one needs `settings.APOLO_SPARES: "on"`. The others then stand by.
+  replicas: 1
+  # If the bot can report that it has got READY, an update stops the old process only then. It needs one replica.
+  readinessProbe: {}
+  # Lets the bot reach the WebSocket API, which apolo-client needs for key-value data, jobs and messages.
+  websocketApi: false
+  # This process caches all guilds of the bot. Give it as much memory as it needs without apolo.
+  resources:
+    requests: { cpu: 250m, memory: 256Mi }
+    limits: { memory: 512Mi }
+
+# A sidecar beside each node, for a bot that uses the WebSocket API (docs/websocket-api.md).
 bot:
   enabled: false
   # Include the tag.
@@ -59,6 +80,7 @@ bot:
     requests: { cpu: 250m, memory: 256Mi }
     limits: { memory: 512Mi }
 
+# For each node. Events that wait for the bot take up to 384 MiB: eight times APOLO_BACKLOG_SIZE, and 128 MiB of queues.
 resources:
   requests: { cpu: 500m, memory: 512Mi }
   limits: { memory: 1Gi }
@@ -85,8 +107,13 @@ networkPolicy:
         matchLabels: { kubernetes.io/metadata.name: monitoring }
     - podSelector:
         matchLabels: { apolo-client: "true" }
-  # More destinations for the pods, as egress rules. The policy covers your bot too. By default, it reaches only DNS, and
-  # TCP port 443 outside of private networks. For a database in this namespace, write:
+  # Port 7420 admits the pods of this namespace that have the label `apolo-gateway-client: "true"`, as those of `app`
+  # do. These are more pods that may connect, as NetworkPolicy peers.
+  gatewayClients: []
+  # Lets your bot join voice channels: opens UDP and TCP from port 1024 on, outside of private networks.
+  voice: false
+  # More destinations for the nodes and your bot, as egress rules. By default, they reach only the nodes, DNS, and TCP
+  # port 443 outside of private networks. For a database in this namespace, write:
   #   - to: [{ podSelector: { matchLabels: { app: postgres } } }]
   #     ports: [{ port: 5432, protocol: TCP }]
   egress: []

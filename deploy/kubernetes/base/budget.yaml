@@ -8,5 +8,5 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: { app: apolo-bot }
-  # Not AlwaysAllow: while Discord is down no node is ready, and evicting them all at once would end the quorum too.
+  # Not AlwaysAllow: an unready node may still vote, and evicting all such nodes at once would end the quorum.
   unhealthyPodEvictionPolicy: IfHealthyBudget

@@ -13,6 +13,7 @@ data:
   # Every address of the pod, IPv4 and IPv6. Without IPv6 it is 0.0.0.0.
   APOLO_HTTP_ADDR: "[::]:3000"
   APOLO_QUIC_ADDR: "[::]:7400"
+  APOLO_GATEWAY_ADDR: "[::]:7420"
   # The headless Service. Looked up in the pod's own namespace.
   APOLO_DISCOVER: dns:apolo-bot-peers
   # As many as the StatefulSet has replicas when the cluster forms, 5 at most. A cluster that exists does not look at it.
@@ -20,5 +21,5 @@ data:
   APOLO_VOTERS: "3"
   APOLO_PROFILE: lan
   APOLO_LOG_FORMAT: json
-  # Events wait for a bot that is connected to its node (overlays/consumer). A compiled-in bot needs no consumer.
+  # Events wait until the bot has connected (components/app or consumer). A compiled-in bot is not affected.
   APOLO_WAIT_FOR: bot

@@ -24,6 +24,12 @@ spec:
             matchLabels: { apolo-client: "true" }
       ports:
         - { port: 3000, protocol: TCP }
+    # The bot. Only pods with this label, because a node forwards webhook requests to Discord without a token.
+    - from:
+        - podSelector:
+            matchLabels: { apolo-gateway-client: "true" }
+      ports:
+        - { port: 7420, protocol: TCP }
   egress:
     - to:
         - podSelector:

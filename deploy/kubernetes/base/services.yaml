@@ -23,3 +23,16 @@ spec:
   selector: { app: apolo-bot }
   ports:
     - { name: http, port: 3000, targetPort: http, protocol: TCP }
+---
+# The bot connects here instead of to Discord. Any ready node gives it any of its shards. The port is not encrypted, so
+# it must stay inside the cluster.
+apiVersion: v1
+kind: Service
+metadata:
+  name: apolo-bot-gateway
+  labels: { app: apolo-bot }
+spec:
+  type: ClusterIP
+  selector: { app: apolo-bot }
+  ports:
+    - { name: gateway, port: 7420, targetPort: gateway, protocol: TCP }

@@ -82,6 +82,7 @@ spec:
           ports:
             - { name: http, containerPort: 3000, protocol: TCP }
             - { name: quic, containerPort: 7400, protocol: UDP }
+            - { name: gateway, containerPort: 7420, protocol: TCP }
           # 200 once the data directory is open, which needs no other node: one that waits for its peers has started, and
           # is not ready. A slow disk may take minutes, and a restart brings it no nearer: 10 minutes.
           startupProbe:
@@ -89,9 +90,11 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
-          # /ready is true within 2 s, so asking more often tells nothing new. Two in a row, as one may be a slow answer.
+          # Ready means a member with a leader, a lease and a working disk. Plain /ready also needs a connected bot, and
+          # the Service leads the bot only to ready nodes, so the two would wait for each other.
+          # The answer is true within 2 s, so asking more often tells nothing new. Two in a row, as one may be a slow answer.
           readinessProbe:
-            httpGet: { path: /ready, port: http }
+            httpGet: { path: "/ready?for=gateway", port: http }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2

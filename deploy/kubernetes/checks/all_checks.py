@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from . import chart, commands, kustomize, pages, rules, rules_pods, schemas, tools
+from . import chart, commands, compose, kustomize, pages, rules, rules_bot, rules_pods, schemas, tools
 from .manifests import Manifests, title
 
 # The base is no overlay, but what others begin from.
@@ -13,10 +13,16 @@ OVERLAYS = [
     "base",
     "overlays/development",
     "overlays/production",
+    "overlays/app",
     "overlays/consumer",
     "checks/everything",
+    "checks/everything-app",
     "checks/namespaced",
+    "checks/spares",
 ]
+
+# The rules whose broken manifests patch checks/everything-app. The others patch checks/everything, which has sidecars.
+OF_THE_DEPLOYMENT = {"bots_reach_the_gateway", "one_process_runs_the_bot", "updates_of_the_bot_fit_the_takeover"}
 
 
 def run(here: Path, cache: Path, binary: str | None) -> int:
@@ -47,12 +53,17 @@ def checks(here: Path, found: dict[str, str], binary: str | None) -> Iterator[tu
     for example in sorted(here.glob("*.yaml")):
         yield example.name, held(example.read_text)
     everything = kustomize.build(kubectl, here / "checks/everything")
+    with_app = kustomize.build(kubectl, here / "checks/everything-app")
     unchecked = set() if rules_pods.KNOWN else {"settings_exist"}
     for name in sorted({"schema", *rules.RULES} - unchecked):
-        yield f"broken/{name}.yaml", breaks_one(kubectl, everything, here / "checks/broken", name)
+        whole = with_app if name in OF_THE_DEPLOYMENT else everything
+        yield f"broken/{name}.yaml", breaks_one(kubectl, whole, here / "checks/broken", name)
     yield "no other broken manifests", strangers(here / "checks/broken")
+    yield "components/voice: for a sidecar", rules_bot.voice_ports_closed(Manifests(everything))
+    yield "components/voice: for a Deployment", rules_bot.voice_ports_closed(Manifests(with_app))
     yield from chart.checks(here, found, held)
     root = here.parent.parent
+    yield from compose.checks(root / "deploy/compose")
     yield from pages.checks(root)
     yield from commands.checks(root, found, binary)
 

@@ -1,7 +1,9 @@
-"""The chart: rendered by helm, held against the same schemas and rules, and the same as the base where nothing is set."""
+"""The chart: rendered by helm, held against the same schemas and rules, and the same as the overlays."""
 
 import os
 import re
+import shutil
+import tempfile
 import tomllib
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -9,10 +11,27 @@ from typing import Any
 
 import yaml
 
-from . import api, kustomize
+from . import api, kustomize, rules_bot
 from .manifests import Loader, Manifests, Object, title
 
 Held = Callable[[Callable[[], str]], Iterator[str]]
+
+APP = ["--set", "app.enabled=true,app.image=your-bot:1.0.0"]
+SIDECAR = ["--set", "bot.enabled=true,bot.image=your-bot:1.0.0"]
+SPARES = ["--set", "settings.APOLO_SPARES=on,app.replicas=2"]
+PROBE = ["--set", "app.readinessProbe.httpGet.port=8080"]
+PRODUCTION = [
+    *["--set", "replicas=5,expect=5,settings.APOLO_VOTERS=5,oneNodePerMachine=true"],
+    *["--set-string", "resources.requests.cpu=1,resources.requests.memory=1Gi,resources.limits.memory=2Gi"],
+]
+
+# The overlays that the chart must equal, with the values for each.
+SAME = {
+    "base": [],
+    "overlays/app": [*PRODUCTION, *APP],
+    "overlays/consumer": [*PRODUCTION, *SIDECAR],
+    "checks/spares": [*PRODUCTION, *APP, *SPARES],
+}
 
 # What helm must refuse, with a part of what it has to say.
 REFUSED = {
@@ -21,6 +40,10 @@ REFUSED = {
     "a value that there is not": (["--set", "replica=3"], "replica"),
     "the token as a setting": (["--set", "settings.DISCORD_TOKEN=a"], "DISCORD_TOKEN"),
     "a bot without an image": (["--set", "bot.enabled=true"], "bot.image"),
+    "an app without an image": (["--set", "app.enabled=true"], "app.image"),
+    "an app together with sidecars": ([*APP, *SIDECAR], "exclude each other"),
+    "two processes without spares": ([*APP, "--set", "app.replicas=2"], "APOLO_SPARES"),
+    "a probe that a spare never passes": ([*APP, *SPARES, *PROBE], "app.readinessProbe"),
     "secrets of nothing": (["--set", "secrets.create=true"], "secrets.discordToken"),
     "the image's latest": (["--set", "image.tag=latest"], "/image/tag"),
     "fewer than three by itself": (["--set", "autoscaling.minReplicas=1"], "/autoscaling/minReplicas"),
@@ -37,6 +60,7 @@ UPGRADED = {
 def checks(here: Path, found: dict[str, str], held: Held) -> Iterator[tuple[str, Iterator[str] | list[str]]]:
     chart = here.parent / "helm" / "apolo"
     everything = ["--values", chart / "ci" / "everything-values.yaml"]
+    app = ["--values", chart / "ci" / "app-values.yaml"]
 
     def render(*options: object) -> str:
         return kustomize.run(found["helm"], "template", "apolo", chart, *options)
@@ -44,10 +68,18 @@ def checks(here: Path, found: dict[str, str], held: Held) -> Iterator[tuple[str,
     yield "chart: lint", linted(lambda: kustomize.run(found["helm"], "lint", "--strict", "--quiet", chart))
     yield "chart: as it is", held(render)
     yield "chart: everything", held(lambda: render(*everything))
-    yield (
-        "chart: the same as base",
-        differences(Manifests(render()), Manifests(kustomize.build(found["kubectl"], here / "base"))),
-    )
+    yield "chart: everything for an app", held(lambda: render(*app))
+    yield "chart: an app with a probe", held(lambda: render(*APP, *PROBE))
+    yield "chart: voice for a sidecar", rules_bot.voice_ports_closed(Manifests(render(*everything)))
+    yield "chart: voice for an app", rules_bot.voice_ports_closed(Manifests(render(*app)))
+    for overlay, options in SAME.items():
+        built = Manifests(kustomize.build(found["kubectl"], here / overlay))
+        yield f"chart: the same as {overlay}", differences(Manifests(render(*options)), built)
+    for name, options in {"sidecars": SIDECAR, "an app": APP}.items():
+        yield (
+            f"chart: {name} with the values of an older chart",
+            held(lambda options=options: with_older_values(found["helm"], chart, options)),
+        )
     yield (
         "chart: the alerts of deploy/prometheus",
         other_alerts(Manifests(render(*everything)), here.parent / "prometheus" / "rules.yml"),
@@ -60,6 +92,17 @@ def checks(here: Path, found: dict[str, str], held: Held) -> Iterator[tuple[str,
         )
     for name, (options, reason) in REFUSED.items():
         yield f"chart: refuses {name}", accepted(lambda options=options: render(*options), reason)
+
+
+def with_older_values(helm: str, chart: Path, options: list[str]) -> str:
+    """Renders the chart as `helm upgrade --reuse-values` does: with the defaults of one that had no gateway."""
+    values = yaml.load((chart / "values.yaml").read_text(), Loader)
+    del values["app"], values["settings"]["APOLO_GATEWAY_ADDR"]
+    del values["networkPolicy"]["gatewayClients"], values["networkPolicy"]["voice"]
+    with tempfile.TemporaryDirectory() as directory:
+        copy = shutil.copytree(chart, Path(directory) / "apolo")
+        (copy / "values.yaml").write_text(yaml.safe_dump(values))
+        return kustomize.run(helm, "template", "apolo", copy, *options)
 
 
 def other_versions(root: Path, render: Callable[..., str]) -> Iterator[str]:
@@ -114,7 +157,8 @@ def differences(chart: Manifests, base: Manifests) -> Iterator[str]:
 
 
 def bare(it: Object) -> Object:
-    """Without what helm adds for itself."""
+    """Without what helm adds for itself, and without the namespace."""
+    it["metadata"].pop("namespace", None)
     it["metadata"]["labels"] = {"app": it["metadata"]["labels"]["app"]}
     it["metadata"].pop("annotations", None)
     template = it.get("spec", {}).get("template", {})
@@ -131,7 +175,7 @@ def first_difference(chart: Any, base: Any, path: str = "") -> str:
         for index, (one, other) in enumerate(zip(chart, base)):
             if one != other:
                 return first_difference(one, other, f"{path}[{index}]")
-    return f"{path} is {chart!r} in the chart and {base!r} in the base"
+    return f"{path} is {chart!r} in the chart and {base!r} in the overlay"
 
 
 def other_alerts(manifests: Manifests, rules: Path) -> Iterator[str]:

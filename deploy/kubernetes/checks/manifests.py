@@ -7,8 +7,9 @@ import yaml
 
 Object = dict[str, Any]
 
-# The container that runs a node; any other is somebody's bot.
+# The containers that run a node and the user's bot.
 NODE = "apolo"
+BOT = "bot"
 
 
 class Loader(yaml.CSafeLoader):
@@ -44,6 +45,12 @@ class Manifests:
     @property
     def pod(self) -> Object:
         return self.spec["template"]["spec"]
+
+    @property
+    def sidecar(self) -> Object | None:
+        """The bot's container, if it runs in the nodes' pods."""
+        containers = [*self.pod.get("initContainers", []), *self.pod["containers"]]
+        return next((it for it in containers if it["name"] == BOT), None)
 
     def pods(self) -> Iterator[tuple[str, Object]]:
         """Every pod that is asked for, the nodes' and others."""
@@ -93,6 +100,11 @@ def title(it: Object) -> str:
 
 def selects(selector: dict[str, str] | None, labels: dict[str, str]) -> bool:
     return bool(selector) and all(labels.get(key) == value for key, value in selector.items())
+
+
+def labels_of(workload: Object) -> dict[str, str]:
+    """The labels of a workload's pods."""
+    return workload["spec"]["template"]["metadata"]["labels"]
 
 
 def port_of(container: Object, port: str | int) -> tuple[int, str] | None:

@@ -13,6 +13,8 @@ OF_ANY_POD: set[str] = set()
 # What the rules know of the binary.
 HTTP_PORT = 3000
 QUIC_PORT = 7400
+GATEWAY_PORT = 7420
+WEBSOCKET_API_PORT = 3001
 # Where the pod is scaled away and its node leaves.
 DRAIN_SECONDS_MAX = 50
 EXPECT_MAX = 5
@@ -35,4 +37,4 @@ def broken(manifests: Manifests) -> dict[str, list[str]]:
     return {name: why for name, why in found.items() if why}
 
 
-from . import rules_access, rules_cluster, rules_pods  # noqa: F401 (they enter themselves)
+from . import rules_access, rules_bot, rules_cluster, rules_pods  # noqa: F401 (they enter themselves)

@@ -4,7 +4,8 @@ import ipaddress
 import re
 from collections.abc import Iterator
 
-from .manifests import Manifests, title
+from .manifests import Manifests, labels_of, title
+from .network import policies_of
 from .rules import HTTP_PORT, QUIC_PORT, rule, rule_of_any_pod
 
 # The volumes of the restricted Pod Security Standard.
@@ -97,11 +98,12 @@ def pods_hold_no_needless_rights(m: Manifests) -> Iterator[str]:
 
 @rule
 def traffic_is_named(m: Manifests) -> Iterator[str]:
-    """Only nodes speak to nodes, port 3000 is not for everybody, and a node that is taken over reaches no neighbour."""
-    ours = [it for it in m.of("NetworkPolicy") if it["spec"]["podSelector"].get("matchLabels") == m.labels]
-    if not any(set(it["spec"]["policyTypes"]) == {"Ingress", "Egress"} for it in ours):
-        yield "no NetworkPolicy of the pods is about both directions"
-    for policy in ours:
+    """Only nodes speak to nodes, port 3000 is not for everybody, and a pod that is taken over reaches no neighbour."""
+    for workload in (m.workload, *m.of("Deployment")):
+        ours = policies_of(m, labels_of(workload))
+        if not any(set(it["spec"]["policyTypes"]) == {"Ingress", "Egress"} for it in ours):
+            yield f"no NetworkPolicy of {title(workload)} is about both directions"
+    for policy in m.of("NetworkPolicy"):
         for direction, side in (("ingress", "from"), ("egress", "to")):
             for opening in policy["spec"].get(direction, []):
                 yield from opening_is_named(m, policy, opening, opening.get(side, []))

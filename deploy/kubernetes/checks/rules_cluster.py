@@ -2,8 +2,9 @@
 
 from collections.abc import Iterator
 
-from .manifests import Manifests, port_of, selects, title
-from .rules import EXPECT_MAX, HTTP_PORT, QUIC_PORT, rule
+from .manifests import Manifests, labels_of, port_of, selects, title
+from .network import matches
+from .rules import EXPECT_MAX, GATEWAY_PORT, HTTP_PORT, QUIC_PORT, WEBSOCKET_API_PORT, rule
 
 
 @rule
@@ -33,7 +34,8 @@ def peers_are_found_before_they_are_ready(m: Manifests) -> Iterator[str]:
 @rule
 def nodes_listen_on_ipv4_and_ipv6(m: Manifests) -> Iterator[str]:
     """On 0.0.0.0 a pod of an IPv6-only network is reached by nobody: no probe, no peer."""
-    for name, port in (("APOLO_HTTP_ADDR", HTTP_PORT), ("APOLO_QUIC_ADDR", QUIC_PORT)):
+    ports = {"APOLO_HTTP_ADDR": HTTP_PORT, "APOLO_QUIC_ADDR": QUIC_PORT, "APOLO_GATEWAY_ADDR": GATEWAY_PORT}
+    for name, port in ports.items():
         if m.settings().get(name) != f"[::]:{port}":
             yield f"{name} is {m.settings().get(name)} and not [::]:{port}"
 
@@ -63,7 +65,7 @@ def the_budget_leaves_a_quorum(m: Manifests) -> Iterator[str]:
         if spec.get("maxUnavailable") != 1:
             yield f"{title(budget)} does not say maxUnavailable: 1"
         if spec.get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
-            yield f"{title(budget)} lets all pods be evicted at once while none is ready, as in an outage of Discord's"
+            yield f"{title(budget)} lets all pods be evicted at once while none is ready, although they may still vote"
 
 
 @rule
@@ -128,13 +130,23 @@ def selectors_select_the_pods(m: Manifests) -> Iterator[str]:
     rules: list[tuple[str, dict[str, str] | None]] = [(title(m.workload), m.spec["selector"]["matchLabels"])]
     rules += [(title(it), it["spec"].get("selector")) for it in m.of("Service")]
     rules += [(title(it), it["spec"]["selector"]["matchLabels"]) for it in m.of("PodDisruptionBudget")]
-    rules += [(title(it), it["spec"]["podSelector"].get("matchLabels")) for it in m.of("NetworkPolicy")]
     for spread in m.pod.get("topologySpreadConstraints", []):
         rules.append((f"the spread by {spread['topologyKey']}", spread["labelSelector"]["matchLabels"]))
     rules += [(title(it), it["spec"]["selector"]["matchLabels"]) for it in m.of("PodMonitor")]
     for name, selector in rules:
         if not selects(selector, m.labels):
             yield f"{name} selects {selector}, and the pods are {m.labels}"
+    bots = m.of("Deployment")
+    for bot in bots:
+        if not selects(bot["spec"]["selector"]["matchLabels"], labels_of(bot)):
+            yield f"{title(bot)} does not select its own pods"
+        for name, selector in rules:
+            if selects(selector, labels_of(bot)):
+                yield f"{name} takes the pods of {title(bot)} for nodes"
+    for policy in m.of("NetworkPolicy"):
+        selector = policy["spec"]["podSelector"]
+        if not selector or not any(matches(selector, labels_of(it)) for it in (m.workload, *bots)):
+            yield f"{title(policy)} selects {selector}, which is neither the nodes nor the bot"
     for scaler in m.of("HorizontalPodAutoscaler"):
         if scaler["spec"]["scaleTargetRef"]["name"] != m.workload["metadata"]["name"]:
             yield f"{title(scaler)} scales something else"
@@ -142,8 +154,8 @@ def selectors_select_the_pods(m: Manifests) -> Iterator[str]:
 
 @rule
 def services_reach_the_ports(m: Manifests) -> Iterator[str]:
-    """Port 7400 is UDP and port 3000 is TCP; a Service of the other protocol reaches nobody."""
-    wanted = {HTTP_PORT: "TCP", QUIC_PORT: "UDP"}
+    """Port 7400 is UDP and the others are TCP; a Service of the other protocol reaches nobody."""
+    wanted = {HTTP_PORT: "TCP", QUIC_PORT: "UDP", GATEWAY_PORT: "TCP", WEBSOCKET_API_PORT: "TCP"}
     for service in m.of("Service"):
         for port in service["spec"]["ports"]:
             found = port_of(m.node, port["targetPort"])

@@ -23,8 +23,10 @@ def known_settings(help_text: str) -> set[str]:
 @rule
 def probes_ask_the_node(m: Manifests) -> Iterator[str]:
     """Each question has its own path: /health for readiness would send people to a node without a quorum, /ready for
-    liveness would kill nodes for Discord's outage."""
-    paths = {"startupProbe": "/startup", "readinessProbe": "/ready", "livenessProbe": "/health"}
+    liveness would kill nodes for Discord's outage. Plain /ready waits for a bot. That stops the rollout of a broken
+    sidecar, but a bot behind the Service would never get in."""
+    ready = "/ready" if m.sidecar else "/ready?for=gateway"
+    paths = {"startupProbe": "/startup", "readinessProbe": ready, "livenessProbe": "/health"}
     for probe, path in paths.items():
         asked = m.node.get(probe, {}).get("httpGet", {})
         if asked.get("path") != path:

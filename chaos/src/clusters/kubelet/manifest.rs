@@ -299,7 +299,7 @@ mod tests {
         let probes =
             [&container.startup_probe, &container.readiness_probe, &container.liveness_probe];
         let paths = probes.map(|probe| probe.http_get.path.as_str());
-        assert_eq!(paths, ["/startup", "/ready", "/health"]);
+        assert_eq!(paths, ["/startup", "/ready?for=gateway", "/health"]);
         assert!(probes.iter().all(|probe| probe.timeout_seconds > 1 && probe.period_seconds < 10));
         assert!(manifest.grace() > Duration::from_secs(30));
         assert_eq!(manifest.set.spec.pod_management_policy, PodManagement::Parallel);
@@ -313,7 +313,7 @@ mod tests {
         assert!(broken("fieldPath: metadata.name", "fieldPath: status.podIP"));
         assert!(broken("configMapRef: { name: apolo-config }", "configMapRef: { name: other }"));
         assert!(broken(
-            "httpGet: { path: /ready, port: http }",
+            "httpGet: { path: /health, port: http }",
             "exec: { command: [apolo, health] }"
         ));
     }

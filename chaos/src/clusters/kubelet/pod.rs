@@ -132,6 +132,8 @@ impl Site {
             ("APOLO_PEERS", peers.join(",")),
             ("APOLO_HTTP_ADDR", pod.http.to_string()),
             ("APOLO_QUIC_ADDR", pod.quic.to_string()),
+            // The pods share this machine's ports, and their bot is compiled in.
+            ("APOLO_GATEWAY_ADDR", "none".to_owned()),
             ("DISCORD_API", self.api.clone()),
             // With this intent, the nodes also count members who join and leave.
             ("DISCORD_INTENTS", "UNPRIVILEGED,GUILD_MEMBERS".to_owned()),

@@ -1,4 +1,4 @@
-# All that can be switched on, for the checks.
+# All that can be switched on together with sidecars, for the checks.
 name: other
 image: { repository: registry.example.org/apolo-bot, tag: 0.1.0, pullSecrets: [{ name: registry }] }
 expect: 5
@@ -24,6 +24,7 @@ tolerations: [{ key: bots, operator: Exists }]
 priorityClassName: bots
 podAnnotations: { example.org/owner: bots }
 networkPolicy:
+  voice: true
   egress: [{ to: [{ podSelector: { matchLabels: { app: postgres } } }], ports: [{ port: 5432, protocol: TCP }] }]
 ingress: { enabled: true, annotations: { nginx.ingress.kubernetes.io/auth-type: basic } }
 autoscaling: { enabled: true, minReplicas: 5 }

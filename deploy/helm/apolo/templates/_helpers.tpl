@@ -6,6 +6,21 @@ app: {{ include "apolo.bot" . }}
 
 {{- define "apolo.labels" -}}
 {{ include "apolo.pods" . }}
+{{ include "apolo.release" . }}
+{{- end -}}
+
+{{- define "apolo.app" -}}{{ .Values.name }}-app{{- end -}}
+
+{{- define "apolo.appPods" -}}
+app: {{ include "apolo.app" . }}
+{{- end -}}
+
+{{- define "apolo.appLabels" -}}
+{{ include "apolo.appPods" . }}
+{{ include "apolo.release" . }}
+{{- end -}}
+
+{{- define "apolo.release" -}}
 app.kubernetes.io/name: apolo
 app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
@@ -18,6 +33,57 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: { drop: [ALL] }
+{{- end -}}
+
+{{/*
+`helm upgrade --reuse-values` takes the defaults of the installed chart, which may have no `app`. So the templates read
+`(.Values.app).enabled`, and have defaults of their own for its other values.
+*/}}
+{{- define "apolo.appReplicas" -}}{{ dig "replicas" 1 .Values.app }}{{- end -}}
+
+{{/* Not empty if the bot's Deployment may use the WebSocket API. */}}
+{{- define "apolo.websocketApi" -}}
+{{- if and (.Values.app).enabled .Values.app.websocketApi }}true{{ end -}}
+{{- end -}}
+
+{{/* Not empty if new processes of the bot wait instead of taking over. */}}
+{{- define "apolo.spares" -}}
+{{- if has (.Values.settings.APOLO_SPARES | toString | lower) (list "on" "true" "yes" "1") }}true{{ end -}}
+{{- end -}}
+
+{{/* All addresses outside of private networks, as NetworkPolicy peers. */}}
+{{- define "apolo.public" -}}
+- ipBlock:
+    cidr: 0.0.0.0/0
+    except: [10.0.0.0/8, 100.64.0.0/10, 169.254.0.0/16, 172.16.0.0/12, 192.168.0.0/16]
+- ipBlock:
+    cidr: ::/0
+    except: [fc00::/7, fe80::/10]
+{{- end -}}
+
+{{/* The egress rules that the nodes and the bot share: DNS, public HTTPS and `networkPolicy.egress`. */}}
+{{- define "apolo.egress" -}}
+- to:
+    - namespaceSelector:
+        matchLabels: { kubernetes.io/metadata.name: kube-system }
+    - ipBlock: { cidr: 169.254.20.10/32 }
+  ports:
+    - { port: 53, protocol: UDP }
+    - { port: 53, protocol: TCP }
+- to: {{- include "apolo.public" . | nindent 4 }}
+  ports:
+    - { port: 443, protocol: TCP }
+{{- with .Values.networkPolicy.egress }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{/* The egress rule for Discord's voice servers. */}}
+{{- define "apolo.voice" -}}
+- to: {{- include "apolo.public" . | nindent 4 }}
+  ports:
+    - { port: 1024, endPort: 65535, protocol: TCP }
+    - { port: 1024, endPort: 65535, protocol: UDP }
 {{- end -}}
 
 {{/* How many pods there are at first. */}}
@@ -47,5 +113,19 @@ cluster to ask, as in `helm template`, an autoscaler's number is not known and n
 {{- end -}}
 {{- if and .Values.bot.enabled (not .Values.bot.image) -}}
 {{- fail "bot.enabled needs bot.image" -}}
+{{- end -}}
+{{- if (.Values.app).enabled -}}
+{{- if not .Values.app.image -}}
+{{- fail "app.enabled needs app.image" -}}
+{{- end -}}
+{{- if .Values.bot.enabled -}}
+{{- fail "app.enabled and bot.enabled exclude each other: the bot runs either as a Deployment or as sidecars" -}}
+{{- end -}}
+{{- if and (gt (include "apolo.appReplicas" . | int) 1) (not (include "apolo.spares" .)) -}}
+{{- fail "app.replicas above 1 needs settings.APOLO_SPARES=on, or the processes take the events away from each other" -}}
+{{- end -}}
+{{- if and (gt (include "apolo.appReplicas" . | int) 1) .Values.app.readinessProbe -}}
+{{- fail "app.readinessProbe needs app.replicas=1: a spare gets no READY, so the rollout would never end" -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}

@@ -7,6 +7,13 @@ metadata:
 data:
   APOLO_DISCOVER: dns:{{ include "apolo.bot" . }}-peers
   APOLO_EXPECT: {{ .Values.expect | quote }}
+  {{- /* The Service needs this address, also if the values are those of an older chart. `none` closes the port. */}}
+  {{- if not .Values.settings.APOLO_GATEWAY_ADDR }}
+  APOLO_GATEWAY_ADDR: "[::]:7420"
+  {{- end }}
+  {{- if and (include "apolo.websocketApi" .) (not .Values.settings.APOLO_BOT_ADDR) }}
+  APOLO_BOT_ADDR: "[::]:3001"
+  {{- end }}
   {{- range $name, $value := .Values.settings }}
   {{- if not (kindIs "invalid" $value) }}
   {{ $name }}: {{ $value | toString | quote }}

@@ -19,6 +19,17 @@ spec:
       ports:
         - { port: 3000, protocol: TCP }
     {{- end }}
+    - from:
+        - podSelector:
+            matchLabels: { apolo-gateway-client: "true" }
+        {{- with .Values.networkPolicy.gatewayClients }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      ports:
+        - { port: 7420, protocol: TCP }
+        {{- if include "apolo.websocketApi" . }}
+        - { port: 3001, protocol: TCP }
+        {{- end }}
     {{- if .Values.ingress.enabled }}
     - from:
         - namespaceSelector:
@@ -32,24 +43,9 @@ spec:
             matchLabels: {{- include "apolo.pods" . | nindent 14 }}
       ports:
         - { port: 7400, protocol: UDP }
-    - to:
-        - namespaceSelector:
-            matchLabels: { kubernetes.io/metadata.name: kube-system }
-        - ipBlock: { cidr: 169.254.20.10/32 }
-      ports:
-        - { port: 53, protocol: UDP }
-        - { port: 53, protocol: TCP }
-    - to:
-        - ipBlock:
-            cidr: 0.0.0.0/0
-            except: [10.0.0.0/8, 100.64.0.0/10, 169.254.0.0/16, 172.16.0.0/12, 192.168.0.0/16]
-        - ipBlock:
-            cidr: ::/0
-            except: [fc00::/7, fe80::/10]
-      ports:
-        - { port: 443, protocol: TCP }
-    {{- with .Values.networkPolicy.egress }}
-    {{- toYaml . | nindent 4 }}
+    {{- include "apolo.egress" . | nindent 4 }}
+    {{- if and .Values.networkPolicy.voice (not (.Values.app).enabled) }}
+    {{- include "apolo.voice" . | nindent 4 }}
     {{- end }}
     {{- if .Values.scaleInOrder }}
     - to:
@@ -61,4 +57,29 @@ spec:
         - { port: 443, protocol: TCP }
         - { port: 6443, protocol: TCP }
     {{- end }}
+{{- if (.Values.app).enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "apolo.app" . }}
+  labels: {{- include "apolo.appLabels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "apolo.appPods" . | nindent 6 }}
+  policyTypes: [Ingress, Egress]
+  egress:
+    - to:
+        - podSelector:
+            matchLabels: {{- include "apolo.pods" . | nindent 14 }}
+      ports:
+        - { port: 7420, protocol: TCP }
+        {{- if include "apolo.websocketApi" . }}
+        - { port: 3001, protocol: TCP }
+        {{- end }}
+    {{- include "apolo.egress" . | nindent 4 }}
+    {{- if .Values.networkPolicy.voice }}
+    {{- include "apolo.voice" . | nindent 4 }}
+    {{- end }}
+{{- end }}
 {{- end }}

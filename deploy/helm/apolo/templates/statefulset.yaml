@@ -94,6 +94,8 @@ spec:
             {{- end }}
           resources: {{- toYaml .Values.bot.resources | nindent 12 }}
           {{- include "apolo.container" . | nindent 10 }}
+          volumeMounts:
+            - { name: bot-tmp, mountPath: /tmp }
       {{- end }}
       containers:
         - name: apolo
@@ -115,13 +117,21 @@ spec:
           ports:
             - { name: http, containerPort: 3000, protocol: TCP }
             - { name: quic, containerPort: 7400, protocol: UDP }
+            - { name: gateway, containerPort: 7420, protocol: TCP }
+            {{- if include "apolo.websocketApi" . }}
+            - { name: websocket-api, containerPort: 3001, protocol: TCP }
+            {{- end }}
           startupProbe:
             httpGet: { path: /startup, port: http }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
           readinessProbe:
+            {{- if .Values.bot.enabled }}
             httpGet: { path: /ready, port: http }
+            {{- else }}
+            httpGet: { path: "/ready?for=gateway", port: http }
+            {{- end }}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
@@ -150,6 +160,9 @@ spec:
               - secret:
                   name: {{ .Values.secrets.tokens }}
                   items: [{ key: api-token, path: api-token }, { key: bot-token, path: bot-token }]
+        {{- if .Values.bot.enabled }}
+        - { name: bot-tmp, emptyDir: {} }
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,4 +1,4 @@
-# All at once: what the broken manifests break.
+# All at once, with sidecars: what most broken manifests break.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -10,6 +10,7 @@ components:
   - ../../components/dashboard
   - ../../components/database
   - ../../components/scale-in-order
+  - ../../components/voice
 images:
   - name: your-bot
     newTag: 1.0.0

@@ -29,3 +29,11 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: bot-tmp, mountPath: /tmp }
+      containers:
+        - name: apolo
+          # A sidecar needs no Service to reach its node. So the node can be unready without its bot, and a rolling update
+          # stops at the first pod whose new bot does not connect.
+          readinessProbe:
+            httpGet: { path: /ready, port: http }

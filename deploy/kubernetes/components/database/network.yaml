@@ -4,8 +4,10 @@ metadata:
   name: apolo-bot-database
   labels: { app: apolo-bot }
 spec:
+  # The bot runs in the nodes' pods or in its own.
   podSelector:
-    matchLabels: { app: apolo-bot }
+    matchExpressions:
+      - { key: app, operator: In, values: [apolo-bot, apolo-app] }
   policyTypes: [Egress]
   egress:
     - to:

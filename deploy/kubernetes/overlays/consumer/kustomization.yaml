@@ -1,4 +1,4 @@
-# production with a bot in another language beside each node.
+# production with a sidecar beside each node, for a bot that uses the WebSocket API.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,5 +1,5 @@
 # Five nodes that all vote: a machine may be lost while another is updated. For an image with your bot compiled in;
-# overlays/consumer is the same with a bot in another language.
+# overlays/app and overlays/consumer add a bot in another language.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

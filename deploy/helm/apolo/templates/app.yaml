@@ -1,0 +1,85 @@
+{{- if (.Values.app).enabled }}
+{{- $gateway := printf "%s-gateway" (include "apolo.bot" .) }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "apolo.app" . }}
+  labels: {{- include "apolo.appLabels" . | nindent 4 }}
+spec:
+  replicas: {{ include "apolo.appReplicas" . }}
+  selector:
+    matchLabels: {{- include "apolo.appPods" . | nindent 6 }}
+  strategy:
+    {{- if include "apolo.spares" . }}
+    type: Recreate
+    {{- else }}
+    type: RollingUpdate
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+    {{- end }}
+  minReadySeconds: {{ if .Values.app.readinessProbe }}0{{ else }}10{{ end }}
+  revisionHistoryLimit: 5
+  template:
+    metadata:
+      labels:
+        {{- include "apolo.appPods" . | nindent 8 }}
+        apolo-gateway-client: "true"
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      shareProcessNamespace: true
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
+      tolerations:
+        - { key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 15 }
+        - { key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 15 }
+        {{- with .Values.tolerations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- if include "apolo.spares" . }}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "apolo.appPods" . | nindent 14 }}
+      {{- end }}
+      containers:
+        - name: bot
+          image: {{ .Values.app.image }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          env:
+            - { name: DISCORD_API_URL, value: "http://{{ $gateway }}:7420/api" }
+            - { name: DISCORD_GATEWAY_URL, value: "ws://{{ $gateway }}:7420" }
+            - name: DISCORD_TOKEN
+              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord }}, key: token } }
+            {{- if include "apolo.websocketApi" . }}
+            - { name: APOLO_BOT_URL, value: "ws://{{ $gateway }}:3001/bot/v1" }
+            - name: APOLO_BOT_TOKEN
+              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.tokens }}, key: bot-token } }
+            {{- end }}
+            {{- with .Values.app.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with .Values.app.readinessProbe }}
+          readinessProbe: {{- toYaml . | nindent 12 }}
+          {{- end }}
+          resources: {{- .Values.app.resources | default .Values.bot.resources | toYaml | nindent 12 }}
+          {{- include "apolo.container" . | nindent 10 }}
+          volumeMounts:
+            - { name: bot-tmp, mountPath: /tmp }
+      volumes:
+        - { name: bot-tmp, emptyDir: {} }
+{{- end }}

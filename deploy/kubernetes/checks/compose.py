@@ -1,0 +1,32 @@
+"""The Compose files: the bot is a container of its own, and reaches every node under one name."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import yaml
+
+from .manifests import Loader, Object
+from .rules import GATEWAY_PORT
+
+
+def checks(directory: Path) -> Iterator[tuple[str, Iterator[str]]]:
+    def services(file: str) -> Object:
+        return yaml.load((directory / file).read_text(), Loader)["services"]
+
+    nodes = {name: it for name, it in services("compose.yaml").items() if name.startswith("node-")}
+    yield "compose: the bot reaches every node", unreached(services("compose.app.yaml")["app"], nodes)
+
+
+def unreached(bot: Object, nodes: dict[str, Object]) -> Iterator[str]:
+    if "network_mode" in bot:
+        yield "the bot has a network_mode, so it loses its network together with one node"
+    urls = [urlsplit(bot["environment"][name]) for name in ("DISCORD_API_URL", "DISCORD_GATEWAY_URL")]
+    for name, node in nodes.items():
+        for url in urls:
+            if url.hostname not in node.get("networks", {}).get("default", {}).get("aliases", []):
+                yield f"{name} does not have the alias {url.hostname}"
+            if node["environment"].get("APOLO_GATEWAY_ADDR") != f"[::]:{url.port}":
+                yield f"{name} does not listen on [::]:{url.port}"
+        if any(it.endswith(f":{GATEWAY_PORT}") for it in node.get("ports", [])):
+            yield f"{name} publishes port {GATEWAY_PORT}, which is not encrypted"
