@@ -44,8 +44,8 @@ ENV APOLO_DATA_DIR=/var/lib/apolo APOLO_LOG_FORMAT=json
 USER 65532:65532
 WORKDIR /var/lib/apolo
 VOLUME /var/lib/apolo
-# HTTP, bots in other languages, and the other nodes.
-EXPOSE 3000 3001 7400/udp
+# HTTP, the WebSocket API, the other nodes, and the gateway for bots in any library.
+EXPOSE 3000 3001 7400/udp 7420
 # Whether the process answers, not whether it is ready: a node that waits for the others must not be killed for it.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=30s \
     CMD ["/usr/local/bin/apolo", "health"]

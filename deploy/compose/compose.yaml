@@ -13,10 +13,16 @@ x-node: &node
     APOLO_PEERS: node-1,node-2,node-3
     APOLO_EXPECT: "3"
     APOLO_CA_DIR: /etc/apolo/ca
-    # `bot` holds events until a consumer connects (docs/websocket-api.md); `none` lets them pass.
+    # For the containers of this project. Do not publish the port: it is not encrypted.
+    APOLO_GATEWAY_ADDR: "[::]:7420"
+    # `bot` holds events until your bot connects (compose.app.yaml); `none` lets them pass.
     APOLO_WAIT_FOR: ${APOLO_WAIT_FOR:-bot}
     DISCORD_TOKEN_FILE: /run/secrets/discord_token
     DISCORD_INTENTS: ${DISCORD_INTENTS:-}
+  # One name for all running nodes, so that the bot finds another one when its node is gone.
+  networks:
+    default:
+      aliases: [apolo]
   secrets: [discord_token]
   read_only: true
   cap_drop: [ALL]
