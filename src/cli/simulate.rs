@@ -22,6 +22,7 @@ use super::{
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(super) struct Arguments {
     /// Port for HTTP and WebSocket; 0 chooses a free one
     #[arg(long, default_value_t = 9_900)]
@@ -55,6 +56,15 @@ pub(super) struct Arguments {
     /// Replay READY and earlier RESUMED events on RESUME, instead of skipping them
     #[arg(long)]
     replay_ready: bool,
+    /// Make all guilds as small as a new one, about 3 kB
+    #[arg(long)]
+    tiny_guilds: bool,
+    /// Give READY the sequence number 0, as Spacebar does
+    #[arg(long)]
+    ready_at_zero: bool,
+    /// Send the guilds after READY without the field `unavailable`, as Spacebar does
+    #[arg(long)]
+    omit_unavailable: bool,
     /// Seed for guilds, members and events
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     seed: u64,
@@ -163,6 +173,9 @@ fn options(arguments: &Arguments) -> Result<Options, CommandFailure> {
         session_timeout: arguments.session_timeout,
         trim_at_heartbeat: arguments.trim_at_heartbeat,
         replay_ready: arguments.replay_ready,
+        tiny_guilds: arguments.tiny_guilds,
+        ready_at_zero: arguments.ready_at_zero,
+        omit_unavailable: arguments.omit_unavailable,
         ..Options::default()
     })
 }

@@ -18,7 +18,7 @@ use super::{
     fault::{Fault, Step, Url},
     login::{self, LoginAnswer},
     members, payload,
-    protocol::{self, ProtocolState, Request},
+    protocol::{self, ProtocolState, Request, Resume},
     rules::{Rule, Violation},
     session::SessionTransport,
     truth::ConnectionEnd,
@@ -117,7 +117,8 @@ impl ConnectionLine {
         };
         self.greet();
         let (sink, stream) = socket.split();
-        let writer = ConnectionWriter::new(self.id, sink, encoder).run(orders);
+        let offset = self.core.options.sequence_offset();
+        let writer = ConnectionWriter::new(self.id, sink, encoder, offset).run(orders);
         let mut listener = std::pin::pin!(self.listen(stream));
         tokio::select! {
             end = &mut listener => end,
@@ -197,14 +198,18 @@ impl ConnectionLine {
             truth.last_received_ms = Some(at_ms);
         });
         let request = protocol.receive(message.as_payload(), Instant::now())?;
+        let own = |sequence: u64| sequence.saturating_add(self.core.options.sequence_offset());
         match request {
             Request::Heartbeat(sequence) => {
-                self.beat(sequence);
+                self.beat(sequence.map(own));
                 return Ok(true);
             }
             Request::Identify(identify) => self.log_in(protocol, login::identify(self, &identify)),
-            Request::Resume(resume) => self.log_in(protocol, login::resume(self, &resume)),
-            Request::Members(query) => members::answer(self, query),
+            Request::Resume(resume) => {
+                let resume = Resume { seq: own(resume.seq), ..resume };
+                self.log_in(protocol, login::resume(self, &resume));
+            }
+            Request::Members { query, presences } => members::answer(self, query, presences),
             Request::Sounds(guilds) => members::sounds(self, &guilds),
             Request::Voice(request) => voice::answer(self, &request),
             Request::Noted => {}

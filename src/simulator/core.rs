@@ -209,6 +209,9 @@ impl SimulatorCore {
         // Creating thousands of guilds takes time, so it happens outside the lock.
         let options = WorldOptions { seed: self.options.seed, guilds: self.options.guilds, total };
         let mut world = ShardWorld::new(&options, id);
+        if self.options.tiny_guilds {
+            world.make_guilds_tiny();
+        }
         world.learn_commands(rest::offer(self));
         let shard = Arc::new(SimulatedShard::new(id, total, world));
         Some(lock(&self.shards).entry((total, id)).or_insert(shard).clone())

@@ -17,7 +17,7 @@ use super::{
     session::{Body, ResumeError, SimulatedSession},
     shard::{SessionWriter, ShardState, SimulatedShard},
     truth::{IdentifyTruth, ResumeTruth, SessionEnd},
-    world::bot_id,
+    world::{GuildView, bot_id},
     writer::Attached,
 };
 use crate::model::{DISCORD_GUILDS_PER_SHARD_MAX, ShardId, ShardTotal};
@@ -118,7 +118,12 @@ fn admit(line: &ConnectionLine, identify: &Identify) -> Result<Attached, LoginRe
         let detail = format!("shard [{id}, {total}], with too many other shards in use");
         return Err(refuse(core, &Violation::new(Rule::Shard, 4010, detail)));
     };
-    begin(line, &shard, (id, total), intents).map_err(|violation| refuse(core, &violation))
+    let view = GuildView {
+        presences: intents & Intents::GUILD_PRESENCES.bits() != 0,
+        large_threshold: identify.large_threshold,
+        omits_unavailable: core.options.omit_unavailable,
+    };
+    begin(line, &shard, (id, total), (intents, view)).map_err(|violation| refuse(core, &violation))
 }
 
 /// Begins a session with READY and a GUILD_CREATE for each guild.
@@ -126,7 +131,7 @@ fn begin(
     line: &ConnectionLine,
     shard: &Arc<SimulatedShard>,
     place: (ShardId, ShardTotal),
-    intents: u64,
+    (intents, view): (u64, GuildView),
 ) -> Result<Attached, Violation> {
     let core = &line.core;
     let wake = Arc::new(Notify::new());
@@ -146,6 +151,7 @@ fn begin(
         let keep = core.options.buffer_for(guilds);
         let mut session =
             SimulatedSession::new(id.clone(), place, how, (line.id, core.now_ms()), keep);
+        session.view = view;
         let bot = bot_id(core.options.seed);
         let ready = payload::ready(&session, bot, world.guild_ids(), &resume_url);
         session.push(Body::Text { name: "READY", data: ready.into() });

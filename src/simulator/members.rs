@@ -12,7 +12,7 @@ use super::{
 use crate::model::GuildId;
 
 /// Sends the chunks. If all members of a guild are requested again within 30 s, sends `RATE_LIMITED` instead.
-pub(super) fn answer(line: &ConnectionLine, query: MembersQuery) {
+pub(super) fn answer(line: &ConnectionLine, query: MembersQuery, presences: bool) {
     let Some((shard, session)) = own(line) else { return };
     lock(&line.core.log).member_requests += 1;
     let all = query.users.is_empty() && query.prefix.is_empty() && query.limit == 0;
@@ -29,10 +29,11 @@ pub(super) fn answer(line: &ConnectionLine, query: MembersQuery) {
     let Ok(Chunks { chunk_count }) = serde_json::from_str(&first.data) else { return };
     if let Some(member) = state.member(&session) {
         let query = Arc::new(query);
+        let presences = presences && member.session.view.presences;
         // Only the chunk's index is stored here, and its text is written when it is sent. A guild with a million
         // members has a thousand chunks.
         for index in 0..chunk_count {
-            member.session.push(Body::Members(query.clone(), index));
+            member.session.push(Body::Members { query: query.clone(), index, presences });
         }
         member.wake.notify_one();
     }

@@ -9,6 +9,7 @@ use crate::model::{ShardTotal, Token};
 
 /// Options of the simulator. The defaults are Discord's documented or observed numbers.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Options {
     /// Address for HTTP and WebSocket; port 0 chooses a free one.
     pub addr: SocketAddr,
@@ -49,6 +50,15 @@ pub struct Options {
     pub disallowed_intents: u64,
     /// `num_shards` must be a multiple of this (otherwise 4010): 1, or the number that Discord assigns to a large bot.
     pub shard_multiple: u32,
+    /// Whether all guilds are as small as a new one, with a GUILD_CREATE of about 3 kB. Many of these arrive in one
+    /// read, together with READY.
+    pub tiny_guilds: bool,
+    /// Whether READY has `s: 0`, as with Spacebar. Only the numbers on the wire change: [`Truth`](super::Truth) still
+    /// counts READY as 1.
+    pub ready_at_zero: bool,
+    /// Whether the GUILD_CREATEs after READY lack the field `unavailable`, as with Spacebar. With Discord, only a join
+    /// lacks it.
+    pub omit_unavailable: bool,
 }
 
 impl Default for Options {
@@ -72,11 +82,19 @@ impl Default for Options {
             resume_path: "/resume".to_owned(),
             disallowed_intents: 0,
             shard_multiple: 1,
+            tiny_guilds: false,
+            ready_at_zero: false,
+            omit_unavailable: false,
         }
     }
 }
 
 impl Options {
+    /// How much lower the sequence numbers on the wire are than those of a session.
+    pub(super) fn sequence_offset(&self) -> u64 {
+        u64::from(self.ready_at_zero)
+    }
+
     /// How many events a session that sees `guilds` guilds stores for a RESUME.
     pub(super) fn buffer_for(&self, guilds: usize) -> usize {
         self.buffer.unwrap_or_else(|| (guilds * 75).clamp(100, 3_500)).max(1)

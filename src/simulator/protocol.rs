@@ -33,7 +33,7 @@ pub(super) enum Request {
     /// Op 6.
     Resume(Resume),
     /// Op 8.
-    Members(MembersQuery),
+    Members { query: MembersQuery, presences: bool },
     /// Op 31.
     Sounds(Vec<GuildId>),
     /// Op 4.
@@ -58,6 +58,7 @@ pub(super) struct Identify {
     pub shard: (u64, u64),
     /// `None` if it is missing or not a number.
     pub intents: Option<u64>,
+    pub large_threshold: Option<u32>,
 }
 
 /// Op 6.
@@ -82,7 +83,7 @@ struct IdentifyData {
     properties: serde_json::Map<String, serde_json::Value>,
     shard: Option<(u64, u64)>,
     intents: Option<serde_json::Value>,
-    large_threshold: Option<u64>,
+    large_threshold: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -91,6 +92,7 @@ struct MembersData {
     query: Option<String>,
     limit: Option<u32>,
     user_ids: Option<UserIds>,
+    presences: Option<bool>,
     nonce: Option<String>,
 }
 
@@ -155,7 +157,7 @@ impl ProtocolState {
             3 => parse::<serde_json::Map<String, serde_json::Value>>(data).map(|_| Request::Noted),
             4 => voice(data).map(Request::Voice),
             6 => parse(data).map(Request::Resume),
-            8 => members(data).map(Request::Members),
+            8 => members(data),
             31 => sounds(data).map(Request::Sounds),
             op => Err(Violation::new(Rule::Opcode, 4001, format!("op {op}"))),
         }
@@ -244,7 +246,8 @@ fn identify(data: &str) -> Result<Identify, Violation> {
         ));
     }
     let intents = data.intents.as_ref().and_then(serde_json::Value::as_u64);
-    Ok(Identify { token: data.token, shard: data.shard.unwrap_or((0, 1)), intents })
+    let IdentifyData { token, shard, large_threshold, .. } = data;
+    Ok(Identify { token, shard: shard.unwrap_or((0, 1)), intents, large_threshold })
 }
 
 impl Identify {
@@ -277,7 +280,7 @@ impl Identify {
     }
 }
 
-fn members(data: &str) -> Result<MembersQuery, Violation> {
+fn members(data: &str) -> Result<Request, Violation> {
     let data: MembersData = parse(data)?;
     let users = match data.user_ids {
         None => Vec::new(),
@@ -290,14 +293,15 @@ fn members(data: &str) -> Result<MembersQuery, Violation> {
     if users.len() > 100 {
         return Err(Violation::new(Rule::Payload, 4002, "more than 100 user_ids"));
     }
-    Ok(MembersQuery {
+    let query = MembersQuery {
         guild: GuildId(data.guild_id.snowflake()?),
         prefix: data.query.unwrap_or_default(),
         limit: data.limit.unwrap_or(0),
         users,
         // Discord ignores a longer nonce (Gateway docs, "Request Guild Members").
         nonce: data.nonce.filter(|nonce| nonce.len() <= 32),
-    })
+    };
+    Ok(Request::Members { query, presences: data.presences == Some(true) })
 }
 
 fn voice(data: &str) -> Result<VoiceRequest, Violation> {
@@ -354,7 +358,12 @@ mod tests {
     fn an_identify_is_read_and_unknown_keys_are_ignored() {
         let request = ProtocolState::default().receive(IDENTIFY.as_bytes(), Instant::now());
 
-        let expected = Identify { token: "t".into(), shard: (1, 4), intents: Some(513) };
+        let expected = Identify {
+            token: "t".into(),
+            shard: (1, 4),
+            intents: Some(513),
+            large_threshold: None,
+        };
         assert_eq!(request, Ok(Request::Identify(expected)));
     }
 
@@ -388,7 +397,7 @@ mod tests {
     #[test]
     fn an_identify_with_a_wrong_shard_or_wrong_intents_has_its_code() {
         let check = |shard, intents, multiple, disallowed| {
-            let identify = Identify { token: "t".into(), shard, intents };
+            let identify = Identify { token: "t".into(), shard, intents, large_threshold: None };
             identify.check(multiple, disallowed).map_err(|violation| violation.code)
         };
 

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{
     truth::SessionTruth,
-    world::{Guild, MembersQuery},
+    world::{Guild, GuildView, MembersQuery},
 };
 use crate::model::{ShardId, ShardTotal};
 
@@ -34,7 +34,7 @@ pub(super) enum Body {
     /// of them follow a READY.
     Guild(Guild),
     /// A chunk of a guild's members. Its text is also written when it is sent.
-    Members(Arc<MembersQuery>, u32),
+    Members { query: Arc<MembersQuery>, index: u32, presences: bool },
 }
 
 impl Body {
@@ -75,6 +75,7 @@ pub(super) struct SimulatedSession {
     pub total: ShardTotal,
     pub intents: u64,
     pub transport: SessionTransport,
+    pub view: GuildView,
     pub began_ms: u64,
     attachment: Attachment,
     /// In ascending order. Events after `sent` are still to be sent.
@@ -107,6 +108,7 @@ impl SimulatedSession {
             total,
             intents,
             transport,
+            view: GuildView::default(),
             began_ms,
             attachment: Attachment::Live { connection },
             entries: VecDeque::new(),

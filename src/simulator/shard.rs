@@ -14,7 +14,7 @@ use super::{
     session::{Body, SentDispatch, SimulatedSession},
     truth::{SessionTruth, ShardTruth},
     voice::BotVoice,
-    world::{EventKind, ShardWorld, WorldEvent},
+    world::{EventKind, GuildView, ShardWorld, WorldEvent},
 };
 use crate::model::{ShardId, ShardTotal, UnixMillis};
 
@@ -76,8 +76,8 @@ impl SimulatedShard {
             member.session.id == session && member.session.connection() == Some(connection)
         })?;
         let batch = member.session.pull(max);
-        let world = &state.world;
-        Some(batch.into_iter().map(|entry| write(entry, world)).collect())
+        let (world, view) = (&state.world, member.session.view);
+        Some(batch.into_iter().map(|entry| write(entry, world, view)).collect())
     }
 
     /// The number of guilds and members.
@@ -98,8 +98,9 @@ impl SimulatedShard {
     /// The last event that the session's connection was given.
     pub(super) fn newest_sent(&self, session: &str) -> Option<WrittenDispatch> {
         let state = &mut *self.lock();
-        let entry = state.session(session)?.newest_sent()?;
-        Some(write(entry, &state.world))
+        let session = state.session(session)?;
+        let (entry, view) = (session.newest_sent()?, session.view);
+        Some(write(entry, &state.world, view))
     }
 }
 
@@ -158,6 +159,12 @@ impl ShardState {
     fn spread(&mut self, event: &WorldEvent) {
         let mut shared: Option<(u64, Arc<str>)> = None;
         for SessionWriter { session, .. } in &mut self.sessions {
+            if event.kind.reaches(session.intents)
+                && let Some(data) = self.world.arrival_as_seen(event, session.view)
+            {
+                session.push(Body::Text { name: event.name, data: data.into() });
+                continue;
+            }
             let data = match &shared {
                 Some((intents, data)) if *intents == session.intents => data.clone(),
                 _ => match event.data_for(session.intents) {
@@ -171,12 +178,14 @@ impl ShardState {
     }
 }
 
-fn write(entry: SentDispatch, world: &ShardWorld) -> WrittenDispatch {
+fn write(entry: SentDispatch, world: &ShardWorld, view: GuildView) -> WrittenDispatch {
     let (name, data) = match entry.body {
         Body::Text { name, data } => (name, data),
-        Body::Guild(guild) => ("GUILD_CREATE", Arc::from(world.guild_create_of(&guild).data)),
-        Body::Members(query, index) => {
-            let event = world.members_chunk(&query, index);
+        Body::Guild(guild) => {
+            ("GUILD_CREATE", Arc::from(world.guild_after_ready(&guild, view).data))
+        }
+        Body::Members { query, index, presences } => {
+            let event = world.chunk_with(&query, index, presences);
             let data = event.map_or_else(|| payload::no_members(query.guild), |event| event.data);
             ("GUILD_MEMBERS_CHUNK", Arc::from(data))
         }

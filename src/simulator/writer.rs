@@ -44,6 +44,8 @@ pub(super) struct Attached {
 /// The writer of one connection.
 pub(super) struct ConnectionWriter {
     connection: u64,
+    /// Subtracted from each sequence number.
+    sequence_offset: u64,
     sink: SplitSink<WebSocketStream<ThrottledStream>, Message>,
     encoder: Encoder,
     attached: Option<Attached>,
@@ -62,9 +64,11 @@ impl ConnectionWriter {
         connection: u64,
         sink: SplitSink<WebSocketStream<ThrottledStream>, Message>,
         encoder: Encoder,
+        sequence_offset: u64,
     ) -> Self {
         Self {
             connection,
+            sequence_offset,
             sink,
             encoder,
             attached: None,
@@ -183,6 +187,7 @@ impl ConnectionWriter {
             _ if self.attached.as_ref().is_some_and(|own| garbage::into_session(what, own)) => {}
             _ => {
                 let sequence = newest.map_or(0, |dispatch| dispatch.sequence);
+                let sequence = sequence.saturating_sub(self.sequence_offset);
                 if let Some(payload) = garbage::payload(what, sequence) {
                     self.write(&payload).await?;
                 }
@@ -197,7 +202,8 @@ impl ConnectionWriter {
 
     async fn write_dispatch(&mut self, dispatch: &WrittenDispatch) -> io::Result<()> {
         let mut text = std::mem::take(&mut self.text);
-        payload::dispatch(&mut text, dispatch.name, dispatch.sequence, &dispatch.data);
+        let sequence = dispatch.sequence.saturating_sub(self.sequence_offset);
+        payload::dispatch(&mut text, dispatch.name, sequence, &dispatch.data);
         let written = self.write(text.as_bytes()).await;
         text.shrink_to(TEXT_KEPT);
         self.text = text;

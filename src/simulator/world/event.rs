@@ -4,7 +4,7 @@ use std::{borrow::Cow, ops::Range};
 
 use twilight_model::gateway::Intents;
 
-use super::{kind::EventKind, write::Json};
+use super::{kind::EventKind, payload::Arrival, profile::Guild, write::Json};
 
 /// An event: Discord's name for it, and its data.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -17,12 +17,14 @@ pub struct WorldEvent {
     pub data: String,
     /// The parts of `data` that need the message content intent, in ascending order.
     content: Vec<Range<usize>>,
+    /// The guild of a GUILD_CREATE, which looks different to each session.
+    pub(super) arrived: Option<(Guild, Arrival)>,
 }
 
 impl WorldEvent {
     pub(super) fn new(kind: EventKind, json: Json) -> Self {
         let (data, content) = json.finish();
-        Self { kind, name: kind.name(), data, content }
+        Self { kind, name: kind.name(), data, content, arrived: None }
     }
 
     /// The data for a session with these intents. `None` if no intent includes the event. Without `MESSAGE_CONTENT`, a

@@ -89,7 +89,7 @@ impl Channel {
     }
 
     fn first_of(guild: &Guild) -> Vec<Self> {
-        (0..guild.channels()).map(|n| Self::nth(guild, n)).collect()
+        guild.channel_numbers().map(|n| Self::nth(guild, n)).collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Lookups for the REST API: guilds, channels and users by their ids.
 
 use super::{
+    GuildView,
     event::WorldEvent,
     lists::{Channel, Thread},
     payload::{self, Arrival, interaction, member, message},
@@ -20,7 +21,7 @@ impl ShardWorld {
     pub(in crate::simulator) fn guild_by_id(&self, id: GuildId) -> Option<WorldEvent> {
         let guild = &self.population().guilds()[self.population().find(id)?];
         let arrival = if guild.unavailable { Arrival::Unavailable } else { Arrival::Available };
-        Some(self.render_guild(guild, Some(arrival)))
+        Some(self.render_guild(guild, Some(arrival), GuildView::default()))
     }
 
     /// Whether the bot is in a guild.
@@ -52,7 +53,7 @@ fn has_channel(guild: &Guild, id: u64) -> bool {
     if guild.changes.is_none() {
         // This runs for thousands of guilds, so it compares ids and does not build the lists.
         let threads = || (0..guild.threads()).map(|n| Thread::nth(guild, n).id);
-        return (0..guild.channels()).any(|n| guild.channel(n) == id)
+        return guild.channel_numbers().any(|n| guild.channel(n) == id)
             || threads().any(|own| own == id);
     }
     guild.list::<Channel>().iter().any(|channel| channel.id == id)

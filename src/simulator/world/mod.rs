@@ -6,7 +6,8 @@
 //! - Guild ids belong to their shard by Discord's rule, and the shards' counts add up to the bot's guilds.
 //! - Every payload is valid JSON that clients accept, with names that need escapes.
 //! - The counts of guilds joined, left and in an outage are always right.
-//! - Events have lasting effects: a later GUILD_CREATE shows them, and nothing that was deleted comes back.
+//! - Events have lasting effects: a later GUILD_CREATE shows them, and nothing that was deleted comes back. The
+//!   exceptions are presences and the last message of a channel, which stay as they began.
 //!
 //! A guild takes 32 bytes. Its channels, roles and members are derived from its id when they are written. Changes by
 //! events are stored separately, only for changed guilds, and in lists of limited length.
@@ -48,6 +49,7 @@ pub(super) use lookup::{
     direct_channel, direct_recipient, is_recent, new_id, place_of_token, text_of_time, user,
 };
 pub use members::MembersQuery;
+pub(super) use payload::GuildView;
 pub use profile::{Guild, bot_id};
 pub use shard_world::ShardWorld;
 pub use snowflake::snowflakes;

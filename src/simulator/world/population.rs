@@ -95,6 +95,12 @@ impl Population {
         }
     }
 
+    /// Replaces each guild with a tiny one.
+    pub(super) fn make_tiny(&mut self) {
+        self.guilds = self.guilds.iter().map(Guild::tiny).collect();
+        self.count_up();
+    }
+
     /// Removes a guild that the bot leaves.
     pub(super) fn leave(&mut self, place: usize) -> Guild {
         let guild = self.guilds.remove(place);

@@ -19,6 +19,8 @@ pub struct Guild {
     pub(super) size: u32,
     /// Whether it is in an outage.
     pub unavailable: bool,
+    /// Whether it began like a new guild: with a few members, two roles and [`TINY_CHANNELS`].
+    pub(super) is_tiny: bool,
     /// What events have changed. `None` for most guilds.
     pub(super) changes: Option<Arc<Changes>>,
 }
@@ -53,13 +55,21 @@ pub(super) mod channel_type {
 /// Channels come in groups of this size: a category, text channels, and a voice channel at the end.
 const CHANNEL_GROUP: u32 = 8;
 
+/// The numbers of a tiny guild's channels: a category, a text channel and a voice channel.
+const TINY_CHANNELS: [u32; 3] = [0, 1, 6];
+
 /// The number of simulated users. It is a power of two, so that steps of an odd size visit each user once.
 const USERS: u32 = 1 << 24;
 
 impl Guild {
     /// A guild in its first state.
     pub(super) const fn new(id: GuildId, size: u32) -> Self {
-        Self { id, members: size, size, unavailable: false, changes: None }
+        Self { id, members: size, size, unavailable: false, is_tiny: false, changes: None }
+    }
+
+    /// A tiny guild with the same id, in its first state. It has 2 to 5 members.
+    pub(super) fn tiny(&self) -> Self {
+        Self { is_tiny: true, ..Self::new(self.id, 2 + self.size % 4) }
     }
 
     /// The random number for the `n`th thing of this kind.
@@ -94,17 +104,22 @@ impl Guild {
             reason = "between 0 and `many`"
         )]
         let more = (f64::from(many - few) * decades.powi(2)) as u32;
-        few + more
+        if self.is_tiny { few } else { few + more }
     }
 
-    /// The number of channels that it begins with, including categories.
+    /// The numbers of the channels that it begins with, including categories.
+    pub(super) fn channel_numbers(&self) -> impl Iterator<Item = u32> {
+        (0..self.channels()).filter(|n| !self.is_tiny || TINY_CHANNELS.contains(n))
+    }
+
+    /// The end of [`Self::channel_numbers`].
     pub(super) fn channels(&self) -> u32 {
         self.scaled(8, 80)
     }
 
     /// The number of roles that it begins with, including `@everyone`.
     pub(super) fn roles(&self) -> u32 {
-        self.scaled(4, 60)
+        if self.is_tiny { 2 } else { self.scaled(4, 60) }
     }
 
     /// The number of roles that are never deleted, because members have them and channels refer to them. They are the
@@ -177,7 +192,7 @@ impl Guild {
         // The product of two uniform random numbers is more often small, so the first groups get most of the traffic.
         let groups = u64::from(self.channels() / CHANNEL_GROUP).max(1);
         let group = ((pick & 0xffff) * ((pick >> 16) & 0xffff) * groups) >> 32;
-        let within = 1 + (pick >> 32) % 4;
+        let within = if self.is_tiny { 1 } else { 1 + (pick >> 32) % 4 };
         u32::try_from(group).unwrap_or(0) * CHANNEL_GROUP + u32::try_from(within).unwrap_or(1)
     }
 
@@ -234,8 +249,8 @@ impl Guild {
     }
 
     /// Whether it is large, by the size that it began with. Discord sends no event when a guild becomes large.
-    pub(super) const fn is_large(&self) -> bool {
-        self.size > LARGE
+    pub(super) const fn is_large(&self, threshold: u32) -> bool {
+        self.size > threshold
     }
 
     /// Whether it is a community, with rules, announcements and a discovery page.
@@ -248,9 +263,6 @@ impl Guild {
         if self.size == 0 { 0 } else { self.size.ilog2() }
     }
 }
-
-/// Guilds with more members are large (the default of IDENTIFY's `large_threshold`).
-const LARGE: u32 = 50;
 
 /// Guilds of at least this size are communities.
 const COMMUNITY: u32 = 500;

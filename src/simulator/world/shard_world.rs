@@ -12,7 +12,7 @@ use super::{
     kind::EventKind,
     members::{self, MembersQuery},
     mix::Mix,
-    payload::{self, Arrival, Scene, guild},
+    payload::{self, Arrival, GuildView, Scene, guild},
     population::{Population, draw_guild},
     profile::{Guild, bot_id},
     recent::{Recent, SentMessage},
@@ -34,6 +34,8 @@ pub struct ShardWorld {
     mix: Mix,
     /// The slash commands that the bot has registered. If there are any, users use these.
     commands: Arc<[Value]>,
+    /// Whether the guilds that the bot joins are tiny.
+    has_tiny_guilds: bool,
     joins: u64,
     leaves: u64,
 }
@@ -54,9 +56,16 @@ impl ShardWorld {
             recent: Recent::default(),
             mix: Mix::new(shard == ShardId(0), u64::MAX),
             commands: Arc::default(),
+            has_tiny_guilds: false,
             joins: 0,
             leaves: 0,
         }
+    }
+
+    /// Makes all guilds tiny, also those that the bot joins later. Call this before the first event.
+    pub(in crate::simulator) fn make_guilds_tiny(&mut self) {
+        self.has_tiny_guilds = true;
+        self.population.make_tiny();
     }
 
     /// The ids of the bot's guilds in ascending order, including guilds in an outage.
@@ -114,7 +123,26 @@ impl ShardWorld {
     #[must_use]
     pub fn guild_create_of(&self, guild: &Guild) -> WorldEvent {
         let arrival = if guild.unavailable { None } else { Some(Arrival::Available) };
-        self.render_guild(guild, arrival)
+        self.render_guild(guild, arrival, GuildView::default())
+    }
+
+    /// The same for a session that has just begun.
+    pub(in crate::simulator) fn guild_after_ready(
+        &self,
+        guild: &Guild,
+        view: GuildView,
+    ) -> WorldEvent {
+        self.render_guild(guild, (!guild.unavailable).then_some(Arrival::Listed), view)
+    }
+
+    /// The data of a GUILD_CREATE as a session sees it. `None` for other events.
+    pub(in crate::simulator) fn arrival_as_seen(
+        &self,
+        event: &WorldEvent,
+        view: GuildView,
+    ) -> Option<String> {
+        let (guild, arrival) = event.arrived.as_ref()?;
+        Some(self.render_guild(guild, Some(*arrival), view).data)
     }
 
     /// The next event, of any kind.
@@ -250,11 +278,28 @@ impl ShardWorld {
     /// of another shard. Chunks are written one at a time, because a large guild has a thousand.
     #[must_use]
     pub fn members_chunk(&self, query: &MembersQuery, index: u32) -> Option<WorldEvent> {
+        self.chunk_with(query, index, false)
+    }
+
+    /// The same, with the members' presences if `presences` is set.
+    pub(in crate::simulator) fn chunk_with(
+        &self,
+        query: &MembersQuery,
+        index: u32,
+        presences: bool,
+    ) -> Option<WorldEvent> {
         let guild = &self.population.guilds()[self.population.find(query.guild)?];
         let chunk = members::chunk(guild, query, index, self.bot)?;
         let mut json = Json::with_room(GUILD_ROOM);
         json.open();
         payload::member::chunk(&mut json, guild, &chunk, (index, self.bot));
+        if presences {
+            payload::member::presence_list(
+                &mut json,
+                chunk.has_bot.then_some(self.bot),
+                &chunk.users,
+            );
+        }
         if let Some(nonce) = &query.nonce {
             json.string("nonce", nonce);
         }
@@ -282,8 +327,11 @@ impl ShardWorld {
     }
 
     pub(super) fn join(&mut self, mut guild: Guild, now: UnixMillis) -> WorldEvent {
+        if self.has_tiny_guilds {
+            guild = guild.tiny();
+        }
         guild.set_joined(now);
-        let event = self.render_guild(&guild, Some(Arrival::Joined));
+        let event = self.render_guild(&guild, Some(Arrival::Joined), GuildView::default());
         self.population.join(guild);
         self.joins += 1;
         event
@@ -305,18 +353,25 @@ impl ShardWorld {
     }
 
     /// A guild's GUILD_CREATE. Without an `arrival`, it says only that the guild is in an outage.
-    pub(super) fn render_guild(&self, guild: &Guild, arrival: Option<Arrival>) -> WorldEvent {
+    pub(super) fn render_guild(
+        &self,
+        guild: &Guild,
+        arrival: Option<Arrival>,
+        view: GuildView,
+    ) -> WorldEvent {
         let mut json = Json::with_room(GUILD_ROOM);
         json.open();
         match arrival {
-            Some(arrival) => guild::create(&mut json, guild, self.bot, arrival),
+            Some(arrival) => guild::create(&mut json, guild, self.bot, (arrival, view)),
             None => {
                 json.id("id", guild.id.0);
                 json.flag("unavailable", true);
             }
         }
         json.close();
-        WorldEvent::new(EventKind::GuildCreate, json)
+        let mut event = WorldEvent::new(EventKind::GuildCreate, json);
+        event.arrived = arrival.map(|arrival| (guild.clone(), arrival));
+        event
     }
 }
 

@@ -12,7 +12,7 @@ use apolo::{
 use reqwest::{Client as Http, Method, Response};
 use serde_json::{Value, json};
 
-use super::client::{Client, start};
+use super::client::{Client, identify, start};
 
 async fn ask(simulator: &Simulator, method: Method, path: &str, body: Value) -> Response {
     let url = format!("http://{}{path}", simulator.addr());
@@ -170,4 +170,51 @@ async fn what_is_refused_says_what_would_help() {
 
     assert_eq!(refused, HappenError::NotJoined);
     assert!(refused.to_string().contains("GUILD_CREATE lets it join"));
+}
+
+#[tokio::test]
+async fn tiny_guilds_have_about_three_kilobytes_and_can_look_like_spacebars() {
+    let simulator = start(|options| {
+        (options.tiny_guilds, options.ready_at_zero, options.omit_unavailable) = (true, true, true);
+    })
+    .await;
+    let mut client = Client::connect(&simulator.gateway_url()).await;
+
+    client.send(identify(0, 1)).await;
+    let (ready, guild) = (client.json().await, client.json().await);
+    let session = ready["d"]["session_id"].as_str().unwrap();
+    let mut resumed = Client::resume(&simulator.gateway_url(), session, 0).await;
+
+    assert_eq!((&ready["s"], &guild["s"]), (&json!(0), &json!(1)));
+    assert_eq!(guild["d"].get("unavailable"), None);
+    assert!((2_500..3_800).contains(&guild.to_string().len()), "{guild}");
+    assert_eq!(resumed.json().await, guild);
+}
+
+#[tokio::test]
+async fn with_the_presence_intent_small_guilds_come_with_all_members_and_presences() {
+    let simulator = start(|options| options.guilds = 30).await;
+    let mut client = Client::connect(&simulator.gateway_url()).await;
+    let mut asked = identify(0, 1);
+    asked["d"]["intents"] = json!(1 | 1 << 1 | 1 << 8);
+    asked["d"]["large_threshold"] = json!(250);
+
+    client.send(asked).await;
+    let bot = next(&mut client, "READY").await["user"]["id"].take();
+    let mut guilds = Vec::new();
+    for _ in 0..30 {
+        guilds.push(next(&mut client, "GUILD_CREATE").await);
+    }
+    simulator.happen(first_guild(&simulator), EventKind::GuildDelete).unwrap();
+    simulator.happen(GuildId(1 << 40), EventKind::GuildCreate).unwrap();
+    guilds.push(next(&mut client, "GUILD_CREATE").await);
+
+    let count = |guild: &Value| guild["member_count"].as_u64().unwrap() as usize;
+    assert!(guilds.iter().any(|guild| (60..250).contains(&count(guild))));
+    for guild in &guilds {
+        let is_whole = guild["members"].as_array().unwrap().len() == count(guild);
+        assert_eq!(guild["large"], count(guild) > 251);
+        assert_eq!(guild["large"], !is_whole);
+        assert_eq!(guild["presences"][0]["user"]["id"], bot);
+    }
 }

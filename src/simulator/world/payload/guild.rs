@@ -2,7 +2,7 @@
 
 use super::{
     Scene, channel, expression,
-    member::{bot_member, member_element},
+    member::{bot_member, member_element, presence_list},
     role, scheduled, stage, thread, undocumented, voice,
 };
 use crate::simulator::world::{
@@ -17,29 +17,56 @@ use crate::simulator::world::{
 pub(in crate::simulator::world) enum Arrival {
     /// The bot has joined the guild. Only then does Discord leave out `unavailable`.
     Joined,
-    /// A session begins, or the guild's outage has ended.
+    /// A session begins.
+    Listed,
+    /// The guild's outage has ended.
     Available,
     /// The guild is in an outage, but a test wants to see its state.
     Unavailable,
 }
 
+/// What a session's IDENTIFY and the simulator's options change in a GUILD_CREATE.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(in crate::simulator) struct GuildView {
+    /// Whether the session has the intent `GUILD_PRESENCES`.
+    pub presences: bool,
+    /// Guilds with more members are large.
+    pub large_threshold: Option<u32>,
+    /// Whether the guilds after READY lack the field `unavailable`.
+    pub omits_unavailable: bool,
+}
+
+/// The default of IDENTIFY's `large_threshold`.
+const LARGE_THRESHOLD: u32 = 50;
+
 /// The GUILD_CREATE of a guild's current state.
 ///
-/// It has the members that Discord sends to a bot without the presence intent: the bot itself, and users in voice
-/// channels.
+/// With the presence intent, a guild that is not large has all its members. Any other has the bot itself, and users in
+/// voice channels.
 pub(in crate::simulator::world) fn create(
     json: &mut Json,
     guild: &Guild,
     bot: u64,
-    arrival: Arrival,
+    (arrival, view): (Arrival, GuildView),
 ) {
     base(json, guild);
     json.time("joined_at", guild.joined());
-    json.flag("large", guild.is_large());
-    if arrival != Arrival::Joined {
+    let is_large = guild.is_large(view.large_threshold.unwrap_or(LARGE_THRESHOLD));
+    json.flag("large", is_large);
+    if arrival != Arrival::Joined && !(arrival == Arrival::Listed && view.omits_unavailable) {
         json.flag("unavailable", arrival == Arrival::Unavailable);
     }
-    json.constant("\"presences\":[]");
+    let voice_states = guild.list::<VoiceState>();
+    let users: Vec<User> = if view.presences && !is_large {
+        (0..guild.members).map(|n| guild.member(n)).collect()
+    } else {
+        voice_states.iter().map(|state| state.user).collect()
+    };
+    if view.presences {
+        presence_list(json, Some(bot), &users);
+    } else {
+        json.constant("\"presences\":[]");
+    }
     json.number("member_count", guild.member_count());
     json.open_list("channels");
     for channel in guild.list::<Channel>().iter() {
@@ -53,11 +80,10 @@ pub(in crate::simulator::world) fn create(
         thread::element(json, guild, thread);
     }
     json.close_list();
-    let voice_states = guild.list::<VoiceState>();
     json.open_list("members");
     bot_member(json, guild, bot);
-    for state in voice_states.iter() {
-        member_element(json, guild, state.user);
+    for user in users {
+        member_element(json, guild, user);
     }
     json.close_list();
     json.open_list("voice_states");

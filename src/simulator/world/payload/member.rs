@@ -218,6 +218,32 @@ pub(super) fn presence(json: &mut Json, scene: &mut Scene<'_>) {
     json.close_list();
 }
 
+/// The field `presences` of a guild or a chunk. Like Discord's, it leaves out those who are offline: every other user.
+pub(in crate::simulator::world) fn presence_list(
+    json: &mut Json,
+    bot: Option<u64>,
+    users: &[User],
+) {
+    let online = users.iter().filter_map(|user| {
+        let status = ["online", "idle", "dnd"].get((user.trait_of(6) % 6) as usize)?;
+        Some((user.id(), "desktop", *status))
+    });
+    json.open_list("presences");
+    for (id, client, status) in bot.map(|bot| (bot, "web", "online")).into_iter().chain(online) {
+        json.open();
+        json.open_field("user");
+        json.id("id", id);
+        json.close();
+        json.string("status", status);
+        json.open_field("client_status");
+        json.string(client, status);
+        json.close();
+        json.constant("\"activities\":[]");
+        json.close();
+    }
+    json.close_list();
+}
+
 fn custom_status(json: &mut Json, scene: &mut Scene<'_>, look: u64) {
     let since = scene.lately(DAY);
     json.open();
@@ -280,7 +306,7 @@ fn bot_member_members(json: &mut Json, guild: &Guild, bot: u64) {
     json.time("joined_at", guild.joined());
     json.open_list("roles");
     json.id_element(guild.role(1));
-    if look.is_some_and(|look| look.is_multiple_of(2)) {
+    if look.is_some_and(|look| look.is_multiple_of(2)) && guild.roles() > 2 {
         json.id_element(guild.role(2));
     }
     json.close_list();

@@ -20,6 +20,7 @@ mod voice;
 
 pub(super) use expression::sounds;
 pub(super) use guild::Arrival;
+pub(in crate::simulator) use guild::GuildView;
 pub(super) use misc::ready;
 
 use rand::RngExt as _;
@@ -189,7 +190,9 @@ fn members(kind: EventKind, json: &mut Json, scene: &mut Scene<'_>) {
         Kind::RoleCreate => role::create(json, scene),
         Kind::RoleUpdate => role::update(json, scene),
         Kind::RoleDelete => role::delete(json, scene),
-        Kind::GuildCreate => guild::create(json, &scene.guild, scene.bot, Arrival::Joined),
+        Kind::GuildCreate => {
+            guild::create(json, &scene.guild, scene.bot, (Arrival::Joined, GuildView::default()));
+        }
         Kind::GuildUpdate => guild::update(json, scene),
         Kind::GuildDelete => json.id("id", scene.guild.id.0),
         Kind::GuildEmojisUpdate => expression::emojis_update(json, scene),
