@@ -8,7 +8,7 @@ mod tests;
 
 use std::time::Duration;
 
-use http::{HeaderMap, Request, Response, StatusCode, header, uri::Authority};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
 use hyper::body::Incoming;
 use reqwest::Body;
 use serde_json::{Value, json};
@@ -80,14 +80,8 @@ impl Rest {
             Route::Gateway => self.gateway(headers, |url| json!({ "url": url })).await,
             Route::GatewayBot if !self.is_bot(headers) => unauthorized(),
             Route::GatewayBot => self.gateway(headers, gateway_bot).await,
-            Route::Discord { carries_token } => {
-                let is_public = carries_token && !headers.contains_key(header::AUTHORIZATION);
-                if is_public || self.is_bot(headers) {
-                    self.forward(request).await
-                } else {
-                    unauthorized()
-                }
-            }
+            Route::Discord if self.is_another_bot(headers) => unauthorized(),
+            Route::Discord => self.forward(request).await,
             Route::Unknown => unknown(headers),
             Route::Ambiguous => refuse(
                 StatusCode::BAD_REQUEST,
@@ -137,14 +131,27 @@ impl Rest {
     /// Whether the request has the bot's token, and no other one.
     fn is_bot(&self, headers: &HeaderMap) -> bool {
         let mut shown = headers.get_all(header::AUTHORIZATION).iter().peekable();
-        shown.peek().is_some()
-            && shown.all(|value| {
-                let token = value.to_str().ok().and_then(Token::parse);
-                token.is_some_and(|token| {
-                    token.expose().as_bytes().ct_eq(self.token.expose().as_bytes()).into()
-                })
-            })
+        shown.peek().is_some() && shown.all(|value| self.is_own_token(value))
     }
+
+    /// Whether the request has a token that is neither this bot's nor for OAuth2. Bots also call Discord with a user's
+    /// token, with their application's secret, and without any credentials. Discord checks those itself.
+    fn is_another_bot(&self, headers: &HeaderMap) -> bool {
+        let mut shown = headers.get_all(header::AUTHORIZATION).iter();
+        shown.any(|value| !is_oauth(value) && !self.is_own_token(value))
+    }
+
+    fn is_own_token(&self, value: &HeaderValue) -> bool {
+        let token = value.to_str().ok().and_then(Token::parse);
+        token.is_some_and(|token| {
+            token.expose().as_bytes().ct_eq(self.token.expose().as_bytes()).into()
+        })
+    }
+}
+
+fn is_oauth(authorization: &HeaderValue) -> bool {
+    let scheme = authorization.as_bytes().split(|byte| *byte == b' ').next().unwrap_or_default();
+    scheme.eq_ignore_ascii_case(b"Bearer") || scheme.eq_ignore_ascii_case(b"Basic")
 }
 
 /// The answer to `GET /gateway/bot`. Discord is not asked, because the bot's session is with this node.
@@ -206,7 +213,7 @@ pub(super) fn refuse(status: StatusCode, why: &str) -> Response<Body> {
 fn reply(status: StatusCode, body: &Value) -> Response<Body> {
     let mut response = Response::new(Body::from(body.to_string()));
     *response.status_mut() = status;
-    let json = header::HeaderValue::from_static("application/json");
+    let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
 }

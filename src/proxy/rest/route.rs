@@ -10,10 +10,7 @@ pub(super) enum Route {
     /// The node: `GET /gateway/bot`.
     GatewayBot,
     /// Discord.
-    Discord {
-        /// Whether the path contains a token of its own, for a webhook or an interaction.
-        carries_token: bool,
-    },
+    Discord,
     /// Not found: the path is not one of Discord's API.
     Unknown,
     /// Refused: another server may read the path differently.
@@ -33,10 +30,7 @@ impl Route {
             ["gateway"] if is_get => Self::Gateway,
             ["gateway", "bot"] if is_get => Self::GatewayBot,
             _ if !uri.path().starts_with("/api/") => Self::Unknown,
-            ["webhooks", _, _, ..] | ["interactions", _, _, "callback"] => {
-                Self::Discord { carries_token: true }
-            }
-            _ => Self::Discord { carries_token: false },
+            _ => Self::Discord,
         }
     }
 }
@@ -74,9 +68,6 @@ fn is_plain(path: &str) -> bool {
 mod tests {
     use super::*;
 
-    const BOT: Route = Route::Discord { carries_token: false };
-    const ANYONE: Route = Route::Discord { carries_token: true };
-
     fn route(method: &str, uri: &str) -> Route {
         Route::of(&Request::builder().method(method).uri(uri).body(()).unwrap())
     }
@@ -92,13 +83,13 @@ mod tests {
     #[test]
     fn all_else_under_api_is_discords() {
         let cases = [
-            ("GET", "/api/v10/users/@me", BOT),
-            ("POST", "/api/v10/gateway/bot", BOT),
-            ("PUT", "/api/v10/channels/1/messages/2/reactions/%F0%9F%91%8B/@me", BOT),
-            ("GET", "/api/v10/webhooks/1", BOT),
-            ("POST", "/api/v10/webhooks/1/token?wait=true", ANYONE),
-            ("PATCH", "/api/webhooks/1/token/messages/@original", ANYONE),
-            ("POST", "/api/v10/interactions/1/token/callback", ANYONE),
+            ("GET", "/api/v10/users/@me", Route::Discord),
+            ("POST", "/api/v10/gateway/bot", Route::Discord),
+            ("PUT", "/api/v10/channels/1/messages/2/reactions/%F0%9F%91%8B/@me", Route::Discord),
+            ("GET", "/api/v10/webhooks/1", Route::Discord),
+            ("POST", "/api/v10/webhooks/1/token?wait=true", Route::Discord),
+            ("PATCH", "/api/webhooks/1/token/messages/@original", Route::Discord),
+            ("POST", "/api/v10/interactions/1/token/callback", Route::Discord),
             ("GET", "/", Route::Unknown),
             ("GET", "/users/@me", Route::Unknown),
             ("GET", "/v10/users/@me", Route::Unknown),

@@ -229,7 +229,7 @@ async fn requests_and_answers_pass_unchanged() {
 }
 
 #[tokio::test]
-async fn only_the_bots_own_token_passes() {
+async fn only_another_bots_token_is_refused() {
     let (url, _asked, _tasks) = discord(ok).await;
     let endpoint = endpoint(&url).await;
     let status = async |path: &str, token: Option<&str>| {
@@ -242,10 +242,28 @@ async fn only_the_bots_own_token_passes() {
 
     assert_eq!(status("/api/v10/channels/1/messages", Some("Bot s3cret")).await, 200);
     assert_eq!(status("/api/v10/channels/1/messages", Some("Bot other")).await, 401);
-    assert_eq!(status("/api/v10/channels/1/messages", None).await, 401);
+    assert_eq!(status("/api/v10/channels/1/messages", Some("other")).await, 401);
     assert_eq!(status("/api/v10/webhooks/1/token", None).await, 200);
     assert_eq!(status("/api/v10/webhooks/1/token", Some("Bot other")).await, 401);
     assert_eq!(status("/api/v10/interactions/1/token/callback", None).await, 200);
+}
+
+#[tokio::test]
+async fn oauth_credentials_and_requests_without_any_reach_discord_as_they_are() {
+    let (url, mut asked, _tasks) = discord(ok).await;
+    let endpoint = endpoint(&url).await;
+
+    for credentials in [Some("Bearer of-a-user"), Some("basic aWQ6c2VjcmV0"), None] {
+        let mut request = client().post(format!("{}/api/v10/oauth2/token", endpoint.url));
+        if let Some(credentials) = credentials {
+            request = request.header("authorization", credentials);
+        }
+        assert_eq!(request.send().await.unwrap().status(), 200, "{credentials:?}");
+
+        let arrived = asked.recv().await.unwrap();
+        let shown = arrived.headers().get("authorization");
+        assert_eq!(shown.map(|value| value.to_str().unwrap()), credentials);
+    }
 }
 
 #[tokio::test]
