@@ -77,6 +77,13 @@ impl Subscription {
         handed.offer.abandon();
     }
 
+    /// Says whether the subscriber's process is connected. One that is not keeps its events, because it may come back.
+    pub(crate) fn set_connected(&self, is_connected: bool) {
+        if self.groups.pool().set_connected(self.id, is_connected, Instant::now()) {
+            traffic::connected(if is_connected { 1.0 } else { -1.0 });
+        }
+    }
+
     /// The number of events that were dropped since the last call. Only optional groups miss events.
     pub(crate) fn missed(&self) -> u64 {
         let missed = self.groups.pool().missed(self.id, Instant::now());
@@ -99,8 +106,8 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
+        self.set_connected(false);
         self.groups.pool().leave(self.id, Instant::now());
-        traffic::connected(-1.0);
     }
 }
 

@@ -286,6 +286,7 @@ impl Parts {
                     member.me,
                     token,
                 )
+                .with_presence(self.config.presence.as_ref().and_then(presence::json))
             });
         }
     }

@@ -19,6 +19,11 @@ pub(super) fn payload(presence: &Presence) -> UpdatePresencePayload {
     UpdatePresencePayload { activities: activities.collect(), afk: false, since: None, status }
 }
 
+/// The same as JSON.
+pub(super) fn json(presence: &Presence) -> Option<serde_json::Value> {
+    serde_json::to_value(payload(presence)).ok()
+}
+
 fn activity(kind: ActivityKind, text: &str) -> Activity {
     let (kind, name, state) = match kind {
         ActivityKind::Playing => (ActivityType::Playing, text, None),

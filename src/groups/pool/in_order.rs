@@ -39,15 +39,34 @@ impl Pool {
         members.wanted = WantedEvents::All;
         members.consumers.insert(id);
         members.shares.insert(id, share);
-        if members.is_whole() {
-            self.absent.remove(&group);
-        } else if self.required.contains(&group) {
-            self.absent.entry(group.clone()).or_insert(now);
-        }
-        for handed in std::mem::take(&mut members.waiting).into_values() {
+        let waiting = std::mem::take(&mut members.waiting);
+        self.note_absence(&group, now);
+        for handed in waiting.into_values() {
             self.hand(&group, handed);
         }
         self.shrink();
         Ok(())
+    }
+
+    /// Records whether a consumer's process is connected. Returns whether this has changed.
+    pub(crate) fn set_connected(
+        &mut self,
+        id: ConsumerId,
+        is_connected: bool,
+        now: Instant,
+    ) -> bool {
+        let Some(group) = self.consumers.get(&id).map(|it| it.group.clone()) else { return false };
+        let has_changed = if is_connected { self.away.remove(&id) } else { self.away.insert(id) };
+        self.note_absence(&group, now);
+        has_changed
+    }
+
+    fn note_absence(&mut self, group: &Group, now: Instant) {
+        let is_whole = |it: &GroupMembers| it.is_whole() && it.consumers.is_disjoint(&self.away);
+        if self.groups.get(group).is_some_and(is_whole) {
+            self.absent.remove(group);
+        } else if self.required.contains(group) {
+            self.absent.entry(group.clone()).or_insert(now);
+        }
     }
 }

@@ -58,6 +58,8 @@ pub(crate) struct Pool {
     offers: u64,
     /// Since when a required group has had no consumer.
     absent: BTreeMap<Group, Instant>,
+    /// Consumers that read in order, have lost their connection, and may come back.
+    away: BTreeSet<ConsumerId>,
     /// The missed events that have not been logged yet.
     unlogged: Option<(Group, u64)>,
     logged: Option<Instant>,
@@ -228,6 +230,7 @@ impl Pool {
     /// Removes a consumer. Its events go to other consumers of the group, or wait.
     pub(crate) fn leave(&mut self, id: ConsumerId, now: Instant) {
         let Some(gone) = self.consumers.remove(&id) else { return };
+        self.away.remove(&id);
         let group = gone.group;
         self.forget(id, &group, now);
         for handed in gone.backlog.into_all() {

@@ -33,8 +33,11 @@ impl Pool {
         }
         for (group, members) in &self.groups {
             let standing = all.entry(group.clone()).or_default();
-            (standing.consumers, standing.waiting, standing.missed) =
-                (members.consumers.len(), members.waiting.len(), members.missed);
+            (standing.consumers, standing.waiting, standing.missed) = (
+                members.consumers.difference(&self.away).count(),
+                members.waiting.len(),
+                members.missed,
+            );
         }
         for (group, since) in &self.absent {
             all.entry(group.clone()).or_default().absent = Some(now.duration_since(*since));

@@ -9,7 +9,7 @@ use crate::agent::ShardRegistry;
 use crate::gateway::CommandError;
 use crate::model::{SessionNumber, ShardId, ShardShare, ShardTotal, shard_for_guild};
 use crate::proxy::connection::bot_payload::Command;
-use crate::proxy::session::presence::in_full;
+use crate::proxy::session::presence::{in_full, is_empty};
 
 /// The most commands that wait because their shards' queues are full. A library sends at most 120 a minute.
 const WAITING_MAX: usize = 256;
@@ -18,8 +18,8 @@ const WAITING_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     waiting: VecDeque<(ShardId, String)>,
-    /// The process's shards, in which it sets the presence.
-    pub(super) share: ShardShare,
+    /// The shards in which the process sets the presence. `None` while another process has them.
+    pub(super) share: Option<ShardShare>,
     /// The bot's presence, and the sessions to which it was sent.
     presence: Option<String>,
     shown: BTreeMap<ShardId, SessionNumber>,
@@ -38,6 +38,18 @@ impl Outgoing {
                 warn!(shard = shard.0, "a gateway command was dropped: 256 are already waiting");
             }
         }
+    }
+
+    /// Takes the presence of an IDENTIFY. Returns whether the process has a presence of its own.
+    ///
+    /// If a process identifies again on its connection, the node has asked for that. So its last presence stays.
+    pub(super) fn identify(&mut self, share: ShardShare, presence: Option<Value>) -> bool {
+        self.share = Some(share);
+        self.shown.clear();
+        if self.presence.is_none() {
+            self.show(presence.filter(|presence| !is_empty(presence)).unwrap_or_default());
+        }
+        self.presence.is_some()
     }
 
     /// Sets the bot's presence in all current and later sessions.
@@ -85,8 +97,8 @@ impl Outgoing {
     }
 
     fn send_presence(&mut self, registry: &ShardRegistry) {
-        let Some(presence) = &self.presence else { return };
-        for now in registry.shards().into_iter().filter(|now| self.share.has(now.shard)) {
+        let Some((presence, share)) = self.presence.as_ref().zip(self.share) else { return };
+        for now in registry.shards().into_iter().filter(|now| share.has(now.shard)) {
             let Some(session) = now.status.session else { continue };
             if self.shown.get(&now.shard) == Some(&session) {
                 continue;

@@ -1,7 +1,13 @@
 //! One gateway connection of a bot.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    mem::{replace, take},
+    sync::Arc,
+    time::Duration,
+};
 
+use serde_json::Value;
 use tokio::{
     sync::broadcast,
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until},
@@ -15,7 +21,7 @@ use super::{
     session::Session,
     share_claims::{RESUMABLE_FOR, ShareGuard},
     succession::succession,
-    voice::ProcessCalls,
+    voice::{CallChange, ProcessCalls},
 };
 use crate::bot::EventIdentity;
 use crate::groups::Subscription;
@@ -28,7 +34,6 @@ use crate::proxy::{
     connection::compression::Compression,
     connection::line::{BotDisconnect, BotFrame, Line, Socket},
     guilds::library::Library,
-    session::presence::is_empty,
     traffic,
 };
 
@@ -49,7 +54,7 @@ const SHARDS_EVERY: u32 = 10;
 const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis(20);
 
 /// How long a bot that has to identify again may take to handle its last events.
-const SETTLE_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const SETTLE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The pause between two attempts to join the group while consumers of the WebSocket API use it.
 const OCCUPIED_PAUSE: Duration = Duration::from_millis(500);
@@ -72,6 +77,8 @@ pub(in crate::proxy) struct Connection<'a> {
     lent: BTreeSet<EventIdentity>,
     /// The process's voice channels. While the connection is broken, the session keeps them.
     pub(super) calls: ProcessCalls,
+    /// Whether the bot has shown its token.
+    has_token: bool,
 }
 
 /// Why a session ends while its connection goes on.
@@ -101,7 +108,8 @@ impl<'a> Connection<'a> {
         let (line, listening) = Line::new(socket, compression);
         let outgoing = Outgoing::default();
         let (lent, calls) = (BTreeSet::new(), hub.calls.process(&hub.registry));
-        let connection = Self { hub, line, url, outgoing, answered, busy, stop, lent, calls };
+        let connection =
+            Self { hub, line, url, outgoing, answered, busy, stop, lent, calls, has_token: false };
         tokio::select! {
             biased;
             never = listening => match never {},
@@ -111,7 +119,13 @@ impl<'a> Connection<'a> {
 
     async fn run(mut self) {
         let end = self.talk().await;
-        debug!(?end, "a bot's connection has ended");
+        match end {
+            BotDisconnect::Done if self.has_token => info!("the bot has disconnected"),
+            BotDisconnect::Gone if self.has_token => {
+                warn!("the bot has gone: its process has ended, hangs, or has lost its connection");
+            }
+            _ => debug!(?end, "a bot's connection has ended"),
+        }
         let (code, reason) = match end {
             BotDisconnect::Done | BotDisconnect::Gone => return,
             BotDisconnect::Stopping => (4000, "the node stops"),
@@ -177,11 +191,17 @@ impl<'a> Connection<'a> {
         }
     }
 
+    fn check_token(&mut self, token: &str) -> Result<(), BotDisconnect> {
+        admission::check_token(token, &self.hub.token).map_err(refused)?;
+        self.has_token = true;
+        Ok(())
+    }
+
     async fn resume(
         &mut self,
         resume: &Resume,
     ) -> Result<Option<(ShareGuard, Session)>, BotDisconnect> {
-        admission::check_token(&resume.token, &self.hub.token).map_err(refused)?;
+        self.check_token(&resume.token)?;
         let session = resume.session_id.as_deref().and_then(|id| self.hub.claims.resume(id));
         let Some((guard, mut session)) = session else {
             return Ok(None);
@@ -189,8 +209,8 @@ impl<'a> Connection<'a> {
         if !session.resume(resume.seq.unwrap_or_default(), Instant::now()) {
             return Ok(None);
         }
-        if let Some(calls) = session.calls.take() {
-            self.calls = calls;
+        if let Some(kept) = session.kept.take() {
+            (self.calls, self.outgoing) = kept;
         }
         traffic::began("resumed");
         info!(session = session.id(), "the bot has resumed its session with this node");
@@ -204,16 +224,18 @@ impl<'a> Connection<'a> {
         &mut self,
         identify: Identify,
     ) -> Result<(ShareGuard, Session), BotDisconnect> {
+        self.check_token(&identify.token)?;
         let hub = Arc::clone(self.hub);
         let total = self.meanwhile(async move { hub.known_total().await }).await?;
         let (token, intents) = (&self.hub.token, self.hub.intents());
         let share = admission::check(&identify, token, intents, total).map_err(refused)?;
-        self.outgoing.share = share;
-        if let Some(presence) = identify.presence.filter(|presence| !is_empty(presence)) {
-            self.outgoing.show(presence);
-        }
         let library = identify.properties["browser"].as_str().unwrap_or("unknown").to_owned();
         info!(library, "a bot has identified to this node");
+        if self.hub.states.borrow().nodes().len() > 1 {
+            warn!(
+                "on this port (--discord-addr), the bot gets only the guilds of this node, and not those that its shard numbers stand for; on a cluster, connect it to --gateway-addr (port 7420)"
+            );
+        }
         let began = Instant::now();
         let hub = Arc::clone(self.hub);
         let (mut guard, subscription, mut opening) = self
@@ -224,7 +246,8 @@ impl<'a> Connection<'a> {
                 (guard, subscription, opening)
             })
             .await?;
-        let lent = std::mem::take(&mut self.lent);
+        self.take_presence(share, identify.presence);
+        let lent = take(&mut self.lent);
         let (handled, waiting) = opening
             .waiting
             .into_iter()
@@ -237,6 +260,16 @@ impl<'a> Connection<'a> {
         let took_ms = began.elapsed().as_millis();
         info!(session = session.id(), library, took_ms, "the bot has received its guilds");
         Ok((guard, session))
+    }
+
+    /// Takes the presence of an IDENTIFY. If the process has none, that of an earlier process gives way to the node's.
+    fn take_presence(&mut self, share: ShardShare, presence: Option<Value>) {
+        let has_own = self.outgoing.identify(share, presence);
+        let claims = &self.hub.claims;
+        let was_set = claims.with_record(share, |it| replace(&mut it.has_presence, has_own));
+        if was_set && !has_own {
+            self.outgoing.show(self.hub.presence.clone());
+        }
     }
 
     /// Sends a session's events until it ends. Returns `Ok` if the bot has to identify again.
@@ -260,6 +293,7 @@ impl<'a> Connection<'a> {
                 let (predecessor, lent) =
                     succession(session.journal.last_sequence(), Instant::now());
                 session.finish();
+                self.outgoing.share = None;
                 guard.hand_over(predecessor, Instant::now());
                 self.lent = self.assist(share, lent).await?;
                 Ok(())
@@ -270,7 +304,8 @@ impl<'a> Connection<'a> {
             }
             Err(end @ (BotDisconnect::Gone | BotDisconnect::Refused(..))) => {
                 let none = self.hub.calls.process(&self.hub.registry);
-                session.calls = Some(std::mem::replace(&mut self.calls, none));
+                session.kept = Some((replace(&mut self.calls, none), take(&mut self.outgoing)));
+                session.subscription.set_connected(false);
                 let claims = Arc::clone(&self.hub.claims);
                 guard.park(session, Instant::now());
                 // Ends the session at its time limit, even if no other process connects.
@@ -339,7 +374,7 @@ impl<'a> Connection<'a> {
                     hurry = session.settle_urgent();
                     self.outgoing.send(&self.hub.registry);
                     looks += 1;
-                    if leaves.is_none() && guard.is_wanted() {
+                    if leaves.is_none() && self.hub.claims.is_wanted(guard.share()) {
                         leaves = Some((Leaving::Handover, now));
                     }
                     if looks.is_multiple_of(SHARDS_EVERY) && leaves.is_none() {
@@ -368,6 +403,9 @@ impl<'a> Connection<'a> {
             && let Some(payload) = session.next(Instant::now())
         {
             self.line.feed(payload).await?;
+            if !session.has_read_ready() {
+                self.until_ready_is_read(session).await?;
+            }
             sent += 1;
         }
         self.ask_how_far(session, hurry).await?;
@@ -378,7 +416,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Sends a ping if one is due. The answer shows how far the process has read.
-    async fn ask_how_far(
+    pub(super) async fn ask_how_far(
         &mut self,
         session: &mut Session,
         hurry: bool,
@@ -414,30 +452,52 @@ impl<'a> Connection<'a> {
     }
 
     /// Passes a command on to Discord.
-    pub(super) fn forward(&mut self, command: Command) {
-        if let Some(total) = self.hub.total() {
-            self.calls.take(&command, total);
-            self.outgoing.push(command, total);
-            self.outgoing.send(&self.hub.registry);
+    pub(super) fn forward(&mut self, command: Command, session: Option<&mut Session>) {
+        let Some(total) = self.hub.total() else { return };
+        let share = self.outgoing.share;
+        if let (Command::Presence(_), Some(share)) = (&command, share) {
+            self.hub.claims.with_record(share, |record| record.has_presence = true);
         }
+        match self.calls.take(&command, total, share.is_none()) {
+            CallChange::None => {}
+            CallChange::Begins { guild, leave } => {
+                leave.into_iter().for_each(|leave| self.outgoing.push(leave, total));
+                if let Some(session) = session {
+                    session.joining.insert(guild);
+                }
+            }
+            CallChange::Ends(guild) => {
+                if let Some(session) = session {
+                    session.joining.remove(&guild);
+                }
+            }
+            CallChange::Disturbs => return,
+        }
+        self.outgoing.push(command, total);
+        self.outgoing.send(&self.hub.registry);
     }
 
     pub(super) async fn hear(
         &mut self,
         heard: Option<BotFrame>,
-        session: Option<&mut Session>,
+        mut session: Option<&mut Session>,
     ) -> Result<(), BotDisconnect> {
         match heard {
             Some(BotFrame::Payload(BotPayload::Heartbeat)) => {
                 sleep(HEARTBEAT_ACK_AFTER).await;
                 self.line.write(answers::HEARTBEAT_ACK.to_owned()).await
             }
+            Some(BotFrame::Payload(BotPayload::Command(_))) if !self.has_token => {
+                Err(BotDisconnect::Refused(4003, "a command before IDENTIFY"))
+            }
             Some(BotFrame::Payload(BotPayload::Command(command))) => {
-                let left = match session {
+                let left = match &mut session {
                     Some(session) => session.members.take(command, self.hub),
                     None => Some(command),
                 };
-                left.into_iter().for_each(|command| self.forward(command));
+                if let Some(command) = left {
+                    self.forward(command, session);
+                }
                 Ok(())
             }
             Some(BotFrame::Payload(BotPayload::Identify(_) | BotPayload::Resume(_))) => {

@@ -1,11 +1,12 @@
 //! What the connections of the port share.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, future::pending, sync::Arc};
 
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
-use super::{opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
+use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
 use crate::agent::ShardRegistry;
 use crate::groups::{Group, Groups};
 use crate::model::{GuildId, NodeId, ShardShare, ShardTotal, Token};
@@ -24,6 +25,9 @@ pub(crate) struct Hub {
     pub(crate) token: Token,
     pub(super) claims: Arc<ShareClaims>,
     pub(super) calls: VoiceCalls,
+    pub(super) named: NamedGuilds,
+    /// The presence of a bot that sets none.
+    pub(super) presence: Value,
     pub(super) tasks: TaskTracker,
 }
 
@@ -43,13 +47,32 @@ impl Hub {
         token: Token,
     ) -> Self {
         let (claims, calls, tasks) = (Arc::default(), VoiceCalls::default(), TaskTracker::new());
-        Self { groups, group, registry, states, restored, me, token, claims, calls, tasks }
+        let (named, presence) = (NamedGuilds::default(), json!({}));
+        Self {
+            groups,
+            group,
+            registry,
+            states,
+            restored,
+            me,
+            token,
+            claims,
+            calls,
+            named,
+            presence,
+            tasks,
+        }
+    }
+
+    /// Sets the presence that the node's shards identify with.
+    pub(crate) fn with_presence(self, presence: Option<Value>) -> Self {
+        Self { presence: presence.unwrap_or(self.presence), ..self }
     }
 
     /// The source of guilds for a process with this share of the shards.
     pub(super) fn sources(&self, share: ShardShare) -> Sources<'_> {
-        let Self { me, registry, states, claims, .. } = self;
-        Sources { me: *me, registry, states, claims, share }
+        let Self { me, registry, states, claims, named, .. } = self;
+        Sources { me: *me, registry, states, claims, named, share }
     }
 
     /// The guilds in this share that the bot has left since the node's last process ended.
@@ -73,12 +96,15 @@ impl Hub {
 
     /// The bot's number of shards, once the cluster has decided it.
     pub(super) async fn known_total(&self) -> ShardTotal {
+        let mut states = self.states.clone();
         loop {
             if let Some(total) = self.total() {
                 return total;
             }
-            // An error would mean that the node has ended, but the node outlives its endpoint.
-            let _ = self.states.clone().changed().await;
+            if states.changed().await.is_err() {
+                // The node has ended, and closes its connections.
+                return pending().await;
+            }
         }
     }
 

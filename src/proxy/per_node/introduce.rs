@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
-use tokio::time::Instant;
+use tokio::time::{Instant, interval};
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::{
-    connection::{Connection, LOOK_EVERY},
+    connection::{Connection, LOOK_EVERY, SETTLE_WITHIN},
     known::Moves,
     opening::{Arrival, GuildAtSequence, Opening},
     session::Session,
@@ -43,20 +43,23 @@ impl Connection<'_> {
         let places = waiting.iter().map(TakenEvent::place);
         let group = self.hub.claims.with_record(share, |record| record.suspects.group(places));
         let ready = Ready { discords: ready, session: id, url: self.url.clone(), share };
+        let total = self.hub.known_total().await;
+        let shared = (self.hub.named.clone(), total);
         let mut session =
-            Session::new(ready, subscription, (known, waiting), group, Instant::now());
+            Session::new(ready, subscription, (known, waiting), shared, group, Instant::now());
         let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();
         let Some(ready) = session.ready(&ids) else {
             warn!("Discord's READY can't be read, so no bot can be served");
             return Err(BotDisconnect::Refused(4000, "the node has no READY"));
         };
-        self.line.write(ready).await?;
+        self.line.feed(ready).await?;
         session.follow(predecessor);
+        self.until_ready_is_read(&mut session).await?;
         let with_members = library.gets_members(self.hub.intents());
         let read = |shown| read(shown, with_members);
         let read = stream::iter(guilds).map(read).buffered(READ_AT_ONCE);
         tokio::pin!(read);
-        let (bot, total) = (session.bot(), self.hub.known_total().await);
+        let bot = session.bot();
         let mut next_look = Instant::now();
         while let Some((guild, data)) = read.next().await {
             let data = data.map(|data| self.calls.end_stray((guild, data), &bot, total));
@@ -79,6 +82,33 @@ impl Connection<'_> {
         self.line.flush().await?;
         self.hub.claims.with_record(share, |record| record.has_begun = true);
         Ok(session)
+    }
+
+    /// Waits until a ping shows that the process has read the READY that was just sent. discord.js handles READY a step
+    /// later than other events. Guilds that it reads together with READY overtake it, and stay unavailable.
+    pub(super) async fn until_ready_is_read(
+        &mut self,
+        session: &mut Session,
+    ) -> Result<(), BotDisconnect> {
+        let (sent, mut look) = (Instant::now(), interval(LOOK_EVERY));
+        while !session.has_read_ready() {
+            self.ask_how_far(session, true).await?;
+            tokio::select! {
+                heard = self.line.heard.recv() => self.hear(heard, Some(session)).await?,
+                () = self.stop.cancelled() => return Err(BotDisconnect::Stopping),
+                _ = look.tick() => {
+                    session.lend(Instant::now());
+                    session.settle_lent();
+                    // A process that hangs must not keep its successor out.
+                    let is_in_the_way =
+                        sent.elapsed() >= SETTLE_WITHIN && self.hub.claims.is_wanted(session.share());
+                    if is_in_the_way || session.journal.is_silent(Instant::now()) {
+                        return Err(BotDisconnect::Gone);
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The guilds that a process may have in its cache, although they are not among those that it was just `sent`.
@@ -120,7 +150,7 @@ impl Connection<'_> {
         if let Some(total) = hub.total() {
             for shard in gone {
                 self.calls.forget(shard, total);
-                session.leave(shard, total);
+                session.leave(shard);
             }
         }
         if come.is_empty() { Ok(()) } else { self.arrive(session, &come).await }
@@ -137,8 +167,9 @@ impl Connection<'_> {
         let Arrival { guilds, points, waiting, others } =
             hub.sources(session.share()).arrive(shards, unsent, &session.subscription).await;
         session.send_first(others);
+        // The session keeps them, because the connection may break before all guilds are sent.
+        session.hold(waiting, Instant::now());
         if guilds.iter().any(|shown| session.known.prelude(shown.guild).is_none()) {
-            session.hold(waiting, Instant::now());
             session.known.change(Instant::now());
             return Ok(());
         }
@@ -157,6 +188,10 @@ impl Connection<'_> {
             for (guild, data) in &mut batch {
                 *data = data.take().map(|data| self.calls.end_stray((*guild, data), &bot, total));
             }
+            if let Some(ready) = session.announce(&batch) {
+                self.line.feed(ready).await?;
+                self.until_ready_is_read(session).await?;
+            }
             for payload in session.introduce(&batch) {
                 self.line.feed(payload).await?;
             }
@@ -166,8 +201,10 @@ impl Connection<'_> {
         for point in points.values() {
             session.known.add_shard(point.shard, point.epoch, (point.session, point.taken));
         }
-        let later = session.take_unsent(shards);
-        session.send_first(waiting.into_iter().chain(later));
+        let shown: Vec<_> = points.into_keys().collect();
+        session.keep_only(&shown, &guilds.iter().map(|shown| shown.guild).collect());
+        let unsent = session.take_unsent(shards);
+        session.send_first(unsent);
         Ok(())
     }
 }

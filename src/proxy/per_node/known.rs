@@ -1,7 +1,7 @@
 //! Tracks which shards and guilds a bot's process knows, and decides which events it gets. Pure.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     time::Duration,
 };
 
@@ -51,8 +51,28 @@ pub(super) struct EventSummary<'a> {
     pub(super) name: &'a str,
     /// Only for GUILD_CREATE and GUILD_DELETE.
     pub(super) guild: Option<(GuildId, Availability)>,
+    /// Whether Discord's READY has named this guild, and the bot has not left it since.
+    pub(super) is_named: bool,
     pub(super) place: EventIdentity,
     pub(super) epoch: Epoch,
+}
+
+impl EventSummary<'_> {
+    /// Whether the bot joins a guild. The guild may have an outage at that moment.
+    pub(super) fn is_join(&self) -> bool {
+        let is_return = matches!(self.guild, Some((_, Availability::Available)));
+        self.name == "GUILD_CREATE" && !self.is_named && !is_return
+    }
+
+    /// Whether the bot leaves a guild.
+    pub(super) fn is_leave(&self) -> bool {
+        self.name == "GUILD_DELETE" && !matches!(self.guild, Some((_, Availability::Unavailable)))
+    }
+
+    /// Whether this is the GUILD_CREATE of a guild that the bot is in already.
+    pub(super) fn is_introduction(&self) -> bool {
+        self.name == "GUILD_CREATE" && !self.is_join()
+    }
 }
 
 /// What to do with an event.
@@ -116,7 +136,30 @@ impl Known {
 
     /// What must be sent before the guild's GUILD_CREATE. `None` if only a new READY helps.
     pub(super) fn prelude(&self, guild: GuildId) -> Option<Prelude> {
-        self.library.prelude(self.guilds.contains_key(&guild))
+        match self.guilds.get(&guild) {
+            // The process has followed the guild until now. Every library takes an outage, because Discord has them too.
+            Some(false) => Some(Prelude::Outage),
+            cached => self.library.prelude(cached.is_some()),
+        }
+    }
+
+    /// Takes a READY of Discord, which names these guilds. If it begins a new session, returns the guilds that the bot
+    /// has left since the last one.
+    pub(super) fn left_between_sessions(
+        &mut self,
+        ready: EventSummary<'_>,
+        named: &HashSet<GuildId>,
+        total: ShardTotal,
+    ) -> Vec<GuildId> {
+        let (shard, session, _) = ready.place;
+        let is_new = |known: &KnownShard| known.epoch == ready.epoch && known.session < session;
+        if !self.shards.get(&shard).is_some_and(is_new) {
+            return Vec::new();
+        }
+        let is_left = |guild: &GuildId, _: &mut bool| {
+            shard_for_guild(*guild, total) == shard && !named.contains(guild)
+        };
+        self.guilds.extract_if(is_left).map(|(guild, _)| guild).collect()
     }
 
     /// Records that guilds have changed in a way that only a new READY can show.
@@ -163,13 +206,15 @@ impl Known {
     /// Records that the process no longer gets events of a shard. Returns the guilds that become unavailable for it.
     pub(super) fn leave(&mut self, shard: ShardId, total: ShardTotal) -> Vec<GuildId> {
         self.shards.remove(&shard);
-        let is_left = |guild: GuildId, is_unavailable: bool| {
-            !is_unavailable && shard_for_guild(guild, total) == shard
-        };
+        self.make_unavailable(|guild| shard_for_guild(guild, total) == shard)
+    }
+
+    /// Records that these guilds become unavailable for the process. Returns those that were available.
+    pub(super) fn make_unavailable(&mut self, is_meant: impl Fn(GuildId) -> bool) -> Vec<GuildId> {
         let left = self
             .guilds
             .iter_mut()
-            .filter(|(guild, is_unavailable)| is_left(**guild, **is_unavailable));
+            .filter(|(guild, is_unavailable)| !**is_unavailable && is_meant(**guild));
         let mut left: Vec<_> = left
             .map(|(guild, is_unavailable)| {
                 *is_unavailable = true;
@@ -222,6 +267,15 @@ impl Known {
         }
         match happened.guild {
             None => Verdict::Send,
+            Some((guild, Availability::Unavailable))
+                if happened.is_join() && !self.guilds.contains_key(&guild) =>
+            {
+                self.guilds.insert(guild, true);
+                Verdict::Send
+            }
+            Some((guild, Availability::JoinedOrLeft)) if happened.is_introduction() => {
+                self.judge_guild(true, guild, Availability::Available, now)
+            }
             Some((guild, availability)) => {
                 self.judge_guild(happened.name == "GUILD_CREATE", guild, availability, now)
             }
@@ -291,7 +345,7 @@ mod tests {
 
     fn event(name: &str, sequence: u64) -> EventSummary<'_> {
         let place = (SHARD, SessionNumber(1), Sequence(sequence));
-        EventSummary { name, guild: None, place, epoch: epoch(1) }
+        EventSummary { name, guild: None, is_named: false, place, epoch: epoch(1) }
     }
 
     fn guild(
@@ -347,6 +401,16 @@ mod tests {
         assert_eq!(known.judge(comes, now), Verdict::PassOver);
         assert!(!known.is_outdated(now));
         assert!(known.is_outdated(now + CALM));
+    }
+
+    #[test]
+    fn a_ready_that_discord_repeats_is_no_leave() {
+        let (mut known, none) = (known(Library::Others), HashSet::new());
+        let place = (SHARD, SessionNumber(2), Sequence(1));
+        let (repeated, new) = (event("READY", 1), EventSummary { place, ..event("READY", 1) });
+
+        assert_eq!(known.left_between_sessions(repeated, &none, ShardTotal::ONE), []);
+        assert_eq!(known.left_between_sessions(new, &none, ShardTotal::ONE), [GUILD]);
     }
 
     #[test]

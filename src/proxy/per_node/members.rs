@@ -97,7 +97,7 @@ impl Connection<'_> {
                 self.line.write(chunk).await
             }
             Some(Answer::Unknown(command)) => {
-                self.forward(command);
+                self.forward(command, Some(session));
                 Ok(())
             }
             None => Ok(()),

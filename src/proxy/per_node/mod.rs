@@ -14,16 +14,20 @@
 //! 1. `connection` sends HELLO and waits for IDENTIFY or RESUME, which `admission` checks.
 //! 2. `share_claims` waits until the process that has these shards hands over. With `succession`, the old process
 //!    handles some events until the new one is ready.
-//! 3. `opening` gathers the guilds and the unhandled events, and `introduce` sends READY and the guilds.
+//! 3. `opening` gathers the guilds and the unhandled events, and `introduce` sends READY and, once that has been read,
+//!    the guilds.
 //! 4. `session` sends the events. `known` decides which ones, and `journal` tracks what the process has read.
+//!    `named` tells joins from the guilds of a new Discord session.
 //! 5. When shards move, `introduce` sends the bot their guilds, in the way that its `library` needs.
 
+mod channels;
 mod commands;
 mod connection;
 mod hub;
 mod introduce;
 mod known;
 mod members;
+mod named;
 mod opening;
 mod session;
 mod share_claims;

@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use serde::Deserialize;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -18,7 +17,7 @@ use tracing::warn;
 
 use super::{
     known::{Known, Running},
-    session::{happened, interaction_id},
+    named::{NamedGuilds, named_by},
     share_claims::ShareClaims,
 };
 use crate::agent::ShardRegistry;
@@ -26,7 +25,7 @@ use crate::bot::DeliveryPoint;
 use crate::groups::{Subscription, TakenEvent};
 use crate::guilds::GuildReader;
 use crate::model::{
-    Checkpoint, Epoch, GuildId, NodeId, Sequence, SessionNumber, ShardId, ShardShare, UnixMillis,
+    Checkpoint, Epoch, GuildId, NodeId, Sequence, SessionNumber, ShardId, ShardShare,
 };
 use crate::proxy::{guilds::ready::Availability, traffic};
 use crate::state::{Shard, State};
@@ -49,12 +48,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// disk.
 const POINTS_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
-const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
-
-/// The epoch of Discord's ids.
-const DISCORD_EPOCH_MS: u64 = 1_420_070_400_000;
-
 /// Gives access to the node's shards and guilds.
 #[derive(Debug)]
 pub(super) struct Sources<'a> {
@@ -62,6 +55,7 @@ pub(super) struct Sources<'a> {
     pub(super) registry: &'a ShardRegistry,
     pub(super) states: &'a watch::Receiver<Arc<State>>,
     pub(super) claims: &'a ShareClaims,
+    pub(super) named: &'a NamedGuilds,
     /// The process's share of the shards. All other shards are ignored.
     pub(super) share: ShardShare,
 }
@@ -99,6 +93,7 @@ pub(super) struct GuildAtSequence {
 /// The events that arrived while the shards were starting.
 #[derive(Debug, Default)]
 struct Gathered {
+    named: NamedGuilds,
     waiting: VecDeque<TakenEvent>,
     /// Guilds that a READY has named, but whose GUILD_CREATE has not arrived yet.
     awaited: HashSet<GuildId>,
@@ -111,11 +106,18 @@ struct Gathered {
 impl Sources<'_> {
     /// Waits until the node has the guilds of its shards, and collects the guilds and the unhandled events.
     pub(super) async fn open(&self, subscription: &Subscription) -> Opening {
-        let mut gathered = Gathered::default();
-        let (ready, whole) = self.whole(subscription, &mut gathered).await;
-        let shards: Vec<_> = self.shards().into_iter().map(|(shard, _)| shard).collect();
-        let points = subscription.points(&shards, POINTS_WITHIN).await;
-        gathered.take_from(subscription);
+        let (mut gathered, mut began) = (self.gathered(), Instant::now());
+        let (ready, whole, points) = loop {
+            let (ready, whole) = self.whole(subscription, &mut gathered, &mut began).await;
+            let shards: Vec<_> = self.shards().into_iter().map(|(shard, _)| shard).collect();
+            let points = subscription.points(&shards, POINTS_WITHIN).await;
+            // The copy gets a READY before the subscription does. So it may only show now that guilds are on their way.
+            gathered.take_from(subscription);
+            let has_all = points.len() == shards.len() && gathered.has_all_guilds();
+            if has_all || began.elapsed() >= SHARDS_WITHIN {
+                break (ready, whole, points);
+            }
+        };
         let mut known = Known::default();
         for point in points.values() {
             let taken = (point.session, point.taken);
@@ -138,7 +140,7 @@ impl Sources<'_> {
         unsent: Vec<TakenEvent>,
         subscription: &Subscription,
     ) -> Arrival {
-        let mut gathered = Gathered::default();
+        let mut gathered = self.gathered();
         gathered.sort(unsent, subscription);
         let points = subscription.points(shards, POINTS_WITHIN).await;
         let taken = std::iter::from_fn(|| subscription.take());
@@ -147,6 +149,10 @@ impl Sources<'_> {
         gathered.sort(theirs, subscription);
         let guilds = gathered.guilds(&points).await;
         Arrival { guilds, points, waiting: gathered.waiting, others }
+    }
+
+    fn gathered(&self) -> Gathered {
+        Gathered { named: self.named.clone(), ..Gathered::default() }
     }
 
     /// This node's shards in the process's share, with their epochs.
@@ -216,14 +222,14 @@ impl Sources<'_> {
         &self,
         subscription: &Subscription,
         gathered: &mut Gathered,
+        began: &mut Instant,
     ) -> (String, BTreeSet<ShardId>) {
-        let mut began = Instant::now();
         let (mut ready, mut whole) = (None, BTreeSet::new());
         loop {
             gathered.take_from(subscription);
             let shards = self.shards();
             if self.states.borrow().owned_by(self.me).next().is_none() {
-                began = Instant::now();
+                *began = Instant::now();
             }
             for (shard, _) in &shards {
                 if !whole.contains(shard)
@@ -256,14 +262,12 @@ impl Sources<'_> {
         subscription: &Subscription,
         waiting: VecDeque<TakenEvent>,
     ) -> VecDeque<TakenEvent> {
-        let now = UnixMillis::now();
         let (mut rest, mut old, mut killers) = (VecDeque::new(), Vec::new(), Vec::new());
         for taken in waiting {
             let place = taken.place();
             if self.claims.with_record(self.share, |it| it.suspects.is_condemned(place)) {
                 killers.push(taken);
-            } else if is_unanswerable(&taken, now) || taken.event().name() == "VOICE_SERVER_UPDATE"
-            {
+            } else if taken.event().name() == "VOICE_SERVER_UPDATE" {
                 // VOICE_SERVER_UPDATE tells a process where to connect. This was for an earlier process.
                 old.push(taken);
             } else {
@@ -297,18 +301,16 @@ impl Gathered {
     fn sort(&mut self, events: impl IntoIterator<Item = TakenEvent>, subscription: &Subscription) {
         let mut handled = Vec::new();
         for taken in events {
-            let what = happened(&taken);
+            let what = self.named.read(&taken);
             let (_, session, sequence) = what.place;
             match (what.name, what.guild) {
                 ("READY", _) => {
-                    self.awaited.extend(named(taken.event().data().unwrap_or_default()));
+                    let named = taken.event().data().and_then(named_by);
+                    self.awaited.extend(named.unwrap_or_default());
                     self.last = Some(Instant::now());
                 }
                 ("RESUMED", _) => {}
-                (
-                    "GUILD_CREATE",
-                    Some((guild, Availability::Available | Availability::Unavailable)),
-                ) => {
+                (_, Some((guild, _))) if what.is_introduction() => {
                     self.awaited.remove(&guild);
                     self.last = Some(Instant::now());
                     self.whole.insert(guild, (session, sequence));
@@ -329,7 +331,9 @@ impl Gathered {
         let mut guilds = Vec::new();
         for point in points.values() {
             // When Discord repeats events, the copy can already contain later joins and leaves.
-            let there = point.guilds.ids_before(point.taken.next()).await;
+            let mut there = point.guilds.ids_before(point.taken.next()).await;
+            // As at Discord, a guild that is late is named, and unavailable until it comes.
+            there.extend(self.named.awaited(point));
             for guild in firsts.guilds(point, there) {
                 let before = firsts.before(point, guild);
                 guilds.push(GuildAtSequence { guild, before, reader: point.guilds.clone() });
@@ -355,7 +359,7 @@ impl FirstUnhandled {
         let mut firsts: HashMap<GuildId, (Sequence, bool)> = HashMap::new();
         let mut left: HashMap<ShardId, Vec<GuildId>> = HashMap::new();
         for taken in &gathered.waiting {
-            let what = happened(taken);
+            let what = gathered.named.read(taken);
             let (shard, session, sequence) = what.place;
             let Some(guild) = taken.event().guild() else { continue };
             let is_current = points.get(&shard).is_some_and(|point| point.session == session);
@@ -372,9 +376,7 @@ impl FirstUnhandled {
             {
                 left.entry(shard).or_default().push(guild);
             }
-            let joins = matches!(what.guild, Some((_, Availability::JoinedOrLeft)))
-                && what.name == "GUILD_CREATE";
-            firsts.entry(guild).or_insert((sequence, joins));
+            firsts.entry(guild).or_insert_with(|| (sequence, what.is_join()));
         }
         for (guild, sequence) in points.values().flat_map(|point| &point.queued) {
             firsts.entry(*guild).or_insert((*sequence, false));
@@ -394,24 +396,4 @@ impl FirstUnhandled {
         let next = point.taken.next();
         self.firsts.get(&guild).map_or(next, |(first, _)| (*first).min(next))
     }
-}
-
-/// The guilds that a READY names.
-fn named(ready: &str) -> Vec<GuildId> {
-    #[derive(Deserialize)]
-    struct Ready {
-        guilds: Vec<Guild>,
-    }
-    #[derive(Deserialize)]
-    struct Guild {
-        id: String,
-    }
-    let guilds = serde_json::from_str(ready).map_or_else(|_| Vec::new(), |it: Ready| it.guilds);
-    guilds.into_iter().filter_map(|guild| guild.id.parse().ok().map(GuildId)).collect()
-}
-
-/// Whether an event is an interaction that is too old to be answered. Discord has already shown the user an error.
-fn is_unanswerable(taken: &TakenEvent, now: UnixMillis) -> bool {
-    let made = interaction_id(taken).map(|id| UnixMillis((id >> 22) + DISCORD_EPOCH_MS));
-    made.is_some_and(|made| now.since(made) > ANSWERABLE_FOR)
 }

@@ -1,29 +1,43 @@
 //! A bot's session with this node. It decides what the bot's process gets next, and tracks what it has handled.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{HashSet, VecDeque},
+    time::Duration,
+};
 
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::{
-    known::{EventSummary, Known, Verdict},
+    channels::CachedChannels,
+    commands::Outgoing,
+    known::{Known, Verdict},
     members::MemberAnswers,
+    named::{NamedGuilds, named_by},
     succession::{Predecessor, Returned},
-    voice::ProcessCalls,
+    voice::{ProcessCalls, is_leave_of},
 };
 use crate::bot::EventIdentity;
 use crate::groups::{Subscription, TakenEvent};
-use crate::model::{GuildId, Sequence, ShardId, ShardShare, ShardTotal};
+use crate::model::{
+    GuildId, Sequence, ShardId, ShardShare, ShardTotal, UnixMillis, shard_for_guild,
+};
 use crate::proxy::{
     connection::answers::dispatch,
-    guilds::library::Prelude,
-    guilds::ready::{Ready, availability, unavailable},
+    guilds::library::{Library, Prelude},
+    guilds::ready::{Ready, introduction, unavailable},
     session::journal::Journal,
 };
 
 /// How long the events of a shard wait for its guilds. After this, the bot gets the events without the guilds, and most
 /// libraries ignore them.
 const HELD_FOR: Duration = Duration::from_secs(30);
+
+/// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
+const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
+
+/// The epoch of Discord's ids.
+const DISCORD_EPOCH_MS: u64 = 1_420_070_400_000;
 
 /// A session, from its READY to its end.
 #[derive(Debug)]
@@ -33,6 +47,16 @@ pub(super) struct Session {
     pub(super) journal: Journal<TakenEvent>,
     pub(super) known: Known,
     pub(super) members: MemberAnswers,
+    named: NamedGuilds,
+    total: ShardTotal,
+    /// Only for libraries that keep deleted channels.
+    channels: Option<CachedChannels>,
+    /// The journal's position after the last READY.
+    ready_position: u64,
+    /// When the process had been sent its guilds.
+    began: UnixMillis,
+    /// The guilds in which the process has asked to join a voice channel, and has not been told the server yet.
+    pub(super) joining: HashSet<GuildId>,
     /// Payloads that the endpoint creates itself, by name and data. They are sent first.
     ahead: VecDeque<(&'static str, String)>,
     /// Events that are sent next, without another check. Most of them were sent to a process that has not read them.
@@ -45,8 +69,8 @@ pub(super) struct Session {
     group: Option<Group>,
     /// The process that had the shards before.
     predecessor: Option<Predecessor>,
-    /// The process's voice channels, while it has no connection.
-    pub(super) calls: Option<ProcessCalls>,
+    /// The process's voice channels, presence and waiting commands, while it has no connection.
+    pub(super) kept: Option<(ProcessCalls, Outgoing)>,
 }
 
 /// Limits how many events the process has at a time, because earlier processes have crashed on some of them.
@@ -62,6 +86,7 @@ impl Session {
         ready: Ready,
         subscription: Subscription,
         (known, waiting): (Known, VecDeque<TakenEvent>),
+        (named, total): (NamedGuilds, ShardTotal),
         group: Option<usize>,
         now: Instant,
     ) -> Self {
@@ -69,8 +94,14 @@ impl Session {
             ready,
             subscription,
             journal: Journal::new(now),
+            channels: (known.library == Library::Python).then(CachedChannels::default),
             known,
             members: MemberAnswers::default(),
+            named,
+            total,
+            ready_position: 0,
+            began: UnixMillis::now(),
+            joining: HashSet::new(),
             ahead: VecDeque::new(),
             again: VecDeque::new(),
             waiting,
@@ -78,7 +109,7 @@ impl Session {
             held_since: None,
             group: group.map(|size| Group { size, sent: 0 }),
             predecessor: None,
-            calls: None,
+            kept: None,
         }
     }
 
@@ -88,7 +119,8 @@ impl Session {
     }
 
     /// Records that all guilds of READY have been sent.
-    pub(super) const fn told_guilds(&mut self) {
+    pub(super) fn told_guilds(&mut self) {
+        self.began = UnixMillis::now();
         if let Some(predecessor) = &mut self.predecessor {
             predecessor.told_guilds(self.journal.position());
         }
@@ -100,8 +132,9 @@ impl Session {
         let waiting = std::mem::take(&mut self.waiting);
         for taken in waiting.into_iter().chain(std::iter::from_fn(|| self.subscription.take())) {
             let may_go = !taken.is_over()
+                && !is_unanswerable(&taken, self.began)
                 && predecessor.may_have(taken.event())
-                && self.known.judge(happened(&taken), now) == Verdict::Send;
+                && self.known.judge(self.named.read(&taken), now) == Verdict::Send;
             if !may_go {
                 self.waiting.push_back(taken);
             } else if let Err(taken) = predecessor.lend(taken) {
@@ -111,7 +144,7 @@ impl Session {
     }
 
     /// Takes back the events that the previous process has handled, or can't handle any more.
-    fn settle_lent(&mut self) {
+    pub(super) fn settle_lent(&mut self) {
         let Some(predecessor) = &mut self.predecessor else { return };
         predecessor.relieve(|position| self.journal.has_read(position));
         while let Some(returned) = predecessor.returned() {
@@ -144,30 +177,41 @@ impl Session {
     /// The payload of a READY with these guilds. `None` if Discord's READY can't be read.
     pub(super) fn ready(&mut self, guilds: &[GuildId]) -> Option<String> {
         let ready = self.ready.naming(guilds.iter().copied())?;
-        Some(self.own("READY", &ready))
+        let payload = self.own("READY", &ready);
+        self.ready_position = self.journal.position();
+        Some(payload)
+    }
+
+    /// Whether the process has read the last READY.
+    pub(super) fn has_read_ready(&self) -> bool {
+        self.journal.has_read(self.ready_position)
     }
 
     /// The payload for a guild. `None` as `data` means that the guild is unavailable.
     pub(super) fn guild(&mut self, guild: GuildId, data: Option<&str>) -> String {
         self.known.add_guild(guild, data.is_none());
         match data {
-            Some(data) => self.own("GUILD_CREATE", data),
+            Some(data) => {
+                self.follow_channels("GUILD_CREATE", guild, data);
+                self.own("GUILD_CREATE", data)
+            }
             None => self.outage(guild),
         }
     }
 
-    /// The payloads that add guilds to a running bot, without its library reporting them as newly joined.
-    pub(super) fn introduce(&mut self, guilds: &[(GuildId, Option<String>)]) -> Vec<String> {
-        let prelude = |session: &Self, guild| session.known.prelude(guild);
+    /// The READY that must come before [`Session::introduce`], if the library needs one for these guilds.
+    pub(super) fn announce(&mut self, guilds: &[(GuildId, Option<String>)]) -> Option<String> {
         let named = guilds.iter().map(|(guild, _)| *guild);
         let named: Vec<_> =
-            named.filter(|guild| prelude(self, *guild) == Some(Prelude::Ready)).collect();
+            named.filter(|guild| self.known.prelude(*guild) == Some(Prelude::Ready)).collect();
+        if named.is_empty() { None } else { self.ready(&named) }
+    }
+
+    /// The payloads that add guilds to a running bot, without its library reporting them as newly joined.
+    pub(super) fn introduce(&mut self, guilds: &[(GuildId, Option<String>)]) -> Vec<String> {
         let mut payloads = Vec::new();
-        if !named.is_empty() {
-            payloads.extend(self.ready(&named));
-        }
         for (guild, data) in guilds {
-            if data.is_some() && prelude(self, *guild) == Some(Prelude::Outage) {
+            if data.is_some() && self.known.prelude(*guild) == Some(Prelude::Outage) {
                 payloads.push(self.outage(*guild));
             }
             payloads.push(self.guild(*guild, data.as_deref()));
@@ -186,10 +230,10 @@ impl Session {
 
     /// The next payload for the process. `None` if there is none that it may get now.
     pub(super) fn next(&mut self, now: Instant) -> Option<String> {
-        if let Some((name, data)) = self.ahead.pop_front() {
-            return Some(self.own(name, &data));
-        }
         loop {
+            if let Some((name, data)) = self.ahead.pop_front() {
+                return Some(self.own(name, &data));
+            }
             if let Some(group) = &mut self.group {
                 if self.journal.is_empty() {
                     group.sent = 0;
@@ -198,7 +242,8 @@ impl Session {
                 }
             }
             if let Some(taken) = self.again.pop_front() {
-                return Some(self.send(taken));
+                let Some(payload) = self.send(taken) else { continue };
+                return Some(payload);
             }
             let taken = self.waiting.pop_front().or_else(|| self.subscription.take())?;
             if let Some(payload) = self.payload(taken, now) {
@@ -216,8 +261,17 @@ impl Session {
             // Discord sends the event again when the shard is started again, here or on another node.
             return None;
         }
-        match self.known.judge(happened(&taken), now) {
-            Verdict::Send => Some(self.send(taken)),
+        let summary = self.named.read(&taken);
+        if summary.name == "READY"
+            && let Some(named) = taken.event().data().and_then(named_by)
+        {
+            for guild in self.known.left_between_sessions(summary, &named, self.total) {
+                self.forget_channels(guild);
+                self.ahead.push_back(("GUILD_DELETE", format!(r#"{{"id":"{guild}"}}"#)));
+            }
+        }
+        match self.known.judge(summary, now) {
+            Verdict::Send => self.send(taken),
             Verdict::SendAfter(prelude, guild) => {
                 self.again.push_front(taken);
                 match prelude {
@@ -236,21 +290,57 @@ impl Session {
         }
     }
 
-    fn send(&mut self, taken: TakenEvent) -> String {
-        let event = taken.event();
-        let payload =
-            dispatch(event.name(), self.journal.next_sequence(), event.data().unwrap_or("null"));
+    /// The payload of an event that is next. `None` if it would mislead the process.
+    fn send(&mut self, taken: TakenEvent) -> Option<String> {
+        if is_unanswerable(&taken, self.began) || self.is_earlier_leave(&taken) {
+            self.journal.passed_over(taken);
+            return None;
+        }
+        let (event, summary) = (taken.event(), self.named.read(&taken));
         let (name, guild, data) = (event.name(), event.guild(), event.data());
+        let marked = data.filter(|_| summary.is_introduction()).map(str::to_owned);
+        let marked = marked.and_then(introduction);
+        let data = marked.as_deref().or(data);
+        let payload = dispatch(name, self.journal.next_sequence(), data.unwrap_or("null"));
+        match guild.zip(data) {
+            Some((guild, _)) if name == "VOICE_SERVER_UPDATE" => drop(self.joining.remove(&guild)),
+            Some((guild, _)) if summary.is_leave() => self.forget_channels(guild),
+            Some((guild, data)) => self.follow_channels(name, guild, data),
+            None => {}
+        }
         let mend = self.known.library.mend(name, guild, data, taken.is_redelivered());
         self.ahead.extend(mend.map(|guild| ("GUILD_UPDATE", guild)));
         self.journal.sent(taken);
-        payload
+        Some(payload)
+    }
+
+    /// Whether the bot leaves the voice channel of an earlier process, while this one is joining a channel in the same
+    /// guild. Its library would take this for the end of its own call.
+    fn is_earlier_leave(&self, taken: &TakenEvent) -> bool {
+        let event = taken.event();
+        event.name() == "VOICE_STATE_UPDATE"
+            && event.guild().is_some_and(|guild| self.joining.contains(&guild))
+            && event.data().is_some_and(|state| is_leave_of(state, &self.bot()))
+    }
+
+    fn follow_channels(&mut self, name: &str, guild: GuildId, data: &str) {
+        if let Some(channels) = &mut self.channels {
+            let deleted = channels.follow(name, guild, data);
+            self.ahead.extend(deleted.into_iter().map(|channel| ("CHANNEL_DELETE", channel)));
+        }
+    }
+
+    fn forget_channels(&mut self, guild: GuildId) {
+        if let Some(channels) = &mut self.channels {
+            channels.forget(guild);
+        }
     }
 
     /// Continues the session after a lost connection. Events after `sequence` are sent again. Returns `false` if this
     /// is impossible.
     pub(super) fn resume(&mut self, sequence: u64, now: Instant) -> bool {
         let Some((read, again)) = self.journal.resume(sequence, now) else { return false };
+        self.subscription.set_connected(true);
         self.subscription.acknowledge(read);
         for taken in again.into_iter().rev() {
             self.again.push_front(taken);
@@ -305,9 +395,22 @@ impl Session {
     }
 
     /// Marks the guilds of a shard as unavailable, because the shard has moved to another node.
-    pub(super) fn leave(&mut self, shard: ShardId, total: ShardTotal) {
-        let left = self.known.leave(shard, total);
-        self.ahead.extend(left.into_iter().map(|id| ("GUILD_DELETE", unavailable(id).to_string())));
+    pub(super) fn leave(&mut self, shard: ShardId) {
+        let left = self.known.leave(shard, self.total);
+        self.queue_outages(left);
+    }
+
+    /// Marks the guilds of these shards as unavailable, except those that are `there`.
+    pub(super) fn keep_only(&mut self, shards: &[ShardId], there: &HashSet<GuildId>) {
+        let is_gone =
+            |guild| shards.contains(&shard_for_guild(guild, self.total)) && !there.contains(&guild);
+        let gone = self.known.make_unavailable(is_gone);
+        self.queue_outages(gone);
+    }
+
+    fn queue_outages(&mut self, guilds: Vec<GuildId>) {
+        let outage = |guild| ("GUILD_DELETE", unavailable(guild).to_string());
+        self.ahead.extend(guilds.into_iter().map(outage));
     }
 
     /// Acknowledges the events that the process has handled.
@@ -364,11 +467,11 @@ pub(super) fn interaction_id(taken: &TakenEvent) -> Option<u64> {
     serde_json::from_str(data).ok().and_then(|Interaction { id }| id.parse().ok())
 }
 
-/// The parts of an event that [`Known::judge`] needs.
-pub(super) fn happened(taken: &TakenEvent) -> EventSummary<'_> {
-    let event = taken.event();
-    let is_whole = matches!(event.name(), "GUILD_CREATE" | "GUILD_DELETE");
-    let guild = if is_whole { event.guild() } else { None };
-    let guild = guild.map(|guild| (guild, availability(event.data().unwrap_or_default())));
-    EventSummary { name: event.name(), guild, place: taken.place(), epoch: taken.epoch() }
+/// Whether an event is an interaction that is too old to be answered. Discord has already shown the user an error.
+///
+/// This only applies to interactions from before the session `began`. Otherwise, a node whose clock is ahead would drop
+/// all of them.
+fn is_unanswerable(taken: &TakenEvent, began: UnixMillis) -> bool {
+    let made = interaction_id(taken).map(|id| UnixMillis((id >> 22) + DISCORD_EPOCH_MS));
+    made.is_some_and(|made| made < began && UnixMillis::now().since(made) > ANSWERABLE_FOR)
 }

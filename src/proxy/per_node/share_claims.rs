@@ -65,6 +65,8 @@ pub(super) struct ShareRecord {
     pub(super) suspects: Suspects,
     /// Whether a process has got its guilds since the node started.
     pub(super) has_begun: bool,
+    /// Whether Discord shows a presence that a process has set.
+    pub(super) has_presence: bool,
     /// When a process was last asked to identify again.
     renewed: Option<Instant>,
     /// When a process last ended after it had taken over from one that is still running.
@@ -157,6 +159,13 @@ impl ShareClaims {
         self.changed.notify_waiters();
     }
 
+    /// Whether another process wants to take over this share.
+    pub(super) fn is_wanted(&self, share: ShardShare) -> bool {
+        let claims = self.claims();
+        let own = claims.iter().find(|claim| claim.share == share);
+        own.is_some_and(|claim| matches!(claim.state, ClaimState::Connected { is_wanted: true }))
+    }
+
     /// Whether no process has any of these shards, or is about to get them.
     pub(super) fn is_free(&self, share: ShardShare, now: Instant) -> bool {
         let is_taken = |claim: &ShareClaim| match &claim.state {
@@ -213,14 +222,6 @@ impl ShareClaims {
 impl ShareGuard {
     pub(super) const fn share(&self) -> ShardShare {
         self.share
-    }
-
-    /// Whether another process wants to take over.
-    pub(super) fn is_wanted(&self) -> bool {
-        let is_own = |claim: &&ShareClaim| claim.share == self.share;
-        let claims = self.claims.claims();
-        let own = claims.iter().find(is_own);
-        own.is_some_and(|claim| matches!(claim.state, ClaimState::Connected { is_wanted: true }))
     }
 
     /// Keeps the session, so that its process can resume it until another process takes over.

@@ -2,11 +2,11 @@
 //!
 //! At Discord, a bot leaves its voice channels when it ends, because its session ends too. Here, the session with
 //! Discord continues. The bot would stay in the channel and could not join it again, because Discord would not send the
-//! voice server's address a second time.
+//! voice server's address a second time. For the same reason, the bot first leaves a channel that another process holds
+//! when a new process joins one in that guild.
 
 use std::{
     collections::BTreeMap,
-    mem::take,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -19,6 +19,9 @@ use crate::agent::ShardRegistry;
 use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
 use crate::proxy::connection::bot_payload::Command;
 
+/// Stands for a process that has ended while the bot could not leave its voice channel.
+const ENDED: Uuid = Uuid::nil();
+
 /// The guilds in which the bot has joined a voice channel, and the process that has joined it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct VoiceCalls(Arc<Mutex<BTreeMap<GuildId, Uuid>>>);
@@ -30,6 +33,19 @@ pub(super) struct ProcessCalls {
     calls: VoiceCalls,
     registry: ShardRegistry,
     total: Option<ShardTotal>,
+}
+
+/// What a command means for the bot's calls.
+#[derive(Debug)]
+pub(super) enum CallChange {
+    /// No call begins.
+    None,
+    /// The process begins a call in this guild. If another process has one there, `leave` must be sent first.
+    Begins { guild: GuildId, leave: Option<Command> },
+    /// The process ends its call in this guild.
+    Ends(GuildId),
+    /// The command must be dropped: a process that was replaced would end or take its successor's call.
+    Disturbs,
 }
 
 #[derive(Deserialize)]
@@ -52,6 +68,7 @@ struct VoiceStates<'a> {
 #[derive(Deserialize)]
 struct VoiceState {
     user_id: String,
+    channel_id: Option<serde_json::Value>,
 }
 
 impl VoiceCalls {
@@ -67,17 +84,32 @@ impl VoiceCalls {
 
 impl ProcessCalls {
     /// Records that the process joins or leaves a voice channel, if the command does this.
-    pub(super) fn take(&mut self, command: &Command, total: ShardTotal) {
-        let Command::Guild { guild, frame } = command else { return };
+    pub(super) fn take(
+        &mut self,
+        command: &Command,
+        total: ShardTotal,
+        is_replaced: bool,
+    ) -> CallChange {
+        let &Command::Guild { guild, ref frame } = command else { return CallChange::None };
         let Ok(VoiceCommand { op: 4, d: Channel { channel_id } }) = serde_json::from_str(frame)
         else {
-            return;
+            return CallChange::None;
         };
         self.total = Some(total);
-        if channel_id.is_some() {
-            self.calls.lock().insert(*guild, self.id);
-        } else {
-            self.calls.lock().remove(guild);
+        let mut calls = self.calls.lock();
+        if is_replaced && calls.get(&guild).is_some_and(|it| ![self.id, ENDED].contains(it)) {
+            return CallChange::Disturbs;
+        }
+        if channel_id.is_none() {
+            calls.remove(&guild);
+            return CallChange::Ends(guild);
+        }
+        match calls.insert(guild, self.id) {
+            Some(before) if before == self.id => CallChange::None,
+            before => {
+                let leave = before.map(|_| Command::Guild { guild, frame: leave_frame(guild) });
+                CallChange::Begins { guild, leave }
+            }
         }
     }
 
@@ -90,12 +122,14 @@ impl ProcessCalls {
         total: ShardTotal,
     ) -> String {
         // Most guilds have no members in voice channels.
-        if !data.contains(r#""voice_states":[{"#) || self.calls.lock().contains_key(&guild) {
+        if !data.contains(r#""voice_states":[{"#)
+            || self.calls.lock().get(&guild).is_some_and(|it| *it != ENDED)
+        {
             return data;
         }
         let Some(silent) = without(&data, bot) else { return data };
         info!(%guild, "the bot leaves a voice channel, because the process that joined it has ended");
-        self.leave(guild, total);
+        self.leave(&mut self.calls.lock(), guild, total);
         silent
     }
 
@@ -104,15 +138,14 @@ impl ProcessCalls {
         self.calls.lock().retain(|guild, _| shard_for_guild(*guild, total) != shard);
     }
 
-    fn leave(&self, guild: GuildId, total: ShardTotal) {
-        let nowhere = json!({
-            "guild_id": guild.to_string(), "channel_id": null, "self_mute": false, "self_deaf": false,
-        });
-        let frame = json!({ "op": 4, "d": nowhere }).to_string();
+    fn leave(&self, calls: &mut BTreeMap<GuildId, Uuid>, guild: GuildId, total: ShardTotal) {
         let commands = self.registry.commands(shard_for_guild(guild, total));
-        let sent = commands.map(|commands| commands.try_send(frame));
-        if !matches!(sent, Some(Ok(()))) {
-            debug!(%guild, "could not leave a voice channel: the shard is not connected");
+        let sent = commands.map(|commands| commands.try_send(leave_frame(guild)));
+        if matches!(sent, Some(Ok(()))) {
+            calls.remove(&guild);
+        } else {
+            debug!(%guild, "could not leave a voice channel: the shard is busy or not connected");
+            calls.insert(guild, ENDED);
         }
     }
 }
@@ -121,12 +154,24 @@ impl Drop for ProcessCalls {
     fn drop(&mut self) {
         let Some(total) = self.total else { return };
         let mut calls = self.calls.lock();
-        let (own, others): (BTreeMap<_, _>, _) =
-            take(&mut *calls).into_iter().partition(|(_, process)| *process == self.id);
-        *calls = others;
-        drop(calls);
-        own.into_keys().for_each(|guild| self.leave(guild, total));
+        let own: Vec<_> = calls.extract_if(.., |_, process| *process == self.id).collect();
+        for (guild, _) in own {
+            self.leave(&mut calls, guild, total);
+        }
     }
+}
+
+/// Whether the data of a VOICE_STATE_UPDATE says that this user has left a channel.
+pub(super) fn is_leave_of(state: &str, user: &str) -> bool {
+    let state = serde_json::from_str::<VoiceState>(state);
+    state.is_ok_and(|state| state.user_id == user && state.channel_id.is_none())
+}
+
+fn leave_frame(guild: GuildId) -> String {
+    let nowhere = json!({
+        "guild_id": guild.to_string(), "channel_id": null, "self_mute": false, "self_deaf": false,
+    });
+    json!({ "op": 4, "d": nowhere }).to_string()
 }
 
 /// The guild without this user's voice state. `None` if there is none.

@@ -12,10 +12,12 @@ use super::{
 /// Moves a shard. Its guilds must leave one bot's cache and appear in the other's. Neither bot may report that it
 /// joined or left a guild, or start again.
 async fn moves_a_shard(script: Script) {
-    if !script.can_run() {
-        return;
+    if script.can_run() {
+        moves_a_shard_of(Pair::with_tiny_guilds().await, script).await;
     }
-    let pair = Pair::start().await;
+}
+
+async fn moves_a_shard_of(pair: Pair, script: Script) {
     let mut bots = [script.start(&pair.url(0)), script.start(&pair.url(1))];
     for bot in &mut bots {
         bot.ready().await;
@@ -54,6 +56,14 @@ async fn moves_a_shard(script: Script) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_discord_js_bot_follows_a_shard_to_another_node() {
     moves_a_shard(Script("bot_discordjs.mjs")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discord_js_bot_follows_a_shard_with_large_guilds() {
+    let script = Script("bot_discordjs.mjs");
+    if script.can_run() {
+        moves_a_shard_of(Pair::start().await, script).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

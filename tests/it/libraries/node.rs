@@ -138,14 +138,23 @@ impl Drop for Node {
 
 /// Starts a simulated Discord where only the test causes events.
 pub(super) async fn quiet_discord(guilds: u64, total: ShardTotal) -> Simulator {
-    let options = simulator::Options {
+    Simulator::start(quiet(guilds, total)).await.expect("the simulator starts")
+}
+
+/// The same, with guilds so small that a bot reads many of them at once.
+pub(super) async fn tiny_discord(guilds: u64, total: ShardTotal) -> Simulator {
+    let options = simulator::Options { tiny_guilds: true, ..quiet(guilds, total) };
+    Simulator::start(options).await.expect("the simulator starts")
+}
+
+fn quiet(guilds: u64, total: ShardTotal) -> simulator::Options {
+    simulator::Options {
         guilds,
         recommended_shards: total,
         event_rate: 0.0,
         max_concurrency: 16,
         ..simulator::Options::default()
-    };
-    Simulator::start(options).await.expect("the simulator starts")
+    }
 }
 
 fn total() -> ShardTotal {

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    fs::{self, File},
     process::{Child, Command},
 };
 
@@ -23,6 +24,9 @@ const SHARDS: u32 = 3;
 
 const GUILDS: u64 = 30;
 
+/// Enough for several READYs when a shard moves.
+const TINY_GUILDS: u64 = 300;
+
 pub(super) struct Pair {
     pub(super) discord: Simulator,
     directory: TempDir,
@@ -33,7 +37,15 @@ pub(super) struct Pair {
 impl Pair {
     /// Starts both nodes with their own simulated Discord, where only the test causes events.
     pub(super) async fn start() -> Self {
-        let discord = node::quiet_discord(GUILDS, total()).await;
+        Self::start_at(node::quiet_discord(GUILDS, total()).await)
+    }
+
+    /// The same, with guilds so small that a bot reads many of them at once.
+    pub(super) async fn with_tiny_guilds() -> Self {
+        Self::start_at(node::tiny_discord(TINY_GUILDS, total()).await)
+    }
+
+    fn start_at(discord: Simulator) -> Self {
         let directory = TempDir::new().expect("a directory");
         let ca = directory.path().join("ca");
         CertificateAuthority::create(&ca, UnixMillis::now()).expect("an authority");
@@ -45,10 +57,23 @@ impl Pair {
             let peers = [&*pair.addresses[0][3], &*pair.addresses[1][3]];
             let command = ["join", peers[0], peers[1], "--expect=2", &name, &ca];
             let data_dir = pair.directory.path().join(self::name(nth));
-            let process = node::start(&pair.discord, &command, &data_dir, &pair.addresses[nth]);
-            pair.processes.push(process);
+            let log = File::create(data_dir.with_extension("log")).expect("a file");
+            let mut node = node::command(&pair.discord, &command, &data_dir, &pair.addresses[nth]);
+            node.stdout(log.try_clone().expect("it is open")).stderr(log);
+            pair.processes.push(node.spawn().expect("the binary was built for this test"));
         }
         pair
+    }
+
+    /// What this node has logged.
+    pub(super) fn log(&self, nth: usize) -> String {
+        let path = self.directory.path().join(name(nth)).with_extension("log");
+        fs::read_to_string(path).unwrap_or_default()
+    }
+
+    /// All shards of the bot.
+    pub(super) fn all_shards() -> BTreeSet<ShardId> {
+        (0..SHARDS).map(ShardId).collect()
     }
 
     /// The address that the bot beside this node uses instead of Discord's.
@@ -97,10 +122,14 @@ impl Pair {
 }
 
 impl Drop for Pair {
+    #[expect(clippy::print_stderr, reason = "the logs explain a failure")]
     fn drop(&mut self) {
         for process in &mut self.processes {
             process.kill().expect("it runs");
             process.wait().expect("it ends");
+        }
+        if std::thread::panicking() {
+            eprintln!("{}\n{}", self.log(0), self.log(1));
         }
     }
 }

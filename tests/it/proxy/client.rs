@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_websockets::{ClientBuilder, CloseCode, MaybeTlsStream, Message, WebSocketStream};
 
-use super::{DEADLINE, TOKEN};
+use super::{Beside, DEADLINE, TOKEN};
 
 /// If no payload comes within this time, a test takes it that none will.
 const QUIET: Duration = Duration::from_millis(300);
@@ -59,6 +59,32 @@ impl Process {
         let mut identify = identify(TOKEN, 1);
         identify["d"]["shard"] = json!([index, processes]);
         self.say(&identify).await;
+    }
+
+    /// Identifies as this library, with this presence.
+    pub(super) async fn identify_with(&mut self, library: &str, presence: Value) {
+        let mut identify = identify(TOKEN, 1);
+        identify["d"]["properties"]["browser"] = library.into();
+        identify["d"]["presence"] = presence;
+        self.say(&identify).await;
+    }
+
+    /// Cuts the connection, and resumes the session once the node has noticed.
+    pub(super) async fn resume(self, beside: &Beside) -> Self {
+        let (session, sequence) = (self.session.clone(), self.sequence);
+        drop(self);
+        super::until("the bot has gone", || beside.consumers.groups()[0].consumers == 0).await;
+        let mut bot = Self { session, sequence, ..beside.connect().await };
+        let resume = json!({ "token": TOKEN, "session_id": bot.session, "seq": sequence });
+        bot.say(&json!({ "op": 6, "d": resume })).await;
+        assert_eq!(bot.hear().await.expect("it is connected")["t"], "RESUMED");
+        bot
+    }
+
+    /// Whether the next frame is a ping.
+    pub(super) async fn is_pinged_next(&mut self) -> bool {
+        let next = timeout(DEADLINE, self.socket.next()).await.expect("a frame");
+        next.is_some_and(|frame| frame.is_ok_and(|frame| frame.is_ping()))
     }
 
     /// Identifies, and waits for READY and all guilds that it lists.
@@ -130,7 +156,6 @@ impl Process {
         self.sequence += 1;
         let id = || heard["d"]["id"].as_str().expect("an id").to_owned();
         match heard["t"].as_str().expect("a name") {
-            "READY" => self.sequence = 1,
             "GUILD_CREATE" => drop(self.guilds.insert(id())),
             "MESSAGE_CREATE" => self.messages.push(id()),
             _ => {}

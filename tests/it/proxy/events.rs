@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use apolo::{config::Config, model::UnixMillis};
+use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Beside, DEADLINE, client::Process, discord, until};
+use super::{Beside, DEADLINE, client::Process, discord, scripted::Scripted, until};
 
 /// The messages that all processes of a bot have received.
 #[derive(Default)]
@@ -106,4 +108,31 @@ async fn a_guilds_events_do_not_wait_for_each_others_acknowledgement() {
         let _ = bot.hear_soon().await;
     }
     until("the checkpoint has come along", || open() == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interaction_that_is_too_old_reaches_no_new_process_behind_thousands_of_events() {
+    const DISCORD_EPOCH_MS: u64 = 1_420_070_400_000;
+    let mut discord = Scripted::start().await;
+    let beside = discord.node(Config::default()).await;
+    let interaction = |age_ms: u64| {
+        let id = ((UnixMillis::now().0 - age_ms - DISCORD_EPOCH_MS) << 22).to_string();
+        json!({ "id": id, "guild_id": "7" })
+    };
+    discord.ready(&[7]).await;
+    discord.introduce(7, &[]);
+    for _ in 0..2_500 {
+        discord.dispatch("TYPING_START", &json!({ "guild_id": "7" }));
+    }
+    discord.dispatch("INTERACTION_CREATE", &interaction(7_000));
+
+    let mut bot = beside.connect().await;
+    bot.start().await;
+    // The bot may take seconds to reach this one, but it has it without apolo too.
+    bot.until("an event", |heard| heard["t"] == "TYPING_START").await;
+    let fresh = interaction(0);
+    discord.dispatch("INTERACTION_CREATE", &fresh);
+
+    let first = bot.until("an interaction", |heard| heard["t"] == "INTERACTION_CREATE").await;
+    assert_eq!(first["d"], fresh);
 }

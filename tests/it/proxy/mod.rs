@@ -3,9 +3,12 @@
 mod address;
 mod client;
 mod events;
+mod guilds;
 mod hostile;
 mod members;
+mod presence;
 mod processes;
+mod scripted;
 mod sessions;
 mod voice;
 
@@ -47,6 +50,7 @@ async fn discord(shards: u32, event_rate: f64) -> Simulator {
 /// A node in this process, and the ids of the messages that Discord has sent to it.
 struct Beside {
     node: Node,
+    consumers: Consumers,
     messages: Arc<Mutex<BTreeSet<String>>>,
     config: Config,
     _directory: TempDir,
@@ -65,13 +69,15 @@ impl Beside {
         directory: TempDir,
         messages: Arc<Mutex<BTreeSet<String>>>,
     ) -> Self {
-        let node = Box::pin(start(config.clone(), messages.clone())).await.expect("it starts");
-        Self { node, messages, config, _directory: directory }
+        let consumers = required_group();
+        let node = start_for(consumers.clone(), config.clone(), messages.clone());
+        let node = Box::pin(node).await.expect("it starts");
+        Self { node, consumers, messages, config, _directory: directory }
     }
 
     /// Stops the node gracefully, and starts it again with the same data.
     async fn restart(self) -> Self {
-        let Self { node, messages, config, _directory: directory } = self;
+        let Self { node, messages, config, _directory: directory, .. } = self;
         timeout(DEADLINE, node.shutdown()).await.expect("it stops");
         Box::pin(Self::start_with(config, directory, messages)).await
     }
@@ -104,8 +110,18 @@ fn configure(mut config: Config, discord: &Simulator, directory: &TempDir) -> Co
 }
 
 async fn start(config: Config, messages: Arc<Mutex<BTreeSet<String>>>) -> Result<Node, NodeError> {
-    let group = Group::new("bot").expect("a name");
-    let consumers = Consumers::new(BTreeSet::from([group]));
+    start_for(required_group(), config, messages).await
+}
+
+fn required_group() -> Consumers {
+    Consumers::new(BTreeSet::from([Group::new("bot").expect("a name")]))
+}
+
+async fn start_for(
+    consumers: Consumers,
+    config: Config,
+    messages: Arc<Mutex<BTreeSet<String>>>,
+) -> Result<Node, NodeError> {
     let bot = Recording { consumers: Arc::new(consumers.clone()), messages };
     let options = Options { consumers: Some(consumers), ..Options::new(config, Arc::new(bot)) };
     timeout(DEADLINE, Node::start(options)).await.expect("in time")

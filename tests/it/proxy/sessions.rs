@@ -121,3 +121,23 @@ async fn commands_reach_discord_over_their_guilds_shard() {
         bot.until("its members", |heard| heard["d"]["nonce"] == *guild).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_without_a_connection_counts_as_absent_until_it_resumes() {
+    let discord = discord(1, 0.0).await;
+    let beside = Beside::start(&discord).await;
+    let mut bot = beside.connect().await;
+    bot.start().await;
+    let standing = || {
+        let group = beside.consumers.groups().remove(0);
+        (group.consumers, group.absent_ms.is_some())
+    };
+
+    let bot = bot.resume(&beside).await;
+    assert_eq!(standing(), (1, false));
+
+    let killed = Instant::now();
+    drop(bot);
+    until("the bot has gone", || standing() == (0, true)).await;
+    assert!(killed.elapsed() < Duration::from_secs(30), "it can resume for 60 s");
+}

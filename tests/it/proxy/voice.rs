@@ -76,6 +76,34 @@ async fn a_process_does_not_see_the_bot_in_a_voice_channel_that_it_has_not_joine
     until("the bot leaves", || channels(&discord) == 0).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_process_takes_over_the_call_of_one_that_still_runs() {
+    let discord = discord(1, 0.0).await;
+    let beside = Beside::start(&discord).await;
+    let (mut old, mut new) = (beside.connect().await, beside.connect().await);
+    old.start().await;
+    let guild = join(&mut old).await;
+    tokio::select! {
+        () = new.start() => {}
+        end = async { loop { if let Err(end) = old.hear().await { break end; } } } => panic!("{end:?}"),
+    }
+
+    // Libraries end their call when they are told that the bot has left the channel.
+    let state = |channel| json!({ "guild_id": guild, "channel_id": channel, "self_mute": false, "self_deaf": true });
+    new.say(&json!({ "op": 4, "d": state(Some(CHANNEL)) })).await;
+    let told = new.until("its state", |heard| heard["t"] == "VOICE_STATE_UPDATE").await;
+    assert_eq!(told["d"]["channel_id"], CHANNEL);
+    new.until("the server", |heard| heard["t"] == "VOICE_SERVER_UPDATE").await;
+
+    // The old process cleans up. Discord answers the request for members after anything that this has caused.
+    old.say(&json!({ "op": 4, "d": state(None) })).await;
+    old.close().await;
+    let ask = json!({ "guild_id": guild, "user_ids": "7", "presences": true });
+    new.say(&json!({ "op": 8, "d": ask })).await;
+    new.until("the answer", |heard| heard["t"] == "GUILD_MEMBERS_CHUNK").await;
+    assert_eq!(channels(&discord), 1);
+}
+
 /// Joins a voice channel, and waits until Discord has said where to connect. Returns the guild.
 async fn join(bot: &mut Process) -> String {
     let guild = bot.guilds.first().expect("it has some").clone();

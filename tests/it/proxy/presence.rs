@@ -1,0 +1,73 @@
+//! Tests which presence Discord shows for the bot.
+
+use apolo::config::{Config, Presence};
+use serde_json::{Value, json};
+
+use super::{Beside, client::Process, scripted::Scripted, until};
+
+async fn start() -> (Scripted, Beside) {
+    let mut discord = Scripted::start().await;
+    let mut config = Config::default();
+    config.presence = Some(Presence::parse("idle").expect("a presence"));
+    let beside = discord.node(config).await;
+    discord.ready(&[7]).await;
+    discord.introduce(7, &[]);
+    (discord, beside)
+}
+
+/// Starts a process that identifies as discord.js does if the bot has set no presence.
+async fn process(beside: &Beside) -> Process {
+    let mut bot = beside.connect().await;
+    let empty = json!({ "activities": [], "afk": false, "since": null, "status": "online" });
+    bot.identify_with("@discordjs/ws 1.2.3", empty).await;
+    bot.ready().await;
+    bot
+}
+
+async fn set(bot: &mut Process, status: Value) {
+    bot.say(&json!({ "op": 3, "d": { "status": status } })).await;
+}
+
+/// Waits until Discord has been sent this many presences, and checks them.
+async fn assert_shown(discord: &Scripted, expected: &[&str]) {
+    until("the presence", || discord.heard(3).len() >= expected.len()).await;
+    let shown: Vec<_> = discord.heard(3).into_iter().map(|mut it| it["status"].take()).collect();
+    assert_eq!(shown, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_without_a_presence_has_that_of_the_node() {
+    let (discord, beside) = start().await;
+    let mut first = process(&beside).await;
+    set(&mut first, json!("dnd")).await;
+    assert_shown(&discord, &["dnd"]).await;
+    first.close().await;
+
+    let mut second = process(&beside).await;
+    assert_shown(&discord, &["dnd", "idle"]).await;
+
+    set(&mut second, Value::Null).await;
+    assert_shown(&discord, &["dnd", "idle", "online"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_presence_outlasts_a_resume_a_new_session_and_a_restart_of_the_node() {
+    let (mut discord, beside) = start().await;
+    let mut bot = process(&beside).await;
+    set(&mut bot, json!("dnd")).await;
+    assert_shown(&discord, &["dnd"]).await;
+
+    let mut bot = bot.resume(&beside).await;
+    discord.end_session();
+    discord.ready(&[7]).await;
+    discord.introduce(7, &[]);
+    assert_shown(&discord, &["dnd", "dnd"]).await;
+
+    // Discord keeps the presence of a session that is resumed, so nothing must overwrite it.
+    let (beside, ()) = tokio::join!(beside.restart(), async { while bot.hear().await.is_ok() {} });
+    let mut bot = process(&beside).await;
+    discord.dispatch("TYPING_START", &json!({}));
+    bot.until("an event", |heard| heard["t"] == "TYPING_START").await;
+    set(&mut bot, json!("invisible")).await;
+    assert_shown(&discord, &["dnd", "dnd", "invisible"]).await;
+}
