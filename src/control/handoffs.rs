@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::lease::Moment;
 use crate::model::{Epoch, NodeId, ShardId, ShardStatus};
-use crate::placement::{self, LeaderObservations};
+use crate::placement::{self, LeaderObservations, NodeGroups};
 use crate::state::{ShardMove, State};
 
 /// How long a node that could not connect one of its shards gets no shards that work elsewhere.
@@ -27,13 +27,19 @@ impl Handoffs {
     }
 
     /// The handoffs that are due.
-    pub(super) fn plan(&mut self, now: Moment, state: &State) -> Vec<ShardMove> {
+    pub(super) fn plan(
+        &mut self,
+        now: Moment,
+        state: &State,
+        groups: BTreeMap<NodeId, NodeGroups>,
+    ) -> Vec<ShardMove> {
         self.look(now, state);
         let span = |since: &Moment| now.since(*since);
         let mut seen = LeaderObservations {
             since_handoffs: span(&self.last),
             disconnected: self.disconnected.iter().map(|(id, (_, at))| (*id, span(at))).collect(),
             avoid: self.troubled.keys().copied().collect(),
+            groups,
         };
         for node in placement::troubled(state, &seen) {
             self.troubled.insert(node, now);

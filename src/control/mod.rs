@@ -35,7 +35,7 @@ pub use reports::report_pause;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
@@ -44,7 +44,7 @@ use tracing::{debug, info};
 use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
 use crate::lease::{LeaderTerm, OwnLease};
 use crate::model::{BootEpoch, NodeId};
-use crate::placement;
+use crate::placement::{self, NodeGroups};
 use crate::raft::{Leadership, Proposer, RaftHandle};
 use crate::state::{Command, NodeLoss, NodePresence, ShardReport, State};
 use crate::transport::Transport;
@@ -81,6 +81,8 @@ pub struct LeaderLoop {
     membership: MembershipChanges,
     first_shards: FirstShards,
     handoffs: Handoffs,
+    /// What the nodes say about their consumer groups.
+    groups: watch::Sender<BTreeMap<NodeId, NodeGroups>>,
     /// The nodes as last seen in this term: boot epoch, number of losses, presence.
     nodes: BTreeMap<NodeId, (BootEpoch, u32, NodePresence)>,
 }
@@ -128,6 +130,7 @@ impl LeaderLoop {
             me: raft.id(),
             first_shards: FirstShards::default(),
             handoffs: Handoffs::new(lease.clock().now()),
+            groups: watch::Sender::default(),
             lease_server,
             permit_issuer: PermitIssuer::new(asks, options.spawn_delay),
             membership: MembershipChanges::new(raft.clone(), lease.clone(), options.voters),
@@ -139,6 +142,11 @@ impl LeaderLoop {
             nodes: BTreeMap::new(),
         };
         (control, handles)
+    }
+
+    /// The channel for what the nodes say about their consumer groups.
+    pub(crate) fn groups(&self) -> watch::Sender<BTreeMap<NodeId, NodeGroups>> {
+        self.groups.clone()
     }
 
     /// Runs until `stop`. After that, this node renews no leases.
@@ -236,8 +244,9 @@ impl LeaderLoop {
             return proposer.propose(Command::Assign(moves)).await.map(drop);
         }
 
-        // 5. Move shards from nodes that drain, or own too many.
-        let moves = self.handoffs.plan(now, state);
+        // 5. Move shards from nodes that drain, lack a consumer group, or own too many.
+        let groups = self.groups.borrow().clone();
+        let moves = self.handoffs.plan(now, state, groups);
         if !moves.is_empty() {
             info!(shards = moves.len(), "moving shards between nodes");
             return proposer.propose(Command::HandOff(moves)).await.map(drop);

@@ -24,6 +24,7 @@ use super::{
     consumers::{self, BotPort},
     discord::DiscordApi,
     endpoint::ConsumerEndpoint,
+    groups::{self, OwnGroups},
     jobs::JobsApi,
     kv,
     local_shards::LocalShards,
@@ -91,6 +92,7 @@ impl Parts {
         };
         let (control, handles) =
             LeaderLoop::new(raft.clone(), member.lease.clone(), Some(&member.transport), options);
+        let heard_groups = control.groups();
         // Must run before anything else, because a leader without this loop would grant and plan nothing.
         let control = self.threads.spawn(control.run(stop.rest.clone()));
         let settled = tokio::select! {
@@ -122,6 +124,8 @@ impl Parts {
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
         self.show(view, &member);
         self.let_bots_in(&member, bot_token, (&registry, &ipc, &jobs));
+        let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
+        let keeping = join(keeping, asking).map(drop);
         let upkeep = self.background(&member, keeping, &stop.rest);
         let pod = self.pod();
         Ok(Node {
@@ -261,7 +265,12 @@ impl Parts {
         let shown = Arc::downgrade(&self.startup_status);
         let look =
             move || shown.upgrade().map(|startup_status| startup_status.look()).unwrap_or_default();
-        peer_status::serve(&member.transport, registry, look);
+        peer_status::serve(&member.transport, registry, self.own_groups(), look);
+    }
+
+    fn own_groups(&self) -> OwnGroups {
+        let of_port = self.bot_port.as_ref().map(|port| &port.consumers);
+        OwnGroups(of_port.or_else(|| self.endpoint.as_ref().map(|it| &it.consumers)).cloned())
     }
 
     /// Lets bots connect, through apolo's own protocol and through Discord's.

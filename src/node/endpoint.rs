@@ -16,7 +16,7 @@ use crate::proxy::{Hub, Server};
 pub(super) struct ConsumerEndpoint {
     pub(super) address: SocketAddr,
     pub(super) server: Server,
-    consumers: Consumers,
+    pub(super) consumers: Consumers,
 }
 
 /// Opens the port if the node has consumers and an address for it. If several nodes run on one machine, they have the

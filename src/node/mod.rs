@@ -29,6 +29,7 @@ mod enrol;
 mod entry;
 mod error;
 mod gauges;
+mod groups;
 mod guilds;
 mod handoff;
 mod identity;

@@ -18,9 +18,11 @@ use tokio::{
 };
 use tracing::info;
 
+use super::groups::OwnGroups;
 use crate::agent::ShardRegistry;
 use crate::api::ShardRow;
 use crate::model::{LogIndex, NodeId, ShardId};
+use crate::placement::NodeGroups;
 use crate::state::{NodePresence, State};
 use crate::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
 
@@ -49,6 +51,8 @@ enum StatusRequest {
     },
     /// Asks the node to restart these shards, if it runs them.
     Respawn(Vec<ShardId>),
+    /// Asks for the node's consumer groups. Older nodes refuse this.
+    Groups,
 }
 
 /// The answer to a request.
@@ -56,6 +60,7 @@ enum StatusRequest {
 enum StatusAnswer {
     How(Box<StatusPage>),
     Respawned(u32),
+    Groups(NodeGroups),
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -134,7 +139,7 @@ impl PeerStatus {
         answers
     }
 
-    fn others(&self, state: &State) -> Vec<NodeId> {
+    pub(super) fn others(&self, state: &State) -> Vec<NodeId> {
         let present =
             state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
         present.map(|(id, _)| *id).filter(|id| *id != self.me).collect()
@@ -173,7 +178,15 @@ impl PeerStatus {
     pub(super) async fn respawn(&self, node: NodeId, shards: Vec<ShardId>) -> Option<u32> {
         match self.request(node, &StatusRequest::Respawn(shards), ORDER_WITHIN).await? {
             StatusAnswer::Respawned(count) => Some(count),
-            StatusAnswer::How(_) => None,
+            _ => None,
+        }
+    }
+
+    /// Asks `node` for its consumer groups.
+    pub(super) async fn groups(&self, node: NodeId) -> Option<NodeGroups> {
+        match self.request(node, &StatusRequest::Groups, ORDER_WITHIN).await? {
+            StatusAnswer::Groups(groups) => Some(groups),
+            _ => None,
         }
     }
 
@@ -193,10 +206,12 @@ impl PeerStatus {
 pub(super) fn serve(
     transport: &Transport,
     registry: ShardRegistry,
+    groups: OwnGroups,
     look: impl Fn() -> OwnStatus + Send + Sync + 'static,
 ) {
     let answer = move |ask| match ask {
         StatusRequest::How { from } => StatusAnswer::How(Box::new(page(look(), from))),
+        StatusRequest::Groups => StatusAnswer::Groups(groups.now()),
         StatusRequest::Respawn(shards) => {
             let count = shards.iter().filter(|shard| registry.respawn(**shard)).count();
             info!(shards = count, "restarting shards, as another node requested");

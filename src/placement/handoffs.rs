@@ -1,12 +1,13 @@
 //! Decides which shards are handed off to another node: those of nodes that are being drained, those that their node
-//! can't connect, and those of nodes with too many. They are planned in this order, and each shard for one reason only.
+//! can't connect, those of nodes that lack a consumer group, and those of nodes with too many. They are planned in this
+//! order, and each shard for one reason only.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use super::{MOVES_MAX, balance::balance, load::Load, nodes};
+use super::{MOVES_MAX, NodeGroups, balance::balance, groups, load::Load, nodes};
 use crate::model::{NodeId, ShardId, ShardStatus};
 use crate::state::{Drain, NodeRecord, Shard, ShardMove, State};
 
@@ -32,6 +33,8 @@ pub struct LeaderObservations {
     pub disconnected: BTreeMap<ShardId, Duration>,
     /// The nodes that were [`troubled`] recently. They get no healthy shards, which might lose their connection there.
     pub avoid: BTreeSet<NodeId>,
+    /// The consumer groups of the nodes that have reported them.
+    pub groups: BTreeMap<NodeId, NodeGroups>,
 }
 
 /// The nodes that can't connect one of their shards, while most shards of other nodes are connected.
@@ -46,11 +49,14 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
     let takers = nodes(state, NodeRecord::takes_shards);
     let under_way = state.shards().values().filter(|shard| shard.handoff().is_some()).count();
 
-    let mut moves = drains(state, seen, &takers);
+    let lacking = groups::lacking(&seen.groups, &takers);
+    let avoid = &seen.avoid | &lacking;
+    let mut moves = drains(state, &avoid, &takers);
     let stuck = stuck(state, seen);
     let troubled = stuck.iter().map(|(_, node)| *node);
-    let avoided: BTreeSet<NodeId> = seen.avoid.iter().copied().chain(troubled).collect();
-    let sound: Vec<NodeId> = takers.into_iter().filter(|node| !avoided.contains(node)).collect();
+    let avoided: BTreeSet<NodeId> = avoid.into_iter().chain(troubled).collect();
+    let sound: Vec<NodeId> =
+        takers.iter().copied().filter(|node| !avoided.contains(node)).collect();
     let room = HANDOFFS_MAX.saturating_sub(under_way + moves.len());
     let mut load = Load::of(state, &sound);
     for step in &moves {
@@ -61,6 +67,9 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
         Some(ShardMove { shard: id, from, to: load.give()? })
     });
     moves.extend(elsewhere);
+    if moves.is_empty() {
+        moves = groups::moves(state, &seen.groups, (&takers, &avoided), room);
+    }
     if moves.is_empty() && seen.since_handoffs >= COOL_DOWN {
         moves = balance(state, load, room);
     }
@@ -68,9 +77,8 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
 }
 
 /// Moves all shards of nodes that are being drained. If no other node accepts shards, they stay.
-fn drains(state: &State, seen: &LeaderObservations, takers: &[NodeId]) -> Vec<ShardMove> {
-    let sound: Vec<NodeId> =
-        takers.iter().copied().filter(|node| !seen.avoid.contains(node)).collect();
+fn drains(state: &State, avoid: &BTreeSet<NodeId>, takers: &[NodeId]) -> Vec<ShardMove> {
+    let sound: Vec<NodeId> = takers.iter().copied().filter(|node| !avoid.contains(node)).collect();
     let mut load = Load::of(state, if sound.is_empty() { takers } else { &sound });
     let emptied =
         |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.drain != Drain::No);

@@ -8,16 +8,19 @@
 //! - Every shard without an owner gets one, as long as a node is present ([`assign`], [`on_loss`]).
 //! - Nodes get equally many shards. A shard that is being handed off counts for its next owner.
 //! - Healthy shards move rarely, and never back and forth (`handoffs`).
+//! - A node that lacks a required consumer group hands its shards to nodes that have it, and gets no others (`groups`).
 //!
 //! The number of shards that a node should run is not a limit. If a node has more, this is shown ([`over_target`]), but
 //! no shard is left without an owner.
 
 mod balance;
+mod groups;
 mod handoffs;
 mod load;
 #[cfg(test)]
 mod tests;
 
+pub use groups::{ABSENT_MAX, NodeGroups};
 pub use handoffs::{COOL_DOWN, HANDOFFS_MAX, LeaderObservations, STUCK_AFTER, handoffs, troubled};
 
 use std::collections::BTreeSet;

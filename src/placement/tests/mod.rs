@@ -1,6 +1,7 @@
 //! Tests of the planner's promises, with single cases and with random ones.
 
 mod assign;
+mod groups;
 mod handoffs;
 mod random;
 

@@ -10,6 +10,7 @@ mod members;
 mod moves;
 mod node;
 mod pair;
+mod placement;
 mod processes;
 mod restarts;
 mod trial;
