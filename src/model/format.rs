@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// down again, because the log already contains entries in the newer one.
 ///
 /// Format 5 includes everything up to the restore of a backup. Format 6 adds the format itself, and
-/// [`Command::RaiseFormat`]. Format 7 adds the job queue.
+/// [`Command::RaiseFormat`]. Format 7 adds the job queue, and format 8 the claims of the bot's processes.
 ///
 /// [`Command::RaiseFormat`]: crate::state::Command::RaiseFormat
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
@@ -21,9 +21,11 @@ impl Format {
     /// The format of a new cluster, and of a node that does not report any.
     pub const MIN: Self = Self(5);
     /// The newest format that this version can read.
-    pub const MAX: Self = Self::JOBS;
+    pub const MAX: Self = Self::CLAIMS;
     /// The first format with a job queue.
     pub const JOBS: Self = Self(7);
+    /// The first format with claims, which the cluster's gateway needs.
+    pub const CLAIMS: Self = Self(8);
 }
 
 impl Default for Format {

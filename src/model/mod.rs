@@ -5,6 +5,7 @@
 mod address;
 #[cfg(test)]
 mod allocations;
+mod bot_shard;
 mod clock;
 mod disk;
 mod epoch;
@@ -24,6 +25,7 @@ mod time;
 pub use address::{canonical, without_ipv6};
 #[cfg(test)]
 pub(crate) use allocations::assert_budget;
+pub use bot_shard::{BOT_SHARDS_MAX, BotShard};
 pub use clock::{Ahead, CLOCK_OFF_MIN, SeenClock, WrongClock};
 pub use disk::DiskSpace;
 pub use epoch::Epoch;

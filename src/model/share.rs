@@ -59,7 +59,7 @@ impl ShardShare {
     }
 }
 
-const fn greatest_divisor(mut a: u32, mut b: u32) -> u32 {
+pub(super) const fn greatest_divisor(mut a: u32, mut b: u32) -> u32 {
     while b != 0 {
         (a, b) = (b, a % b);
     }

@@ -46,7 +46,7 @@ fn counts(state: &State, load: &mut Load, room: usize) -> Vec<ShardMove> {
     let average = average_guilds(state);
     let mut movable: BTreeMap<NodeId, Vec<(bool, i128, Candidate)>> = BTreeMap::new();
     for (id, shard) in state.shards() {
-        if let Some(node) = movable_from(shard, load) {
+        if let Some(node) = movable_from(state, *id, load) {
             // Connected shards move first, because a shard that waits to identify would lose its turn. Among them,
             // shards of average size come first, because that leaves the guilds evenly distributed.
             let off = (guilds(shard) - average).abs();
@@ -126,7 +126,7 @@ impl GuildBalance {
             shard.health().ready_at?;
             node_load.shards += 1;
             node_load.guilds += guilds(shard);
-            if is_ready(shard) && movable_from(shard, load).is_some() {
+            if is_ready(shard) && movable_from(state, *id, load).is_some() {
                 node_load.movable.push(Candidate::new(*id, shard));
             }
         }
@@ -215,7 +215,14 @@ impl GuildBalance {
 /// A shard that is reconnecting stays where it is, unless it must identify, which it can do anywhere. It may have been
 /// moved here only just now. And if Discord is down for all shards, it would only start again elsewhere, and would no
 /// longer be recognised there as one that has lost its connection.
-fn movable_from(shard: &Shard, load: &Load) -> Option<NodeId> {
+///
+/// A shard with a long backlog stays too, because it would lose the events that Discord can't repeat.
+fn movable_from(state: &State, id: ShardId, load: &Load) -> Option<NodeId> {
+    let is_behind = state
+        .backlog_notes()
+        .get(&id)
+        .is_some_and(|it| it.behind.iter().any(|(_, lost)| *lost > 0));
+    let shard = state.shards().get(&id).filter(|_| !is_behind)?;
     let owner = shard.assignment()?.node;
     let waits_to_identify = shard.session().is_none() && shard.health().status != ShardStatus::Dead;
     let movable = shard.handoff().is_none() && (is_ready(shard) || waits_to_identify);

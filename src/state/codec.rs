@@ -123,11 +123,39 @@ pub fn take_state(bytes: Vec<u8>) -> Result<State, CodecError> {
 /// What a state of an older version lacks at its end. All of it is empty, which a byte 0 says, but for the format.
 const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     /// The nodes that are gone, the tokens, the guild counts, the key-value data with a restore under way, the format,
-    /// the jobs, and the session numbers that may have been used.
-    const END: [u8; 21] =
-        [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, Format::MIN.0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    /// the jobs, the session numbers that may have been used, the claims, and the notes about backlogs.
+    const END: [u8; 27] = [
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        Format::MIN.0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+    ];
     let has = match version {
-        7 => END.len(),
+        8 => END.len(),
+        7 => 21,
         6 => 12,
         5 => 11,
         4 => 9,

@@ -9,6 +9,7 @@ use crate::model::{
 
 use super::{
     ClusterConfig, GuildCountReport, IdentifyPurpose, NewToken, TokenUse,
+    claims::ClaimCommand,
     jobs::{JobBatch, JobOutcome},
     kv::{KvBatch, KvOutcome, Restore, RestoreRefusal, Restored},
 };
@@ -166,6 +167,8 @@ pub enum Command {
     RaiseFormat(Format),
     /// Changes of the job queue. Not read before [`Format::JOBS`].
     Jobs(JobBatch),
+    /// A change of which process has a bot shard. Not read before [`Format::CLAIMS`].
+    Claims(ClaimCommand),
 }
 
 /// Identifies a period in a node's life, which ends when the node is lost or restarts.
@@ -328,6 +331,9 @@ pub enum CommandRefusal {
     /// A step of a restore was refused.
     #[error("{0}")]
     Restore(#[from] RestoreRefusal),
+    /// Too many processes of the bot wait for a bot shard.
+    #[error("{0} processes of the bot are already waiting")]
+    WaitingMany(usize),
 }
 
 impl Command {
@@ -360,7 +366,12 @@ impl Command {
     /// The format that a cluster must have before this command is proposed.
     #[must_use]
     pub const fn format(&self) -> Format {
-        if matches!(self, Self::Jobs(_)) { Format::JOBS } else { Format::MIN }
+        #[expect(clippy::wildcard_enum_match_arm, reason = "every format has the others")]
+        match self {
+            Self::Jobs(_) => Format::JOBS,
+            Self::Claims(_) => Format::CLAIMS,
+            _ => Format::MIN,
+        }
     }
 
     /// The command with the leader's logical time, in milliseconds, where it carries one.
@@ -413,6 +424,7 @@ impl Command {
             Self::Restore(_) => "restore",
             Self::RaiseFormat(_) => "raise_format",
             Self::Jobs(_) => "jobs",
+            Self::Claims(_) => "claims",
         }
     }
 }

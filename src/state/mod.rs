@@ -8,6 +8,7 @@
 //! - A shard's (epoch, session number, sequence) only grows.
 //! - A command from a former owner changes nothing.
 //! - A shard leaves its owner only if the owner releases it or is lost. A lost node owns nothing.
+//! - A bot shard has at most one process (`claims`).
 //! - No identify permit is granted against a bucket's limit, the daily limit or a halt.
 //!
 //! This folder does not plan. The leader chooses a shard's owner, and [`Command::Assign`] records the choice.
@@ -15,6 +16,7 @@
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must be looked at everywhere")]
 
 mod batches;
+pub mod claims;
 mod cluster_config;
 mod codec;
 mod command;
@@ -45,7 +47,10 @@ pub use node::{Drain, NodePresence, NodeRecord};
 pub use shard::{Assignment, Shard};
 pub use tokens::{Invitation, NewToken, TOKEN_LIFETIME_MAX, TokenUse};
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +58,7 @@ use crate::model::{
     ClusterId, Epoch, Format, LogIndex, NodeId, SessionNumber, ShardId, ShardTotal, SystemHealth,
     TokenId, system_health,
 };
+use claims::{BacklogNote, Claims};
 use jobs::{JobBatch, JobOutcome, JobsState};
 use kv::KvState;
 use shared::CopyOnWrite;
@@ -87,6 +93,10 @@ pub struct State {
     /// No shard may use a session number up to this one again: a shard that a reshard has removed, or a node that a
     /// recovery has forgotten, may have used it. Version 6 does not have this field.
     sessions_before: SessionNumber,
+    /// Not part of version 7. Shared between copies, so that readers see at once whether it has changed.
+    claims: Arc<Claims>,
+    /// Not part of version 7.
+    backlog_notes: CopyOnWrite<BTreeMap<ShardId, BacklogNote>>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -218,6 +228,8 @@ impl State {
             format: self.format,
             jobs: JobsState::default(),
             sessions_before: self.sessions_before,
+            claims: Arc::clone(&self.claims),
+            backlog_notes: self.backlog_notes.clone(),
         }
     }
 
@@ -341,6 +353,7 @@ impl State {
                 Some(sent) if self.is_gone(sent.node) => Outcome::Refused(CommandRefusal::Unknown),
                 _ => Outcome::Jobs(self.apply_jobs(batch)),
             },
+            Command::Claims(command) => self.apply_claims(index, command),
         }
     }
 
@@ -403,6 +416,7 @@ impl State {
         }
         // With another total, guilds belong to other shards.
         self.guild_counts.clear();
+        self.backlog_notes.clear();
         self.jobs.forget_events();
         self.cluster_config = Some(cluster_config);
         Outcome::Applied

@@ -60,6 +60,7 @@ impl State {
             shard.assign(Assignment { node: id, epoch });
             shard.owner_started();
         }
+        self.lose_connections(id);
         Outcome::Applied
     }
 
@@ -104,6 +105,7 @@ impl State {
             }
         }
         self.forget_hand_offs_to(loss.node);
+        self.lose_connections(loss.node);
         Outcome::Applied
     }
 
@@ -188,6 +190,7 @@ impl State {
         self.gone.push(id);
         self.kv.forget(id);
         self.jobs.forget(id);
+        self.lose_connections(id);
         let beyond = self.gone.len().saturating_sub(GONE_MAX);
         self.gone.drain(..beyond);
     }

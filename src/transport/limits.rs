@@ -89,12 +89,17 @@ pub const MESSAGE_STREAMS_MAX: usize = 96;
 /// How many bulk streams (snapshots, peer status and guilds) one side may have open at once on a connection.
 pub const BULK_STREAMS_MAX: usize = 8;
 
+/// How many streams of the relay one side may have open at once on a connection: one of each protocol, and their
+/// successors.
+pub const RELAY_STREAMS_MAX: usize = 4;
+
 /// How many streams QUIC lets a peer open: the sum of the above, and one for the hello. Messages count twice: the
 /// sender regards a stream as closed slightly before QUIC does, and the next message must not take a control stream's
 /// room.
 #[expect(clippy::cast_possible_truncation, reason = "a small constant")]
 pub(super) const STREAMS_MAX: u32 =
-    (CONTROL_STREAMS_MAX + 2 * MESSAGE_STREAMS_MAX + BULK_STREAMS_MAX) as u32 + 1;
+    (CONTROL_STREAMS_MAX + 2 * MESSAGE_STREAMS_MAX + BULK_STREAMS_MAX + RELAY_STREAMS_MAX) as u32
+        + 1;
 
 /// How many bytes a peer may send on one stream before they are read: a quarter of a frame. That allows 250 MB/s at a
 /// round trip of 1 ms.

@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     Protocol,
-    limits::{BULK_STREAMS_MAX, CONTROL_STREAMS_MAX, MESSAGE_STREAMS_MAX},
+    limits::{BULK_STREAMS_MAX, CONTROL_STREAMS_MAX, MESSAGE_STREAMS_MAX, RELAY_STREAMS_MAX},
     protocol::Class,
 };
 
@@ -19,6 +19,7 @@ pub(super) struct StreamPlaces {
     control: Arc<Semaphore>,
     messages: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
+    relay: Arc<Semaphore>,
 }
 
 impl StreamPlaces {
@@ -27,6 +28,7 @@ impl StreamPlaces {
             control: Arc::new(Semaphore::new(CONTROL_STREAMS_MAX)),
             messages: Arc::new(Semaphore::new(MESSAGE_STREAMS_MAX)),
             bulk: Arc::new(Semaphore::new(BULK_STREAMS_MAX)),
+            relay: Arc::new(Semaphore::new(RELAY_STREAMS_MAX)),
         }
     }
 
@@ -35,6 +37,7 @@ impl StreamPlaces {
             Class::Control => self.control.clone(),
             Class::Messages => self.messages.clone(),
             Class::Bulk => self.bulk.clone(),
+            Class::Relay => self.relay.clone(),
         }
     }
 }

@@ -35,6 +35,10 @@ pub enum Protocol {
     Guilds = 11,
     /// The bot's messages between nodes, many on one stream.
     IpcShared = 12,
+    /// Events for the bot's processes at other nodes, their acknowledgements, and their commands.
+    Relay = 13,
+    /// Guilds and members for the bot's processes at other nodes.
+    RelayGuilds = 14,
 }
 
 /// Streams of one class share a limit, and don't count towards that of another class.
@@ -43,11 +47,12 @@ pub(super) enum Class {
     Control,
     Messages,
     Bulk,
+    Relay,
 }
 
 impl Protocol {
     /// Every protocol, in the order of its number.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::Raft,
         Self::Lease,
         Self::Permit,
@@ -60,6 +65,8 @@ impl Protocol {
         Self::Neighbour,
         Self::Guilds,
         Self::IpcShared,
+        Self::Relay,
+        Self::RelayGuilds,
     ];
 
     /// The protocol's label in metrics and log lines.
@@ -78,6 +85,8 @@ impl Protocol {
             Self::Neighbour => "neighbour",
             Self::Guilds => "guilds",
             Self::IpcShared => "ipc_shared",
+            Self::Relay => "relay",
+            Self::RelayGuilds => "relay_guilds",
         }
     }
 
@@ -96,7 +105,9 @@ impl Protocol {
             | Self::AdminRequest
             | Self::Neighbour
             | Self::Guilds
-            | Self::IpcShared => limits::FRAME_MAX,
+            | Self::IpcShared
+            | Self::Relay
+            | Self::RelayGuilds => limits::FRAME_MAX,
         }
     }
 
@@ -106,8 +117,8 @@ impl Protocol {
             Self::Raft => 10,
             Self::Lease | Self::Permit | Self::Propose => 9,
             Self::Join | Self::AdminRequest | Self::Sign => 5,
-            Self::Ipc | Self::IpcShared => 0,
-            Self::Neighbour => -5,
+            Self::Ipc | Self::IpcShared | Self::Relay => 0,
+            Self::Neighbour | Self::RelayGuilds => -5,
             Self::Snapshot => -10,
             Self::Guilds => -15,
         }
@@ -124,6 +135,7 @@ impl Protocol {
             | Self::Sign => Class::Control,
             Self::Ipc | Self::IpcShared => Class::Messages,
             Self::Snapshot | Self::Neighbour | Self::Guilds => Class::Bulk,
+            Self::Relay | Self::RelayGuilds => Class::Relay,
         }
     }
 
@@ -157,6 +169,8 @@ pub const fn allowed(role: CertificateRole, protocol: Protocol) -> bool {
                 | Protocol::Neighbour
                 | Protocol::Guilds
                 | Protocol::IpcShared
+                | Protocol::Relay
+                | Protocol::RelayGuilds
         ) | (CertificateRole::Joiner, Protocol::Join)
     )
 }
@@ -166,7 +180,7 @@ mod tests {
     use super::*;
 
     /// The whole table, written out, so that each new role or protocol needs a decision here.
-    const TABLE: [(CertificateRole, Protocol, bool); 24] = [
+    const TABLE: [(CertificateRole, Protocol, bool); 28] = [
         (CertificateRole::Server, Protocol::Raft, true),
         (CertificateRole::Server, Protocol::Lease, true),
         (CertificateRole::Server, Protocol::Permit, true),
@@ -179,6 +193,8 @@ mod tests {
         (CertificateRole::Server, Protocol::Neighbour, true),
         (CertificateRole::Server, Protocol::Guilds, true),
         (CertificateRole::Server, Protocol::IpcShared, true),
+        (CertificateRole::Server, Protocol::Relay, true),
+        (CertificateRole::Server, Protocol::RelayGuilds, true),
         (CertificateRole::Joiner, Protocol::Raft, false),
         (CertificateRole::Joiner, Protocol::Lease, false),
         (CertificateRole::Joiner, Protocol::Permit, false),
@@ -191,6 +207,8 @@ mod tests {
         (CertificateRole::Joiner, Protocol::Neighbour, false),
         (CertificateRole::Joiner, Protocol::Guilds, false),
         (CertificateRole::Joiner, Protocol::IpcShared, false),
+        (CertificateRole::Joiner, Protocol::Relay, false),
+        (CertificateRole::Joiner, Protocol::RelayGuilds, false),
     ];
 
     #[test]
@@ -217,6 +235,6 @@ mod tests {
         }
         assert_eq!(Protocol::from_byte(HELLO), None);
         let numbers = Protocol::ALL.map(|protocol| protocol as u8);
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
     }
 }
