@@ -66,6 +66,7 @@ pub mod store;
 pub mod transport;
 
 // Services: connections to Discord, and the features for bots.
+mod backlog;
 #[doc(hidden)]
 pub mod backup;
 mod batcher;

@@ -67,6 +67,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::backlog::Backlogs;
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{self, Commands, FatalClose, Intents, Permits, ResumePoint, Supervisor};
 use crate::guilds::{GuildCopy, GuildReader, Guilds};
@@ -74,9 +75,7 @@ use crate::ipc::Ipc;
 use crate::jobs::Jobs;
 use crate::kv::Kv;
 use crate::lease::{Fence, OwnLease};
-use crate::model::{
-    BootEpoch, Epoch, NodeId, Sequence, SessionNumber, ShardId, ShardTotal, UnixMillis,
-};
+use crate::model::{BootEpoch, Epoch, NodeId, SessionNumber, ShardId, ShardTotal, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::state::{Shard, ShardReport, State};
 use crate::transport::Transport;
@@ -183,6 +182,8 @@ pub struct Agent {
     token: TokenStanding,
     /// Exchanges copies of guilds with other nodes.
     copies: Option<Copies>,
+    /// Keep the shards' events for processes on the cluster's gateway.
+    backlogs: Option<Backlogs>,
 }
 
 impl Agent {
@@ -210,6 +211,7 @@ impl Agent {
             report_early: Arc::default(),
             silence: Silence::default(),
             token: TokenStanding::default(),
+            backlogs: None,
         }
     }
 
@@ -217,6 +219,11 @@ impl Agent {
     #[must_use]
     pub fn with_token(self, token: TokenStanding) -> Self {
         Self { token, ..self }
+    }
+
+    /// Gives each shard a backlog.
+    pub(crate) fn with_backlogs(self, backlogs: Option<Backlogs>) -> Self {
+        Self { backlogs, ..self }
     }
 
     /// Runs until `stop`. Then it lets handlers finish, commits their progress, and closes every connection in a way
@@ -367,8 +374,8 @@ impl Agent {
         let guilds = self.copy_of(shard, held);
         let commands = handles.commands.clone();
         let shared = self.shared(owned, commands, fence.clone(), stop.clone(), guilds.reader());
-        let resumes = held.session().is_some();
-        let resumed = resumes.then_some(checkpoint.session);
+        let resumed = held.session().map(|_| checkpoint.session);
+        let after = resumed.map(|_| checkpoint).unwrap_or_default();
         let live_counts = LiveGuildCounts::inherit(state.guild_counts().get(&shard), resumed);
         let uncommitted: Arc<Mutex<UncommittedGuildCounts>> = Arc::default();
         let progress = Arc::new(Mutex::new(Progress::at(checkpoint, live_counts.totals())));
@@ -378,8 +385,9 @@ impl Agent {
             log: Arc::new(RaftSessionLog { raft: self.raft.clone(), shard, epoch }),
             progress: Arc::clone(&progress),
             report_early: Arc::clone(&self.report_early),
-            session: if resumes { checkpoint.session } else { SessionNumber::default() },
-            handled: if resumes { checkpoint.sequence } else { Sequence::default() },
+            session: after.session,
+            handled: after.sequence,
+            backlog: self.backlogs.as_ref().map(|it| it.open((shard, shared.total), epoch, after)),
             unreported: held.health().last_check.is_none(),
             live_counts,
             uncommitted: Arc::clone(&uncommitted),

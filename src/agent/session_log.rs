@@ -9,7 +9,10 @@ use tracing::warn;
 use super::deliver::SessionLog;
 use crate::model::{Epoch, Session, SessionNumber, ShardId};
 use crate::raft::RaftHandle;
-use crate::state::{Command, Outcome};
+use crate::state::{
+    Command, Outcome,
+    claims::{BacklogNote, ClaimCommand},
+};
 
 /// The wait between two attempts while the cluster has no leader. Events wait too, but heartbeats do not.
 const RETRY: Duration = Duration::from_millis(100);
@@ -66,6 +69,11 @@ impl SessionLog for RaftSessionLog {
         let command = Command::LoseSession { shard: self.shard, epoch: self.epoch, session };
         let gone = move |current: Option<Session>| current.is_none_or(|it| it.number != session);
         self.commit(command, move |log| log.current().is_some_and(gone)).boxed()
+    }
+
+    fn note_backlog(&self, note: Option<BacklogNote>) -> BoxFuture<'_, ()> {
+        let notes = ClaimCommand::NoteBacklogs(vec![(self.shard, self.epoch, note)]);
+        self.commit(Command::Claims(notes), |_| false).map(drop).boxed()
     }
 }
 

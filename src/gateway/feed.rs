@@ -11,7 +11,7 @@ use std::{
     future::poll_fn,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker, ready},
 };
@@ -60,6 +60,7 @@ impl Level {
 pub(crate) fn feed(limits: FeedLimits) -> (Intake, Feed) {
     let shared = Arc::new(FeedState {
         limits,
+        bytes_max: AtomicUsize::new(usize::MAX),
         queue: Mutex::default(),
         unread: AtomicBool::new(false),
         idle: AtomicBool::new(false),
@@ -96,6 +97,11 @@ impl Feed {
         let item = queue.pop()?;
         self.shared.taken(queue);
         Some(item)
+    }
+
+    /// Lowers the limit on bytes, or lifts that with `None`.
+    pub(crate) fn limit_bytes(&self, bytes: Option<usize>) {
+        self.shared.bytes_max.store(bytes.unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 
     /// How many items are waiting.
@@ -145,7 +151,7 @@ pub(crate) struct Intake(Arc<FeedSender>);
 
 impl Intake {
     pub(super) fn limits(&self) -> FeedLimits {
-        self.0.0.limits
+        self.0.0.limits()
     }
 
     /// How much is in the queue.
@@ -227,6 +233,8 @@ impl Drop for FeedSender {
 #[derive(Debug)]
 struct FeedState {
     limits: FeedLimits,
+    /// A lower limit on bytes that the receiver has set.
+    bytes_max: AtomicUsize,
     queue: Mutex<FeedQueue>,
     /// Whether the receiver is gone.
     unread: AtomicBool,
@@ -248,6 +256,11 @@ struct FeedQueue {
 }
 
 impl FeedState {
+    fn limits(&self) -> FeedLimits {
+        let bytes = self.limits.bytes.min(self.bytes_max.load(Ordering::Relaxed));
+        FeedLimits { bytes, ..self.limits }
+    }
+
     fn queue(&self) -> MutexGuard<'_, FeedQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -258,7 +271,7 @@ impl FeedState {
 
     /// Releases the queue after something was taken from it. Wakes a waiting sender if at least half is free.
     fn taken(&self, queue: MutexGuard<'_, FeedQueue>) {
-        let tell = queue.awaited && self.limits.is_low(queue.level());
+        let tell = queue.awaited && self.limits().is_low(queue.level());
         drop(queue);
         if tell {
             self.drained.notify_one();

@@ -40,6 +40,7 @@
 //! event changes what, and `apply` makes the change.
 
 mod apply;
+mod availability;
 mod cleanup;
 mod copy;
 mod file;
@@ -74,6 +75,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
+pub(crate) use availability::{Availability, availability, named_by_ready};
 pub use copy::GuildCopy;
 pub use filler::GuildFiller;
 pub use lend::{Feed, Followed, GuildRecords, Held, Snapshot};

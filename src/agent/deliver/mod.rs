@@ -7,6 +7,7 @@
 //! `dispatch`, and from there to `start`, which polls its handler. When the handler has finished, `settle` marks the
 //! event.
 
+mod backlog;
 mod handlers;
 mod introductions;
 mod points;
@@ -21,7 +22,7 @@ use std::{
 };
 
 use futures_util::{
-    future::BoxFuture,
+    future::{BoxFuture, join},
     stream::{FuturesUnordered, StreamExt as _},
 };
 use tokio::{
@@ -36,11 +37,12 @@ use super::{
     lanes::Lanes, live_guild_counts::LiveGuildCounts, outcome::Outcomes, progress::Progress,
     tracker::Tracker, uncommitted_guild_counts::UncommittedGuildCounts,
 };
+use crate::backlog::{BacklogFeed, BacklogLimits};
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, GatewayItem};
 use crate::guilds::GuildCopy;
 use crate::model::{Sequence, Session, SessionNumber};
-use crate::state::State;
+use crate::state::{State, claims::BacklogNote};
 
 use handlers::{FinishedHandler, HandlerWork, PendingEvent};
 use introductions::Introductions;
@@ -66,6 +68,9 @@ const WAITING_MAX: usize = 1_024;
 /// other events have to wait for it.
 const AHEAD_MAX: u64 = 2_048;
 
+/// The same while the bot uses the cluster's gateway, whose backlog holds the checkpoint back by as many events again.
+const AHEAD_WITH_BACKLOG_MAX: u64 = 2 * AHEAD_MAX;
+
 /// At this distance, the deliverer asks for an early report. On a busy node, the commit then still comes before
 /// delivery has to wait.
 const AHEAD_REPORT: u64 = AHEAD_MAX / 4;
@@ -83,6 +88,11 @@ pub(crate) trait SessionLog: Send + Sync {
     fn start_session(&self, session: Session) -> BoxFuture<'_, bool>;
     /// Returns when it is durable that the session is lost, or `false` if this node no longer owns the shard.
     fn lose_session(&self, session: SessionNumber) -> BoxFuture<'_, bool>;
+    /// Returns when it is durable which bot shards miss events, or when that can't be made durable.
+    fn note_backlog(&self, note: Option<BacklogNote>) -> BoxFuture<'_, ()> {
+        drop(note);
+        Box::pin(async {})
+    }
 }
 
 /// Delivers one shard's events.
@@ -127,6 +137,10 @@ pub(crate) struct Deliverer {
     waits_for_copy: bool,
     introductions: Introductions,
     points: PointRequests,
+    /// Keeps the events for processes on the cluster's gateway.
+    backlog: Option<BacklogFeed>,
+    /// Set while the backlog gets the events.
+    limits: Option<BacklogLimits>,
 }
 
 /// Delivery has ended because the node lost the shard or the right to run any.
@@ -152,16 +166,20 @@ pub(crate) struct DeliveryStart {
     pub(crate) uncommitted: Arc<Mutex<UncommittedGuildCounts>>,
     /// The node's copy of the shard's guilds.
     pub(crate) guilds: GuildCopy,
+    /// Keeps the events for processes on the cluster's gateway.
+    pub(crate) backlog: Option<BacklogFeed>,
 }
 
 impl Deliverer {
     /// Creates a deliverer, and starts a task that passes notices to the bot.
     pub(crate) fn new(start: DeliveryStart) -> Self {
-        let DeliveryStart { bot, shared, log, progress, report_early, .. } = start;
+        let DeliveryStart { bot, shared, log, progress, report_early, backlog, .. } = start;
         let DeliveryStart {
             session, handled, unreported, live_counts, uncommitted, guilds, ..
         } = start;
         let wanted = bot.events();
+        let has_backlog = shared.states.borrow().claims().total().is_some();
+        let ahead_max = if has_backlog { AHEAD_WITH_BACKLOG_MAX } else { AHEAD_MAX };
         let introductions = Introductions::new(bot.introductions(), guilds.reader());
         let points = PointRequests::new(bot.asks_for_points());
         let (notices, inbox) = mpsc::channel(NOTICES_MAX);
@@ -176,7 +194,7 @@ impl Deliverer {
             tracker: Tracker::new(handled),
             delivered: handled,
             inherited: if session > SessionNumber::default() && !unreported {
-                Sequence(handled.0 + AHEAD_MAX + BATCH as u64)
+                Sequence(handled.0 + ahead_max + BATCH as u64)
             } else {
                 Sequence::default()
             },
@@ -197,6 +215,8 @@ impl Deliverer {
             waits_for_copy: false,
             introductions,
             points,
+            backlog,
+            limits: None,
             shared,
         }
     }
@@ -217,7 +237,9 @@ impl Deliverer {
             self.report_early.notify_one();
             self.look();
         }
+        self.read_limits();
         loop {
+            feed.limit_bytes(self.limits.and_then(|limits| limits.queue_bytes));
             let most = if self.unreported && self.awaits_session() { 1 } else { BATCH };
             // 1. Wait for a finished handler, for new items, or for anything else to do.
             let taken = tokio::select! {
@@ -235,6 +257,7 @@ impl Deliverer {
                     self.tell_point();
                     0
                 }
+                () = backlog::changed(self.backlog.as_ref()) => 0,
                 () = self.guilds.changed(), if self.waits_for_copy => 0,
                 () = self.introductions.due(), if self.has_room() => 0,
                 changed = self.states.changed(), if self.is_ahead() || self.unreported => {
@@ -260,19 +283,30 @@ impl Deliverer {
             }
             self.introduce()?;
             self.publish();
+            if self.backlog.as_ref().is_some_and(BacklogFeed::is_withdrawn) {
+                stop.cancel();
+            }
         }
         // 3. After a stop: drop the waiting events, and let running handlers finish.
+        self.stop(grace).await;
+        Ok(())
+    }
+
+    async fn stop(&mut self, grace: Duration) {
         self.lanes.clear_waiting();
-        let _ = timeout(grace, self.drain()).await;
+        let backlog = self.backlog.take();
+        let _ = timeout(grace, join(self.drain(), backlog::stop(backlog.as_ref()))).await;
+        self.backlog = backlog;
         let _ = timeout(FLUSH_WITHIN, self.guilds.flush()).await;
         self.publish();
-        Ok(())
+        let _ = timeout(FLUSH_WITHIN, self.commit_final_note()).await;
     }
 
     fn has_room(&self) -> bool {
         self.lanes.waiting() < WAITING_MAX
             && self.running.len() < RUNNING_MAX
             && !self.is_ahead()
+            && self.limits.is_none_or(|limits| limits.queue_bytes.is_none())
             && (!self.unreported || self.awaits_session())
     }
 
@@ -287,7 +321,7 @@ impl Deliverer {
     }
 
     const fn is_ahead(&self) -> bool {
-        self.ahead() >= AHEAD_MAX
+        self.ahead() >= if self.limits.is_some() { AHEAD_WITH_BACKLOG_MAX } else { AHEAD_MAX }
     }
 
     /// Reads from the state how far the shard's checkpoint is committed, and whether the shard is reported as running.
@@ -296,7 +330,8 @@ impl Deliverer {
         let Some(shard) = state.shards().get(&self.shared.shard) else { return };
         if shard.checkpoint().session == self.session {
             self.committed = self.committed.max(shard.checkpoint().sequence);
-            self.guilds.committed(self.committed);
+            let oldest = self.limits.map_or(self.committed, |limits| limits.oldest);
+            self.guilds.committed(self.committed.min(oldest));
         }
         let mine = shard.epoch() == Some(self.shared.epoch);
         self.unreported &= !mine || shard.health().last_check.is_none();
@@ -340,6 +375,7 @@ impl Deliverer {
         }
         let redelivered = sequence <= self.delivered.max(self.inherited);
         let position = EventPosition { session: self.session, sequence, redelivered };
+        self.keep(position, &name, &raw);
         let work = HandlerWork::Event { name, raw };
         let pending = PendingEvent { work, position, generation: self.generation };
         if self.lanes.is_idle() {
@@ -361,10 +397,10 @@ impl Deliverer {
     }
 
     fn publish(&mut self) {
+        let handled = self.read_limits();
         if self.ahead() >= AHEAD_REPORT {
             self.look();
         }
-        let handled = self.tracker.handled();
         let totals = self.live_counts.totals();
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         *progress = Progress {
@@ -378,7 +414,9 @@ impl Deliverer {
         };
         self.waits_for_copy = progress.kept() < handled;
         drop(progress);
-        if self.ahead() >= AHEAD_REPORT && handled > self.committed {
+        // A backlog may keep the checkpoint far behind for good, which is no reason to report each step.
+        let step = if self.limits.is_some() { AHEAD_REPORT } else { 1 };
+        if self.ahead() >= AHEAD_REPORT && handled.0 >= self.committed.0 + step {
             self.report_early.notify_one();
         }
     }

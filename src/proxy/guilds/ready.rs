@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
+pub(in crate::proxy) use crate::guilds::{Availability, availability};
 use crate::model::{GuildId, ShardShare};
 
 /// The version of the gateway's API.
@@ -64,28 +65,6 @@ impl Ready {
 /// An unavailable guild.
 pub(in crate::proxy) fn unavailable(guild: GuildId) -> serde_json::Value {
     json!({ "id": guild.0.to_string(), "unavailable": true })
-}
-
-/// What a GUILD_CREATE or GUILD_DELETE says about the guild. If the field `unavailable` is missing, the bot has joined
-/// or left the guild.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::proxy) enum Availability {
-    Unavailable,
-    Available,
-    JoinedOrLeft,
-}
-
-/// Reads this from the event's data.
-pub(in crate::proxy) fn availability(data: &str) -> Availability {
-    #[derive(Deserialize)]
-    struct Guild {
-        unavailable: Option<bool>,
-    }
-    match serde_json::from_str(data) {
-        Ok(Guild { unavailable: Some(true) }) => Availability::Unavailable,
-        Ok(Guild { unavailable: Some(false) }) => Availability::Available,
-        Ok(Guild { unavailable: None }) | Err(_) => Availability::JoinedOrLeft,
-    }
 }
 
 /// The data for a GUILD_CREATE that is not a join. If `unavailable` is missing in the copy, it is added, because

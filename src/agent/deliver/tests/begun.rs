@@ -24,6 +24,7 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
     let log = Arc::new(FakeLog::default());
     log.held.store(true, Ordering::SeqCst);
     let start = DeliveryStart {
+        backlog: None,
         bot: Arc::new(ClosureBot::default()),
         shared: shared(states, &fence, &stop),
         log: Arc::clone(&log) as Arc<dyn SessionLog>,

@@ -170,6 +170,7 @@ impl Rig {
         let report_early = Arc::new(Notify::new());
         let shared = shared(states, &fence, &stop);
         let start = DeliveryStart {
+            backlog: None,
             bot: Arc::new(bot),
             shared,
             log: Arc::clone(&log) as Arc<dyn SessionLog>,

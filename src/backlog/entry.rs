@@ -1,0 +1,115 @@
+//! An event in a backlog.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::WaitingEvent;
+use crate::gateway::EventName;
+use crate::guilds::changes_guilds;
+use crate::model::{Checkpoint, GuildId, Sequence};
+
+/// The memory of an entry besides its payload: the entry itself, room for it in a queue that has doubled, and the
+/// payload's counter.
+const ENTRY_BYTES: usize = 256;
+
+/// An event as the deliverer takes it from Discord.
+#[derive(Debug)]
+pub(crate) struct Arrival {
+    pub(crate) position: Checkpoint,
+    pub(crate) name: EventName,
+    pub(crate) raw: Arc<String>,
+    /// Whether an earlier owner may have delivered it.
+    pub(crate) is_repeated: bool,
+    pub(crate) at: Instant,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) position: Checkpoint,
+    /// The event before it in its session. The checkpoint waits there for this one.
+    pub(super) previous: Sequence,
+    pub(super) name: EventName,
+    pub(super) guild: Option<GuildId>,
+    pub(super) kind: EntryKind,
+    pub(super) stage: Stage,
+    pub(super) is_repeated: bool,
+    pub(super) at: Instant,
+    /// `None` once no process needs it.
+    pub(super) raw: Option<Arc<String>>,
+}
+
+/// What an event means for a process that gets its guilds from the copy.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum EntryKind {
+    /// Discord has begun a session, and names all guilds.
+    Ready,
+    /// A guild that the bot is in already. It contains all earlier changes.
+    Whole,
+    Join,
+    Leave,
+    /// Any other change of a guild.
+    Change,
+    /// It must be answered within seconds, and at most once.
+    Interaction,
+    /// The answer to a command. It is only for the process that has sent the command.
+    Answer,
+    /// It changes no guild, so any process can handle it.
+    Other,
+}
+
+/// Where an event is.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Stage {
+    Waiting,
+    /// It was sent to the process that has the claim.
+    Sent,
+    /// It was sent to that process's predecessor.
+    Lent,
+}
+
+impl EntryKind {
+    /// The kind of an event that is no READY, GUILD_CREATE or GUILD_DELETE.
+    pub(super) fn of(name: &str) -> Self {
+        match name {
+            "INTERACTION_CREATE" => Self::Interaction,
+            "RATE_LIMITED"
+            | "GUILD_MEMBERS_CHUNK"
+            | "SOUNDBOARD_SOUNDS"
+            | "CHANNEL_INFO"
+            | "VOICE_SERVER_UPDATE" => Self::Answer,
+            _ if changes_guilds(name) => Self::Change,
+            _ => Self::Other,
+        }
+    }
+
+    pub(super) const fn changes_guilds(self) -> bool {
+        matches!(self, Self::Ready | Self::Whole | Self::Join | Self::Leave | Self::Change)
+    }
+}
+
+impl Entry {
+    /// Whether a process still needs it.
+    pub(super) const fn is_open(&self) -> bool {
+        self.raw.is_some()
+    }
+
+    /// How much memory it takes while it is open.
+    pub(super) fn bytes(&self) -> usize {
+        self.raw.as_ref().map_or(0, |raw| raw.capacity() + ENTRY_BYTES)
+    }
+
+    /// The event for a process. `None` unless it is open.
+    pub(super) fn event(&self, is_early: bool, now: Instant) -> Option<WaitingEvent> {
+        let waited = now.saturating_duration_since(self.at);
+        Some(WaitingEvent {
+            position: self.position,
+            name: self.name.clone(),
+            guild: self.guild,
+            raw: Arc::clone(self.raw.as_ref()?),
+            is_early,
+            is_repeated: self.is_repeated,
+            waited_ms: u32::try_from(waited.as_millis()).unwrap_or(u32::MAX),
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! The side of a backlog that the shard's deliverer uses.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, timeout};
+
+use super::{Arrival, Backlogs, SharedBacklog};
+use crate::model::{Checkpoint, Sequence};
+use crate::state::claims::BacklogNote;
+
+/// How often a stopping shard checks whether a process has fallen silent.
+const SETTLED_EVERY: Duration = Duration::from_millis(100);
+
+/// Puts a shard's events into its backlog. Dropping it ends the backlog and its subscriptions.
+#[derive(Debug)]
+pub(crate) struct BacklogFeed {
+    backlogs: Backlogs,
+    shared: Arc<SharedBacklog>,
+    /// Until the bot uses the cluster's gateway: the events that are not handled yet. The deliverer's window bounds them.
+    unserved: Option<VecDeque<Arrival>>,
+    /// The last event before them.
+    handled: Checkpoint,
+}
+
+/// The limits that a backlog puts on its shard.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct BacklogLimits {
+    /// The checkpoint must not pass this event.
+    pub(crate) checkpoint: Sequence,
+    /// The copy must be able to show its guilds as they were after this event.
+    pub(crate) oldest: Sequence,
+    /// Set if the backlog is full: how many bytes may wait in the shard's queue meanwhile.
+    pub(crate) queue_bytes: Option<usize>,
+}
+
+impl BacklogFeed {
+    pub(super) const fn new(
+        backlogs: Backlogs,
+        shared: Arc<SharedBacklog>,
+        start: Checkpoint,
+    ) -> Self {
+        Self { backlogs, shared, unserved: Some(VecDeque::new()), handled: start }
+    }
+
+    /// Takes an event. Call it for each one, in order.
+    pub(crate) fn push(&mut self, arrival: Arrival) {
+        match &mut self.unserved {
+            Some(unserved) => unserved.push_back(arrival),
+            None => {
+                let now = arrival.at;
+                self.shared.lock().push(arrival, now);
+            }
+        }
+    }
+
+    /// The present limits. `None` as long as the events go to another kind of process, which has handled them up to
+    /// `handled`.
+    pub(crate) fn limits(&mut self, handled: Checkpoint) -> Option<BacklogLimits> {
+        if let Some(unserved) = &mut self.unserved {
+            // Once the backlogs serve, an event counts as handled without having reached a process. So this check must
+            // come after `handled` was read.
+            if !self.backlogs.is_serving() {
+                while unserved.pop_front_if(|arrival| arrival.position <= handled).is_some() {}
+                self.handled = handled;
+                return None;
+            }
+            let (mut backlog, now) = (self.shared.lock(), Instant::now());
+            backlog.is_serving = true;
+            backlog.skip_to(self.handled);
+            self.backlogs.follow_claims(&mut backlog, now);
+            self.unserved.take().into_iter().flatten().for_each(|it| backlog.push(it, now));
+        }
+        let mut backlog = self.shared.lock();
+        let has_room = self.backlogs.make_room(&self.shared, &mut backlog, Instant::now());
+        let queue_bytes = (!has_room).then(|| self.backlogs.queue_bytes());
+        Some(BacklogLimits {
+            checkpoint: backlog.checkpoint(),
+            oldest: backlog.oldest(),
+            queue_bytes,
+        })
+    }
+
+    /// Whether another kind of process has taken the events over. The shard must then start again at its checkpoint.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.unserved.is_none() && !self.backlogs.is_serving()
+    }
+
+    /// Waits until the limits may have changed. Cancel safe.
+    pub(crate) async fn changed(&self) {
+        self.shared.changed.notified().await;
+    }
+
+    /// The shard takes no more events. Waits until the processes that read have acknowledged theirs.
+    pub(crate) async fn stop(&self) {
+        self.shared.lock().stop();
+        while !self.shared.lock().is_settled(Instant::now()) {
+            let _ = timeout(SETTLED_EVERY, self.changed()).await;
+        }
+    }
+
+    /// What the next owner must know, if it resumes at `checkpoint`.
+    pub(crate) fn final_note(&self, checkpoint: Sequence) -> Option<BacklogNote> {
+        self.shared.lock().note(checkpoint)
+    }
+}
+
+impl Drop for BacklogFeed {
+    fn drop(&mut self) {
+        self.backlogs.remove(&self.shared);
+    }
+}

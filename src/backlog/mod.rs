@@ -1,0 +1,317 @@
+//! The events that wait at a shard's owner until a process on the cluster's gateway has handled them.
+//!
+//! Promises:
+//!
+//! - An event goes to one bot shard, by Discord's formula, and to the latest claim on it. Events are sent in order,
+//!   except that interactions overtake the others.
+//! - Nothing is dropped while a process depends on it. A full backlog makes its shard wait instead. Only a process that
+//!   reads nothing for 10 s then loses its place.
+//! - Every dropped event is counted, and a process that has missed one is not continued without its guilds.
+//! - The checkpoint stays within what Discord can repeat, so no backlog costs a session.
+//!
+//! ```text
+//!  Deliverer ── push ──▶ BacklogFeed ──▶ ShardBacklog ──▶ EventQueue (one for each bot shard) ──▶ Sink ──▶ relay
+//!      ▲                     │                                 ▲
+//!      └────── limits ───────┘                                 └── acknowledge ── Subscription ◀── relay
+//! ```
+//!
+//! The calls for a process: [`Backlogs::subscribe`] says which guilds it needs. After [`Subscription::start`], the sink
+//! gets events, which [`Subscription::acknowledge`] removes. [`Backlogs::tidy`] must be called several times a second.
+
+mod entry;
+mod feed;
+mod message;
+mod opening;
+mod queue;
+mod send;
+mod shard;
+mod subscription;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use {
+    entry::Arrival,
+    feed::{BacklogFeed, BacklogLimits},
+    message::{Acknowledgement, Delivery, ListedGuild, Needs, Subscribe, WaitingEvent},
+    opening::{Opening, SubscribeRefusal},
+    queue::DropReason,
+    send::Sink,
+    subscription::Subscription,
+};
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use metrics::counter;
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
+use tracing::warn;
+
+use crate::model::{BotShard, Checkpoint, Epoch, ShardId, ShardTotal};
+use crate::state::{State, claims::BacklogNote};
+use shard::ShardBacklog;
+
+/// Once a node's backlogs have this many times the size of one, each may have only its share of that amount. So together
+/// they never have more than twice as much.
+const SHARED_FROM_SIZES: usize = 4;
+
+/// How many bytes may wait in the queues of a node's shards while their backlogs are full.
+const QUEUES_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// How often dropped events are logged.
+const LOG_EVERY: Duration = Duration::from_secs(60);
+
+/// The backlogs of a node's shards. Clones share them.
+#[derive(Clone, Debug)]
+pub(crate) struct Backlogs(Arc<BacklogsState>);
+
+#[derive(Debug)]
+struct BacklogsState {
+    /// The most bytes in one backlog.
+    size: usize,
+    states: watch::Receiver<Arc<State>>,
+    is_serving: AtomicBool,
+    shards: Mutex<BTreeMap<ShardId, Arc<SharedBacklog>>>,
+    shard_count: AtomicUsize,
+    bytes: AtomicUsize,
+    dropped: Mutex<DroppedEvents>,
+}
+
+#[derive(Debug)]
+struct SharedBacklog {
+    backlog: Mutex<ShardBacklog>,
+    /// Its part of the node's sum.
+    counted_bytes: AtomicUsize,
+    /// Wakes the deliverer.
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct DroppedEvents {
+    /// Since the node has started, for the bot shards of the latest total.
+    sums: BTreeMap<BotShard, u64>,
+    unlogged: BTreeMap<&'static str, u64>,
+    logged: Option<Instant>,
+}
+
+/// What this node's backlogs have for a bot shard.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct BacklogStatus {
+    /// How many events are not handled yet.
+    pub(crate) events: u64,
+    pub(crate) bytes: u64,
+    /// How long the oldest of them has waited.
+    pub(crate) oldest: Option<Duration>,
+    /// How many events this node has dropped since it has started.
+    pub(crate) dropped: u64,
+}
+
+impl Backlogs {
+    /// Backlogs of at most `size` bytes each. They get no events before [`Backlogs::serve`].
+    pub(crate) fn new(size: usize, states: watch::Receiver<Arc<State>>) -> Self {
+        Self(Arc::new(BacklogsState {
+            size,
+            states,
+            is_serving: AtomicBool::new(false),
+            shards: Mutex::default(),
+            shard_count: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
+            dropped: Mutex::default(),
+        }))
+    }
+
+    /// Sets whether the bot's events go to the backlogs, or to another kind of process.
+    pub(crate) fn serve(&self, is_serving: bool) {
+        self.0.is_serving.store(is_serving, SeqCst);
+        self.shards().values().for_each(|shared| shared.changed.notify_one());
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        self.0.is_serving.load(SeqCst)
+    }
+
+    /// Opens the backlog of a shard that starts here, after the event `start`.
+    pub(crate) fn open(
+        &self,
+        shard: (ShardId, ShardTotal),
+        epoch: Epoch,
+        start: Checkpoint,
+    ) -> BacklogFeed {
+        let state = Arc::clone(&self.0.states.borrow());
+        let total = state.claims().total().unwrap_or(ShardTotal::ONE);
+        let note = state.backlog_notes().get(&shard.0);
+        let backlog =
+            Mutex::new(ShardBacklog::new((shard, epoch), start, total, note, Instant::now()));
+        let shared = Arc::new(SharedBacklog {
+            backlog,
+            counted_bytes: AtomicUsize::new(0),
+            changed: Notify::new(),
+        });
+        let mut shards = self.shards();
+        shards.insert(shard.0, Arc::clone(&shared));
+        self.0.shard_count.store(shards.len(), SeqCst);
+        BacklogFeed::new(self.clone(), shared, start)
+    }
+
+    /// Subscribes to a shard that runs here. The sink gets events after [`Subscription::start`].
+    pub(crate) fn subscribe(
+        &self,
+        shard: ShardId,
+        subscribe: Subscribe,
+        sink: Sink,
+    ) -> Result<(Subscription, Opening), SubscribeRefusal> {
+        let shared = self.shards().get(&shard).cloned().ok_or(SubscribeRefusal::NotNow)?;
+        let (id, opening) = shared.lock().subscribe(subscribe, sink, Instant::now())?;
+        shared.changed.notify_one();
+        Ok((Subscription { shared, shard, bot_shard: subscribe.bot_shard, id }, opening))
+    }
+
+    /// Follows the claims, and reports dropped events. Each shard then checks its limits.
+    pub(crate) fn tidy(&self) {
+        let (shards, now) = (self.shards().clone(), Instant::now());
+        let state = Arc::clone(&self.0.states.borrow());
+        let newest = newest_claim(&state);
+        for shared in shards.values() {
+            let mut backlog = shared.lock();
+            self.collect_dropped(&mut backlog);
+            if backlog.is_serving {
+                backlog.follow(state.claims(), newest, now);
+                if backlog.bytes() > 0 {
+                    shared.changed.notify_one();
+                }
+            }
+        }
+        self.log_dropped(now);
+    }
+
+    /// What each running shard's next owner must know. Call [`Backlogs::noted`] for each note that is committed.
+    pub(crate) fn notes(&self) -> Vec<(ShardId, Epoch, Option<BacklogNote>)> {
+        let note = |(shard, shared): (ShardId, Arc<SharedBacklog>)| {
+            let mut backlog = shared.lock();
+            let checkpoint = backlog.checkpoint();
+            // A stopping shard commits its final note itself.
+            (!backlog.is_stopping).then(|| (shard, backlog.epoch, backlog.note(checkpoint)))
+        };
+        let shards = self.shards().clone();
+        shards.into_iter().filter_map(note).collect()
+    }
+
+    pub(crate) fn noted(&self, shard: ShardId, note: &BacklogNote) {
+        let Some(shared) = self.shards().get(&shard).cloned() else { return };
+        shared.lock().noted(note);
+    }
+
+    /// Counts events that will never reach a bot shard.
+    pub(crate) fn count_dropped(&self, bot_shard: BotShard, reason: DropReason, events: u64) {
+        counter!("apolo_backlog_events_dropped_total", "reason" => reason.as_str())
+            .increment(events);
+        let mut dropped = self.dropped();
+        if dropped.sums.first_key_value().is_some_and(|(other, _)| other.total != bot_shard.total) {
+            dropped.sums.clear();
+        }
+        *dropped.sums.entry(bot_shard).or_default() += events;
+        *dropped.unlogged.entry(reason.as_str()).or_default() += events;
+    }
+
+    /// The status of each bot shard that can have events of this node's shards, or has lost some here.
+    pub(crate) fn status(&self) -> BTreeMap<BotShard, BacklogStatus> {
+        let (shards, now) = (self.shards().clone(), Instant::now());
+        let mut all: BTreeMap<BotShard, BacklogStatus> = BTreeMap::new();
+        for shared in shards.values() {
+            let backlog = shared.lock();
+            for queue in backlog.queues.values().filter(|_| backlog.is_serving) {
+                let status = all.entry(queue.bot_shard).or_default();
+                status.events += queue.entries.len() as u64;
+                status.bytes += queue.bytes as u64;
+                status.oldest = status.oldest.max(queue.entries.front().map(|it| now - it.at));
+            }
+        }
+        for (bot_shard, dropped) in &self.dropped().sums {
+            all.entry(*bot_shard).or_default().dropped = *dropped;
+        }
+        all
+    }
+
+    fn follow_claims(&self, backlog: &mut ShardBacklog, now: Instant) {
+        let state = Arc::clone(&self.0.states.borrow());
+        backlog.follow(state.claims(), newest_claim(&state), now);
+    }
+
+    /// Keeps a backlog within its size, and within its share of the node's memory. Returns whether it has room.
+    fn make_room(&self, shared: &SharedBacklog, backlog: &mut ShardBacklog, now: Instant) -> bool {
+        let BacklogsState { size, bytes, shard_count, .. } = &*self.0;
+        let others = bytes.load(SeqCst).saturating_sub(shared.counted_bytes.load(SeqCst));
+        let shared_from = size.saturating_mul(SHARED_FROM_SIZES);
+        let share = (shared_from / shard_count.load(SeqCst).max(1)).min(*size);
+        let has_room =
+            backlog.make_room(|own| if others + own < shared_from { *size } else { share }, now);
+        self.count_bytes(shared, backlog.bytes());
+        has_room
+    }
+
+    fn count_bytes(&self, shared: &SharedBacklog, bytes: usize) {
+        self.0.bytes.fetch_add(bytes, SeqCst);
+        self.0.bytes.fetch_sub(shared.counted_bytes.swap(bytes, SeqCst), SeqCst);
+    }
+
+    fn queue_bytes(&self) -> usize {
+        QUEUES_BYTES_MAX / self.0.shard_count.load(SeqCst).max(1)
+    }
+
+    fn remove(&self, shared: &Arc<SharedBacklog>) {
+        let mut backlog = shared.lock();
+        backlog.end(Instant::now());
+        self.collect_dropped(&mut backlog);
+        drop(backlog);
+        self.count_bytes(shared, 0);
+        let mut shards = self.shards();
+        shards.retain(|_, other| !Arc::ptr_eq(other, shared));
+        self.0.shard_count.store(shards.len(), SeqCst);
+    }
+
+    fn collect_dropped(&self, backlog: &mut ShardBacklog) {
+        for queue in backlog.queues.values_mut() {
+            for (reason, events) in queue.dropped.drain(..) {
+                self.count_dropped(queue.bot_shard, reason, events);
+            }
+        }
+    }
+
+    fn log_dropped(&self, now: Instant) {
+        let mut dropped = self.dropped();
+        if !dropped.unlogged.is_empty() && dropped.logged.is_none_or(|at| now >= at + LOG_EVERY) {
+            let events = std::mem::take(&mut dropped.unlogged);
+            dropped.logged = Some(now);
+            warn!(
+                ?events,
+                "events were dropped before a process of the bot got them; `apolo status` names the bot shards"
+            );
+        }
+    }
+
+    fn shards(&self) -> MutexGuard<'_, BTreeMap<ShardId, Arc<SharedBacklog>>> {
+        self.0.shards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn dropped(&self) -> MutexGuard<'_, DroppedEvents> {
+        self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SharedBacklog {
+    fn lock(&self) -> MutexGuard<'_, ShardBacklog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn newest_claim(state: &State) -> Epoch {
+    state.claims().held().map(|claim| claim.epoch).max().unwrap_or_default()
+}

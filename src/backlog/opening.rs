@@ -1,0 +1,191 @@
+//! Begins a subscription, and finds the point at which each guild must be shown.
+//!
+//! A process gets each guild as it was before the first change that still waits. Otherwise it would see a change twice:
+//! in the guild, and as an event.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::{
+    Acknowledgement, Delivery, ListedGuild, Needs, Subscribe,
+    entry::{EntryKind, Stage},
+    queue::{DropReason, EventQueue},
+    send::{Careful, Reader, ReaderId, Sink},
+};
+use crate::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
+
+/// The most events in a group of suspects. A long backlog then takes longer, but a crash costs few events.
+const GROUP_MAX: usize = 128;
+
+/// Why there is no subscription.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum SubscribeRefusal {
+    /// The shard is stopping, a later claim has subscribed, or the events go to another kind of process.
+    NotNow,
+    /// The process has missed events, and needs its guilds anew.
+    Gap,
+}
+
+/// The waiting changes of a bot shard's guilds, at the moment of a subscription.
+#[derive(Debug)]
+pub(crate) struct Opening {
+    bot_shard: BotShard,
+    /// The last event that the shard had taken.
+    pub(crate) taken: Checkpoint,
+    /// The event before the first one that waits.
+    pub(crate) after: Checkpoint,
+    /// Each guild's first waiting change, and whether that is a join.
+    firsts: BTreeMap<GuildId, (Sequence, bool)>,
+    /// The guilds that the bot leaves with a waiting event.
+    left: Vec<GuildId>,
+    /// The guilds that Discord has named, but not sent yet.
+    pub(super) awaited: BTreeSet<GuildId>,
+}
+
+impl Opening {
+    /// The guilds that the process is in before its first event. `held` are those of the copy after
+    /// [`taken`](Self::taken), and `unavailable` those that the cluster knows only by their ids.
+    pub(crate) fn list(
+        &self,
+        held: Vec<GuildId>,
+        unavailable: impl Iterator<Item = GuildId>,
+    ) -> Vec<ListedGuild> {
+        let shown = |guild| {
+            let first = self.firsts.get(&guild).map(|(first, _)| *first);
+            (guild, Some(first.unwrap_or_else(|| self.taken.sequence.next())))
+        };
+        let mut guilds: BTreeMap<_, _> = unavailable.map(|guild| (guild, None)).collect();
+        guilds.extend(held.into_iter().chain(self.left.iter().copied()).map(shown));
+        guilds.extend(self.awaited.iter().map(|guild| (*guild, None)));
+        let joins = |guild: &GuildId| self.firsts.get(guild).is_some_and(|(_, joins)| *joins);
+        guilds.retain(|guild, _| self.bot_shard.has(*guild) && !joins(guild));
+        guilds.into_iter().map(|(guild, before)| ListedGuild { guild, before }).collect()
+    }
+}
+
+impl EventQueue {
+    /// Makes a subscription the queue's reader. `taken` is the last event of `shard`.
+    pub(super) fn subscribe(
+        &mut self,
+        subscribe: Subscribe,
+        (id, sink): (ReaderId, Sink),
+        (shard, taken): (ShardId, Checkpoint),
+        now: Instant,
+    ) -> Result<Opening, SubscribeRefusal> {
+        let Subscribe { claim, needs, written, handled, window, .. } = subscribe;
+        if claim < self.last_claim {
+            return Err(SubscribeRefusal::NotNow);
+        }
+        self.acknowledge(&Acknowledgement { handled, ..Acknowledgement::default() });
+        let has_gap = match needs {
+            Needs::Guilds => false,
+            // The process may or may not have the guilds of the new session.
+            Needs::List => {
+                self.gap.is_some() || self.entries.iter().any(|it| it.kind == EntryKind::Ready)
+            }
+            Needs::Nothing => self.gap.is_some_and(|gap| written < gap),
+        };
+        if has_gap {
+            return Err(SubscribeRefusal::Gap);
+        }
+        self.end_reader(Delivery::Ended);
+        let is_new = std::mem::replace(&mut self.last_claim, claim) != claim;
+        let from = self.after(written);
+        self.take_back(from, is_new, needs);
+        if needs == Needs::Guilds {
+            self.supersede(from, taken);
+            self.gap = Some(taken);
+        }
+        let careful = if is_new { self.skip_condemned(shard) } else { None };
+        let opening = self.opening(from, taken);
+        self.pop_closed();
+        let window = i64::from(window);
+        let is_started = false;
+        self.reader =
+            Some(Reader { id, sink, window, credit: window, sent: written, is_started, careful });
+        (self.written, self.heard) = (written, now);
+        Ok(opening)
+    }
+
+    /// Lets the events from this index on be sent again, except for those that a new claim must not get.
+    fn take_back(&mut self, from: usize, is_new: bool, needs: Needs) {
+        for at in from..self.entries.len() {
+            let entry = &mut self.entries[at];
+            let was_sent = entry.stage == Stage::Sent;
+            if was_sent {
+                (entry.stage, entry.is_repeated) = (Stage::Waiting, entry.is_repeated || is_new);
+            }
+            let is_for_another = match entry.kind {
+                // A second answer is an error.
+                EntryKind::Interaction => was_sent,
+                EntryKind::Answer => needs == Needs::Guilds,
+                _ => false,
+            };
+            if is_new && is_for_another {
+                self.discard(at, DropReason::Interaction);
+            }
+        }
+    }
+
+    /// Removes the changes that the copy can't leave out, because Discord has sent their guilds anew since.
+    fn supersede(&mut self, from: usize, taken: Checkpoint) {
+        let mut whole = HashSet::new();
+        for at in (from..self.entries.len()).rev() {
+            let entry = &self.entries[at];
+            let is_superseded = match entry.kind {
+                EntryKind::Ready => true,
+                EntryKind::Whole => {
+                    whole.extend(entry.guild);
+                    true
+                }
+                kind => {
+                    let is_in_whole = entry.guild.is_some_and(|guild| whole.contains(&guild));
+                    kind.changes_guilds()
+                        && (is_in_whole || entry.position.session != taken.session)
+                }
+            };
+            if is_superseded {
+                self.discard(at, DropReason::Superseded);
+            }
+        }
+    }
+
+    /// Drops the events on which three processes have crashed. Returns how to send those that are only suspected.
+    fn skip_condemned(&mut self, shard: ShardId) -> Option<Careful> {
+        let place = |at: Checkpoint| (shard, at.session, at.sequence);
+        let mut names = BTreeSet::new();
+        for at in 0..self.entries.len() {
+            if self.suspects.is_condemned(place(self.entries[at].position)) {
+                names.insert(self.entries[at].name.to_string());
+                self.discard(at, DropReason::Crashes);
+            }
+        }
+        if !names.is_empty() {
+            warn!(
+                shard = shard.0,
+                ?names,
+                "the bot has crashed three times on these events, so they are skipped"
+            );
+        }
+        let open = || self.entries.iter().filter(|it| it.is_open()).map(|it| it.position);
+        let size = self.suspects.group(open().map(place))?.min(GROUP_MAX);
+        let until = open().rfind(|at| self.suspects.group([place(*at)].into_iter()).is_some())?;
+        Some(Careful { size, sent: 0, until })
+    }
+
+    fn opening(&self, from: usize, taken: Checkpoint) -> Opening {
+        let (mut firsts, mut left) = (BTreeMap::new(), Vec::new());
+        let changes =
+            self.entries.range(from..).filter(|it| it.is_open() && it.kind.changes_guilds());
+        for (guild, entry) in changes.filter_map(|entry| Some((entry.guild?, entry))) {
+            firsts.entry(guild).or_insert((entry.position.sequence, entry.kind == EntryKind::Join));
+            left.extend((entry.kind == EntryKind::Leave).then_some(guild));
+        }
+        let first = self.entries.range(from..).find(|entry| entry.is_open());
+        let after =
+            first.map_or(taken, |first| Checkpoint { sequence: first.previous, ..first.position });
+        Opening { bot_shard: self.bot_shard, taken, after, firsts, left, awaited: BTreeSet::new() }
+    }
+}

@@ -1,0 +1,194 @@
+//! The events that one shard has for one bot shard, until they are acknowledged or dropped.
+
+use std::collections::VecDeque;
+
+use tokio::time::Instant;
+
+use super::{
+    Acknowledgement, Delivery,
+    entry::{Entry, EntryKind},
+    send::{Predecessor, Reader},
+};
+use crate::bot::Suspects;
+use crate::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
+
+/// Why events were dropped.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum DropReason {
+    /// The backlog had no room for them.
+    Size,
+    /// They had waited too long for a process.
+    Age,
+    /// The shard has moved or restarted, and Discord could not repeat them.
+    Moved,
+    /// Discord has sent their guilds anew, which contain their changes.
+    Superseded,
+    /// Three processes have crashed on them.
+    Crashes,
+    /// They are interactions that can't be answered any more, or that another process may have answered.
+    Interaction,
+}
+
+#[derive(Debug)]
+pub(super) struct EventQueue {
+    pub(super) bot_shard: BotShard,
+    /// In order. The first one is open.
+    pub(super) entries: VecDeque<Entry>,
+    pub(super) bytes: usize,
+    /// The subscription of the process that has the claim.
+    pub(super) reader: Option<Reader>,
+    pub(super) predecessor: Option<Predecessor>,
+    /// The claim of the last subscription.
+    pub(super) last_claim: Epoch,
+    /// Events up to this one are handled, even if Discord has not repeated them here yet.
+    pub(super) handled: Checkpoint,
+    /// Events up to this one have been written to a process that is still there.
+    pub(super) written: Checkpoint,
+    /// A process that lacks events up to this one needs its guilds anew.
+    pub(super) gap: Option<Checkpoint>,
+    /// Whether a process has a claim that it may resume.
+    pub(super) is_claimed: bool,
+    /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
+    pub(super) is_noted: bool,
+    /// When the process last made progress, or had nothing to do.
+    pub(super) heard: Instant,
+    pub(super) suspects: Suspects,
+    /// Dropped events that are not reported yet.
+    pub(super) dropped: Vec<(DropReason, u64)>,
+}
+
+impl DropReason {
+    /// Its label in metrics and log lines.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Size => "size",
+            Self::Age => "age",
+            Self::Moved => "moved",
+            Self::Superseded => "superseded",
+            Self::Crashes => "crashes",
+            Self::Interaction => "interaction",
+        }
+    }
+}
+
+impl EventQueue {
+    pub(super) fn new(bot_shard: BotShard, now: Instant) -> Self {
+        Self {
+            bot_shard,
+            entries: VecDeque::new(),
+            bytes: 0,
+            reader: None,
+            predecessor: None,
+            last_claim: Epoch::default(),
+            handled: Checkpoint::default(),
+            written: Checkpoint::default(),
+            gap: None,
+            is_claimed: false,
+            is_noted: false,
+            heard: now,
+            suspects: Suspects::default(),
+            dropped: Vec::new(),
+        }
+    }
+
+    /// Whether a process's cache depends on each event, so that none may be dropped.
+    pub(super) const fn is_held(&self) -> bool {
+        self.reader.is_some() || self.is_claimed && self.gap.is_none()
+    }
+
+    /// Adds an event, and sends what may be sent.
+    pub(super) fn push(&mut self, mut entry: Entry, now: Instant) {
+        if entry.position <= self.handled {
+            return;
+        }
+        if self.entries.is_empty() {
+            self.heard = now;
+        }
+        if matches!(entry.kind, EntryKind::Ready | EntryKind::Whole) && !self.is_held() {
+            // The next process gets these from the copy. The entry only marks earlier changes as superseded.
+            (entry.raw, self.gap) = (None, Some(entry.position));
+        }
+        let is_interaction = entry.kind == EntryKind::Interaction;
+        self.bytes += entry.bytes();
+        self.entries.push_back(entry);
+        self.pop_closed();
+        self.send(now);
+        if is_interaction {
+            self.send_interactions(self.entries.len().saturating_sub(1), now);
+        }
+    }
+
+    /// Removes the events that a process has handled.
+    pub(super) fn acknowledge(&mut self, acknowledgement: &Acknowledgement) {
+        self.handled = self.handled.max(acknowledgement.handled);
+        while let Some(entry) = self.entries.pop_front_if(|it| it.position <= self.handled) {
+            self.bytes -= entry.bytes();
+        }
+        for single in &acknowledgement.singles {
+            if let Ok(at) = self.entries.binary_search_by_key(single, |it| it.position) {
+                self.close(at);
+            }
+        }
+        self.pop_closed();
+    }
+
+    /// Drops the oldest event.
+    pub(super) fn drop_oldest(&mut self, reason: DropReason) {
+        let Some(oldest) = self.entries.front() else { return };
+        self.gap = self.gap.max(Some(oldest.position));
+        self.discard(0, reason);
+        self.pop_closed();
+    }
+
+    /// Takes the subscription from a process that reads nothing. Its events may be dropped from now on.
+    pub(super) fn overrun(&mut self) {
+        self.gap = self.gap.max(self.entries.back().map(|newest| newest.position));
+        self.end_reader(Delivery::Overrun);
+    }
+
+    /// Closes an entry that no process has got, and counts it.
+    pub(super) fn discard(&mut self, at: usize, reason: DropReason) {
+        let entry = &self.entries[at];
+        let is_news =
+            !matches!(entry.kind, EntryKind::Ready | EntryKind::Whole | EntryKind::Answer);
+        if entry.is_open() && is_news {
+            self.count_dropped(reason, 1);
+        }
+        self.close(at);
+    }
+
+    /// Frees an entry's payload. Call [`Self::pop_closed`] afterwards.
+    pub(super) fn close(&mut self, at: usize) {
+        let entry = &mut self.entries[at];
+        self.bytes -= entry.bytes();
+        entry.raw = None;
+    }
+
+    pub(super) fn pop_closed(&mut self) {
+        while self.entries.pop_front_if(|entry| !entry.is_open()).is_some() {}
+    }
+
+    pub(super) fn count_dropped(&mut self, reason: DropReason, events: u64) {
+        match self.dropped.iter_mut().find(|(known, _)| *known == reason) {
+            Some((_, sum)) => *sum += events,
+            None => self.dropped.push((reason, events)),
+        }
+    }
+
+    /// The index of the first entry after this position.
+    pub(super) fn after(&self, position: Checkpoint) -> usize {
+        self.entries.partition_point(|entry| entry.position <= position)
+    }
+
+    /// The last event of the session before the first entry after `position`. `None` if there is no such entry.
+    pub(super) fn waits_at(
+        &self,
+        session: SessionNumber,
+        position: Checkpoint,
+    ) -> Option<Sequence> {
+        let from = self
+            .after(position)
+            .max(self.entries.partition_point(|it| it.position.session < session));
+        self.entries.get(from).map(|entry| entry.previous)
+    }
+}

@@ -1,0 +1,243 @@
+//! Sends a queue's events: in order to the process that has the claim, and some of them to its predecessor.
+
+use std::{collections::HashSet, fmt};
+
+use tokio::time::Instant;
+
+use super::{
+    Acknowledgement, Delivery, WaitingEvent,
+    entry::{EntryKind, Stage},
+    queue::EventQueue,
+};
+use crate::model::{Checkpoint, GuildId, ShardId};
+
+/// How many windows of interactions may be sent beyond the window. They are rare, so this only bounds a flood.
+const EARLY_WINDOWS_MAX: i64 = 4;
+
+/// Takes a subscription's deliveries. It must not block.
+pub(crate) type Sink = Box<dyn Fn(Delivery) + Send>;
+
+/// Identifies a subscription among those of its shard.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct ReaderId(pub(super) u64);
+
+/// A subscription.
+pub(super) struct Reader {
+    pub(super) id: ReaderId,
+    pub(super) sink: Sink,
+    pub(super) window: i64,
+    /// How many more bytes may be sent.
+    pub(super) credit: i64,
+    /// The last event that was sent in order, or passed over.
+    pub(super) sent: Checkpoint,
+    /// Whether the process has its guilds.
+    pub(super) is_started: bool,
+    pub(super) careful: Option<Careful>,
+}
+
+/// Sends suspected events in small groups, because earlier processes have crashed on some of them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Careful {
+    pub(super) size: usize,
+    /// How many events of the present group were sent.
+    pub(super) sent: usize,
+    /// The last suspected event.
+    pub(super) until: Checkpoint,
+}
+
+/// The subscription of a process that has handed over. Until its successor has its guilds, it handles the events that
+/// change no guild, such as messages and slash commands.
+#[derive(Debug)]
+pub(super) struct Predecessor {
+    pub(super) reader: Reader,
+    /// Guilds with a change that waits for the successor. Their later events wait too, except for interactions.
+    changed: HashSet<GuildId>,
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reader").field("sent", &self.sent).finish_non_exhaustive()
+    }
+}
+
+impl Reader {
+    fn send(&mut self, event: WaitingEvent) {
+        self.credit -= i64::from(event.bytes());
+        (self.sink)(Delivery::Event(event));
+    }
+}
+
+impl EventQueue {
+    /// Sends as many events as the windows allow.
+    pub(super) fn send(&mut self, now: Instant) {
+        if self.reader.as_ref().is_some_and(|reader| reader.is_started) {
+            self.send_in_order(now);
+        } else {
+            self.lend(now);
+        }
+    }
+
+    fn send_in_order(&mut self, now: Instant) {
+        let Some(from) = self.reader.as_ref().map(|reader| self.after(reader.sent)) else { return };
+        let Some(reader) = &mut self.reader else { return };
+        let oldest = self.entries.front().map(|entry| entry.position);
+        reader.careful =
+            reader.careful.filter(|it| oldest.is_some_and(|oldest| oldest <= it.until));
+        if let Some(careful) = reader.careful.as_mut().filter(|_| from == 0) {
+            careful.sent = 0;
+        }
+        for entry in self.entries.range_mut(from..) {
+            let is_group_full = reader.careful.is_some_and(|it| it.sent >= it.size);
+            // A lent event may come back, and must then still be in order.
+            if reader.credit <= 0 || is_group_full || entry.stage == Stage::Lent && entry.is_open()
+            {
+                return;
+            }
+            reader.sent = entry.position;
+            if let Some(event) = entry.event(false, now).filter(|_| entry.stage == Stage::Waiting) {
+                entry.stage = Stage::Sent;
+                reader.careful.iter_mut().for_each(|careful| careful.sent += 1);
+                reader.send(event);
+            }
+        }
+    }
+
+    /// Lets the waiting interactions from this index on overtake the other events.
+    pub(super) fn send_interactions(&mut self, from: usize, now: Instant) {
+        let Some(reader) = self.reader.as_mut().filter(|it| it.is_started) else { return };
+        for entry in self.entries.range_mut(from..) {
+            if reader.credit <= -EARLY_WINDOWS_MAX * reader.window {
+                return;
+            }
+            if (entry.kind, entry.stage) == (EntryKind::Interaction, Stage::Waiting)
+                && entry.position > reader.sent
+                && let Some(event) = entry.event(true, now)
+            {
+                entry.stage = Stage::Sent;
+                reader.send(event);
+            }
+        }
+    }
+
+    fn lend(&mut self, now: Instant) {
+        let Some(from) = self.predecessor.as_ref().map(|it| self.after(it.reader.sent)) else {
+            return;
+        };
+        let Some(Predecessor { reader, changed }) = &mut self.predecessor else { return };
+        for entry in self.entries.range_mut(from..) {
+            if reader.credit <= 0 || !reader.is_started {
+                return;
+            }
+            reader.sent = entry.position;
+            let may_have = match entry.kind {
+                EntryKind::Interaction => true,
+                EntryKind::Other => entry.guild.is_none_or(|guild| !changed.contains(&guild)),
+                EntryKind::Answer => false,
+                EntryKind::Ready
+                | EntryKind::Whole
+                | EntryKind::Join
+                | EntryKind::Leave
+                | EntryKind::Change => {
+                    changed.extend(entry.guild);
+                    false
+                }
+            };
+            if let Some(event) =
+                entry.event(true, now).filter(|_| may_have && entry.stage == Stage::Waiting)
+            {
+                entry.stage = Stage::Lent;
+                reader.send(event);
+            }
+        }
+    }
+
+    /// The process has its guilds, and gets events from now on.
+    pub(super) fn start(&mut self, id: ReaderId, now: Instant) {
+        let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return };
+        (reader.is_started, self.gap, self.heard) = (true, None, now);
+        if let Some(Predecessor { reader, .. }) =
+            self.predecessor.as_mut().filter(|it| it.reader.is_started)
+        {
+            reader.is_started = false;
+            (reader.sink)(Delivery::Relieved);
+        }
+        self.send_interactions(0, now);
+        self.send(now);
+    }
+
+    /// Takes an acknowledgement. That of a subscription that was replaced still counts.
+    pub(super) fn progress(
+        &mut self,
+        id: ReaderId,
+        acknowledgement: &Acknowledgement,
+        now: Instant,
+    ) {
+        self.acknowledge(acknowledgement);
+        let credit = i64::from(acknowledgement.credit);
+        if let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) {
+            reader.credit += credit;
+            (self.written, self.heard) = (acknowledgement.written, now);
+        } else if let Some(predecessor) = self.predecessor.as_mut().filter(|it| it.reader.id == id)
+        {
+            predecessor.reader.credit += credit;
+        }
+        self.send(now);
+    }
+
+    /// Ends a subscription after its last acknowledgement. The entry node has passed on no events besides those that it
+    /// has reported, so the others count as never sent.
+    pub(super) fn release(
+        &mut self,
+        id: ReaderId,
+        (shard, has_crashed): (ShardId, bool),
+    ) -> Option<Reader> {
+        let reader = self.reader.take_if(|reader| reader.id == id)?;
+        let unwritten = self.after(self.written);
+        self.written = Checkpoint::default();
+        if has_crashed {
+            let unhandled = self.entries.range(..unwritten).filter(|entry| entry.is_open());
+            let unhandled = unhandled.map(|it| (shard, it.position.session, it.position.sequence));
+            self.suspects.died(unhandled, reader.careful.is_some());
+        }
+        for entry in self.entries.range_mut(unwritten..).filter(|it| it.stage == Stage::Sent) {
+            entry.stage = Stage::Waiting;
+        }
+        Some(reader)
+    }
+
+    /// Lets a released subscription go on as the predecessor of the next one.
+    pub(super) fn assist(&mut self, reader: Reader, now: Instant) {
+        if !reader.is_started {
+            return (reader.sink)(Delivery::Ended);
+        }
+        self.end_predecessor(now);
+        let reader = Reader { credit: reader.window, sent: Checkpoint::default(), ..reader };
+        self.predecessor = Some(Predecessor { reader, changed: HashSet::new() });
+        self.send(now);
+    }
+
+    /// Removes a subscription, of either kind.
+    pub(super) fn leave(&mut self, id: ReaderId, now: Instant) {
+        if self.reader.as_ref().is_some_and(|reader| reader.id == id) {
+            self.end_reader(Delivery::Ended);
+        } else if self.predecessor.as_ref().is_some_and(|it| it.reader.id == id) {
+            self.end_predecessor(now);
+        }
+    }
+
+    pub(super) fn end_reader(&mut self, why: Delivery) {
+        if let Some(reader) = self.reader.take() {
+            (reader.sink)(why);
+        }
+    }
+
+    /// Takes back the events that the predecessor has not acknowledged.
+    pub(super) fn end_predecessor(&mut self, now: Instant) {
+        let Some(Predecessor { reader, .. }) = self.predecessor.take() else { return };
+        (reader.sink)(Delivery::Ended);
+        for entry in self.entries.iter_mut().filter(|entry| entry.stage == Stage::Lent) {
+            entry.stage = Stage::Waiting;
+        }
+        self.send(now);
+    }
+}

@@ -1,0 +1,362 @@
+//! The backlog of one shard: a queue for each bot shard, and the limits that they put on the shard. Pure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{
+    Arrival, Delivery, Opening, Subscribe, SubscribeRefusal,
+    entry::{Entry, EntryKind, Stage},
+    queue::{DropReason, EventQueue},
+    send::{ReaderId, Sink},
+};
+use crate::bot::{Event, guild_of};
+use crate::guilds::{Availability, availability, named_by_ready};
+use crate::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId, ShardTotal};
+use crate::state::claims::{BacklogNote, ClaimStatus, Claims};
+
+/// How many events the checkpoint waits for. Discord repeats only about 3,500, and a failover takes its share of them.
+/// A checkpoint further back would cost the session, so older events wait in memory alone.
+pub(super) const REPLAYED_MAX: usize = 2_048;
+
+/// A queue that is this many events behind is noted. That leaves time for the commit before the checkpoint needs it.
+const NOTED_FROM: usize = REPLAYED_MAX / 2;
+
+/// How long events wait for a bot shard without a claim. Hardly any is of use after that.
+const UNCLAIMED_FOR: Duration = Duration::from_mins(10);
+
+/// How long a process that reads nothing may keep a full backlog waiting.
+const BLOCKS_FOR: Duration = Duration::from_secs(10);
+
+/// How long a stopping shard waits for a process that reads nothing.
+const STOP_WAITS_FOR: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(super) struct ShardBacklog {
+    /// The shard, and the cluster's number of shards.
+    pub(super) shard: (ShardId, ShardTotal),
+    pub(super) epoch: Epoch,
+    /// Whether the backlog gets the shard's events. Until then its queues are empty.
+    pub(super) is_serving: bool,
+    pub(super) is_stopping: bool,
+    total: ShardTotal,
+    /// The latest claim that is known. Only a later one can change the total.
+    newest_claim: Epoch,
+    pub(super) queues: BTreeMap<u32, EventQueue>,
+    taken: Checkpoint,
+    /// The sequences of the last events of the session, beginning with the one before the last [`REPLAYED_MAX`].
+    recent: VecDeque<Sequence>,
+    /// The guilds that READY has named, but that have not come yet.
+    awaited: BTreeSet<GuildId>,
+    readers: u64,
+}
+
+impl ShardBacklog {
+    /// The backlog of a shard that starts after `start`, for `total` bot shards. `note` says what the last owner's
+    /// backlog had before that.
+    pub(super) fn new(
+        (shard, epoch): ((ShardId, ShardTotal), Epoch),
+        start: Checkpoint,
+        total: ShardTotal,
+        note: Option<&BacklogNote>,
+        now: Instant,
+    ) -> Self {
+        let mut backlog = Self {
+            shard,
+            epoch,
+            is_serving: false,
+            is_stopping: false,
+            total,
+            newest_claim: Epoch::default(),
+            queues: queues(total, shard, now),
+            taken: start,
+            recent: VecDeque::from([start.sequence]),
+            awaited: BTreeSet::new(),
+            readers: 0,
+        };
+        if let Some(note) = note {
+            backlog.inherit(note);
+        }
+        backlog
+    }
+
+    /// Counts the events that the last owner has taken with it.
+    fn inherit(&mut self, note: &BacklogNote) {
+        let is_same = note.counted.session == self.taken.session;
+        let since = self.taken.sequence.0.saturating_sub(note.counted.sequence.0);
+        // After a crash, the note is up to a second old. The later events are divided evenly.
+        let since = if is_same { since / self.queues.len() as u64 } else { 0 };
+        for (bot_shard, events) in &note.behind {
+            // If the total has changed since, the first bot shard gets the blame.
+            let mut queues = self.queues.values_mut();
+            let is_known = bot_shard.total == self.total;
+            let Some(queue) = queues.find(|it| !is_known || it.bot_shard == *bot_shard) else {
+                continue;
+            };
+            queue.gap = Some(self.taken);
+            if *events > 0 {
+                queue.count_dropped(DropReason::Moved, u64::from(*events) + since);
+            }
+        }
+    }
+
+    /// Takes the next event. One that Discord repeats changes nothing.
+    pub(super) fn push(
+        &mut self,
+        Arrival { position, name, raw, is_repeated, at }: Arrival,
+        now: Instant,
+    ) {
+        if position <= self.taken {
+            return;
+        }
+        if position.session != self.taken.session {
+            self.recent = VecDeque::from([Sequence::default()]);
+        }
+        let previous = self.recent.back().copied().unwrap_or_default();
+        self.taken = position;
+        self.recent.push_back(position.sequence);
+        if self.recent.len() > REPLAYED_MAX + 1 {
+            self.recent.pop_front();
+        }
+        if name.as_str() == "RESUMED" {
+            return;
+        }
+        let guild = guild_of(name.as_str(), &raw);
+        let kind = match name.as_str() {
+            "READY" | "GUILD_CREATE" | "GUILD_DELETE" => {
+                self.kind_of(&Event::undecoded(name.clone(), raw.clone()), guild)
+            }
+            name => EntryKind::of(name),
+        };
+        let (stage, raw) = (Stage::Waiting, Some(raw));
+        self.route(
+            Entry { position, previous, name, guild, kind, stage, is_repeated, at, raw },
+            now,
+        );
+    }
+
+    /// The shard has handled its events up to here in another way, before the backlog began to serve.
+    pub(super) fn skip_to(&mut self, position: Checkpoint) {
+        (self.taken, self.recent) = (position, VecDeque::from([position.sequence]));
+    }
+
+    fn kind_of(&mut self, event: &Event, guild: Option<GuildId>) -> EntryKind {
+        let data = event.data().unwrap_or_default();
+        if event.name() == "READY" {
+            self.awaited = named_by_ready(data).into_iter().collect();
+            return EntryKind::Ready;
+        }
+        let mut was_awaited = || guild.is_some_and(|guild| self.awaited.remove(&guild));
+        match (event.name() == "GUILD_CREATE", availability(data)) {
+            (true, Availability::Available) => {
+                was_awaited();
+                EntryKind::Whole
+            }
+            // Some servers leave the field out for the guilds of READY.
+            (true, Availability::JoinedOrLeft) if was_awaited() => EntryKind::Whole,
+            (true, Availability::JoinedOrLeft) => EntryKind::Join,
+            (_, Availability::Unavailable) => EntryKind::Change,
+            (false, _) => {
+                was_awaited();
+                EntryKind::Leave
+            }
+        }
+    }
+
+    fn route(&mut self, entry: Entry, now: Instant) {
+        if entry.kind == EntryKind::Ready {
+            return self.queues.values_mut().for_each(|queue| queue.push(entry.clone(), now));
+        }
+        let to = BotShard::of_event(self.total, entry.guild, self.shard);
+        self.queues.get_mut(&to.index).expect("it reads this shard").push(entry, now);
+    }
+
+    /// Divides the waiting events among another number of bot shards.
+    fn change_total(&mut self, total: ShardTotal, now: Instant) {
+        let before = std::mem::replace(&mut self.queues, queues(total, self.shard, now));
+        self.total = total;
+        let (mut entries, mut dropped) = (Vec::new(), Vec::new());
+        for mut queue in before.into_values() {
+            queue.end_reader(Delivery::Ended);
+            queue.end_predecessor(now);
+            entries.extend(queue.entries);
+            dropped.extend(queue.dropped);
+        }
+        entries.sort_by_key(|entry| entry.position);
+        entries.dedup_by_key(|entry| entry.position);
+        entries.into_iter().for_each(|entry| self.route(entry, now));
+        self.queues
+            .values_mut()
+            .take(1)
+            .for_each(|first| first.dropped = std::mem::take(&mut dropped));
+    }
+
+    pub(super) fn subscribe(
+        &mut self,
+        subscribe: Subscribe,
+        sink: Sink,
+        now: Instant,
+    ) -> Result<(ReaderId, Opening), SubscribeRefusal> {
+        let Subscribe { bot_shard, claim, .. } = subscribe;
+        let is_other = bot_shard.total != self.total;
+        if !self.is_serving || self.is_stopping || is_other && claim < self.newest_claim {
+            return Err(SubscribeRefusal::NotNow);
+        }
+        if is_other {
+            self.change_total(bot_shard.total, now);
+        }
+        self.newest_claim = self.newest_claim.max(claim);
+        self.readers += 1;
+        let id = ReaderId(self.readers);
+        let queue = self.queues.get_mut(&bot_shard.index).ok_or(SubscribeRefusal::NotNow)?;
+        let mut opening =
+            queue.subscribe(subscribe, (id, sink), (self.shard.0, self.taken), now)?;
+        opening.awaited.clone_from(&self.awaited);
+        Ok((id, opening))
+    }
+
+    /// The queue of a bot shard, unless the total has changed.
+    pub(super) fn queue(&mut self, bot_shard: BotShard) -> Option<&mut EventQueue> {
+        self.queues.get_mut(&bot_shard.index).filter(|queue| queue.bot_shard == bot_shard)
+    }
+
+    /// Follows the committed claims. They may be older than a subscription.
+    pub(super) fn follow(&mut self, claims: &Claims, newest: Epoch, now: Instant) {
+        if let Some(total) =
+            claims.total().filter(|it| *it != self.total && newest >= self.newest_claim)
+        {
+            self.change_total(total, now);
+        }
+        self.newest_claim = self.newest_claim.max(newest);
+        for queue in self.queues.values_mut() {
+            let claim = claims.of(queue.bot_shard);
+            queue.is_claimed = claim.is_some_and(|claim| claim.is_resumable);
+            let is_over = claim.is_some_and(|claim| {
+                claim.epoch > queue.last_claim
+                    || claim.epoch == queue.last_claim && claim.status == ClaimStatus::Lost
+            });
+            if is_over {
+                queue.end_reader(Delivery::Ended);
+            }
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.queues.values().map(|queue| queue.bytes).sum()
+    }
+
+    /// Drops what must and may be dropped. `limit` says how many bytes the backlog may have while it has so many.
+    /// Returns whether there is room for more events.
+    pub(super) fn make_room(&mut self, limit: impl Fn(usize) -> usize, now: Instant) -> bool {
+        let mut bytes = self.bytes();
+        if bytes >= limit(bytes) {
+            let blocks =
+                |it: &&mut EventQueue| it.is_held() && it.bytes > 0 && now >= it.heard + BLOCKS_FOR;
+            self.queues.values_mut().filter(blocks).for_each(EventQueue::overrun);
+        }
+        let mut free: Vec<_> =
+            self.queues.values_mut().filter(|it| it.bytes > 0 && !it.is_held()).collect();
+        let mut free_bytes: usize = free.iter().map(|queue| queue.bytes).sum();
+        let oldest = |queue: &EventQueue| queue.entries.front().map(|it| (it.position, it.at));
+        while let Some(((_, at), queue)) =
+            free.iter_mut().filter_map(|it| Some((oldest(it)?, it))).min_by_key(|(it, _)| *it)
+        {
+            let reason = if bytes >= limit(bytes) || free_bytes > limit(bytes) / 2 {
+                DropReason::Size
+            } else if now >= at + UNCLAIMED_FOR {
+                DropReason::Age
+            } else {
+                break;
+            };
+            let before = queue.bytes;
+            queue.drop_oldest(reason);
+            (bytes, free_bytes) =
+                (bytes - (before - queue.bytes), free_bytes - (before - queue.bytes));
+        }
+        bytes < limit(bytes)
+    }
+
+    /// How far the checkpoint may go. It waits for unhandled events as long as Discord can repeat them, and for
+    /// unwritten ones until the cluster knows that they may be lost.
+    pub(super) fn checkpoint(&self) -> Sequence {
+        let Checkpoint { session, sequence } = self.taken;
+        let unnoted = self.queues.values().filter(|queue| !queue.is_noted);
+        let unwritten = unnoted.filter_map(|queue| queue.waits_at(session, queue.written));
+        let replayed = self.recent.front().copied().unwrap_or(sequence);
+        self.oldest().max(unwritten.fold(replayed, Sequence::min))
+    }
+
+    /// The event before the oldest one of this session that a process may still get.
+    pub(super) fn oldest(&self) -> Sequence {
+        let Checkpoint { session, sequence } = self.taken;
+        let waits =
+            self.queues.values().filter_map(|it| it.waits_at(session, Checkpoint::default()));
+        waits.fold(sequence, Sequence::min)
+    }
+
+    /// What the next owner must know if it resumes at `checkpoint`. Queues that have caught up are no longer noted.
+    pub(super) fn note(&mut self, checkpoint: Sequence) -> Option<BacklogNote> {
+        let counted = Checkpoint { sequence: checkpoint, ..self.taken };
+        let far = self.recent.len().checked_sub(NOTED_FROM).and_then(|at| self.recent.get(at));
+        // The checkpoint of a stopping shard is final.
+        let far = far.copied().filter(|_| !self.is_stopping).unwrap_or_default().max(checkpoint);
+        let far = Checkpoint { sequence: far, ..self.taken };
+        let mut behind = Vec::new();
+        for queue in self.queues.values_mut() {
+            let unwritten = queue.after(queue.written);
+            if unwritten < queue.after(far) || queue.is_claimed && queue.gap.is_some() {
+                let lost = queue.entries.range(unwritten..queue.after(counted).max(unwritten));
+                let lost = lost.filter(|entry| entry.is_open()).count();
+                behind.push((queue.bot_shard, u32::try_from(lost).unwrap_or(u32::MAX)));
+            } else {
+                queue.is_noted = false;
+            }
+        }
+        (!behind.is_empty()).then_some(BacklogNote { counted, behind })
+    }
+
+    /// The cluster has committed this note.
+    pub(super) fn noted(&mut self, note: &BacklogNote) {
+        for (bot_shard, _) in &note.behind {
+            self.queue(*bot_shard).into_iter().for_each(|queue| queue.is_noted = true);
+        }
+    }
+
+    /// Asks the processes to acknowledge at once, because the shard stops.
+    pub(super) fn stop(&mut self) {
+        self.is_stopping = true;
+        let readers = self.queues.values().filter_map(|queue| queue.reader.as_ref());
+        readers.for_each(|reader| (reader.sink)(Delivery::Hurry));
+    }
+
+    /// Whether a stopping shard has nothing more to wait for.
+    pub(super) fn is_settled(&self, now: Instant) -> bool {
+        self.queues.values().all(|queue| {
+            let reads = queue.reader.as_ref().is_some_and(|reader| reader.is_started);
+            let is_lent = queue.predecessor.is_some()
+                && queue.entries.iter().any(|it| it.is_open() && it.stage == Stage::Lent);
+            !(reads || is_lent) || queue.entries.is_empty() || now >= queue.heard + STOP_WAITS_FOR
+        })
+    }
+
+    /// Ends all subscriptions, and frees the events.
+    pub(super) fn end(&mut self, now: Instant) {
+        self.is_stopping = true;
+        for queue in self.queues.values_mut() {
+            queue.end_reader(Delivery::Ended);
+            queue.end_predecessor(now);
+            (queue.entries, queue.bytes) = (VecDeque::new(), 0);
+        }
+    }
+}
+
+fn queues(
+    total: ShardTotal,
+    shard: (ShardId, ShardTotal),
+    now: Instant,
+) -> BTreeMap<u32, EventQueue> {
+    BotShard::of_shard(total, shard).map(|it| (it.index, EventQueue::new(it, now))).collect()
+}

@@ -1,0 +1,55 @@
+//! The side of a backlog that an entry node uses, through the relay.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::{Acknowledgement, SharedBacklog, queue::EventQueue, send::ReaderId};
+use crate::model::{BotShard, ShardId};
+
+/// A place in a shard's backlog. When it is dropped, nothing is known about the events that were sent last.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    pub(super) shared: Arc<SharedBacklog>,
+    pub(super) shard: ShardId,
+    pub(super) bot_shard: BotShard,
+    pub(super) id: ReaderId,
+}
+
+impl Subscription {
+    /// The process has its guilds, and gets events from now on.
+    pub(crate) fn start(&self) {
+        self.change(|queue, now| queue.start(self.id, now));
+    }
+
+    pub(crate) fn acknowledge(&self, acknowledgement: &Acknowledgement) {
+        self.change(|queue, now| queue.progress(self.id, acknowledgement, now));
+    }
+
+    /// The process gets no more events. If it has crashed, those that it had are suspected.
+    pub(crate) fn release(&self, has_crashed: bool) {
+        self.change(|queue, _| drop(queue.release(self.id, (self.shard, has_crashed))));
+    }
+
+    /// The process has handed over. It gets the events that need not wait for its successor.
+    pub(crate) fn assist(&self) {
+        self.change(|queue, now| {
+            if let Some(reader) = queue.release(self.id, (self.shard, false)) {
+                queue.assist(reader, now);
+            }
+        });
+    }
+
+    fn change(&self, change: impl FnOnce(&mut EventQueue, Instant)) {
+        if let Some(queue) = self.shared.lock().queue(self.bot_shard) {
+            change(queue, Instant::now());
+        }
+        self.shared.changed.notify_one();
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.change(|queue, now| queue.leave(self.id, now));
+    }
+}
