@@ -101,6 +101,7 @@ mod listener;
 pub mod node;
 #[doc(hidden)]
 pub mod proxy;
+mod relay;
 #[doc(hidden)]
 pub mod timeline;
 

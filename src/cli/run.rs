@@ -37,7 +37,7 @@ SIGTERM and SIGINT stop the node within 30 s. The next start resumes every
 session.";
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    node(configure(arguments.flags)?, arguments.new_sessions).await
+    Box::pin(node(configure(arguments.flags)?, arguments.new_sessions)).await
 }
 
 /// Runs a node that passes its events to consumers, until it is told to stop.
@@ -68,11 +68,14 @@ pub(super) async fn node(config: Config, new_sessions: bool) -> Result<(), Comma
 
 /// The consumers of a node, and the groups that it waits for.
 ///
-/// It waits for none if no bot can connect. Without --bot-addr, it waits only if `wait-for` is set, because older
+/// It waits for none if no bot can connect. Without --bot-addr, it waits only if `wait-for` or `gateway-addr` is set, because older
 /// versions did not wait in this case.
 pub(super) fn consumers(config: &Config) -> Consumers {
     let is_asked_for = !matches!(config.origin("wait-for"), Origin::Default);
-    let waits = config.bot_addr.is_some() || config.discord_addr.is_some() && is_asked_for;
+    let has_gateway =
+        config.gateway_addr.is_some() && !matches!(config.origin("gateway-addr"), Origin::Default);
+    let waits =
+        config.bot_addr.is_some() || has_gateway || config.discord_addr.is_some() && is_asked_for;
     let required = waits.then(|| config.wait_for.iter()).into_iter().flatten();
     Consumers::new(required.filter_map(|name| Group::new(name).ok()).collect())
 }

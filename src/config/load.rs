@@ -223,7 +223,7 @@ fn is_loopback(url: &url::Url) -> bool {
     }
 }
 
-fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     let name = rustix::system::uname();
     let name = name.nodename().to_str().unwrap_or_default();
     value::name(name).unwrap_or_else(|_| "apolo".to_owned())

@@ -28,6 +28,7 @@ mod value;
 pub use error::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Invalid};
 pub use flags::{ClientFlags, Flags, NodeFlags};
 pub use intents::{INTENTS, Intents, NamedIntent};
+pub(crate) use load::host_name;
 pub use load::{Loaded, SECRETS, load};
 pub use presence::{Activity, ActivityKind, OnlineStatus, Presence};
 pub use settings::{SETTINGS, Scope, Setting};

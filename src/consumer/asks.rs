@@ -53,6 +53,7 @@ impl ConsumerConnection<'_> {
                 return;
             }
             ConsumerRequest::Subscribe { group, wanted, window, notices, guilds } => {
+                self.hub.consumers.all_groups().ask_back(&group).await;
                 let subscribed = self.subscribe(group, wanted, window, guilds);
                 if subscribed.is_ok() {
                     self.tell_notices(notices);
@@ -178,7 +179,7 @@ impl ConsumerConnection<'_> {
             NotJoined::OtherProtocol => RequestProblem::new(
                 "conflict",
                 format!(
-                    "group {name} belongs to a bot that is connected to --discord-addr: use another group, or stop that bot; if it has crashed, wait a minute"
+                    "group {name} belongs to a bot that is connected to --gateway-addr or --discord-addr: use another group, or stop that bot; if it has crashed, wait a minute"
                 ),
             ),
             NotJoined::OtherEvents => RequestProblem::new(

@@ -37,7 +37,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::api::ConsumerGroup;
 use points::Points;
@@ -45,6 +45,12 @@ use pool::GroupStanding;
 
 /// The first number of a delivery is random, and below this. JavaScript represents twice as many numbers exactly.
 const NUMBERS: u64 = 1 << 52;
+
+/// How long the gateway may take to give its group back. That is one commit.
+const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(2);
+
+/// How often to check for that.
+const ASK_BACK_EVERY: Duration = Duration::from_millis(50);
 
 /// The groups of a node. Clones share them.
 #[derive(Clone, Debug)]
@@ -79,6 +85,30 @@ impl Groups {
             missed: standing.missed,
         };
         self.pool().standing(Instant::now()).into_iter().map(row).collect()
+    }
+
+    /// Leaves the group `bot` to the cluster's gateway, unless it has a consumer. `take_over` must make sure that its
+    /// events are kept.
+    pub(crate) fn cede(&self, take_over: impl FnOnce()) -> bool {
+        self.pool().cede(Group::new(GROUP_DEFAULT).expect("it is a name"), take_over)
+    }
+
+    /// Serves the group `bot` again.
+    pub(crate) fn take_back(&self) {
+        self.pool().take_back(Instant::now());
+    }
+
+    /// Whether a consumer has asked for the group `bot` since the last call, while the gateway has it.
+    pub(crate) fn is_asked_back(&self) -> bool {
+        self.pool().is_asked_back()
+    }
+
+    /// If the gateway has this group, waits a moment for it to give it back. It does so unless it has processes.
+    pub(crate) async fn ask_back(&self, group: &Group) {
+        let late = Instant::now() + GIVEN_BACK_WITHIN;
+        while self.pool().ask_back(group) && Instant::now() < late {
+            sleep(ASK_BACK_EVERY).await;
+        }
     }
 
     /// Updates the metrics.

@@ -16,6 +16,8 @@ pub enum Port {
     Bot,
     /// Bots that connect here instead of to Discord.
     Discord,
+    /// The cluster's gateway, for the same bots.
+    Gateway,
 }
 
 impl Port {
@@ -24,6 +26,7 @@ impl Port {
             Self::Http => ("HTTP", "--http-addr or APOLO_HTTP_ADDR"),
             Self::Bot => ("bots", "--bot-addr or APOLO_BOT_ADDR"),
             Self::Discord => ("bots in any library", "--discord-addr or APOLO_DISCORD_ADDR"),
+            Self::Gateway => ("the cluster's gateway", "--gateway-addr or APOLO_GATEWAY_ADDR"),
         }
     }
 }

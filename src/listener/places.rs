@@ -73,30 +73,42 @@ impl ConnectionPlaces {
 
     /// Takes a place. If there is none, closes another connection and waits until it has ended.
     pub(crate) async fn take(&self) -> ConnectionPlace {
-        let free = match Arc::clone(&self.free).try_acquire_owned() {
-            Ok(free) => free,
-            Err(_) => {
-                if let Some(goes) = lock(&self.taken).remove_oldest() {
-                    goes.cancel();
-                    (self.evicted)();
-                }
-                Arc::clone(&self.free).acquire_owned().await.expect("it is never closed")
-            }
-        };
+        if let Some(place) = self.take_unless_busy().await {
+            return place;
+        }
+        self.evict(|_| true);
+        self.wait_for_place().await
+    }
+
+    /// The same, but it closes no connection with a request in progress. `None` if all have one.
+    pub(crate) async fn take_unless_busy(&self) -> Option<ConnectionPlace> {
+        match Arc::clone(&self.free).try_acquire_owned() {
+            Ok(free) => Some(self.place(free)),
+            Err(_) if self.evict(|busy| !busy.is_busy()) => Some(self.wait_for_place().await),
+            Err(_) => None,
+        }
+    }
+
+    /// Closes the oldest connection that may go. Returns whether there was one.
+    fn evict(&self, may_go: impl Fn(&Busy) -> bool) -> bool {
+        let oldest = lock(&self.taken).open.extract_if(.., |_, (_, busy)| may_go(busy)).next();
+        let Some((_, (must_go, _))) = oldest else { return false };
+        must_go.cancel();
+        (self.evicted)();
+        true
+    }
+
+    async fn wait_for_place(&self) -> ConnectionPlace {
+        self.place(Arc::clone(&self.free).acquire_owned().await.expect("it is never closed"))
+    }
+
+    fn place(&self, free: OwnedSemaphorePermit) -> ConnectionPlace {
         let (must_go, busy) = (CancellationToken::new(), Busy::default());
         let mut taken = lock(&self.taken);
         let number = taken.next;
         taken.next += 1;
         taken.open.insert(number, (must_go.clone(), busy.clone()));
         ConnectionPlace { must_go, busy, number, taken: Arc::clone(&self.taken), _free: free }
-    }
-}
-
-impl TakenPlaces {
-    fn remove_oldest(&mut self) -> Option<CancellationToken> {
-        let idle = self.open.iter().find(|(_, (_, busy))| !busy.is_busy());
-        let number = idle.or_else(|| self.open.iter().next()).map(|(number, _)| *number)?;
-        self.open.remove(&number).map(|(must_go, _)| must_go)
     }
 }
 
@@ -145,5 +157,15 @@ mod tests {
         drop(working);
         assert!(Box::pin(places.take()).as_mut().now_or_never().is_none());
         assert!(first.must_go.is_cancelled());
+    }
+
+    #[tokio::test]
+    async fn a_busy_connection_need_not_give_way() {
+        let places = ConnectionPlaces::new(1, || {});
+        let first = places.take().await;
+        let _working = first.busy.begin();
+
+        assert!(places.take_unless_busy().await.is_none());
+        assert!(!first.must_go.is_cancelled());
     }
 }

@@ -23,7 +23,7 @@ use super::{
     cluster_time::ClusterTime,
     consumers::{self, BotPort},
     discord::DiscordApi,
-    endpoint::ConsumerEndpoint,
+    endpoint::Endpoints,
     groups::{self, OwnGroups},
     jobs::JobsApi,
     kv,
@@ -41,8 +41,8 @@ use crate::agent::{self, Agent, ShardRegistry};
 use crate::api;
 use crate::bot::DynBot;
 use crate::cluster::Waiting;
-use crate::config::Config;
-use crate::consumer::ConsumerHub;
+use crate::config::{Config, host_name};
+use crate::consumer::{ConsumerHub, Consumers, GROUP_DEFAULT, Group};
 use crate::control::{self, AdminServer, LeaderLoop};
 use crate::gateway::{self, Hosts, IdentifyProfile, Intents};
 use crate::guilds::Guilds;
@@ -55,6 +55,7 @@ use crate::kv::Kv;
 use crate::model::{ShardId, ShardTotal, Token};
 use crate::proxy;
 use crate::raft::RaftHandle;
+use crate::relay::{Relay, RelayOptions};
 use crate::state::{Command, State};
 use crate::telemetry::Metrics;
 
@@ -74,7 +75,8 @@ pub(super) struct Parts {
     pub(super) http: http::HttpServer,
     pub(super) http_addr: SocketAddr,
     pub(super) bot_port: Option<BotPort>,
-    pub(super) endpoint: Option<ConsumerEndpoint>,
+    pub(super) endpoints: Endpoints,
+    pub(super) consumers: Option<Consumers>,
 }
 
 impl Parts {
@@ -118,12 +120,15 @@ impl Parts {
         let shards = (registry.clone(), ipc.clone(), kv.clone(), jobs.clone());
         let token = discord.token();
         let agent = self.agent(&member, gateway, permits.clone(), handles.reports, shards);
-        let agent = agent.with_token(token.clone());
+        let relay = self.relay(&member, &registry, &stop.rest);
+        let agent = agent
+            .with_token(token.clone())
+            .with_backlogs(relay.as_ref().map(|it| it.backlogs().clone()));
         let (draining, leave) = (CancellationToken::new(), Arc::new(Notify::new()));
         let mut view = self.view(&member, (&registry, &kv, &jobs), handles.admin.clone());
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
         self.show(view, &member);
-        self.let_bots_in(&member, bot_token, (&registry, &ipc, &jobs));
+        self.let_bots_in(&member, bot_token, (&registry, &ipc, &jobs), relay);
         let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
         let keeping = join(keeping, asking).map(drop);
         let upkeep = self.background(&member, keeping, &stop.rest);
@@ -136,7 +141,7 @@ impl Parts {
             http: self.http,
             http_addr: self.http_addr,
             bot_port: self.bot_port,
-            endpoint: self.endpoint,
+            endpoints: self.endpoints,
             agent: self.threads.spawn(agent.run(stop.agent.clone())),
             control,
             discord: tokio::spawn(discord.watch(raft, stop.rest.clone())),
@@ -269,8 +274,8 @@ impl Parts {
     }
 
     fn own_groups(&self) -> OwnGroups {
-        let of_port = self.bot_port.as_ref().map(|port| &port.consumers);
-        OwnGroups(of_port.or_else(|| self.endpoint.as_ref().map(|it| &it.consumers)).cloned())
+        let has_port = self.bot_port.is_some() || self.endpoints.per_node.is_some();
+        OwnGroups(self.consumers.clone().filter(|_| has_port))
     }
 
     /// Lets bots connect, through apolo's own protocol and through Discord's.
@@ -279,25 +284,48 @@ impl Parts {
         member: &ClusterMember,
         token: Option<Token>,
         (registry, ipc, jobs): (&ShardRegistry, &Ipc, &Jobs),
+        relay: Option<Relay>,
     ) {
         let states = || member.raft.states();
         if let Some((port, token)) = self.bot_port.as_ref().zip(token) {
             port.open(&self.config, self.hub(port, token, (registry, ipc, jobs), states()));
         }
-        if let Some(endpoint) = &self.endpoint {
-            let token = self.token.clone();
-            endpoint.open(|consumers, group| {
-                let states = (states(), member.raft.restored_state());
-                proxy::Hub::new(
-                    (consumers.all_groups().clone(), group),
-                    registry.clone(),
-                    states,
-                    member.me,
-                    token,
-                )
-                .with_presence(self.config.presence.as_ref().and_then(presence::json))
-            });
-        }
+        let Some((consumers, relay)) = self.consumers.as_ref().zip(relay) else { return };
+        let presence = self.config.presence.as_ref().and_then(presence::json);
+        let gateway = proxy::Gateway {
+            relay,
+            lease: member.lease.clone(),
+            token: self.token.clone(),
+            has_spares: self.config.spares,
+            presence: presence.clone(),
+            machine: host_name(),
+        };
+        let group = (consumers.all_groups().clone(), Group::new(GROUP_DEFAULT).expect("a name"));
+        let states = (states(), member.raft.restored_state());
+        let per_node =
+            proxy::Hub::new(group, registry.clone(), states, member.me, self.token.clone());
+        self.endpoints.open(gateway, per_node.with_presence(presence));
+    }
+
+    /// Starts the relay, if the node passes its events on to other processes. It runs until `stop`. A node needs it
+    /// even without a gateway port, because processes at other nodes get the events of its shards.
+    fn relay(
+        &self,
+        member: &ClusterMember,
+        registry: &ShardRegistry,
+        stop: &CancellationToken,
+    ) -> Option<Relay> {
+        let relay = Relay::new(RelayOptions {
+            groups: self.consumers.as_ref()?.all_groups().clone(),
+            boot: member.boot,
+            raft: member.raft.clone(),
+            transport: member.transport.clone(),
+            registry: registry.clone(),
+            backlog_size: usize::try_from(self.config.backlog_size).unwrap_or(usize::MAX),
+            stop: stop.clone(),
+        });
+        tokio::spawn(relay.clone().run());
+        Some(relay)
     }
 
     /// What consumers have access to.

@@ -1,4 +1,5 @@
-//! The port where bots that use any library connect as if it were Discord.
+//! The ports where bots that use any library connect as if the node were Discord: the cluster's gateway, and the older
+//! port for the node's own guilds.
 
 use std::{io, net::SocketAddr};
 
@@ -7,54 +8,90 @@ use tracing::{info, warn};
 
 use super::NodeError;
 use crate::config::{Config, Origin};
-use crate::consumer::{Consumers, GROUP_DEFAULT, Group};
 use crate::http::{self, Port};
-use crate::proxy::{Hub, Server};
+use crate::proxy::{Gateway, Hub, Server};
 
-/// The open port.
+/// The two ports, as far as they are open.
+#[derive(Debug, Default)]
+pub(super) struct Endpoints {
+    pub(super) gateway: Option<Endpoint>,
+    pub(super) per_node: Option<Endpoint>,
+}
+
+/// An open port.
 #[derive(Debug)]
-pub(super) struct ConsumerEndpoint {
+pub(super) struct Endpoint {
     pub(super) address: SocketAddr,
     pub(super) server: Server,
-    pub(super) consumers: Consumers,
 }
 
-/// Opens the port if the node has consumers and an address for it. If several nodes run on one machine, they have the
-/// same default address, and only the first one gets the port.
-pub(super) async fn listen(
-    consumers: Option<Consumers>,
-    bound: Option<TcpListener>,
-    config: &Config,
-) -> Result<Option<ConsumerEndpoint>, NodeError> {
-    let Some((consumers, address)) = consumers.zip(config.discord_addr) else { return Ok(None) };
-    let listener = match bound {
-        Some(listener) => listener,
-        None => match http::bind(Port::Discord, address).await {
-            Ok(listener) => listener,
-            Err(error) if is_default(config) && error.reason.kind() == io::ErrorKind::AddrInUse => {
-                warn!(%address, "another process uses this port, so this node has no endpoint for unmodified bots; choose another port with --discord-addr, or none");
-                return Ok(None);
-            }
-            Err(error) => return Err(error.into()),
-        },
-    };
-    let address = listener.local_addr().map_err(NodeError::Socket)?;
-    let server = Server::start(listener, &config.discord_api, config.require_token()?.clone())?;
-    Ok(Some(ConsumerEndpoint { address, server, consumers }))
-}
+impl Endpoints {
+    /// Opens the ports that have an address. `bound` is the per-node port, if it is open already.
+    pub(super) async fn listen(
+        bound: Option<TcpListener>,
+        config: &Config,
+    ) -> Result<Self, NodeError> {
+        let per_node = match bound.filter(|_| config.discord_addr.is_some()) {
+            Some(listener) => Some(listener),
+            None => bind(Port::Discord, "discord-addr", config.discord_addr, config).await?,
+        };
+        let gateway = bind(Port::Gateway, "gateway-addr", gateway_address(config), config).await?;
+        let serve = |listener: TcpListener| {
+            let address = listener.local_addr().map_err(NodeError::Socket)?;
+            let server =
+                Server::start(listener, &config.discord_api, config.require_token()?.clone())?;
+            Ok::<_, NodeError>(Endpoint { address, server })
+        };
+        Ok(Self {
+            gateway: gateway.map(serve).transpose()?,
+            per_node: per_node.map(serve).transpose()?,
+        })
+    }
 
-fn is_default(config: &Config) -> bool {
-    matches!(config.origin("discord-addr"), Origin::Default)
-}
-
-impl ConsumerEndpoint {
     /// Starts to accept bots.
-    pub(super) fn open(&self, hub: impl FnOnce(Consumers, Group) -> Hub) {
-        let group = Group::new(GROUP_DEFAULT).expect("a name");
-        info!(
-            api = format!("http://{}/api", self.address),
-            "bots in any library can connect here instead of to Discord"
+    pub(super) fn open(&self, gateway: Gateway, per_node: Hub) {
+        if let Some(Endpoint { address, server }) = &self.gateway {
+            info!(
+                api = format!("http://{address}/api"),
+                "bots in any library can connect here instead of to Discord"
+            );
+            server.open_gateway(gateway);
+        }
+        if let Some(Endpoint { server, .. }) = &self.per_node {
+            server.open(per_node);
+        }
+    }
+}
+
+/// The address of the cluster's gateway, if the node opens it.
+fn gateway_address(config: &Config) -> Option<SocketAddr> {
+    let is_default = matches!(config.origin("gateway-addr"), Origin::Default);
+    // An operator who has closed the older port wants no port for bots, unless this one is asked for.
+    let is_chosen = !is_default || config.gateway_addr != Config::default().gateway_addr;
+    let address = config.gateway_addr.filter(|_| is_chosen || config.discord_addr.is_some())?;
+    if !config.guild_state && is_chosen {
+        warn!(
+            "this node does not open --gateway-addr, because bots need the guilds that `--guild-state off` does not keep"
         );
-        self.server.open(hub(self.consumers.clone(), group));
+    }
+    config.guild_state.then_some(address)
+}
+
+/// If several nodes run on one machine, they have the same default address, and only the first one gets the port.
+async fn bind(
+    port: Port,
+    key: &'static str,
+    address: Option<SocketAddr>,
+    config: &Config,
+) -> Result<Option<TcpListener>, NodeError> {
+    let Some(address) = address else { return Ok(None) };
+    let is_default = matches!(config.origin(key), Origin::Default);
+    match http::bind(port, address).await {
+        Ok(listener) => Ok(Some(listener)),
+        Err(error) if is_default && error.reason.kind() == io::ErrorKind::AddrInUse => {
+            warn!(%address, "another process uses this port, so bots can't reach this node there; choose another port with --{key}, or none");
+            Ok(None)
+        }
+        Err(error) => Err(error.into()),
     }
 }

@@ -96,7 +96,7 @@ use assemble::Parts;
 use clocks::NodeClocks;
 use consumers::BotPort;
 use discord::DiscordApi;
-use endpoint::ConsumerEndpoint;
+use endpoint::Endpoints;
 use entry::NodeEntry;
 use member::ClusterMember;
 use startup_status::StartupStatus;
@@ -158,7 +158,7 @@ pub struct Node {
     http: http::HttpServer,
     http_addr: SocketAddr,
     bot_port: Option<BotPort>,
-    endpoint: Option<ConsumerEndpoint>,
+    endpoints: Endpoints,
     /// Cancelled when the node stops, so that the API can show it.
     draining: CancellationToken,
     admin: AdminServer,
@@ -203,9 +203,11 @@ impl Node {
             None => http::bind(http::Port::Http, config.http_addr).await?,
         };
         let http_addr = listener.local_addr().map_err(NodeError::Socket)?;
-        let endpoint = endpoint::listen(consumers.clone(), options.discord_listener, &config);
-        let endpoint = endpoint.await?;
-        let bot_port = consumers::listen(consumers, options.bot_listener, &config).await?;
+        let endpoints = match consumers {
+            Some(_) => Endpoints::listen(options.discord_listener, &config).await?,
+            None => Endpoints::default(),
+        };
+        let bot_port = consumers::listen(consumers.clone(), options.bot_listener, &config).await?;
         // Only one attempt for each call, so that its result can be shown before the next one.
         let limits = RestLimits { attempts: 1, ..RestLimits::default() };
         let rest = DiscordRest::new(&config.discord_api, token.clone(), limits)?;
@@ -257,7 +259,8 @@ impl Node {
             http,
             http_addr,
             bot_port,
-            endpoint,
+            endpoints,
+            consumers,
         };
         Box::pin(parts.assemble(member, discord, &told)).await
     }
@@ -280,10 +283,16 @@ impl Node {
         self.bot_port.as_ref().map(|port| port.address)
     }
 
-    /// The address for bots that connect to the node as if it were Discord, if they may.
+    /// The address of the cluster's gateway at this node, if it is open.
+    #[must_use]
+    pub fn gateway_addr(&self) -> Option<SocketAddr> {
+        self.endpoints.gateway.as_ref().map(|endpoint| endpoint.address)
+    }
+
+    /// The address where a bot gets the guilds of this node alone, if it is open.
     #[must_use]
     pub fn discord_addr(&self) -> Option<SocketAddr> {
-        self.endpoint.as_ref().map(|endpoint| endpoint.address)
+        self.endpoints.per_node.as_ref().map(|endpoint| endpoint.address)
     }
 
     /// The address for the other nodes.

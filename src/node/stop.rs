@@ -21,6 +21,9 @@ const STOP_WITHIN: Duration = Duration::from_millis(9_500);
 /// have the same time to ask again for an answer.
 const MESSAGES_WITHIN: Duration = Duration::from_millis(250);
 
+/// How long the processes on the cluster's gateway may take to read their last events, and their claims to be released.
+const RELEASES_WITHIN: Duration = Duration::from_secs(8);
+
 impl Node {
     /// Stops a node whose data directory is an old copy, and quarantines the directory.
     pub(super) async fn set_aside(self, reason: String) -> NodeError {
@@ -144,7 +147,12 @@ impl Node {
             }
         };
         let bots_goodbyes = async {
-            if let Some(endpoint) = self.endpoint {
+            if let Some(endpoint) = self.endpoints.per_node {
+                endpoint.server.stop().await;
+            }
+        };
+        let releases = async {
+            if let Some(endpoint) = self.endpoints.gateway {
                 endpoint.server.stop().await;
             }
         };
@@ -152,6 +160,7 @@ impl Node {
             timeout(MESSAGES_WITHIN, self.ipc.answered()),
             timeout(MESSAGES_WITHIN, goodbyes),
             timeout(MESSAGES_WITHIN, bots_goodbyes),
+            timeout(RELEASES_WITHIN, releases),
         );
         // 3. Stop the leader's loop and the background tasks.
         self.stop.rest.cancel();

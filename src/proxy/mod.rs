@@ -1,14 +1,24 @@
-//! The Discord-compatible endpoint. A bot in any library connects to its node instead of to Discord, with one changed
-//! setting.
+//! A Discord for bots in any library. They connect to a node instead, with one changed setting.
 //!
-//! - The bot gets its guilds from the node's copy, so its start uses no identify at Discord.
-//! - The bot's process gets every event that earlier processes have not handled, each once and in order. An event
-//!   counts as handled if the process is alive one second after it has read it.
-//! - Several processes can share a node's shards, if their libraries call them shard 0 of 4, 1 of 4 and so on. A new
-//!   process takes over from the one with the same share.
-//! - The connection is not encrypted, and by default only this machine can reach the port.
+//! On the cluster's gateway (`--gateway-addr`), any process gets any bot shard at any node:
+//!
+//! - Bot shard `[i, n]` has exactly the guilds of Discord's formula. They come from the owners' copies, so a start uses
+//!   no identify at Discord.
+//! - Each event goes to one process, in order, and never twice on one connection. It counts as handled if the process is
+//!   alive one second after it has read it.
+//! - A shard that moves only delays events. If the entry node goes away, the process resumes at any other.
+//!
+//! ```text
+//!  bot ── HTTP ──▶ server ── upgrade ──▶ connection ── claim ──▶ session ◀──▶ relay ◀──▶ the shards' owners
+//!                    │                                             └── guilds (what the process knows)
+//!                    └── other requests ──▶ rest ──▶ Discord's API
+//! ```
+//!
+//! `per_node` is the older port (`--discord-addr`), where a process gets the guilds of its own node. Neither port is
+//! encrypted, and by default only this machine can reach them.
 
 mod connection;
+mod gateway;
 mod guilds;
 mod per_node;
 mod rest;
@@ -16,5 +26,5 @@ mod server;
 mod session;
 mod traffic;
 
-pub(crate) use per_node::Hub;
 pub use server::Server;
+pub(crate) use {gateway::Gateway, per_node::Hub};

@@ -1,7 +1,8 @@
-//! The port of the Discord-compatible endpoint.
+//! A port where bots connect as if it were Discord: the cluster's gateway, or the per-node port.
 
 use std::{
     convert::Infallible,
+    net::IpAddr,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -13,27 +14,39 @@ use reqwest::Body;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::watch,
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tracing::warn;
 use url::Url;
 
 use super::{
-    connection::{compression::Compression, line},
+    Gateway,
+    connection::{
+        compression::Compression,
+        line,
+        serve::{Accepted, GatewayConnection},
+    },
     per_node::{Connection, Hub},
-    rest::{Rest, gateway_url, refuse},
+    rest::{NOT_READY, Rest, gateway_url, refuse},
     traffic,
 };
 use crate::gateway::RefusedUrl;
 use crate::listener::{Busy, ConnectionPlaces, accept_each, accept_upgrade, switch_to_websocket};
-use crate::model::Token;
+use crate::model::{BOT_SHARDS_MAX, Token};
 
 /// The maximum number of connections for HTTP requests. A new connection then replaces the oldest idle one.
 const CONNECTIONS_MAX: usize = 1_024;
 
-/// The maximum number of gateway connections. They are for the bot's processes, and for new processes that take over. A
-/// new connection then replaces the oldest one without an IDENTIFY.
-const GATEWAYS_MAX: usize = 64;
+/// The maximum number of gateway connections: one for each bot shard, and one for its successor. A new connection then
+/// replaces the oldest one without an IDENTIFY, or is refused.
+const GATEWAYS_MAX: usize = 2 * BOT_SHARDS_MAX as usize;
+
+/// How long HELLO waits after the handshake. Seyfert loses a payload that arrives together with it.
+const HELLO_AFTER: Duration = Duration::from_millis(25);
+
+/// How often to check whether the cluster has the format that its gateway needs.
+const FORMAT_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a client may take to send the headers of a request.
 const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
@@ -41,7 +54,7 @@ const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a connection waits until the node is a member of its cluster. Bot and node often start together.
 const MEMBER_WITHIN: Duration = Duration::from_secs(10);
 
-/// The Discord-compatible endpoint. Its port is open from the node's start.
+/// A port for bots in any library. It is open from the node's start.
 #[derive(Debug)]
 pub struct Server {
     shared: Arc<EndpointState>,
@@ -51,12 +64,19 @@ pub struct Server {
 
 #[derive(Debug)]
 struct EndpointState {
-    hub: OnceLock<Arc<Hub>>,
+    behind: Arc<OnceLock<Behind>>,
     is_member: watch::Sender<bool>,
     rest: Rest,
     gateways: ConnectionPlaces,
     stop: CancellationToken,
     tasks: TaskTracker,
+}
+
+/// What serves the gateway connections of a port.
+#[derive(Debug)]
+enum Behind {
+    Cluster(Gateway),
+    Node(Arc<Hub>),
 }
 
 impl Server {
@@ -72,11 +92,24 @@ impl Server {
     ) -> Result<Self, RefusedUrl> {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let is_member = watch::Sender::new(false);
-        let rest = Rest::new(api, token, is_member.subscribe())?;
-        let (hub, stopped) = (OnceLock::new(), stop.clone());
+        let (behind, stopped) = (Arc::new(OnceLock::new()), stop.clone());
+        let known = Arc::clone(&behind);
+        let shards = move || match known.get() {
+            Some(Behind::Cluster(gateway)) => {
+                gateway.shards().map_or(1, |it| it.get().min(BOT_SHARDS_MAX))
+            }
+            _ => 1,
+        };
+        let rest = Rest::new(api, token, is_member.subscribe())?.recommending(shards);
         let gateways = ConnectionPlaces::new(GATEWAYS_MAX, || traffic::refused("silent"));
-        let shared =
-            EndpointState { hub, is_member, rest, gateways, stop: stopped, tasks: tasks.clone() };
+        let shared = EndpointState {
+            behind,
+            is_member,
+            rest,
+            gateways,
+            stop: stopped,
+            tasks: tasks.clone(),
+        };
         let shared = Arc::new(shared);
         let (serving, stopped) = (Arc::clone(&shared), stop.clone());
         let places = ConnectionPlaces::new(CONNECTIONS_MAX, || traffic::refused("silent"));
@@ -91,8 +124,21 @@ impl Server {
 
     /// Lets bots connect. Call it once the node is a member of its cluster.
     pub(crate) fn open(&self, hub: Hub) {
-        let _ = self.shared.hub.set(Arc::new(hub));
+        let _ = self.shared.behind.set(Behind::Node(Arc::new(hub)));
         self.shared.is_member.send_replace(true);
+    }
+
+    /// The same for the cluster's gateway. Bots are refused until all nodes can read claims.
+    pub(crate) fn open_gateway(&self, gateway: Gateway) {
+        let _ = self.shared.behind.set(Behind::Cluster(gateway));
+        let shared = Arc::clone(&self.shared);
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            while matches!(shared.behind.get(), Some(Behind::Cluster(it)) if it.shards().is_none())
+            {
+                sleep(FORMAT_EVERY).await;
+            }
+            shared.is_member.send_replace(true);
+        }));
     }
 
     /// Closes all connections with a code that lets bots reconnect.
@@ -112,10 +158,11 @@ impl Drop for Server {
 async fn serve(stream: TcpStream, shared: Arc<EndpointState>, busy: Busy) {
     // Small frames are sent at once.
     let _ = stream.set_nodelay(true);
+    let Ok(from) = stream.peer_addr() else { return };
     let service = service_fn(|request| {
         let (shared, working) = (Arc::clone(&shared), busy.begin());
         async move {
-            let answer = shared.answer(request).await;
+            let answer = shared.answer(request, from.ip()).await;
             drop(working);
             Ok::<_, Infallible>(answer)
         }
@@ -130,51 +177,78 @@ async fn serve(stream: TcpStream, shared: Arc<EndpointState>, busy: Busy) {
 }
 
 impl EndpointState {
-    async fn answer(self: &Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+    async fn answer(
+        self: &Arc<Self>,
+        mut request: Request<Incoming>,
+        from: IpAddr,
+    ) -> Response<Body> {
         let Some(accept) = accept_upgrade(&request) else {
             return self.rest.answer(request).await;
         };
-        match self.hub().await {
-            Some(hub) => self.upgrade(Arc::clone(hub), request, &accept).await,
-            None => refuse(
-                StatusCode::BAD_GATEWAY,
-                "this apolo node is not a member of its cluster yet",
-            ),
-        }
-    }
-
-    /// The parts of the node, as soon as it is a member of its cluster.
-    async fn hub(&self) -> Option<&Arc<Hub>> {
         let mut is_member = self.is_member.subscribe();
-        let joined = timeout(MEMBER_WITHIN, is_member.wait_for(|is_member| *is_member)).await;
-        joined.is_ok().then(|| self.hub.get()).flatten()
-    }
-
-    async fn upgrade(
-        self: &Arc<Self>,
-        hub: Arc<Hub>,
-        mut request: Request<Incoming>,
-        accept: &str,
-    ) -> Response<Body> {
-        let Some(compression) = Compression::asked(request.uri().query().unwrap_or_default())
-        else {
-            let why = "this gateway has compress=zlib-stream, compress=zstd-stream, or none";
-            return refuse(StatusCode::BAD_REQUEST, why);
+        if timeout(MEMBER_WITHIN, is_member.wait_for(|is_member| *is_member)).await.is_err() {
+            return refuse(StatusCode::BAD_GATEWAY, NOT_READY);
+        }
+        let (compression, url) = match asked(&request) {
+            Ok(asked) => asked,
+            Err(why) => {
+                // Few libraries show the body of a refused handshake.
+                warn!("a bot was refused: {why}");
+                traffic::refused("an unsupported request");
+                return refuse(StatusCode::BAD_REQUEST, why);
+            }
         };
-        let Some(url) = gateway_url(request.headers()) else {
-            return refuse(StatusCode::BAD_REQUEST, "the request has no valid Host header");
+        let Some(place) = self.gateways.take_unless_busy().await else {
+            traffic::refused("too many connections");
+            return refuse(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this node has 8,192 gateway connections, which is the maximum",
+            );
         };
-        let place = self.gateways.take().await;
         let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
         self.tasks.spawn(async move {
             if let Ok(upgraded) = upgrade.await {
-                let socket = line::socket(TokioIo::new(upgraded));
-                let answered = shared.rest.answered();
-                let (asked, busy) = ((compression, url), (&place.busy, &shared.stop));
-                let served = Connection::serve(&hub, socket, asked, answered, busy);
+                let accepted =
+                    Accepted { compression, url, from, busy: &place.busy, stop: &shared.stop };
+                let served = shared.serve(line::socket(TokioIo::new(upgraded)), accepted);
                 place.must_go.run_until_cancelled(served).await;
             }
         });
-        switch_to_websocket(accept)
+        switch_to_websocket(&accept)
     }
+
+    async fn serve(&self, socket: line::Socket, accepted: Accepted<'_>) {
+        sleep(HELLO_AFTER).await;
+        match self.behind.get() {
+            Some(Behind::Cluster(gateway)) => {
+                GatewayConnection::serve(gateway, socket, accepted).await
+            }
+            Some(Behind::Node(hub)) => {
+                let Accepted { compression, url, busy, stop, .. } = accepted;
+                Connection::serve(
+                    hub,
+                    socket,
+                    (compression, url),
+                    self.rest.answered(),
+                    (busy, stop),
+                )
+                .await;
+            }
+            None => {}
+        }
+    }
+}
+
+/// The compression that a handshake asks for, and the URL at which it has reached the node.
+fn asked<B>(request: &Request<B>) -> Result<(Compression, String), &'static str> {
+    let query = request.uri().query().unwrap_or_default();
+    let mut pairs = url::form_urlencoded::parse(query.as_bytes());
+    if pairs.any(|(key, value)| key == "encoding" && value != "json") {
+        return Err(
+            "this gateway speaks only encoding=json: turn ETF off in the bot's library, or uninstall erlpack",
+        );
+    }
+    let compression = Compression::asked(query)
+        .ok_or("this gateway has compress=zlib-stream, compress=zstd-stream, or none")?;
+    Ok((compression, gateway_url(request.headers()).ok_or("the request has no valid Host header")?))
 }

@@ -18,6 +18,7 @@ mod model;
 mod node;
 mod operate;
 mod proxy;
+mod relay;
 mod secrets;
 mod sharding;
 mod simulator;

@@ -33,6 +33,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("simulator", &["model"]),
     ("jobs", &["model", "state", "raft", "lease", "batcher", "kv"]),
     ("bot", &["model", "state", "gateway", "guilds", "ipc", "kv", "jobs", "lease"]),
+    ("backlog", &["model", "state", "gateway", "guilds", "bot"]),
     (
         "control",
         &["model", "codec", "state", "placement", "raft", "lease", "identify", "transport"],
@@ -51,6 +52,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "gateway",
             "guilds",
             "bot",
+            "backlog",
             "lease",
             "transport",
         ],
@@ -68,9 +70,27 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "relay",
+        &[
+            "model",
+            "codec",
+            "state",
+            "raft",
+            "transport",
+            "gateway",
+            "guilds",
+            "backlog",
+            "agent",
+            "groups",
+        ],
+    ),
+    (
         "proxy",
         // For the names of intents in messages to the operator.
-        &["model", "config", "state", "gateway", "guilds", "bot", "agent", "listener", "groups"],
+        &[
+            "model", "config", "state", "gateway", "guilds", "bot", "agent", "listener", "groups",
+            "lease", "backlog", "relay",
+        ],
     ),
     (
         "node",
@@ -96,6 +116,9 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "http",
             "consumer",
             "proxy",
+            "groups",
+            "backlog",
+            "relay",
             "backup",
             "cluster",
             "lease",

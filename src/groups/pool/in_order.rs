@@ -22,6 +22,9 @@ impl Pool {
         wake: Arc<Notify>,
         now: Instant,
     ) -> Result<(), NotJoined> {
+        if self.ask_back(group) {
+            return Err(NotJoined::OtherProtocol);
+        }
         if let Some(members) = self.present(group)
             && (members.shares.is_empty() || members.shares.values().any(|it| it.overlaps(share)))
         {

@@ -5,6 +5,7 @@
 //! For each event, the calls are: `offer`, `take`, then `acknowledge`, or `withdraw` if the event is no longer needed.
 
 mod backlog;
+mod ceded;
 mod in_order;
 mod missed;
 mod standing;
@@ -63,6 +64,7 @@ pub(crate) struct Pool {
     /// The missed events that have not been logged yet.
     unlogged: Option<(Group, u64)>,
     logged: Option<Instant>,
+    ceded: Option<ceded::Ceded>,
 }
 
 #[derive(Debug)]
@@ -113,8 +115,8 @@ pub(crate) enum NotJoined {
     TooMany,
     /// The group's other consumers want other events.
     OtherEvents,
-    /// The group belongs to the other protocol: either to consumers of the WebSocket API, or to a bot on the
-    /// Discord-compatible endpoint.
+    /// The group belongs to the other protocol: either to consumers of the WebSocket API, to a bot on
+    /// `--discord-addr`, or to the cluster's gateway.
     OtherProtocol,
 }
 
@@ -135,7 +137,8 @@ impl Pool {
         let name = deliverable.event.name();
         let wants =
             |group: &&Group| self.present(group).is_none_or(|members| members.wanted.wants(name));
-        let groups: BTreeSet<Group> = self.required.iter().filter(wants).cloned().collect();
+        let groups: BTreeSet<Group> =
+            self.required.iter().filter(|it| !self.is_ceded(it)).filter(wants).cloned().collect();
         let wants_copies = self.optional().any(|(_, members)| members.wanted.wants(name));
         if groups.is_empty() && !wants_copies {
             return None;
@@ -173,6 +176,9 @@ impl Pool {
         wake: Arc<Notify>,
         now: Instant,
     ) -> Result<MovedShards, NotJoined> {
+        if self.ask_back(&group) {
+            return Err(NotJoined::OtherProtocol);
+        }
         let alone = BTreeSet::from([id]);
         match self.groups.get(&group) {
             Some(members) if !members.shares.is_empty() => return Err(NotJoined::OtherProtocol),

@@ -4,7 +4,7 @@ use subtle::ConstantTimeEq as _;
 
 use super::bot_payload::Identify;
 use crate::config::INTENTS;
-use crate::model::{ShardShare, ShardTotal, Token};
+use crate::model::{BOT_SHARDS_MAX, BotShard, ShardShare, ShardTotal, Token};
 
 /// Why a bot is turned away.
 #[derive(Debug, Eq, PartialEq)]
@@ -27,6 +27,24 @@ pub(in crate::proxy) fn check(
 ) -> Result<ShardShare, Refusal> {
     check_token(&identify.token, token)?;
     let share = share(identify.shard, total)?;
+    check_intents(identify, intents).map(|()| share)
+}
+
+/// Checks an IDENTIFY on the cluster's gateway, apart from its token, and returns the bot shard that it asks for.
+pub(in crate::proxy) fn check_bot_shard(
+    identify: &Identify,
+    intents: u64,
+) -> Result<BotShard, Refusal> {
+    let [index, total] = identify.shard.unwrap_or([0, 1]);
+    let bot_shard = BotShard::new(index, total).ok_or_else(|| Refusal {
+        code: 4010,
+        reason: "this shard does not exist: see apolo's log",
+        advice: format!("the bot asked for shard {index} of {total}: shards are counted from 0, and there can be at most {BOT_SHARDS_MAX}"),
+    })?;
+    check_intents(identify, intents).map(|()| bot_shard)
+}
+
+fn check_intents(identify: &Identify, intents: u64) -> Result<(), Refusal> {
     let missing = identify.intents & !intents;
     if missing != 0 {
         return Err(Refusal {
@@ -38,7 +56,7 @@ pub(in crate::proxy) fn check(
             ),
         });
     }
-    Ok(share)
+    Ok(())
 }
 
 /// The shards for a process whose library calls itself shard `index` of `processes`.

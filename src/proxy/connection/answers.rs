@@ -1,6 +1,16 @@
 //! Constant payloads, and the form of an event.
 
-/// The interval is the same as Discord's. With a shorter one, libraries would close the connection while the answer to
+use std::time::Duration;
+
+/// How long the answer to a heartbeat waits, about as long as Discord's takes. discord.py notes when it has sent a
+/// heartbeat only afterwards. With an answer that comes sooner, it warns that it "can't keep up".
+pub(in crate::proxy) const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis(20);
+
+/// For the cluster's gateway. With a short interval, libraries soon notice a node that has lost its power.
+pub(in crate::proxy) const GATEWAY_HELLO: &str =
+    r#"{"t":null,"s":null,"op":10,"d":{"heartbeat_interval":10000,"_trace":["apolo"]}}"#;
+
+/// For the per-node port. The interval is the same as Discord's. With a shorter one, libraries would close the connection while the answer to
 /// a heartbeat waits behind their guilds.
 pub(in crate::proxy) const HELLO: &str =
     r#"{"t":null,"s":null,"op":10,"d":{"heartbeat_interval":41250,"_trace":["apolo"]}}"#;
@@ -12,5 +22,10 @@ pub(in crate::proxy) const INVALID_SESSION: &str = r#"{"t":null,"s":null,"op":9,
 
 pub(in crate::proxy) fn dispatch(name: &str, sequence: u64, data: &str) -> String {
     // Event names have only letters and underscores, so they need no escapes.
-    format!(r#"{{"t":"{name}","s":{sequence},"op":0,"d":{data}}}"#)
+    let mut number = itoa::Buffer::new();
+    [r#"{"t":""#, name, r#"","s":"#, number.format(sequence), r#","op":0,"d":"#, data, "}"].concat()
+}
+
+pub(in crate::proxy) fn resumed(sequence: u64) -> String {
+    dispatch("RESUMED", sequence, r#"{"_trace":["apolo"]}"#)
 }

@@ -1,9 +1,11 @@
 //! Reads the frames that a bot sends to the gateway.
 
-use serde::{Deserialize, Deserializer, de::Error as _};
-use serde_json::{Value, value::RawValue};
+use std::collections::BTreeMap;
 
-use crate::model::GuildId;
+use serde::{Deserialize, Deserializer, de::Error as _};
+use serde_json::{Value, json, value::RawValue};
+
+use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
 
 /// A frame from a bot.
 #[derive(Debug)]
@@ -81,6 +83,27 @@ impl<'de> Deserialize<'de> for Id {
             other => other.as_u64(),
         };
         id.map(Self).ok_or_else(|| D::Error::custom("not an id"))
+    }
+}
+
+impl Command {
+    /// One frame for each shard that the command is for.
+    pub(in crate::proxy) fn by_shard(self, total: ShardTotal) -> Vec<(ShardId, String)> {
+        match self {
+            Self::Presence(_) => Vec::new(),
+            Self::Guild { guild, frame } => vec![(shard_for_guild(guild, total), frame)],
+            Self::Guilds { op, guilds } => {
+                let mut shards: BTreeMap<ShardId, Vec<String>> = BTreeMap::new();
+                for guild in guilds {
+                    shards
+                        .entry(shard_for_guild(guild, total))
+                        .or_default()
+                        .push(guild.0.to_string());
+                }
+                let frame = |ids: Vec<String>| json!({ "op": op, "d": { "guild_ids": ids } });
+                shards.into_iter().map(|(shard, ids)| (shard, frame(ids).to_string())).collect()
+            }
+        }
     }
 }
 

@@ -21,7 +21,7 @@ use super::{
 const FRAME_BYTES_MAX: usize = 64 * 1024;
 
 /// How many of the bot's frames can wait while something is written to it.
-const HEARD_MAX: usize = 256;
+pub(super) const HEARD_MAX: usize = 256;
 
 /// Payloads are collected up to this size before they are written.
 const FLUSH_THRESHOLD: usize = 64 * 1024;
@@ -30,7 +30,7 @@ const FLUSH_THRESHOLD: usize = 64 * 1024;
 const READ_WITHIN: Duration = Duration::from_secs(60);
 
 /// How long the node waits for the answer to its close frame.
-const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 pub(in crate::proxy) type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
@@ -95,11 +95,7 @@ impl Line {
 
     /// Writes a payload to the buffer. [`Line::flush`] sends it.
     pub(in crate::proxy) async fn feed(&mut self, payload: String) -> Result<(), BotDisconnect> {
-        let message = match self.compression.pack(payload) {
-            Packed::Text(text) => Message::text(text),
-            Packed::Binary(bytes) => Message::binary(bytes),
-        };
-        within(self.sink.feed(message)).await
+        within(self.sink.feed(packed(&mut self.compression, payload))).await
     }
 
     /// Sends a ping. The answer shows how far the process has read.
@@ -123,6 +119,14 @@ impl Line {
     }
 }
 
+/// The WebSocket message with a payload.
+pub(super) fn packed(compression: &mut Compression, payload: String) -> Message {
+    match compression.pack(payload) {
+        Packed::Text(text) => Message::text(text),
+        Packed::Binary(bytes) => Message::binary(bytes),
+    }
+}
+
 /// Limits the time of a write. A process that reads nothing for so long is gone.
 async fn within(
     written: impl Future<Output = Result<(), tokio_websockets::Error>>,
@@ -134,7 +138,10 @@ async fn within(
 }
 
 /// Reads the bot's frames.
-async fn listen(mut stream: SplitStream<Socket>, told: mpsc::Sender<BotFrame>) -> Infallible {
+pub(super) async fn listen(
+    mut stream: SplitStream<Socket>,
+    told: mpsc::Sender<BotFrame>,
+) -> Infallible {
     let mut for_good = false;
     while let Some(Ok(message)) = stream.next().await {
         let heard = if let Some((code, _)) = message.as_close() {

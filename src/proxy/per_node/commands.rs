@@ -7,7 +7,7 @@ use tracing::{debug, warn};
 
 use crate::agent::ShardRegistry;
 use crate::gateway::CommandError;
-use crate::model::{SessionNumber, ShardId, ShardShare, ShardTotal, shard_for_guild};
+use crate::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
 use crate::proxy::connection::bot_payload::Command;
 use crate::proxy::session::presence::{in_full, is_empty};
 
@@ -31,7 +31,7 @@ impl Outgoing {
         if let Command::Presence(presence) = command {
             return self.show(presence);
         }
-        for (shard, frame) in split(command, total) {
+        for (shard, frame) in command.by_shard(total) {
             if self.waiting.len() < WAITING_MAX {
                 self.waiting.push_back((shard, frame));
             } else {
@@ -107,22 +107,6 @@ impl Outgoing {
             if commands.is_some_and(|commands| commands.try_send(presence.clone()).is_ok()) {
                 self.shown.insert(now.shard, session);
             }
-        }
-    }
-}
-
-/// One frame for each shard that the command is for.
-fn split(command: Command, total: ShardTotal) -> Vec<(ShardId, String)> {
-    match command {
-        Command::Presence(_) => Vec::new(),
-        Command::Guild { guild, frame } => vec![(shard_for_guild(guild, total), frame)],
-        Command::Guilds { op, guilds } => {
-            let mut shards: BTreeMap<ShardId, Vec<String>> = BTreeMap::new();
-            for guild in guilds {
-                shards.entry(shard_for_guild(guild, total)).or_default().push(guild.0.to_string());
-            }
-            let frame = |ids: Vec<String>| json!({ "op": op, "d": { "guild_ids": ids } });
-            shards.into_iter().map(|(shard, ids)| (shard, frame(ids).to_string())).collect()
         }
     }
 }

@@ -49,10 +49,6 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Every tenth of these checks also compares the node's shards with what the bot knows.
 const SHARDS_EVERY: u32 = 10;
 
-/// How long the answer to a heartbeat waits, about as long as Discord's takes. discord.py notes when it has sent a
-/// heartbeat only afterwards. With an answer that comes sooner, it warns that it "can't keep up".
-const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis(20);
-
 /// How long a bot that has to identify again may take to handle its last events.
 pub(super) const SETTLE_WITHIN: Duration = Duration::from_secs(5);
 
@@ -215,7 +211,7 @@ impl<'a> Connection<'a> {
         traffic::began("resumed");
         info!(session = session.id(), "the bot has resumed its session with this node");
         let resumed = session.journal.next_sequence();
-        self.line.write(answers::dispatch("RESUMED", resumed, r#"{"_trace":["apolo"]}"#)).await?;
+        self.line.write(answers::resumed(resumed)).await?;
         Ok(Some((guard, session)))
     }
 
@@ -484,7 +480,7 @@ impl<'a> Connection<'a> {
     ) -> Result<(), BotDisconnect> {
         match heard {
             Some(BotFrame::Payload(BotPayload::Heartbeat)) => {
-                sleep(HEARTBEAT_ACK_AFTER).await;
+                sleep(answers::HEARTBEAT_ACK_AFTER).await;
                 self.line.write(answers::HEARTBEAT_ACK.to_owned()).await
             }
             Some(BotFrame::Payload(BotPayload::Command(_))) if !self.has_token => {

@@ -6,7 +6,7 @@ mod route;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
 use hyper::body::Incoming;
@@ -41,6 +41,18 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// other events.
 const ANSWERED_MAX: usize = 1_024;
 
+/// Why a bot can't connect yet.
+pub(super) const NOT_READY: &str = "this apolo node is not in a cluster yet, or the cluster has older nodes or a lower --format-max; `apolo status` says which";
+
+/// Returns the number of shards that a bot should use.
+struct Recommendation(Box<dyn Fn() -> u32 + Send + Sync>);
+
+impl fmt::Debug for Recommendation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0().fmt(f)
+    }
+}
+
 /// Answers the REST requests of a bot's library.
 #[derive(Debug)]
 pub(super) struct Rest {
@@ -48,6 +60,7 @@ pub(super) struct Rest {
     token: Token,
     is_member: watch::Receiver<bool>,
     answered: broadcast::Sender<u64>,
+    shards: Recommendation,
 }
 
 impl Rest {
@@ -63,7 +76,13 @@ impl Rest {
         is_member: watch::Receiver<bool>,
     ) -> Result<Self, RefusedUrl> {
         let (answered, _) = broadcast::channel(ANSWERED_MAX);
-        Ok(Self { forward: Forward::new(api)?, token, is_member, answered })
+        let shards = Recommendation(Box::new(|| 1));
+        Ok(Self { forward: Forward::new(api)?, token, is_member, answered, shards })
+    }
+
+    /// Recommends this number of shards to bots, instead of one.
+    pub(super) fn recommending(self, shards: impl Fn() -> u32 + Send + Sync + 'static) -> Self {
+        Self { shards: Recommendation(Box::new(shards)), ..self }
     }
 
     /// The ids of the interactions that the bot answers from now on. Their events are handled, and must not be sent to
@@ -79,7 +98,9 @@ impl Rest {
         match Route::of(&request) {
             Route::Gateway => self.gateway(headers, |url| json!({ "url": url })).await,
             Route::GatewayBot if !self.is_bot(headers) => unauthorized(),
-            Route::GatewayBot => self.gateway(headers, gateway_bot).await,
+            Route::GatewayBot => {
+                self.gateway(headers, |url| gateway_bot(url, self.shards.0())).await
+            }
             Route::Discord if self.is_another_bot(headers) => unauthorized(),
             Route::Discord => self.forward(request).await,
             Route::Unknown => unknown(headers),
@@ -98,10 +119,7 @@ impl Rest {
         let joined = timeout(MEMBER_WAIT_MAX, is_member.wait_for(|is_member| *is_member)).await;
         if !matches!(joined, Ok(Ok(_))) {
             // Libraries repeat the request after this status. For discord.py, no other suitable status has this effect.
-            return refuse(
-                StatusCode::BAD_GATEWAY,
-                "this apolo node is not in a cluster yet; its log says what it waits for",
-            );
+            return refuse(StatusCode::BAD_GATEWAY, NOT_READY);
         }
         reply(StatusCode::OK, &body(url))
     }
@@ -155,15 +173,16 @@ fn is_oauth(authorization: &HeaderValue) -> bool {
 }
 
 /// The answer to `GET /gateway/bot`. Discord is not asked, because the bot's session is with this node.
-fn gateway_bot(url: String) -> Value {
+fn gateway_bot(url: String, shards: u32) -> Value {
+    let sessions = SESSIONS.max(shards);
     json!({
         "url": url,
-        "shards": 1,
+        "shards": shards,
         "session_start_limit": {
-            "total": SESSIONS,
-            "remaining": SESSIONS,
+            "total": sessions,
+            "remaining": sessions,
             "reset_after": DAY_MS,
-            "max_concurrency": SESSIONS,
+            "max_concurrency": sessions,
         },
     })
 }

@@ -26,6 +26,8 @@ pub(in crate::proxy) struct Journal<T> {
     sequence: u64,
     /// The sequence number of the last payload that can't be sent again.
     own: u64,
+    /// The position of that payload.
+    own_position: u64,
     /// Counts payloads and skipped events. Pings contain it.
     position: u64,
     open: VecDeque<Entry<T>>,
@@ -51,6 +53,7 @@ impl<T> Journal<T> {
         Self {
             sequence: 0,
             own: 0,
+            own_position: 0,
             position: 0,
             open: VecDeque::new(),
             asked: (0, now),
@@ -80,6 +83,11 @@ impl<T> Journal<T> {
         self.last_read() >= position
     }
 
+    /// Whether the process has read all payloads that can't be sent again.
+    pub(in crate::proxy) fn has_read_own(&self) -> bool {
+        self.has_read(self.own_position)
+    }
+
     fn last_read(&self) -> u64 {
         self.read.back().map_or(self.handled, |(position, _)| *position)
     }
@@ -95,6 +103,7 @@ impl<T> Journal<T> {
     /// payload is not stored, so the session can't be resumed before it.
     pub(in crate::proxy) const fn next_own_sequence(&mut self) -> u64 {
         self.own = self.next_sequence();
+        self.own_position = self.position;
         self.own
     }
 
@@ -176,6 +185,13 @@ impl<T> Journal<T> {
         let (out, rest) = self.open.drain(..).partition::<VecDeque<_>, _>(is_meant);
         self.open = rest;
         out.into_iter().map(|entry| entry.event).collect()
+    }
+
+    /// Removes and returns the events up to the payload with this sequence number. `None` if the number is impossible,
+    /// or if the process lacks something that can't be sent again.
+    pub(in crate::proxy) fn read_through(&mut self, sequence: u64) -> Option<Vec<T>> {
+        let is_possible = (self.own..=self.sequence).contains(&sequence);
+        is_possible.then(|| self.take_out(|entry| entry.sequence <= sequence))
     }
 
     /// Continues after a lost connection. The process says that it has read everything up to `sequence`. Returns the

@@ -1,4 +1,427 @@
-//! A bot's session.
+//! A process's session on the cluster's gateway, for as long as its claim is at this node. `journal` and `presence` also
+//! serve `per_node`.
+//!
+//! A session in order:
+//!
+//! 1. `subscribe` opens a channel to the owner of each shard that has guilds of the process, and again after each move.
+//! 2. `load` sends READY when all owners have listed their guilds, and then the guilds. A resumed session skips this.
+//! 3. `write` sends the events. `journal` tracks what the process has read, and each `feed` acknowledges that.
+//! 4. `release` tells the owners what the process has, and lets the claim move.
+//!
+//! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
 
+mod calls;
+mod commands;
+mod feed;
+mod intents;
 pub(super) mod journal;
+mod load;
 pub(super) mod presence;
+mod release;
+mod reports;
+mod subscribe;
+mod write;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::{
+    sync::mpsc,
+    time::{Instant, Interval, MissedTickBehavior, interval},
+};
+use tracing::info;
+
+use super::{
+    Gateway,
+    connection::{
+        answers, bot_payload::Command, line::BotDisconnect, serve::GatewayConnection, wire::Heard,
+    },
+    guilds::{known::KnownGuilds, library::Library},
+    traffic,
+};
+use crate::backlog::{Needs, WaitingEvent};
+use crate::lease::Fence;
+use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use crate::relay::{Inbox, OwnTicket, Tagged, ToEntry, leave_call};
+use crate::state::claims::{Claim, ClaimChange, ClaimOrigin, Demand};
+use calls::{Calls, is_voice_command};
+use commands::{CommandQueues, MemberAnswers, ShownPresence};
+use feed::{Feed, FeedStage};
+use intents::IntentFilter;
+use journal::Journal;
+use load::Loads;
+use reports::ClaimReports;
+use write::{Unread, Written};
+
+/// How long a node without a lease keeps its connections. After that, their processes are better off at another node.
+pub(super) const LEASE_MISSED_MAX: Duration = Duration::from_secs(5);
+
+/// How long READY waits for an owner's list of guilds.
+const LISTED_WITHIN: Duration = Duration::from_secs(10);
+
+/// How often a session acknowledges events, and checks where its shards are.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// How many messages of owners are taken before their events are written.
+const BURST: usize = 64;
+
+/// How many voice commands wait until the process has read its guilds. Its library sends at most 120 a minute.
+const HELD_COMMANDS_MAX: usize = 1_024;
+
+/// How a session ends while its connection goes on.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum SessionEnd {
+    /// The process has to identify again.
+    Invalid,
+    /// Another process has taken over, and this one waits for its end.
+    Displaced,
+}
+
+/// Why a session stops sending events.
+#[derive(Debug)]
+enum Interruption {
+    Disconnected(BotDisconnect),
+    /// The process has connected again, with the payloads up to this sequence number.
+    Resume(u64),
+    Takeover,
+    /// The process has missed something that only a new READY can mend.
+    Invalid,
+    /// The cluster has counted this node as lost.
+    ClaimLost,
+}
+
+/// How far a session has come. A position is one of the journal, which the process must read before the next phase.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Phase {
+    Listing {
+        late: Instant,
+    },
+    Ready {
+        position: u64,
+    },
+    Loading,
+    Loaded {
+        position: u64,
+    },
+    Live,
+    /// The process has handed over.
+    Assisting,
+}
+
+pub(super) struct Session<'a, 'c> {
+    connection: &'a mut GatewayConnection<'c>,
+    gateway: &'c Gateway,
+    ticket: &'a OwnTicket,
+    claim: Arc<Claim>,
+    /// The cluster's number of shards.
+    shards: ShardTotal,
+    phase: Phase,
+    began: Instant,
+    looks: Interval,
+    /// Falls when the node loses its lease, and when it last stood.
+    fence: (Fence, Instant),
+    reports: ClaimReports,
+    /// Since when a process with the same address waits.
+    shared_since: Option<Instant>,
+
+    feeds: BTreeMap<ShardId, Feed>,
+    inbox: Inbox<ToEntry>,
+    inbox_sender: mpsc::UnboundedSender<Tagged<ToEntry>>,
+    /// Counts the channels.
+    tags: u64,
+    /// How many bytes each owner may send ahead. That bounds the two queues.
+    window: u32,
+    events: VecDeque<(ShardId, WaitingEvent)>,
+    early_events: VecDeque<(ShardId, WaitingEvent)>,
+    /// Whether a feed may have a listing whose guilds are not being loaded yet.
+    has_listings: bool,
+    loads: Loads,
+
+    journal: Journal<Written>,
+    unread: Unread,
+    /// When the process last answered a ping.
+    read_at: Instant,
+    /// Whether an owner waits for acknowledgements.
+    hurries: bool,
+
+    /// The id of the bot's user.
+    bot: String,
+    library: Library,
+    intents: IntentFilter,
+    known: KnownGuilds,
+    calls: Calls,
+    commands: CommandQueues,
+    members: MemberAnswers,
+    presence: ShownPresence,
+}
+
+impl<'a, 'c> Session<'a, 'c> {
+    /// The session of a new claim. `resumed_at` is the sequence number in the process's RESUME.
+    pub(super) fn new(
+        connection: &'a mut GatewayConnection<'c>,
+        ticket: &'a OwnTicket,
+        claim: Arc<Claim>,
+        resumed_at: Option<u64>,
+    ) -> Self {
+        let (gateway, now) = (connection.gateway, Instant::now());
+        let shards = gateway.shards().unwrap_or(ShardTotal::ONE);
+        let (phase, needs) = match claim.origin {
+            ClaimOrigin::Resumed => (Phase::Live, Needs::List),
+            _ => (Phase::Listing { late: now + LISTED_WITHIN }, Needs::Guilds),
+        };
+        let (inbox_sender, inbox) = mpsc::unbounded_channel();
+        let commands = CommandQueues::new(gateway.relay.clone());
+        let mut looks = interval(LOOK_EVERY);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            connection,
+            gateway,
+            ticket,
+            shards,
+            phase,
+            began: now,
+            looks,
+            fence: (gateway.lease.fence(), now),
+            reports: ClaimReports::default(),
+            shared_since: None,
+            feeds: claim
+                .process
+                .bot_shard
+                .shards(shards)
+                .map(|it| (it, Feed::new(needs)))
+                .collect(),
+            inbox,
+            inbox_sender,
+            tags: 0,
+            window: 0,
+            events: VecDeque::new(),
+            early_events: VecDeque::new(),
+            has_listings: false,
+            loads: Loads::default(),
+            // A number so high that it could overflow is not one of this gateway.
+            journal: Journal::after(resumed_at.unwrap_or_default().min(u64::MAX / 2), now),
+            unread: Unread::default(),
+            read_at: now,
+            hurries: false,
+            bot: String::new(),
+            library: Library::of(&claim.process.library),
+            intents: IntentFilter::new(claim.process.intents, gateway.intents()),
+            known: KnownGuilds::default(),
+            calls: Calls::new(&claim),
+            members: MemberAnswers::new(commands.clone(), shards),
+            commands,
+            presence: ShownPresence::new(&claim, gateway.presence.as_ref(), &gateway.relay.state()),
+            claim,
+        }
+    }
+
+    /// Serves the process until its claim moves or ends.
+    pub(super) async fn run(mut self) -> Result<SessionEnd, BotDisconnect> {
+        if self.phase == Phase::Live {
+            traffic::began("resumed");
+            info!(bot_shard = %self.claim.process.bot_shard, "a process of the bot has resumed its session");
+            self.connection.wire.write(answers::resumed(self.journal.next_sequence()));
+            std::mem::take(&mut self.connection.commands)
+                .into_iter()
+                .for_each(|it| self.command(it));
+        }
+        let interruption = self.deliver().await;
+        self.end(interruption).await
+    }
+
+    async fn deliver(&mut self) -> Interruption {
+        let mut changes = self.gateway.relay.claim_changes();
+        changes.mark_changed();
+        let stopped = self.connection.accepted.stop.cancelled();
+        tokio::pin!(stopped);
+        loop {
+            // 1. Wait for something to do.
+            let gets_members = self.unread.has_room()
+                && !matches!(self.phase, Phase::Listing { .. } | Phase::Ready { .. });
+            let done = tokio::select! {
+                biased;
+                () = &mut stopped => Err(Interruption::Disconnected(BotDisconnect::Stopping)),
+                _ = changes.changed() => self.follow_claim(),
+                _ = self.looks.tick() => self.look(),
+                heard = self.connection.wire.hear() => heard.map(|it| self.hear(it)).map_err(Interruption::Disconnected),
+                read = self.loads.read() => {
+                    read.unwrap_or_else(|shard| self.detach(shard));
+                    Ok(())
+                }
+                Some(message) = self.inbox.recv() => self.take_burst(message),
+                Some(chunk) = self.members.chunks.recv(), if gets_members => {
+                    self.write_own("GUILD_MEMBERS_CHUNK", &chunk);
+                    Ok(())
+                }
+                true = self.reports.next(), if !self.reports.is_empty() => Ok(()),
+            };
+            // 2. Write what may be written.
+            if let Err(interruption) = done.and_then(|()| self.write_if_leased()) {
+                return interruption;
+            }
+        }
+    }
+
+    fn take_burst(&mut self, first: Tagged<ToEntry>) -> Result<(), Interruption> {
+        self.take(first)?;
+        for _ in 1..BURST {
+            let Ok(message) = self.inbox.try_recv() else { break };
+            self.take(message)?;
+        }
+        Ok(())
+    }
+
+    fn write_if_leased(&mut self) -> Result<(), Interruption> {
+        if self.fence.0.is_down() {
+            // A new lease comes with a state that shows whether the claim was lost in between.
+            let fence = self.gateway.lease.fence();
+            if fence.is_down() {
+                return Ok(());
+            }
+            self.follow_claim()?;
+            self.fence.0 = fence;
+        }
+        self.advance_phase()?;
+        self.write_waiting();
+        // This notices at once if the process had no guilds to read.
+        self.advance_phase()?;
+        self.ping(self.hurries || matches!(self.phase, Phase::Ready { .. } | Phase::Loaded { .. }));
+        if self.phase == Phase::Assisting && !self.keeps_assisting() {
+            return Err(Interruption::Takeover);
+        }
+        Ok(())
+    }
+
+    /// What other processes want of the claim. An error if it is no longer at this node.
+    fn demand(&self) -> Result<Option<Demand>, Interruption> {
+        let claims = self.gateway.relay.claims();
+        let own = claims.of(self.claim.process.bot_shard);
+        let own = own.filter(|own| own.epoch == self.claim.epoch && own.is_at_its_node());
+        own.map(|own| claims.demand(own)).ok_or(Interruption::ClaimLost)
+    }
+
+    fn follow_claim(&mut self) -> Result<(), Interruption> {
+        if self.phase == Phase::Assisting {
+            let waits = self.gateway.relay.claims().waiter(self.ticket.ticket).is_some();
+            return if waits { Ok(()) } else { Err(Interruption::ClaimLost) };
+        }
+        match self.demand()? {
+            Some(Demand::Resume(sequence)) => return Err(Interruption::Resume(sequence)),
+            Some(Demand::Takeover) => return Err(Interruption::Takeover),
+            Some(Demand::Spares { has_same_address: true }) => {
+                _ = self.shared_since.get_or_insert_with(Instant::now)
+            }
+            Some(Demand::Spares { .. }) | None => self.shared_since = None,
+        }
+        Ok(())
+    }
+
+    fn look(&mut self) -> Result<(), Interruption> {
+        let (now, state) = (Instant::now(), self.gateway.relay.state());
+        if !self.fence.0.is_down() {
+            self.fence.1 = now;
+        }
+        if now >= self.fence.1 + LEASE_MISSED_MAX {
+            return Err(Interruption::Disconnected(BotDisconnect::Stopping));
+        }
+        if self.journal.is_silent(now) {
+            return Err(Interruption::Disconnected(BotDisconnect::Refused(
+                4000,
+                "the bot has read nothing for a minute",
+            )));
+        }
+        if state.cluster_config().is_some_and(|config| config.total != self.shards) {
+            return Err(Interruption::Invalid);
+        }
+        self.follow_owners(&state);
+        self.acknowledge_news();
+        if self.phase == Phase::Assisting {
+            return Ok(());
+        }
+        self.presence.show(self.claim.process.bot_shard, &state, &self.commands);
+        if self.reports.is_empty() {
+            let is_resumable =
+                state.claims().of(self.claim.process.bot_shard).is_some_and(|it| it.is_resumable);
+            if !is_resumable && self.has_all_guilds() {
+                self.report(ClaimChange::Resumable);
+            }
+            // Only a process that still answers shows that the other one is not its own next connection.
+            if self.shared_since.take_if(|since| self.read_at > *since).is_some() {
+                self.report(ClaimChange::SharesAddress);
+            }
+            self.report_calls();
+        }
+        Ok(())
+    }
+
+    fn has_all_guilds(&self) -> bool {
+        let lacks =
+            |feed: &Feed| feed.needs == Needs::Guilds && !matches!(feed.stage, FeedStage::Started);
+        self.phase == Phase::Live && !self.feeds.values().any(lacks)
+    }
+
+    fn report(&mut self, change: ClaimChange) {
+        self.reports.add(self.ticket.change(change));
+    }
+
+    fn report_calls(&mut self) {
+        if let Some(change) = self.calls.news() {
+            self.report(change);
+        }
+    }
+
+    fn hear(&mut self, heard: Heard) {
+        match heard {
+            Heard::Pong(payload) => self.pong(&payload),
+            Heard::Command(command) => self.command(command),
+        }
+    }
+
+    fn command(&mut self, command: Command) {
+        let is_voice = matches!(&command, Command::Guild { frame, .. } if is_voice_command(frame));
+        match command {
+            // The presence and the voice channels belong to the successor now.
+            Command::Presence(_) if self.phase == Phase::Assisting => {}
+            _ if is_voice && self.phase == Phase::Assisting => {}
+            // The calls of an earlier process must end first, and only its guilds show them.
+            _ if is_voice
+                && self.phase != Phase::Live
+                && self.connection.commands.len() < HELD_COMMANDS_MAX =>
+            {
+                self.connection.commands.push(command);
+            }
+            Command::Presence(presence) => {
+                self.presence = ShownPresence::of(presence);
+                self.presence.show(
+                    self.claim.process.bot_shard,
+                    &self.gateway.relay.state(),
+                    &self.commands,
+                );
+            }
+            Command::Guild { guild, frame } => {
+                let shard = shard_for_guild(guild, self.shards);
+                if self.calls.command(guild, &frame) == Some(true) {
+                    self.commands.send(shard, leave_call(guild));
+                }
+                self.members
+                    .take(guild, frame)
+                    .into_iter()
+                    .for_each(|it| self.commands.send(shard, it));
+            }
+            Command::Guilds { .. } => {
+                command
+                    .by_shard(self.shards)
+                    .into_iter()
+                    .for_each(|(shard, frame)| self.commands.send(shard, frame));
+            }
+        }
+    }
+
+    fn leave_stray_call(&self, guild: GuildId) {
+        info!(%guild, "the bot leaves a voice channel, because the process that joined it has ended or handed over");
+        self.commands.send(shard_for_guild(guild, self.shards), leave_call(guild));
+    }
+}

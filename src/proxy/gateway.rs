@@ -1,0 +1,47 @@
+//! What the connections of the cluster's gateway share.
+
+use std::net::IpAddr;
+
+use serde_json::Value;
+
+use crate::lease::OwnLease;
+use crate::model::{Format, ShardTotal, Token};
+use crate::relay::Relay;
+
+/// The parts of the node that the cluster's gateway uses once the node is a member of a cluster.
+#[derive(Debug)]
+pub(crate) struct Gateway {
+    pub(crate) relay: Relay,
+    /// Events are sent only while the node has a lease, because its claims may move without one.
+    pub(crate) lease: OwnLease,
+    /// The bot's token. Bots use the same one here as at Discord.
+    pub(crate) token: Token,
+    /// Whether new processes wait instead of taking over.
+    pub(crate) has_spares: bool,
+    /// The presence for a bot that sets none.
+    pub(crate) presence: Option<Value>,
+    /// The name of this machine or pod.
+    pub(crate) machine: String,
+}
+
+impl Gateway {
+    /// The cluster's number of shards, as soon as bots can be served. That needs a format with claims.
+    pub(super) fn shards(&self) -> Option<ShardTotal> {
+        let state = self.relay.state();
+        state
+            .cluster_config()
+            .filter(|_| state.format() >= Format::CLAIMS)
+            .map(|config| config.total)
+    }
+
+    /// The intents of the cluster.
+    pub(super) fn intents(&self) -> u64 {
+        self.relay.state().cluster_config().map_or(u64::MAX, |config| config.intents)
+    }
+
+    /// An address that means the same on every node.
+    pub(super) fn address_of(&self, from: IpAddr) -> String {
+        let from = from.to_canonical();
+        if from.is_loopback() { format!("localhost@{}", self.machine) } else { from.to_string() }
+    }
+}

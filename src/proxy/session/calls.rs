@@ -1,0 +1,223 @@
+//! Keeps a process's voice calls through a change of its connection, and ends those of earlier processes. Pure.
+//!
+//! At Discord, a bot leaves its voice channels when it ends, because its session ends too. Here the session continues.
+//! The bot would stay in the channel, and a new process that joins it would get no voice server.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::model::GuildId;
+use crate::state::claims::{Claim, ClaimChange, ClaimOrigin};
+
+/// The voice calls of one process.
+#[derive(Debug, Default)]
+pub(super) struct Calls {
+    /// Whether the process may have been there before this session, with the calls that the guilds show.
+    adopts: bool,
+    /// Whether it may be a new process all the same, because only its address says otherwise.
+    may_be_new: bool,
+    /// The guilds for which it has sent a voice command in this session.
+    commanded: BTreeSet<GuildId>,
+    joined: BTreeSet<GuildId>,
+    /// What the cluster knows of `joined`.
+    reported: BTreeSet<GuildId>,
+    /// Calls that the process has not joined in this session, and may not know of after all.
+    adopted: BTreeMap<GuildId, VoiceState>,
+    /// Calls that the node has left. The process must not hear of that.
+    hidden: BTreeSet<GuildId>,
+}
+
+/// What to do with an event or a guild that may show the bot in a voice channel.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum CallVerdict {
+    Show,
+    Hide,
+    /// The call belongs to no running process. Leave it, and don't show it.
+    Leave,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
+struct VoiceState {
+    #[serde(default, deserialize_with = "id")]
+    channel_id: Option<String>,
+    #[serde(default)]
+    self_mute: Option<bool>,
+    #[serde(default)]
+    self_deaf: Option<bool>,
+}
+
+/// Python libraries write ids as numbers.
+fn id<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    let id = Option::<serde_json::Value>::deserialize(from)?;
+    Ok(id.map(|id| id.as_str().map_or_else(|| id.to_string(), str::to_owned)))
+}
+
+impl Calls {
+    pub(super) fn new(claim: &Claim) -> Self {
+        let adopts = claim.origin != ClaimOrigin::NewProcess;
+        let may_be_new = claim.origin != ClaimOrigin::Resumed;
+        Self {
+            adopts,
+            may_be_new,
+            joined: claim.calls.clone(),
+            reported: claim.calls.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Takes a command of the process. Returns `None` unless it is about a voice channel, and otherwise whether the bot
+    /// must leave the channel first. Discord sends no voice server for a join that changes nothing.
+    pub(super) fn command(&mut self, guild: GuildId, frame: &str) -> Option<bool> {
+        let state = voice_command(frame)?;
+        self.commanded.insert(guild);
+        if state.channel_id.is_some() {
+            self.joined.insert(guild);
+        } else {
+            self.joined.remove(&guild);
+        }
+        let is_repeated = self.adopted.remove(&guild).is_some_and(|adopted| adopted == state);
+        self.hidden.extend(is_repeated.then_some(guild));
+        Some(is_repeated)
+    }
+
+    /// Takes the data of a VOICE_STATE_UPDATE. `bot` is the id of the bot's user.
+    pub(super) fn event(&mut self, guild: GuildId, data: &str, bot: &str) -> CallVerdict {
+        let Some(state) = own_state(data, bot) else { return CallVerdict::Show };
+        match (state.channel_id.is_some(), self.hidden.contains(&guild)) {
+            (true, true) if !self.commanded.contains(&guild) => CallVerdict::Hide,
+            (true, _) => {
+                self.hidden.remove(&guild);
+                self.found(guild, state)
+            }
+            (false, true) => {
+                self.hidden.remove(&guild);
+                CallVerdict::Hide
+            }
+            (false, false) => {
+                self.adopted.remove(&guild);
+                self.joined.remove(&guild);
+                CallVerdict::Show
+            }
+        }
+    }
+
+    /// Takes the data of a GUILD_CREATE. Returns it without the bot's voice state if the bot must leave that call.
+    pub(super) fn guild(&mut self, guild: GuildId, data: &str, bot: &str) -> Option<String> {
+        // Most guilds have no members in voice channels.
+        if !data.contains(r#""voice_states":[{"#) {
+            return None;
+        }
+        let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_str(data).ok()?;
+        let mut states: Vec<&RawValue> =
+            serde_json::from_str(fields.get("voice_states")?.get()).ok()?;
+        let (at, own) =
+            states.iter().enumerate().find_map(|(at, it)| Some((at, own_state(it.get(), bot)?)))?;
+        if self.found(guild, own) == CallVerdict::Show {
+            return None;
+        }
+        states.remove(at);
+        let others = serde_json::value::to_raw_value(&states).ok()?;
+        fields.insert("voice_states", &others);
+        serde_json::to_string(&fields).ok()
+    }
+
+    /// The guilds in which the process is in a voice channel.
+    pub(super) fn joined(&self) -> Vec<GuildId> {
+        self.joined.iter().copied().collect()
+    }
+
+    /// What the cluster does not know yet.
+    pub(super) fn news(&mut self) -> Option<ClaimChange> {
+        if self.joined == self.reported {
+            return None;
+        }
+        let joined = self.joined.difference(&self.reported).copied().collect();
+        let left = self.reported.difference(&self.joined).copied().collect();
+        self.reported.clone_from(&self.joined);
+        Some(ClaimChange::Calls { joined, left })
+    }
+
+    /// The bot turns out to be in a voice channel.
+    fn found(&mut self, guild: GuildId, state: VoiceState) -> CallVerdict {
+        let is_commanded = self.commanded.contains(&guild);
+        if !is_commanded && !self.adopts {
+            self.hidden.insert(guild);
+            return CallVerdict::Leave;
+        }
+        self.joined.insert(guild);
+        if !is_commanded && self.may_be_new {
+            self.adopted.insert(guild, state);
+        }
+        CallVerdict::Show
+    }
+}
+
+/// Whether a command joins or leaves a voice channel.
+pub(super) fn is_voice_command(frame: &str) -> bool {
+    voice_command(frame).is_some()
+}
+
+fn voice_command(frame: &str) -> Option<VoiceState> {
+    #[derive(Deserialize)]
+    struct Frame {
+        op: u64,
+        d: VoiceState,
+    }
+    serde_json::from_str(frame).ok().filter(|it: &Frame| it.op == 4).map(|it| it.d)
+}
+
+/// The voice state in this data, if it is the bot's.
+fn own_state(data: &str, bot: &str) -> Option<VoiceState> {
+    #[derive(Deserialize)]
+    struct Owned<'a> {
+        user_id: &'a str,
+    }
+    let is_own = data.contains(bot)
+        && serde_json::from_str(data).is_ok_and(|it: Owned<'_>| it.user_id == bot);
+    is_own.then(|| serde_json::from_str(data).ok()).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GUILD: GuildId = GuildId(5);
+    const IN_CALL: &str = r#"{"user_id":"7","channel_id":"9","self_mute":false,"self_deaf":true}"#;
+    const LEFT: &str = r#"{"user_id":"7","channel_id":null}"#;
+    const JOIN: &str =
+        r#"{"op":4,"d":{"guild_id":5,"channel_id":9,"self_mute":false,"self_deaf":true}}"#;
+
+    fn guild() -> String {
+        format!(r#"{{"voice_states":[{IN_CALL}]}}"#)
+    }
+
+    #[test]
+    fn a_new_process_neither_sees_the_call_of_an_earlier_one_nor_its_end() {
+        let mut calls = Calls::default();
+
+        assert_eq!(calls.guild(GUILD, &guild(), "7").as_deref(), Some(r#"{"voice_states":[]}"#));
+        assert_eq!(calls.command(GUILD, JOIN), Some(false));
+
+        assert_eq!(
+            [LEFT, IN_CALL, LEFT].map(|it| calls.event(GUILD, it, "7")),
+            [CallVerdict::Hide, CallVerdict::Show, CallVerdict::Show]
+        );
+    }
+
+    #[test]
+    fn a_join_of_an_earlier_process_that_still_waits_as_an_event_is_ended() {
+        assert_eq!(Calls::default().event(GUILD, IN_CALL, "7"), CallVerdict::Leave);
+    }
+
+    #[test]
+    fn a_process_that_repeats_an_adopted_call_leaves_it_first_but_not_one_that_changes_it() {
+        for (frame, leaves) in [(JOIN.to_owned(), true), (JOIN.replace("false", "true"), false)] {
+            let mut calls = Calls { adopts: true, may_be_new: true, ..Calls::default() };
+            assert_eq!(calls.guild(GUILD, &guild(), "7"), None);
+
+            assert_eq!(calls.command(GUILD, &frame), Some(leaves));
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! A session's subscription to one shard, and how far its process has come there.
+//!
+//! This memory outlives the shard's owner. So after a move, the session subscribes at the new owner, and the process
+//! notices nothing.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::Instant;
+
+use crate::backlog::{Acknowledgement, Needs};
+use crate::model::Checkpoint;
+use crate::relay::{Listing, Outlet, ToOwner};
+use crate::state::Assignment;
+
+/// How often an owner hears that a process is reading, even if it has handled no event of that shard.
+const ALIVE_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Feed {
+    pub(super) channel: Option<Channel>,
+    /// What the next subscription must ask for.
+    pub(super) needs: Needs,
+    pub(super) stage: FeedStage,
+    /// All events up to this one have been written to the process, or passed over.
+    pub(super) written: Checkpoint,
+    pub(super) handled: Checkpoint,
+    /// Later events that have overtaken the others. Another owner sends them again.
+    pub(super) early: BTreeSet<Checkpoint>,
+    /// Those of them that are handled, and that the owner has not been told of.
+    pub(super) singles: Vec<Checkpoint>,
+    /// Whether events count as handled as soon as the process has read them.
+    pub(super) hurries: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Channel {
+    pub(super) tag: u64,
+    pub(super) owner: Assignment,
+    pub(super) outlet: Outlet<ToOwner>,
+    /// How many bytes of its events have been written since the last acknowledgement.
+    pub(super) credit: u32,
+    /// The positions in the last acknowledgement, and its time.
+    pub(super) told: ((Checkpoint, Checkpoint), Instant),
+}
+
+#[derive(Debug)]
+pub(super) enum FeedStage {
+    /// The owner has not answered yet, or there is no channel.
+    Asked,
+    /// The guilds wait for their turn.
+    Listed(Listing),
+    Loading,
+    /// The guilds are written.
+    Loaded,
+    /// Events flow.
+    Started,
+    /// The owner was told that the process gets no more events.
+    Releasing,
+    /// The owner has confirmed that. A predecessor still gets some.
+    Released,
+    /// A predecessor gets no more, and must settle those that it has by this time.
+    Relieved(Instant),
+}
+
+impl Feed {
+    pub(super) fn new(needs: Needs) -> Self {
+        let (written, handled) = Default::default();
+        let (early, singles) = Default::default();
+        Self {
+            channel: None,
+            needs,
+            stage: FeedStage::Asked,
+            written,
+            handled,
+            early,
+            singles,
+            hurries: false,
+        }
+    }
+
+    /// Records that the process has handled an event.
+    pub(super) fn handle(&mut self, position: Checkpoint, is_early: bool) {
+        if is_early {
+            self.singles.push(position);
+        } else {
+            self.handled = self.handled.max(position);
+        }
+    }
+
+    /// Records that an event is written. Returns `false` if the process has it already.
+    pub(super) fn write(&mut self, position: Checkpoint, is_early: bool) -> bool {
+        if position <= self.written {
+            return false;
+        }
+        if is_early {
+            return self.early.insert(position);
+        }
+        self.written = position;
+        let is_new = !self.early.contains(&position);
+        while self.early.first().is_some_and(|first| *first <= position) {
+            self.early.pop_first();
+        }
+        is_new
+    }
+
+    /// The process needs no events up to this one, because its guilds contain them.
+    pub(super) fn begin_after(&mut self, position: Checkpoint) {
+        if self.handled == self.written {
+            self.handled = self.handled.max(position);
+        }
+        self.written = self.written.max(position);
+    }
+
+    /// Tells the owner how far the process has come, if there is news. `read_at` is when it last showed that it reads.
+    pub(super) fn acknowledge_news(&mut self, read_at: Instant, now: Instant) {
+        let Some(Channel { told: (told, told_at), .. }) = self.channel else { return };
+        let is_alive = read_at > told_at && now >= told_at + ALIVE_EVERY;
+        // Before its answer, an owner takes any message for the end of the subscription.
+        if !matches!(self.stage, FeedStage::Asked)
+            && (is_alive || told != (self.written, self.handled) || !self.singles.is_empty())
+        {
+            self.acknowledge(now);
+        }
+    }
+
+    /// Tells the owner how far the process has come.
+    pub(super) fn acknowledge(&mut self, now: Instant) {
+        let Some(channel) = &mut self.channel else { return };
+        let (written, handled) = (self.written, self.handled);
+        let (singles, credit) =
+            (std::mem::take(&mut self.singles), std::mem::take(&mut channel.credit));
+        channel.told = ((written, handled), now);
+        channel.outlet.send(ToOwner::Acknowledge(Acknowledgement {
+            written,
+            handled,
+            singles,
+            credit,
+        }));
+    }
+
+    pub(super) fn send(&self, message: ToOwner) {
+        if let Some(channel) = &self.channel {
+            channel.outlet.send(message);
+        }
+    }
+
+    pub(super) fn has_tag(&self, tag: u64) -> bool {
+        self.channel.as_ref().is_some_and(|channel| channel.tag == tag)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Sequence, SessionNumber};
+
+    #[test]
+    fn no_event_is_written_twice_whether_it_comes_early_or_in_order() {
+        let mut feed = Feed::new(Needs::Nothing);
+        let events = [
+            (1, false),
+            (3, true),
+            (1, false),
+            (3, true),
+            (2, false),
+            (3, false),
+            (3, true),
+            (4, false),
+        ];
+
+        let written = events.map(|(sequence, is_early)| {
+            feed.write(
+                Checkpoint { session: SessionNumber(1), sequence: Sequence(sequence) },
+                is_early,
+            )
+        });
+
+        assert_eq!(written, [true, true, false, false, true, false, false, true]);
+        assert!(feed.early.is_empty());
+    }
+}

@@ -1,0 +1,191 @@
+//! Gives a process only the events and the content that its own intents would bring, if the cluster has more. Pure.
+//!
+//! The table is that of Discord's Gateway docs, "List of Intents". An event that is not in it goes to every process.
+
+use serde_json::{Map, Value, json};
+
+use crate::gateway::Intents;
+
+/// A process's intents.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct IntentFilter {
+    own: Intents,
+    /// Those of the cluster that the process has not asked for.
+    missing: Intents,
+}
+
+impl IntentFilter {
+    pub(super) const fn new(own: u64, cluster: u64) -> Self {
+        Self {
+            own: Intents::from_bits_truncate(own),
+            missing: Intents::from_bits_truncate(cluster & !own),
+        }
+    }
+
+    /// Whether the process gets guilds after its READY.
+    pub(super) const fn gets_guilds(self) -> bool {
+        !self.missing.contains(Intents::GUILDS)
+    }
+
+    /// Whether the process gets an event. `bot` is the id of its user.
+    pub(super) fn admits(self, name: &str, has_guild: bool, data: &str, bot: &str) -> bool {
+        if self.missing.is_empty() {
+            return true;
+        }
+        let needed = needed(name, has_guild);
+        if needed.is_empty() || self.own.intersects(needed) {
+            return true;
+        }
+        // Changes of the bot's own member come without the intent for members.
+        let is_own = |data: Value| match name {
+            "GUILD_MEMBER_UPDATE" => data["user"]["id"] == bot,
+            _ => {
+                let list = |key: &str| data[key].as_array().into_iter().flatten();
+                list("added_members").any(|it| it["user_id"] == bot)
+                    || list("removed_member_ids").any(|it| it == bot)
+            }
+        };
+        matches!(name, "GUILD_MEMBER_UPDATE" | "THREAD_MEMBERS_UPDATE")
+            && data.contains(bot)
+            && serde_json::from_str(data).is_ok_and(is_own)
+    }
+
+    /// The data of an event without the content that the process must not see. `None` if it may see all of it.
+    pub(super) fn without_content(self, name: &str, data: &str, bot: &str) -> Option<String> {
+        let has_content = matches!(
+            name,
+            "MESSAGE_CREATE" | "MESSAGE_UPDATE" | "AUTO_MODERATION_ACTION_EXECUTION"
+        );
+        if !has_content || !self.missing.contains(Intents::MESSAGE_CONTENT) {
+            return None;
+        }
+        let mut data: Map<String, Value> = serde_json::from_str(data).ok()?;
+        data.get("guild_id").filter(|guild| !guild.is_null())?;
+        if let Some(Value::Object(quoted)) = data.get_mut("referenced_message") {
+            hide_content(quoted, bot);
+        }
+        hide_content(&mut data, bot);
+        Some(Value::Object(data).to_string())
+    }
+}
+
+/// Empties a message, unless the bot has written it or is mentioned in it.
+fn hide_content(message: &mut Map<String, Value>, bot: &str) {
+    let mentions = message.get("mentions").and_then(Value::as_array).into_iter().flatten();
+    if mentions.chain(message.get("author")).any(|user| user["id"] == bot) {
+        return;
+    }
+    message.remove("poll");
+    for (key, value) in message {
+        match key.as_str() {
+            "content" | "matched_content" => *value = json!(""),
+            "embeds" | "attachments" | "components" => *value = json!([]),
+            _ => {}
+        }
+    }
+}
+
+/// The intents of which a process needs one to get an event. Empty if it needs none.
+fn needed(name: &str, has_guild: bool) -> Intents {
+    let either = |guild, direct| if has_guild { guild } else { direct };
+    let begins = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
+    match name {
+        "MESSAGE_CREATE" | "MESSAGE_UPDATE" | "MESSAGE_DELETE" | "MESSAGE_DELETE_BULK" => {
+            either(Intents::GUILD_MESSAGES, Intents::DIRECT_MESSAGES)
+        }
+        "TYPING_START" => either(Intents::GUILD_MESSAGE_TYPING, Intents::DIRECT_MESSAGE_TYPING),
+        "PRESENCE_UPDATE" => Intents::GUILD_PRESENCES,
+        "CHANNEL_PINS_UPDATE" => either(Intents::GUILDS, Intents::DIRECT_MESSAGES),
+        "GUILD_MEMBER_ADD"
+        | "GUILD_MEMBER_UPDATE"
+        | "GUILD_MEMBER_REMOVE"
+        | "THREAD_MEMBERS_UPDATE" => Intents::GUILD_MEMBERS,
+        "GUILD_AUDIT_LOG_ENTRY_CREATE" | "GUILD_BAN_ADD" | "GUILD_BAN_REMOVE" => {
+            Intents::GUILD_MODERATION
+        }
+        "VOICE_STATE_UPDATE" | "VOICE_CHANNEL_EFFECT_SEND" => Intents::GUILD_VOICE_STATES,
+        "WEBHOOKS_UPDATE" => Intents::GUILD_WEBHOOKS,
+        "AUTO_MODERATION_ACTION_EXECUTION" => Intents::AUTO_MODERATION_EXECUTION,
+        "GUILD_CREATE"
+        | "GUILD_UPDATE"
+        | "GUILD_DELETE"
+        | "CHANNEL_CREATE"
+        | "CHANNEL_UPDATE"
+        | "CHANNEL_DELETE"
+        | "VOICE_CHANNEL_STATUS_UPDATE"
+        | "VOICE_CHANNEL_START_TIME_UPDATE" => Intents::GUILDS,
+        _ if begins(&["MESSAGE_REACTION_"]) => {
+            either(Intents::GUILD_MESSAGE_REACTIONS, Intents::DIRECT_MESSAGE_REACTIONS)
+        }
+        _ if begins(&["MESSAGE_POLL_VOTE_"]) => {
+            either(Intents::GUILD_MESSAGE_POLLS, Intents::DIRECT_MESSAGE_POLLS)
+        }
+        _ if begins(&["GUILD_ROLE_", "THREAD_", "STAGE_INSTANCE_"]) => Intents::GUILDS,
+        _ if begins(&["GUILD_EMOJIS_", "GUILD_STICKERS_", "GUILD_SOUNDBOARD_"]) => {
+            Intents::GUILD_EMOJIS_AND_STICKERS
+        }
+        _ if begins(&["GUILD_INTEGRATIONS_", "INTEGRATION_"]) => Intents::GUILD_INTEGRATIONS,
+        _ if begins(&["INVITE_"]) => Intents::GUILD_INVITES,
+        _ if begins(&["GUILD_SCHEDULED_EVENT_"]) => Intents::GUILD_SCHEDULED_EVENTS,
+        _ if begins(&["AUTO_MODERATION_RULE_"]) => Intents::AUTO_MODERATION_CONFIGURATION,
+        _ => Intents::empty(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(own: Intents) -> IntentFilter {
+        IntentFilter::new(own.bits(), Intents::all().bits())
+    }
+
+    #[test]
+    fn a_process_gets_only_the_events_of_its_own_intents() {
+        let filter = filter(Intents::GUILDS | Intents::GUILD_MESSAGES);
+        let admits = |name, has_guild| filter.admits(name, has_guild, "{}", "7");
+
+        assert!(
+            admits("MESSAGE_CREATE", true)
+                && admits("INTERACTION_CREATE", false)
+                && admits("SOMETHING_NEW", true)
+        );
+        assert!(
+            !admits("MESSAGE_CREATE", false)
+                && !admits("TYPING_START", true)
+                && !admits("MESSAGE_REACTION_ADD", true)
+        );
+    }
+
+    #[test]
+    fn a_change_of_the_bots_own_member_needs_no_intent() {
+        let admits = |user| {
+            let data = json!({ "user": { "id": user }, "roles": ["7"] }).to_string();
+            filter(Intents::GUILDS).admits("GUILD_MEMBER_UPDATE", true, &data, "7")
+        };
+
+        assert_eq!((admits("7"), admits("8")), (true, false));
+    }
+
+    #[test]
+    fn content_is_hidden_except_in_direct_messages_and_those_for_the_bot() {
+        let content = |message: Value| {
+            let hidden = filter(Intents::GUILD_MESSAGES).without_content(
+                "MESSAGE_CREATE",
+                &message.to_string(),
+                "7",
+            );
+            hidden.map_or(message, |it| serde_json::from_str(&it).unwrap())["content"].clone()
+        };
+
+        assert_eq!(
+            content(json!({ "guild_id": "1", "content": "a", "author": { "id": "8" } })),
+            ""
+        );
+        assert_eq!(
+            content(json!({ "guild_id": "1", "content": "a", "mentions": [{ "id": "7" }] })),
+            "a"
+        );
+        assert_eq!(content(json!({ "content": "a", "author": { "id": "8" } })), "a");
+    }
+}

@@ -1,0 +1,259 @@
+//! Sends a process its READY and its guilds. Later, it sends a shard's guilds anew if the process has missed changes.
+
+use std::{collections::VecDeque, fmt, future::pending};
+
+use futures_util::future::{BoxFuture, FutureExt as _};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::{Interruption, Phase, Session, feed::FeedStage};
+use crate::backlog::Needs;
+use crate::model::{Checkpoint, GuildId, Sequence, ShardId, ShardShare, shard_for_guild};
+use crate::proxy::{
+    connection::line::BotDisconnect,
+    guilds::{
+        known::Showing,
+        ready::{Ready, unavailable},
+    },
+    traffic,
+};
+use crate::relay::{Listing, Relay, ToOwner};
+use crate::state::State;
+
+/// How many guilds are read at a time. This is about half a megabyte.
+const BATCH: usize = 32;
+
+/// The data of each guild of a batch, unless the owner does not answer.
+type Reading = BoxFuture<'static, Option<Vec<Option<String>>>>;
+
+/// Reads the guilds of one shard after the other.
+#[derive(Default)]
+pub(super) struct Loads {
+    load: Option<Load>,
+}
+
+/// The guilds of one shard on their way from its owner.
+struct Load {
+    shard: ShardId,
+    /// The last event that they contain, and whether they are all up to date.
+    after: Checkpoint,
+    is_whole: bool,
+    unread: VecDeque<(GuildId, Sequence)>,
+    reading: Option<(Vec<GuildId>, Reading)>,
+    read: VecDeque<(GuildId, Option<String>)>,
+}
+
+impl fmt::Debug for Loads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Loads").finish_non_exhaustive()
+    }
+}
+
+impl Loads {
+    pub(super) fn forget(&mut self, shard: ShardId) {
+        self.load.take_if(|load| load.shard == shard);
+    }
+
+    /// Waits until guilds have been read. The error names a shard whose owner has not answered. Cancel safe.
+    pub(super) async fn read(&mut self) -> Result<(), ShardId> {
+        let Some(Load { shard, reading: reading @ Some(_), read, .. }) = &mut self.load else {
+            return pending().await;
+        };
+        let Some((guilds, future)) = reading.as_mut() else { return pending().await };
+        let (data, guilds) = (future.await, std::mem::take(guilds));
+        *reading = None;
+        read.extend(guilds.into_iter().zip(data.ok_or(*shard)?));
+        Ok(())
+    }
+
+    /// Asks for the next guilds, unless enough are waiting to be written.
+    fn ask(&mut self, relay: &Relay, with_members: bool) {
+        let Some(load) =
+            self.load.as_mut().filter(|it| it.reading.is_none() && it.read.len() < BATCH)
+        else {
+            return;
+        };
+        let batch: Vec<_> = load.unread.drain(..BATCH.min(load.unread.len())).collect();
+        if !batch.is_empty() {
+            let (guilds, relay, shard) =
+                (batch.iter().map(|(guild, _)| *guild).collect(), relay.clone(), load.shard);
+            load.reading = Some((
+                guilds,
+                async move { relay.guilds(shard, batch, with_members).await }.boxed(),
+            ));
+        }
+    }
+}
+
+impl Session<'_, '_> {
+    /// Takes the id of the bot's user from the first listing.
+    pub(super) fn learn_bot(&mut self, listing: &Listing) {
+        if self.bot.is_empty() {
+            self.bot = self.ready(listing).bot().unwrap_or_default();
+        }
+    }
+
+    /// Goes on to the next phase of a start, if its condition holds.
+    pub(super) fn advance_phase(&mut self) -> Result<(), Interruption> {
+        match self.phase {
+            Phase::Listing { late } => return self.send_ready(Instant::now() >= late),
+            Phase::Ready { position } if self.journal.has_read(position) => {
+                self.phase = Phase::Loading
+            }
+            Phase::Loaded { position } if self.journal.has_read(position) => {
+                self.phase = Phase::Live;
+                self.start_loaded();
+                traffic::began("identified");
+                let (bot_shard, took_ms) =
+                    (self.claim.process.bot_shard, self.began.elapsed().as_millis());
+                info!(%bot_shard, library = self.claim.process.library, took_ms, "the bot has received its guilds");
+                for command in std::mem::take(&mut self.connection.commands) {
+                    self.command(command);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Sends READY once all owners have listed their guilds. If some are late, the cluster's counts name theirs.
+    fn send_ready(&mut self, is_late: bool) -> Result<(), Interruption> {
+        let listings: Vec<_> = self
+            .feeds
+            .iter()
+            .map(|(shard, feed)| match &feed.stage {
+                FeedStage::Listed(listing) => (*shard, Some(listing)),
+                _ => (*shard, None),
+            })
+            .collect();
+        let Some(first) = listings.iter().find_map(|(_, listing)| *listing) else { return Ok(()) };
+        if !is_late && listings.iter().any(|(_, listing)| listing.is_none()) {
+            return Ok(());
+        }
+        let (state, mut guilds) = (self.gateway.relay.state(), Vec::new());
+        for (shard, listing) in &listings {
+            match listing {
+                Some(listing) => guilds.extend(listing.guilds.iter().map(|it| it.guild)),
+                None => guilds.extend(self.counted_guilds(*shard, &state)),
+            }
+        }
+        let Some(ready) = self.ready(first).naming(guilds.iter().copied()) else {
+            warn!("Discord's READY can't be read, so no bot can be served");
+            return Err(Interruption::Disconnected(BotDisconnect::Refused(
+                4000,
+                "the node has no READY",
+            )));
+        };
+        guilds.into_iter().for_each(|guild| self.known.add(guild, false));
+        self.write_own("READY", &ready);
+        // discord.js handles READY later than guilds that arrive with it, and then takes those for joins.
+        self.phase = Phase::Ready { position: self.journal.position() };
+        Ok(())
+    }
+
+    fn counted_guilds(&self, shard: ShardId, state: &State) -> Vec<GuildId> {
+        let bot_shard = self.claim.process.bot_shard;
+        warn!(%bot_shard, shard = shard.0, "the shard's owner does not answer, so its guilds are unavailable to the bot until it does");
+        let counted = state.guild_counts().get(&shard).into_iter().flat_map(|it| it.guilds());
+        counted.map(|size| size.guild).filter(|guild| bot_shard.has(*guild)).collect()
+    }
+
+    fn ready(&self, listing: &Listing) -> Ready {
+        let process = &self.claim.process;
+        let (index, total) = (process.bot_shard.index, process.bot_shard.total);
+        Ready {
+            discords: listing.ready.clone(),
+            session: process.session.0.clone(),
+            url: self.connection.accepted.url.clone(),
+            share: ShardShare::new(index, total, total).unwrap_or_default(),
+        }
+    }
+
+    /// Writes the next guild, or takes the next step towards it. Returns whether it has done anything.
+    pub(super) fn write_guild(&mut self) -> bool {
+        if !matches!(self.phase, Phase::Loading | Phase::Live) {
+            return false;
+        }
+        self.loads.ask(&self.gateway.relay, self.library.gets_members(self.claim.process.intents));
+        let Some(load) = &mut self.loads.load else { return self.begin_load() };
+        if let Some((guild, data)) = load.read.pop_front() {
+            if let Some(data) = data {
+                let Showing { has_outage, data } = self.show(guild, data);
+                // As at Discord, a guild that READY has named is followed by its outage, so that no library waits for it.
+                if has_outage || data.is_none() && self.phase == Phase::Loading {
+                    self.write_own("GUILD_DELETE", &unavailable(guild).to_string());
+                }
+                data.into_iter().for_each(|data| self.write_own("GUILD_CREATE", &data));
+            }
+            return true;
+        }
+        let Some(Load { shard, after, is_whole, .. }) =
+            self.loads.load.take_if(|it| it.reading.is_none())
+        else {
+            return false;
+        };
+        if let Some(feed) = self.feeds.get_mut(&shard) {
+            feed.begin_after(after);
+            (feed.needs, feed.stage) =
+                (if is_whole { Needs::Nothing } else { Needs::Guilds }, FeedStage::Loaded);
+        }
+        if self.phase == Phase::Live {
+            self.start_loaded();
+        }
+        true
+    }
+
+    /// Begins with the next shard whose guilds are listed.
+    fn begin_load(&mut self) -> bool {
+        if !std::mem::take(&mut self.has_listings) && self.phase == Phase::Live {
+            return false;
+        }
+        let listed =
+            self.feeds.iter_mut().find(|(_, feed)| matches!(feed.stage, FeedStage::Listed(_)));
+        let listed = listed
+            .map(|(shard, feed)| (*shard, std::mem::replace(&mut feed.stage, FeedStage::Loading)));
+        let Some((shard, FeedStage::Listed(Listing { guilds, after, is_whole, .. }))) = listed
+        else {
+            if self.phase == Phase::Loading {
+                self.phase = Phase::Loaded { position: self.journal.position() };
+            }
+            return false;
+        };
+        self.has_listings = true;
+        self.write_leaves(shard, guilds.iter().map(|it| it.guild));
+        let unread = guilds.into_iter().filter(|_| self.intents.gets_guilds());
+        let unread = unread.filter_map(|it| Some((it.guild, it.before?))).collect();
+        self.loads.load =
+            Some(Load { shard, after, is_whole, unread, reading: None, read: VecDeque::new() });
+        true
+    }
+
+    /// Tells the process that the bot has left those guilds of a shard that are not among the `present` ones.
+    pub(super) fn write_leaves(&mut self, shard: ShardId, present: impl Iterator<Item = GuildId>) {
+        let shards = self.shards;
+        let left =
+            self.known.keep(&present.collect(), |guild| shard_for_guild(guild, shards) == shard);
+        for guild in left {
+            if self.intents.gets_guilds() {
+                self.write_own("GUILD_DELETE", &format!(r#"{{"id":"{guild}"}}"#));
+            }
+        }
+    }
+
+    /// Decides how to send a guild, and ends a voice call in it that belongs to no running process.
+    pub(super) fn show(&mut self, guild: GuildId, data: String) -> Showing {
+        let silent = self.calls.guild(guild, &data, &self.bot);
+        if silent.is_some() {
+            self.leave_stray_call(guild);
+        }
+        self.known.show(guild, silent.unwrap_or(data))
+    }
+
+    /// Lets the events of the shards flow whose guilds the process has.
+    pub(super) fn start_loaded(&mut self) {
+        for feed in self.feeds.values_mut().filter(|feed| matches!(feed.stage, FeedStage::Loaded)) {
+            feed.stage = FeedStage::Started;
+            feed.send(ToOwner::Start);
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Ends a session's claim. The owners learn exactly which events the process has before the claim may move.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until, timeout};
+use tracing::{info, warn};
+
+use super::{Interruption, Phase, Session, SessionEnd, feed::FeedStage};
+use crate::backlog::Needs;
+use crate::model::Checkpoint;
+use crate::proxy::connection::{line::BotDisconnect, wire::Heard};
+use crate::relay::ToOwner;
+use crate::state::claims::{ClaimChange, Demand};
+
+/// How long a process may take to answer the last ping.
+const READS_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long the owners may take to confirm the last acknowledgements. That includes a failover.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long a stopping node tries to commit a release. Without it, the claim moves when the node is lost.
+const RELEASED_WITHIN: Duration = Duration::from_secs(1);
+
+/// How long a session can be resumed after its connection has broken. Libraries try this within seconds.
+const RESUMABLE_FOR: Duration = Duration::from_secs(60);
+
+/// The same while a spare waits.
+const RESUMABLE_BESIDE_SPARE_FOR: Duration = Duration::from_secs(2);
+
+/// The last word to the owners.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Farewell {
+    Release,
+    Crashed,
+    Assist,
+}
+
+impl Session<'_, '_> {
+    /// Ends the session in the way that the interruption calls for.
+    pub(super) async fn end(
+        mut self,
+        interruption: Interruption,
+    ) -> Result<SessionEnd, BotDisconnect> {
+        match interruption {
+            Interruption::Takeover => self.hand_over().await,
+            Interruption::Resume(sequence) => {
+                self.release_for_resume(sequence).await;
+                Err(BotDisconnect::Stopping)
+            }
+            Interruption::Invalid => {
+                self.end_claim(Farewell::Release).await;
+                Ok(SessionEnd::Invalid)
+            }
+            Interruption::ClaimLost => Err(BotDisconnect::Stopping),
+            Interruption::Disconnected(end) => {
+                self.disconnected(end).await;
+                Err(BotDisconnect::Gone)
+            }
+        }
+    }
+
+    async fn disconnected(&mut self, end: BotDisconnect) {
+        let bot_shard = self.claim.process.bot_shard;
+        match end {
+            BotDisconnect::Done => {
+                info!(%bot_shard, "a process of the bot has ended its session");
+                self.end_claim(Farewell::Release).await;
+            }
+            BotDisconnect::Stopping => {
+                let is_read = self.last_ping().await.is_ok();
+                self.connection.close(&end).await;
+                self.release(is_read).await;
+            }
+            BotDisconnect::Gone | BotDisconnect::Refused(..) => {
+                warn!(%bot_shard, address = self.claim.process.address, "the connection to a process of the bot has broken; its events wait for it, or for the next process");
+                self.connection.close(&end).await;
+                self.wait_for_resume().await;
+            }
+        }
+    }
+
+    /// Lets the process come back at any node, because this one stops or has no lease.
+    async fn release(&mut self, is_read: bool) {
+        let stop = self.connection.accepted.stop;
+        let mut leases = self.gateway.lease.begun();
+        while !self.gateway.lease.holds()
+            && stop.run_until_cancelled(leases.changed()).await.is_some()
+        {}
+        let is_resumable = self.has_all_guilds() && (is_read || self.journal.has_read_own());
+        self.count_read_as_handled();
+        self.confirm(Farewell::Release).await;
+        self.commit(ClaimChange::Release { is_resumable }).await;
+    }
+
+    /// Keeps the session while its process may resume it, which tells exactly what it has got.
+    async fn wait_for_resume(&mut self) {
+        let (broken, mut changes) = (Instant::now(), self.gateway.relay.claim_changes());
+        self.report(ClaimChange::Broken);
+        loop {
+            let within = match self.demand() {
+                Err(_) => return,
+                Ok(Some(Demand::Resume(sequence))) => {
+                    return self.release_for_resume(sequence).await;
+                }
+                Ok(Some(Demand::Takeover | Demand::Spares { has_same_address: true })) => {
+                    Duration::ZERO
+                }
+                Ok(Some(Demand::Spares { .. })) => RESUMABLE_BESIDE_SPARE_FOR,
+                Ok(None) => RESUMABLE_FOR,
+            };
+            let is_over = tokio::select! {
+                biased;
+                () = self.connection.accepted.stop.cancelled() => return self.release(false).await,
+                () = sleep_until(broken + within) => true,
+                _ = changes.changed() => false,
+                Some(message) = self.inbox.recv() => self.take(message).is_err(),
+                _ = self.looks.tick() => {
+                    self.follow_owners(&self.gateway.relay.state());
+                    self.acknowledge_news();
+                    false
+                }
+            };
+            if is_over {
+                return self.end_claim(Farewell::Crashed).await;
+            }
+        }
+    }
+
+    /// The process has connected again, and has the payloads up to `sequence`. It gets all later events again.
+    async fn release_for_resume(&mut self, sequence: u64) {
+        let read = self.journal.read_through(sequence).filter(|_| self.has_all_guilds());
+        let Some(read) = read else { return self.end_claim(Farewell::Release).await };
+        self.handle(read);
+        self.journal.shown(|_| true);
+        self.feeds.values_mut().for_each(|feed| feed.written = feed.handled);
+        self.confirm(Farewell::Release).await;
+        self.commit(ClaimChange::Release { is_resumable: true }).await;
+    }
+
+    async fn end_claim(&mut self, farewell: Farewell) {
+        if farewell != Farewell::Crashed {
+            self.count_read_as_handled();
+        }
+        self.confirm(farewell).await;
+        if self.connection.accepted.stop.run_until_cancelled(self.ticket.end()).await.is_some() {
+            self.gateway.relay.leave_calls(self.calls.joined());
+        }
+    }
+
+    /// Lets a new process take over. This one goes on handling some events until the new one has its guilds.
+    async fn hand_over(mut self) -> Result<SessionEnd, BotDisconnect> {
+        info!(bot_shard = %self.claim.process.bot_shard, "a new process of the bot takes over");
+        if let Err(end @ (BotDisconnect::Done | BotDisconnect::Gone)) = self.last_ping().await {
+            self.end_claim(if matches!(end, BotDisconnect::Done) {
+                Farewell::Release
+            } else {
+                Farewell::Crashed
+            })
+            .await;
+            return Err(end);
+        }
+        self.count_read_as_handled();
+        let is_live = std::mem::replace(&mut self.phase, Phase::Assisting) == Phase::Live;
+        self.confirm(if is_live { Farewell::Assist } else { Farewell::Release }).await;
+        self.commit(ClaimChange::HandOver).await;
+        self.hurries = true;
+        let assisted = self.deliver().await;
+        self.settle_read();
+        match assisted {
+            Interruption::Disconnected(end) => Err(end),
+            _ => Ok(SessionEnd::Displaced),
+        }
+    }
+
+    /// Ends the channels on which a predecessor has nothing more to do. Returns whether there are others.
+    pub(super) fn keeps_assisting(&mut self) -> bool {
+        let now = Instant::now();
+        let relieved = self.feeds.iter().filter_map(|(shard, feed)| match feed.stage {
+            FeedStage::Relieved(late) => Some((*shard, late)),
+            _ => None,
+        });
+        for (shard, late) in relieved.collect::<Vec<_>>() {
+            if now >= late || !self.journal.unhandled().any(|it| it.shard == shard) {
+                // A process that is slow to answer will still read these events.
+                let written = self.journal.shown(|it| it.shard == shard);
+                self.handle(written);
+                self.feeds.entry(shard).and_modify(|feed| feed.acknowledge(now));
+                self.detach(shard);
+            }
+        }
+        self.feeds.values().any(|feed| feed.channel.is_some())
+    }
+
+    /// Waits until the process has read all that was written. [`BotDisconnect::Stopping`] means that it is too slow.
+    async fn last_ping(&mut self) -> Result<(), BotDisconnect> {
+        self.ping(true);
+        let read = async {
+            while !self.journal.has_read(self.journal.position()) {
+                match self.connection.wire.hear().await? {
+                    Heard::Pong(payload) => self.pong(&payload),
+                    Heard::Command(command) => self.command(command),
+                }
+            }
+            Ok(())
+        };
+        timeout(READS_WITHIN, read).await.unwrap_or(Err(BotDisconnect::Stopping))
+    }
+
+    /// The session ends in an orderly way, so the process has not crashed on what it has read.
+    fn count_read_as_handled(&mut self) {
+        let read = self.journal.read_and(|_| true);
+        self.handle(read);
+    }
+
+    /// Gives each owner the last acknowledgement, and waits until it has confirmed that.
+    async fn confirm(&mut self, farewell: Farewell) {
+        // Interactions that have overtaken other events may be answered by now.
+        let early = self.journal.shown(|_| true).into_iter().filter(|it| it.is_early);
+        self.handle(early.collect());
+        (self.events, self.early_events) = Default::default();
+        let late = Instant::now() + CONFIRMED_WITHIN;
+        while !self.say_farewell(farewell) {
+            tokio::select! {
+                Some(message) = self.inbox.recv() => drop(self.take(message)),
+                _ = self.looks.tick() => self.follow_owners(&self.gateway.relay.state()),
+                () = sleep_until(late) => break,
+            }
+        }
+        for feed in self
+            .feeds
+            .values_mut()
+            .filter(|it| !matches!(it.stage, FeedStage::Released | FeedStage::Relieved(_)))
+        {
+            (feed.channel, feed.stage) = (None, FeedStage::Released);
+        }
+    }
+
+    /// Tells the owners that have not been told. Returns whether all have confirmed it.
+    fn say_farewell(&mut self, farewell: Farewell) -> bool {
+        let (relay, mut is_confirmed) = (&self.gateway.relay, true);
+        let (state, is_stopping) = (relay.state(), self.connection.accepted.stop.is_cancelled());
+        for (shard, feed) in &mut self.feeds {
+            feed.needs = Needs::Nothing;
+            // A node stops its own shards first, and they have had their acknowledgements.
+            let has_stopped = is_stopping
+                && state.shards().get(shard).is_some_and(|it| it.is_owned_by(relay.me()));
+            match feed.stage {
+                FeedStage::Released | FeedStage::Relieved(_) => continue,
+                FeedStage::Asked if has_stopped || feed.handled == Checkpoint::default() => {
+                    (feed.channel, feed.stage) = (None, FeedStage::Released);
+                    continue;
+                }
+                FeedStage::Asked => feed.channel = None,
+                FeedStage::Releasing => {}
+                _ => {
+                    feed.acknowledge(Instant::now());
+                    feed.send(match farewell {
+                        Farewell::Assist => ToOwner::Assist,
+                        Farewell::Release | Farewell::Crashed => {
+                            ToOwner::Release { has_crashed: farewell == Farewell::Crashed }
+                        }
+                    });
+                    feed.stage = FeedStage::Releasing;
+                }
+            }
+            is_confirmed = false;
+        }
+        is_confirmed
+    }
+
+    /// Commits a change that lets the claim move, after those that are still on their way.
+    async fn commit(&mut self, change: ClaimChange) {
+        self.report_calls();
+        self.report(change);
+        let committed = async { while self.reports.next().await {} };
+        let stopped = async {
+            self.connection.accepted.stop.cancelled().await;
+            sleep_until(Instant::now() + RELEASED_WITHIN).await;
+        };
+        tokio::select! {
+            () = committed => {}
+            () = stopped => {}
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Carries all channels between two nodes on one stream.
+//!
+//! The stream's frames form one sequence of bytes, so a message may be larger than a frame. Each message is its length
+//! in four bytes, followed by its tag and its content in apolo's codec. The stream is always read.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use serde::{Serialize, de::DeserializeOwned};
+use thiserror::Error;
+use tokio::sync::mpsc;
+use tracing::debug;
+
+use super::{
+    channel::{Inbox, Outlet, Tagged},
+    message::{ToEntry, ToOwner},
+    owner::Owner,
+};
+use crate::codec::{self, CodecError};
+use crate::model::NodeId;
+use crate::transport::{
+    FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,
+};
+
+const VERSION: u8 = 1;
+
+/// The size of a message's length field.
+const LENGTH_BYTES: usize = 4;
+
+/// The largest message: a batch of guilds, each as large as a payload of Discord is likely to be.
+const MESSAGE_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// Messages are collected up to this size, and larger ones are cut into frames of it.
+const FRAME_BYTES: usize = 64 * 1024;
+
+/// How long opening a stream may take. The session tries again.
+const OPEN_WITHIN: Duration = Duration::from_secs(1);
+
+/// How long the other node may take to read a frame. It always reads, so only a frozen node takes long.
+const SEND_WITHIN: Duration = Duration::from_secs(10);
+
+/// A stream may be quiet for as long as its connection lives, which is less than this.
+const QUIET_MAX: Duration = Duration::from_hours(24);
+
+/// The entry node's side of a stream.
+#[derive(Debug)]
+pub(super) struct Link {
+    outgoing: mpsc::UnboundedSender<Tagged<ToOwner>>,
+    routes: Arc<Routes>,
+    tags: u64,
+}
+
+/// Where the answers of each channel go. `None` once the stream has ended.
+#[derive(Debug)]
+struct Routes(Mutex<Option<HashMap<u64, Outlet<ToEntry>>>>);
+
+#[derive(Debug, Error)]
+enum LinkError {
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    #[error("a message of {0} bytes is too large")]
+    TooLarge(usize),
+}
+
+impl Link {
+    /// Opens a stream to a node, in the background. If it fails or ends, so do all its channels.
+    pub(super) fn open(transport: Transport, node: NodeId, protocol: Protocol) -> Self {
+        let (outgoing, to_send) = mpsc::unbounded_channel();
+        let routes = Arc::new(Routes(Mutex::new(Some(HashMap::new()))));
+        let known = Arc::clone(&routes);
+        tokio::spawn(async move {
+            match transport.open(node, protocol, OPEN_WITHIN).await {
+                Ok(stream) => run(stream, to_send, |message| known.route(message)).await,
+                Err(error) => debug!(%node, %error, "could not open the relay to a node"),
+            }
+            *known.lock() = None;
+        });
+        Self { outgoing, routes, tags: 0 }
+    }
+
+    /// Opens a channel. If the stream has ended, so does `replies`.
+    pub(super) fn channel(&mut self, replies: Outlet<ToEntry>) -> Outlet<ToOwner> {
+        self.tags += 1;
+        if let Some(routes) = self.routes.lock().as_mut() {
+            routes.insert(self.tags, replies);
+        }
+        Outlet::new(&self.outgoing, self.tags)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.routes.lock().is_none()
+    }
+}
+
+impl Routes {
+    fn route(&self, (tag, message): Tagged<ToEntry>) {
+        let mut routes = self.lock();
+        let Some(routes) = routes.as_mut() else { return };
+        match (routes.get(&tag), message) {
+            (Some(replies), Some(message)) => replies.send(message),
+            _ => drop(routes.remove(&tag)),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<HashMap<u64, Outlet<ToEntry>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Serves the channels of a stream that another node has opened.
+pub(super) async fn serve(owner: Arc<Owner>, stream: Stream) {
+    let (replies, to_send) = mpsc::unbounded_channel();
+    let mut channels: HashMap<u64, Outlet<ToOwner>> = HashMap::new();
+    let take = |(tag, message)| match message {
+        Some(ToOwner::Open(shard, request)) => {
+            channels.insert(tag, owner.serve(shard, request, Outlet::new(&replies, tag)));
+        }
+        Some(message) => {
+            if let Some(channel) = channels.get(&tag) {
+                channel.send(message);
+            }
+        }
+        None => drop(channels.remove(&tag)),
+    };
+    run(stream, to_send, take).await;
+}
+
+/// Sends and receives until the stream ends, or until its connection is replaced.
+async fn run<S: Serialize, R: DeserializeOwned>(
+    stream: Stream,
+    to_send: Inbox<S>,
+    take: impl FnMut(Tagged<R>),
+) {
+    let Stream { sender, receiver, retired } = stream;
+    let ended = tokio::select! {
+        ended = receive(receiver, take) => ended,
+        ended = send(sender, to_send) => ended,
+        () = retired.cancelled() => Ok(()),
+    };
+    if let Err(error) = ended {
+        debug!(%error, "a stream of the relay has ended");
+    }
+}
+
+async fn send<S: Serialize>(
+    mut sender: StreamSender,
+    mut to_send: Inbox<S>,
+) -> Result<(), LinkError> {
+    let mut bytes = Vec::new();
+    while let Some(first) = to_send.recv().await {
+        bytes = append(bytes, &first);
+        while bytes.len() < FRAME_BYTES
+            && let Ok(next) = to_send.try_recv()
+        {
+            bytes = append(bytes, &next);
+        }
+        let mut batch = FrameBatch::default();
+        bytes.chunks(FRAME_BYTES).for_each(|frame| batch.push(frame));
+        sender.send_batch(batch, SEND_WITHIN).await?;
+        bytes.clear();
+        bytes.shrink_to(2 * FRAME_BYTES);
+    }
+    Ok(())
+}
+
+async fn receive<R: DeserializeOwned>(
+    mut receiver: StreamReceiver,
+    mut take: impl FnMut(Tagged<R>),
+) -> Result<(), LinkError> {
+    receiver.read_ahead();
+    let mut bytes = Vec::new();
+    while let Some(frame) = receiver.receive(QUIET_MAX).await? {
+        bytes.extend_from_slice(&frame);
+        if split(&mut bytes, &mut take)? > 0 {
+            bytes.shrink_to(4 * FRAME_BYTES);
+        }
+    }
+    Ok(())
+}
+
+fn append(mut bytes: Vec<u8>, message: &impl Serialize) -> Vec<u8> {
+    bytes.extend([0; LENGTH_BYTES]);
+    let start = bytes.len();
+    let mut bytes = codec::append(bytes, VERSION, message);
+    let length = u32::try_from(bytes.len() - start).unwrap_or(u32::MAX);
+    bytes[start - LENGTH_BYTES..start].copy_from_slice(&length.to_be_bytes());
+    bytes
+}
+
+/// Takes all complete messages out of `bytes`. Returns how many bytes they had.
+fn split<T: DeserializeOwned>(
+    bytes: &mut Vec<u8>,
+    mut take: impl FnMut(T),
+) -> Result<usize, LinkError> {
+    let mut rest = &bytes[..];
+    while let Some((length, more)) = rest.split_first_chunk::<LENGTH_BYTES>() {
+        let length = u32::from_be_bytes(*length) as usize;
+        if length > MESSAGE_BYTES_MAX {
+            return Err(LinkError::TooLarge(length));
+        }
+        let Some((message, more)) = more.split_at_checked(length) else { break };
+        take(codec::decode(VERSION, message)?);
+        rest = more;
+    }
+    let taken = bytes.len() - rest.len();
+    bytes.drain(..taken);
+    Ok(taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_of_any_size_arrive_whole_however_the_frames_cut_them() {
+        let sent = [String::new(), "a".repeat(3 * 1024 * 1024), "b".to_owned()];
+        let all = sent.iter().fold(Vec::new(), append);
+
+        for frame_bytes in [3, 1_000, FRAME_BYTES] {
+            let (mut bytes, mut got) = (Vec::new(), Vec::<String>::new());
+            for frame in all.chunks(frame_bytes) {
+                bytes.extend_from_slice(frame);
+                split(&mut bytes, |message| got.push(message)).unwrap();
+            }
+
+            assert!(got == sent && bytes.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_length_beyond_the_limit_ends_the_stream() {
+        let split = split(&mut u32::MAX.to_be_bytes().to_vec(), |(): ()| {});
+
+        assert!(matches!(split, Err(LinkError::TooLarge(_))));
+    }
+}

@@ -1,0 +1,155 @@
+//! Connects a bot's process at any node with the shards that have its guilds, wherever they run.
+//!
+//! The **entry node** has the process's connection. It gets a claim on the bot shard (`tickets`), and opens a channel to
+//! the **owner** of each shard. A channel to this node needs no stream. Those to another node share two: one for events
+//! and commands, and one of lower priority for guilds and members.
+//!
+//! Promises: the messages of a channel arrive in order, or the channel ends. Streams are always read, so a process that
+//! hangs delays no other. Nothing is repeated here: the session subscribes again, and says what it has.
+//!
+//! ```text
+//!  entry node:  proxy ── open, requests ──▶ Relay ──▶ Link ══ QUIC ══╗
+//!                                             │ (same node)          ║
+//!  owner:       backlog, guilds, commands ◀── Owner ◀── link::serve ═╝
+//! ```
+//!
+//! Call [`Relay::new`], then spawn [`Relay::run`], whose loops follow the claims and keep their time (`upkeep`).
+
+mod channel;
+mod link;
+mod message;
+mod owner;
+mod requests;
+mod tickets;
+mod timers;
+mod upkeep;
+
+pub(crate) use {
+    channel::{Inbox, Outlet, Tagged},
+    message::{Listing, Request, ToEntry, ToOwner},
+    requests::{count_dropped_command, leave_call},
+    tickets::OwnTicket,
+};
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use tokio::{runtime, sync::watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::agent::ShardRegistry;
+use crate::backlog::Backlogs;
+use crate::groups::Groups;
+use crate::model::{BootEpoch, NodeId, ShardId};
+use crate::raft::RaftHandle;
+use crate::state::{State, claims::Ticket};
+use crate::transport::{Protocol, Transport};
+use link::Link;
+use owner::Owner;
+
+/// What the relay needs.
+#[derive(Debug)]
+pub(crate) struct RelayOptions {
+    pub(crate) boot: BootEpoch,
+    pub(crate) raft: RaftHandle,
+    pub(crate) transport: Transport,
+    pub(crate) registry: ShardRegistry,
+    pub(crate) groups: Groups,
+    /// The most bytes in a shard's backlog.
+    pub(crate) backlog_size: usize,
+    /// Ends the relay's tasks.
+    pub(crate) stop: CancellationToken,
+}
+
+/// A node's part of the relay. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Relay(Arc<RelayState>);
+
+#[derive(Debug)]
+struct RelayState {
+    me: NodeId,
+    boot: BootEpoch,
+    raft: RaftHandle,
+    states: watch::Receiver<Arc<State>>,
+    transport: Transport,
+    groups: Groups,
+    owner: Arc<Owner>,
+    links: Mutex<BTreeMap<(NodeId, Protocol), Link>>,
+    tickets: Mutex<BTreeSet<Ticket>>,
+    claim_changes: watch::Sender<()>,
+    stop: CancellationToken,
+}
+
+impl Relay {
+    /// Starts to serve other nodes, on the runtime of the caller.
+    pub(crate) fn new(options: RelayOptions) -> Self {
+        let RelayOptions { boot, raft, transport, registry, groups, backlog_size, stop } = options;
+        let backlogs = Backlogs::new(backlog_size, raft.states());
+        let owner = Arc::new(Owner { backlogs, registry, states: raft.states() });
+        for protocol in [Protocol::Relay, Protocol::RelayGuilds] {
+            // The transport's own threads also renew the lease, so events must not pass through them.
+            let (owner, bots) = (Arc::clone(&owner), runtime::Handle::current());
+            transport.register(protocol, move |_, _, stream| {
+                bots.spawn(link::serve(Arc::clone(&owner), stream));
+                async {}
+            });
+        }
+        Self(Arc::new(RelayState {
+            me: raft.id(),
+            boot,
+            states: raft.states(),
+            raft,
+            transport,
+            groups,
+            owner,
+            links: Mutex::default(),
+            tickets: Mutex::default(),
+            claim_changes: watch::Sender::new(()),
+            stop,
+        }))
+    }
+
+    /// This node.
+    pub(crate) fn me(&self) -> NodeId {
+        self.0.me
+    }
+
+    /// The replicated state, as this node knows it now.
+    pub(crate) fn state(&self) -> Arc<State> {
+        Arc::clone(&self.0.states.borrow())
+    }
+
+    /// The backlogs of this node's shards.
+    pub(crate) fn backlogs(&self) -> &Backlogs {
+        &self.0.owner.backlogs
+    }
+
+    /// Runs a task until it ends, or until the relay is stopped.
+    pub(crate) fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) {
+        tokio::spawn(self.0.stop.clone().run_until_cancelled_owned(task));
+    }
+
+    /// Opens a channel to a shard at its owner. If that fails, `replies` ends.
+    pub(crate) fn open(
+        &self,
+        (owner, shard): (NodeId, ShardId),
+        request: Request,
+        replies: Outlet<ToEntry>,
+    ) -> Outlet<ToOwner> {
+        if owner == self.0.me {
+            return self.0.owner.serve(shard, request, replies);
+        }
+        let protocol = match request {
+            Request::Subscribe(_) | Request::Command(_) => Protocol::Relay,
+            Request::Guilds { .. } | Request::Members { .. } => Protocol::RelayGuilds,
+        };
+        let mut links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|_, link| !link.has_ended());
+        let open = || Link::open(self.0.transport.clone(), owner, protocol);
+        let outlet = links.entry((owner, protocol)).or_insert_with(open).channel(replies);
+        outlet.send(ToOwner::Open(shard, request));
+        outlet
+    }
+}

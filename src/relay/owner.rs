@@ -1,0 +1,209 @@
+//! Serves the channels to the shards that run on this node.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::{join, join_all};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, sleep},
+};
+use tracing::warn;
+
+use super::{
+    channel::{Inbox, Outlet, next},
+    message::{Listing, Request, ToEntry, ToOwner},
+};
+use crate::agent::ShardRegistry;
+use crate::backlog::{Backlogs, Needs, Subscribe, SubscribeRefusal};
+use crate::gateway::CommandError;
+use crate::guilds::{GuildReader, MemberRequest};
+use crate::model::{GuildId, Sequence, ShardId};
+use crate::state::State;
+
+/// How long a subscription waits for a complete copy of the guilds. After that, the process gets the events with the
+/// guilds that there are, and the others later.
+const WHOLE_WITHIN: Duration = Duration::from_secs(30);
+
+/// How often to check whether the copy is complete.
+const WHOLE_EVERY: Duration = Duration::from_millis(25);
+
+/// The intent `GUILD_MEMBERS`. Without it, Discord sends no joins and leaves, so no list of members is complete.
+const MEMBERS: u64 = 1 << 1;
+
+/// The shards of this node, as entry nodes reach them.
+#[derive(Debug)]
+pub(super) struct Owner {
+    pub(super) backlogs: Backlogs,
+    pub(super) registry: ShardRegistry,
+    pub(super) states: watch::Receiver<Arc<State>>,
+}
+
+impl Owner {
+    /// Serves a request in a task of its own, which ends with the channel.
+    pub(super) fn serve(
+        self: &Arc<Self>,
+        shard: ShardId,
+        request: Request,
+        replies: Outlet<ToEntry>,
+    ) -> Outlet<ToOwner> {
+        let (outlet, inbox) = Outlet::alone();
+        let owner = Arc::clone(self);
+        tokio::spawn(async move {
+            let reader = owner.registry.guilds(shard)?;
+            match request {
+                Request::Subscribe(subscribe) => {
+                    owner.subscription((shard, reader), subscribe, inbox, Arc::new(replies)).await
+                }
+                Request::Guilds { guilds, with_members } => {
+                    read_guilds(&reader, guilds, with_members, &replies).await
+                }
+                Request::Command(frame) => owner.command(shard, frame, &replies),
+                Request::Members { guild, frame } => {
+                    owner.members(&reader, (guild, &frame), inbox, &replies).await
+                }
+            }
+        });
+        outlet
+    }
+
+    async fn subscription(
+        &self,
+        (shard, reader): (ShardId, GuildReader),
+        subscribe: Subscribe,
+        mut inbox: Inbox<ToOwner>,
+        replies: Arc<Outlet<ToEntry>>,
+    ) -> Option<()> {
+        // 1. Wait for the copy, if the process needs it.
+        let ready = match subscribe.needs {
+            Needs::Nothing => None,
+            Needs::Guilds | Needs::List => tokio::select! {
+                ready = self.ready(shard, &reader) => Some(ready?),
+                _ = next(&mut inbox) => return None,
+            },
+        };
+        // 2. Take a place in the backlog, and list the guilds as they are at that place.
+        let sink = Arc::clone(&replies);
+        let sink = Box::new(move |delivery| sink.send(ToEntry::Delivery(delivery)));
+        let (subscription, opening) = match self.backlogs.subscribe(shard, subscribe, sink) {
+            Ok(subscribed) => subscribed,
+            Err(SubscribeRefusal::NotNow) => return None,
+            Err(SubscribeRefusal::Gap) => {
+                replies.send(ToEntry::Outdated);
+                return None;
+            }
+        };
+        let mut is_whole = true;
+        if let Some(ready) = ready {
+            is_whole = reader.is_whole();
+            let held = reader.ids_before(opening.taken.sequence.next()).await;
+            // A copy that has been closed meanwhile has no guilds, which must not look like a list.
+            reader.ready().await?;
+            let guilds = opening.list(held, self.unavailable(shard, is_whole).into_iter());
+            replies.send(ToEntry::Listed(Listing {
+                ready,
+                guilds,
+                after: opening.after,
+                is_whole,
+            }));
+        } else {
+            subscription.start();
+        }
+        // 3. Pass on what the entry node says.
+        loop {
+            let message = tokio::select! {
+                message = next(&mut inbox) => message?,
+                () = sleep(WHOLE_EVERY), if !is_whole => {
+                    is_whole = reader.is_whole();
+                    if is_whole {
+                        replies.send(ToEntry::Outdated);
+                    }
+                    continue;
+                }
+            };
+            match message {
+                ToOwner::Start => subscription.start(),
+                ToOwner::Acknowledge(acknowledgement) => subscription.acknowledge(&acknowledgement),
+                ToOwner::Release { has_crashed } => {
+                    subscription.release(has_crashed);
+                    replies.send(ToEntry::Done);
+                    return Some(());
+                }
+                ToOwner::Assist => {
+                    // Lent events must come after this.
+                    replies.send(ToEntry::Done);
+                    subscription.assist();
+                }
+                ToOwner::Open(..) | ToOwner::Next => return None,
+            }
+        }
+    }
+
+    /// The shard's READY, as soon as its copy is complete. `None` if the shard stops before that.
+    async fn ready(&self, shard: ShardId, reader: &GuildReader) -> Option<String> {
+        let (epoch, late) = (self.registry.epoch(shard)?, Instant::now() + WHOLE_WITHIN);
+        while self.registry.epoch(shard) == Some(epoch) {
+            if reader.is_whole() || Instant::now() >= late {
+                return reader.ready().await;
+            }
+            sleep(WHOLE_EVERY).await;
+        }
+        None
+    }
+
+    /// The shard's guilds that the copy may lack: those that Discord has only named, or all if the copy is incomplete.
+    fn unavailable(&self, shard: ShardId, is_whole: bool) -> Vec<GuildId> {
+        let state = self.states.borrow();
+        let counted = state.guild_counts().get(&shard).map(|it| it.guilds()).unwrap_or_default();
+        counted.iter().filter(|it| !is_whole || it.members.is_none()).map(|it| it.guild).collect()
+    }
+
+    fn command(&self, shard: ShardId, frame: String, replies: &Outlet<ToEntry>) -> Option<()> {
+        match self.registry.commands(shard)?.try_send(frame) {
+            Ok(()) => {}
+            Err(error @ CommandError::TooLong(_)) => {
+                warn!(shard = shard.0, %error, "a gateway command was dropped")
+            }
+            Err(CommandError::Full | CommandError::Disconnected) => return None,
+        }
+        replies.send(ToEntry::Done);
+        Some(())
+    }
+
+    /// Sends the chunks of an answer, each after the entry node has asked for it.
+    async fn members(
+        &self,
+        reader: &GuildReader,
+        (guild, frame): (GuildId, &str),
+        mut inbox: Inbox<ToOwner>,
+        replies: &Outlet<ToEntry>,
+    ) -> Option<()> {
+        let intents = self.states.borrow().cluster_config()?.intents;
+        let request = MemberRequest::read(guild, frame).filter(|_| intents & MEMBERS != 0)?;
+        let (sender, mut chunks) = mpsc::channel(1);
+        let answering =
+            async move { reader.answer_members(&request, &sender, ToEntry::Chunk).await };
+        let sending = async move {
+            while let Some(chunk) = chunks.recv().await {
+                replies.send(chunk);
+                next(&mut inbox).await?;
+            }
+            Some(())
+        };
+        let (is_known, sent) = join(answering, sending).await;
+        sent.filter(|()| is_known).map(|()| replies.send(ToEntry::Done))
+    }
+}
+
+async fn read_guilds(
+    reader: &GuildReader,
+    guilds: Vec<(GuildId, Sequence)>,
+    with_members: bool,
+    replies: &Outlet<ToEntry>,
+) -> Option<()> {
+    let read = |(guild, before)| reader.guild_for_bot(guild, before, with_members);
+    let guilds = join_all(guilds.into_iter().map(read)).await;
+    // A copy that has been closed meanwhile has no guilds, which must not look like an outage.
+    reader.ready().await?;
+    replies.send(ToEntry::Guilds(guilds));
+    Some(())
+}

@@ -1,0 +1,123 @@
+//! What an entry node asks of a shard's owner besides events: guilds, members, and commands for Discord.
+
+use std::time::Duration;
+
+use metrics::counter;
+use serde_json::json;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+use tracing::warn;
+
+use super::{
+    Relay,
+    channel::{Inbox, Outlet, next},
+    message::{Request, ToEntry, ToOwner},
+};
+use crate::model::{BotShard, GuildId, Sequence, ShardId, shard_for_guild};
+
+/// How long an owner may take to answer. It reads a few guilds from its disk at most.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long a command waits for its shard. That is longer than a failover, and than Discord's limit makes it wait.
+const COMMAND_WITHIN: Duration = Duration::from_secs(120);
+
+/// The pause between two attempts to pass a command on.
+const COMMAND_EVERY: Duration = Duration::from_millis(100);
+
+impl Relay {
+    /// The data of each guild, as it was before an event. `None` if the owner has not answered.
+    pub(crate) async fn guilds(
+        &self,
+        shard: ShardId,
+        guilds: Vec<(GuildId, Sequence)>,
+        with_members: bool,
+    ) -> Option<Vec<Option<String>>> {
+        let (_outlet, mut inbox) = self.ask(shard, Request::Guilds { guilds, with_members })?;
+        match answer(&mut inbox).await? {
+            ToEntry::Guilds(guilds) => Some(guilds),
+            _ => None,
+        }
+    }
+
+    /// Sends a gateway command through a shard. It waits while the shard is moving, or has no connection.
+    pub(crate) async fn command(&self, shard: ShardId, frame: &str) {
+        let late = Instant::now() + COMMAND_WITHIN;
+        while Instant::now() < late {
+            if let Some((_outlet, mut inbox)) = self.ask(shard, Request::Command(frame.to_owned()))
+                && answer(&mut inbox).await.is_some()
+            {
+                return;
+            }
+            sleep(COMMAND_EVERY).await;
+        }
+        count_dropped_command(shard, "its shard has had no connection for two minutes");
+    }
+
+    /// Answers a request for members from the owner's copy. Returns `false` if only Discord can answer it.
+    pub(crate) async fn members(
+        &self,
+        (shard, guild): (ShardId, GuildId),
+        frame: &str,
+        chunks: &mpsc::Sender<String>,
+    ) -> bool {
+        let request = Request::Members { guild, frame: frame.to_owned() };
+        let Some((outlet, mut inbox)) = self.ask(shard, request) else { return false };
+        loop {
+            match answer(&mut inbox).await {
+                Some(ToEntry::Chunk(chunk)) => {
+                    if chunks.send(chunk).await.is_err() {
+                        return true;
+                    }
+                    outlet.send(ToOwner::Next);
+                }
+                answer => return answer.is_some(),
+            }
+        }
+    }
+
+    /// Lets the bot leave these voice channels, because their process has ended. At Discord, its session would have
+    /// ended too. Once another process has a guild, that one decides.
+    pub(crate) fn leave_calls(&self, guilds: Vec<GuildId>) {
+        let relay = self.clone();
+        let leave = async move {
+            for guild in guilds {
+                let state = relay.state();
+                let (shards, total) = (state.cluster_config()?.total, state.claims().total()?);
+                let bot_shard = BotShard { total, index: shard_for_guild(guild, total).0 };
+                let is_free = state.claims().of(bot_shard).is_none();
+                drop(state);
+                if is_free {
+                    relay.command(shard_for_guild(guild, shards), &leave_call(guild)).await;
+                }
+            }
+            Some(())
+        };
+        self.spawn(leave);
+    }
+
+    fn ask(&self, shard: ShardId, request: Request) -> Option<(Outlet<ToOwner>, Inbox<ToEntry>)> {
+        let owner = self.0.states.borrow().shards().get(&shard)?.assignment()?.node;
+        let (replies, inbox) = Outlet::alone();
+        Some((self.open((owner, shard), request, replies), inbox))
+    }
+}
+
+/// The command by which the bot leaves a guild's voice channel.
+pub(crate) fn leave_call(guild: GuildId) -> String {
+    let nowhere = json!({
+        "guild_id": guild.to_string(), "channel_id": null, "self_mute": false, "self_deaf": false,
+    });
+    json!({ "op": 4, "d": nowhere }).to_string()
+}
+
+/// Counts and logs a command of the bot that will not reach Discord.
+pub(crate) fn count_dropped_command(shard: ShardId, reason: &'static str) {
+    counter!("apolo_relay_commands_dropped_total").increment(1);
+    warn!(shard = shard.0, reason, "a gateway command was dropped");
+}
+
+async fn answer(inbox: &mut Inbox<ToEntry>) -> Option<ToEntry> {
+    timeout(ANSWER_WITHIN, next(inbox)).await.ok()?
+}

@@ -1,0 +1,97 @@
+//! Lets this node's connections wait for claims, and report on them.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::{sync::watch, time::sleep};
+use tracing::debug;
+
+use super::Relay;
+use crate::model::SessionId;
+use crate::state::{
+    Command, Outcome,
+    claims::{BotProcess, ClaimChange, ClaimCommand, Claims, Ticket, Waiter, Wish},
+};
+
+/// The pause between two attempts while the cluster has no leader.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// A connection's wait for a bot shard, and then its claim. When it is dropped, the wait ends, and so does a claim that
+/// was not released.
+#[derive(Debug)]
+pub(crate) struct OwnTicket {
+    relay: Relay,
+    pub(crate) ticket: Ticket,
+}
+
+impl Relay {
+    /// A new ticket, which does not wait for anything yet.
+    pub(crate) fn ticket(&self) -> OwnTicket {
+        let ticket = Ticket(rand::random());
+        self.tickets().insert(ticket);
+        OwnTicket { relay: self.clone(), ticket }
+    }
+
+    /// The claims, as this node knows them now.
+    pub(crate) fn claims(&self) -> Arc<Claims> {
+        Arc::clone(self.0.states.borrow().claims())
+    }
+
+    /// Changes soon after the claims have.
+    pub(crate) fn claim_changes(&self) -> watch::Receiver<()> {
+        self.0.claim_changes.subscribe()
+    }
+
+    /// The tickets of the connections that this node has.
+    pub(super) fn tickets(&self) -> MutexGuard<'_, BTreeSet<Ticket>> {
+        self.0.tickets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Proposes a command until its result is known. Returns whether it has taken effect.
+    pub(super) async fn commit(&self, command: ClaimCommand) -> bool {
+        loop {
+            match self.0.raft.propose(Command::Claims(command.clone())).await {
+                Ok(outcome) => return outcome == Outcome::Applied,
+                Err(error) if error.is_retryable() => {
+                    debug!(%error, "a change of the claims is not committed yet")
+                }
+                Err(_) => return false,
+            }
+            sleep(RETRY).await;
+        }
+    }
+}
+
+impl OwnTicket {
+    /// Lets a process wait, or changes its wish. Returns `false` if the cluster does not accept that from this node.
+    pub(crate) async fn wait(&self, process: BotProcess, wish: Wish) -> bool {
+        let waiter = Waiter { ticket: self.ticket, node: self.relay.0.me, process, wish };
+        self.relay.commit(ClaimCommand::Wait { waiter, boot: self.relay.0.boot }).await
+    }
+
+    /// Asks for the claim of a session. Afterwards the ticket waits or has the claim, unless the session is gone.
+    pub(crate) async fn resume(&self, session: SessionId, sequence: u64) {
+        let (ticket, node, boot) = (self.ticket, self.relay.0.me, self.relay.0.boot);
+        self.relay.commit(ClaimCommand::Resume { ticket, node, boot, session, sequence }).await;
+    }
+
+    /// Reports a change of the claim. The future does not borrow the ticket.
+    pub(crate) fn change(&self, change: ClaimChange) -> impl Future<Output = ()> + Send + use<> {
+        let (relay, ticket) = (self.relay.clone(), self.ticket);
+        async move { _ = relay.commit(ClaimCommand::Change(ticket, change)).await }
+    }
+
+    /// Ends the claim or the wait.
+    pub(crate) async fn end(&self) {
+        self.relay.commit(ClaimCommand::End(self.ticket)).await;
+    }
+}
+
+impl Drop for OwnTicket {
+    fn drop(&mut self) {
+        self.relay.tickets().remove(&self.ticket);
+    }
+}

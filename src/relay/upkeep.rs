@@ -1,0 +1,158 @@
+//! The relay's loops on every node. Each has one job, so that one that waits for a commit delays no other.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tracing::{info, warn};
+
+use super::{Relay, timers::ClaimTimers};
+use crate::model::BotShard;
+use crate::state::claims::{BacklogNote, ClaimCommand};
+
+/// How often each loop looks for work.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// How often a note is committed again only because its numbers have changed.
+const RECOUNT_EVERY: Duration = Duration::from_secs(1);
+
+/// The most bot shards in the notes of one entry. Each takes some ten bytes, and an entry should stay below 128 KiB.
+const NOTED_MAX: usize = 8_192;
+
+/// How often to log that two kinds of processes want the same events.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+impl Relay {
+    /// Runs until the relay is stopped.
+    pub(crate) async fn run(self) {
+        tokio::select! {
+            () = self.0.stop.cancelled() => {}
+            never = self.follow_claims() => match never {},
+            never = self.commit_notes() => match never {},
+            never = self.end_abandoned() => match never {},
+            never = self.keep_time() => match never {},
+        }
+    }
+
+    /// Wakes the connections when the claims change, and lets the backlogs get the events while the bot uses them.
+    async fn follow_claims(&self) -> Infallible {
+        let (mut states, mut known) = (self.0.raft.cluster_states(), self.claims());
+        let mut looks = interval(LOOK_EVERY);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (backlogs, mut warned) = (self.backlogs(), None::<Instant>);
+        loop {
+            let is_due = tokio::select! {
+                _ = looks.tick() => true,
+                Ok(()) = states.changed() => false,
+            };
+            let claims = self.claims();
+            let has_changed = !Arc::ptr_eq(&claims, &known);
+            if !is_due && !has_changed {
+                continue;
+            }
+            match (claims.total().is_some(), backlogs.is_serving()) {
+                (true, false) if self.0.groups.cede(|| backlogs.serve(true)) => {
+                    info!("the bot's events go to its processes on the cluster's gateway");
+                }
+                (true, false)
+                    if !claims.is_empty() && warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) =>
+                {
+                    warned = Some(Instant::now());
+                    warn!(
+                        "processes on --gateway-addr get no events of this node's shards: first stop those that are connected to its --discord-addr or --bot-addr in the group `bot`"
+                    );
+                }
+                (false, true) => {
+                    self.0.groups.take_back();
+                    backlogs.serve(false);
+                    info!(
+                        "the bot no longer uses the cluster's gateway, so this node's shards start again at their checkpoints"
+                    );
+                }
+                _ => {}
+            }
+            backlogs.tidy();
+            if has_changed {
+                known = claims;
+                self.0.claim_changes.send_replace(());
+            }
+        }
+    }
+
+    /// Tells the cluster which bot shards are so far behind that a move of their shards would cost them events.
+    async fn commit_notes(&self) -> Infallible {
+        let named = |note: Option<&BacklogNote>| -> Vec<BotShard> {
+            note.iter().flat_map(|it| &it.behind).map(|(bot_shard, _)| *bot_shard).collect()
+        };
+        let mut recounted = Instant::now();
+        loop {
+            sleep(LOOK_EVERY).await;
+            let (state, is_due) = (self.state(), recounted.elapsed() >= RECOUNT_EVERY);
+            let (mut news, mut noted) = (Vec::new(), 0);
+            for (shard, epoch, note) in self.backlogs().notes() {
+                let committed = state.backlog_notes().get(&shard);
+                let is_known = named(note.as_ref()) == named(committed);
+                if let Some(note) = note.as_ref().filter(|_| is_known) {
+                    self.backlogs().noted(shard, note);
+                }
+                if noted < NOTED_MAX && (!is_known || is_due && note.as_ref() != committed) {
+                    noted += named(note.as_ref()).len() + 1;
+                    news.push((shard, epoch, note));
+                }
+            }
+            drop(state);
+            if !news.is_empty() {
+                recounted = Instant::now();
+                self.commit(ClaimCommand::NoteBacklogs(news)).await;
+            }
+        }
+    }
+
+    /// Ends the waits and claims of connections that this node no longer has. Also gives the events back to another kind
+    /// of process, if one has asked and no process uses the gateway.
+    async fn end_abandoned(&self) -> Infallible {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let claims = self.claims();
+            let held =
+                claims.held().filter(|claim| claim.is_at_its_node()).map(|it| (it.node, it.ticket));
+            let all = held.chain(claims.waiting().iter().map(|it| (it.node, it.ticket)));
+            let own = all.filter(|(node, _)| *node == self.0.me).map(|(_, ticket)| ticket);
+            let abandoned: Vec<_> = own.filter(|ticket| !self.tickets().contains(ticket)).collect();
+            // A connection may have released its claim and ended since the claims were read.
+            let latest = self.claims();
+            let is_released =
+                |ticket| latest.with_ticket(ticket).is_some_and(|it| !it.is_at_its_node());
+            let ends = abandoned.into_iter().filter(|ticket| !is_released(*ticket));
+            join_all(ends.map(|ticket| self.commit(ClaimCommand::End(ticket)))).await;
+            if self.0.groups.is_asked_back() && claims.total().is_some() && claims.is_empty() {
+                self.commit(ClaimCommand::Withdraw).await;
+            }
+        }
+    }
+
+    /// While this node leads, ends claims and pauses whose time is over.
+    async fn keep_time(&self) -> Infallible {
+        let mut timers = ClaimTimers::default();
+        loop {
+            sleep(LOOK_EVERY).await;
+            if !self.0.raft.is_leader() {
+                timers = ClaimTimers::default();
+                continue;
+            }
+            let claims = self.claims();
+            for command in timers.due(&claims, Instant::now()) {
+                let ends = match command {
+                    ClaimCommand::End(ticket) => claims.with_ticket(ticket),
+                    _ => None,
+                };
+                if self.commit(command).await
+                    && let Some(claim) = ends
+                {
+                    info!(bot_shard = %claim.process.bot_shard, "a process of the bot has not come back, so its session has ended");
+                    self.leave_calls(claim.calls.iter().copied().collect());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Tests that each event reaches one process while processes replace each other.
+
+use apolo::simulator::world::EventKind;
+use futures_util::future::join_all;
+
+use super::{Chat, Nodes, Process, happen, nodes::until, repeated};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of_shards() {
+    let nodes = Nodes::start(3, &[]).await;
+    let mut all = vec![Process::start(nodes.gateway(0), [0, 1]).await];
+    let chat = Chat::start(&nodes);
+
+    for (round, total) in [1, 3, 3, 5].into_iter().enumerate() {
+        chat.goes_on(30).await;
+        let start =
+            |index| Process::start(nodes.gateway((round + index as usize + 1) % 3), [index, total]);
+        let new = join_all((0..total).map(start)).await;
+        for process in &new {
+            process.until("it gets events", |got| !got.messages.is_empty()).await;
+        }
+        for old in &mut all {
+            old.kill().await;
+        }
+        all.extend(new);
+    }
+
+    assert_eq!(repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await, 0);
+    for (index, process) in (0..).zip(&all[all.len() - 5..]) {
+        nodes.is_known_to(process, [index, 5]).await;
+    }
+    assert_eq!(all.iter().map(|process| process.count("repeated role")).sum::<usize>(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_process_answers_while_the_new_one_loads_and_takes_over_again_if_that_one_ends() {
+    let nodes = Nodes::start(3, &[]).await;
+    let guild = nodes.guilds()[0];
+    let old = Process::start(nodes.gateway(0), [0, 1]).await;
+    let new = Process::identify(nodes.gateway(1), [0, 1]).await;
+    new.reads(false);
+    until("the old one hands over", async || nodes.log(0).contains("takes over")).await;
+
+    let message = happen(&nodes.discord, guild, EventKind::MessageCreate);
+    happen(&nodes.discord, guild, EventKind::RoleCreate);
+    happen(&nodes.discord, guild, EventKind::InteractionCreate);
+    old.until("the interaction", |got| got.count("INTERACTION_CREATE") == 1).await;
+    assert_eq!((old.got().messages.clone(), old.count("GUILD_ROLE_CREATE")), (vec![message], 0));
+    new.reads(true);
+    new.until("the change", |got| got.count("GUILD_ROLE_CREATE") == 1).await;
+    assert_eq!(
+        ["MESSAGE_CREATE", "INTERACTION_CREATE", "repeated role"].map(|it| new.count(it)),
+        [0; 3]
+    );
+
+    drop(new);
+    old.until("it is asked to identify", |got| got.count("op 9") == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_spares_one_of_three_replicas_gets_ready_and_the_next_when_it_dies() {
+    let nodes = Nodes::start(3, &["--spares"]).await;
+    let chat = Chat::start(&nodes);
+    let mut replicas =
+        join_all((0..3).map(|nth| Process::identify(nodes.gateway(nth), [0, 1]))).await;
+    let ready = |replicas: &[Process]| {
+        (0..3).filter(|nth| replicas[*nth].count("READY") > 0).collect::<Vec<_>>()
+    };
+
+    until("one gets events", async || replicas.iter().any(|it| it.got().messages.len() > 200))
+        .await;
+    let first = ready(&replicas);
+    assert_eq!(first.len(), 1);
+    replicas[first[0]].kill().await;
+    chat.goes_on(50).await;
+
+    repeated(&replicas.iter().collect::<Vec<_>>(), &chat.stop().await).await;
+    assert_eq!(ready(&replicas).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_moves_from_the_per_node_port_to_the_gateway_and_back_without_a_lost_event() {
+    let nodes = Nodes::start(1, &[]).await;
+    let (per_node, gateway) = (nodes.addresses[0].per_node, nodes.gateway(0));
+    let mut all = vec![Process::start(per_node, [0, 1]).await];
+    let chat = Chat::start(&nodes);
+
+    for address in [gateway, per_node] {
+        let next = Process::identify(address, [0, 1]).await;
+        chat.goes_on(100).await;
+        assert_eq!(next.count("READY"), 0, "the group has one kind of process at a time");
+        all.last().expect("there is one").close().await;
+        next.until("it gets events", |got| !got.messages.is_empty()).await;
+        all.push(next);
+    }
+
+    repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await;
+    assert!(nodes.log(0).contains("first stop those"));
+    assert_eq!(nodes.identifies_spent(), 0);
+}

@@ -1,0 +1,94 @@
+//! Tests of who may connect to the cluster's gateway, and of what the others are told.
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::{
+    Nodes, Process,
+    nodes::{TOKEN, until},
+};
+
+async fn gateway_bot(nodes: &Nodes) -> reqwest::Response {
+    let request =
+        reqwest::Client::new().get(format!("http://{}/api/v10/gateway/bot", nodes.gateway(0)));
+    request.header("authorization", format!("Bot {TOKEN}")).send().await.expect("an answer")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gateway_recommends_the_clusters_shards_and_refuses_wrong_requests_with_advice() {
+    let nodes = Nodes::start(1, &[]).await;
+
+    let recommended: Value = gateway_bot(&nodes).await.json().await.expect("JSON");
+    assert_eq!(
+        (&recommended["shards"], &recommended["url"]),
+        (&json!(6), &json!(format!("ws://{}", nodes.gateway(0))))
+    );
+    for (fields, code, advice) in [
+        (json!({ "token": "another" }), 4004, "the same DISCORD_TOKEN"),
+        (json!({ "shard": [5, 5] }), 4010, "counted from 0"),
+        (json!({ "shard": [0, 4097] }), 4010, "at most 4096"),
+        (json!({ "intents": 1 << 8 }), 4014, "add GUILD_PRESENCES"),
+    ] {
+        assert_eq!(Process::identify_with(nodes.gateway(0), &fields).await.closed().await, code);
+        assert!(nodes.log(0).contains(advice), "{advice}");
+    }
+    for address in [nodes.gateway(0), nodes.addresses[0].per_node] {
+        let etf = tokio_websockets::ClientBuilder::new()
+            .uri(&format!("ws://{address}/?v=10&encoding=etf"));
+        assert!(etf.expect("a URL").connect().await.is_err());
+    }
+    assert_eq!(nodes.log(0).matches("uninstall erlpack").count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ninety_six_bot_shards_are_all_connected_at_once() {
+    let nodes = Nodes::start(1, &[]).await;
+
+    let processes =
+        join_all((0..96).map(|index| Process::start(nodes.gateway(0), [index, 96]))).await;
+
+    assert_eq!(
+        processes.iter().map(|it| it.got().guilds.len()).sum::<usize>(),
+        nodes.guilds().len()
+    );
+    assert!(processes.iter().all(|it| it.got().closed.is_none()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_follows_ready_until_the_process_has_read_it() {
+    use futures_util::{SinkExt as _, StreamExt as _};
+    let nodes = Nodes::start(1, &[]).await;
+    let builder =
+        tokio_websockets::ClientBuilder::new().uri(&format!("ws://{}/", nodes.gateway(0)));
+    let (mut socket, _) = builder.expect("a URL").connect().await.expect("it is let in");
+    let identify = json!({ "op": 2, "d": { "token": TOKEN, "intents": 1 } });
+
+    socket
+        .send(tokio_websockets::Message::text(identify.to_string()))
+        .await
+        .expect("it is connected");
+
+    let frames: Vec<_> = socket.take(3).map(|frame| frame.expect("a frame")).collect().await;
+    assert!(frames[1].as_text().is_some_and(|text| text.contains("READY")) && frames[2].is_ping());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gateway_is_closed_while_the_cluster_keeps_the_older_format() {
+    let nodes = Nodes::start(1, &["--format-max=7"]).await;
+
+    let (answer, per_node) =
+        tokio::join!(gateway_bot(&nodes), Process::start(nodes.addresses[0].per_node, [0, 1]));
+
+    assert_eq!(answer.status(), 502);
+    assert!(answer.text().await.expect("a body").contains("--format-max"));
+    assert_eq!(per_node.got().guilds.len(), nodes.guilds().len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_process_is_logged_at_once() {
+    let nodes = Nodes::start(1, &[]).await;
+
+    drop(Process::start(nodes.gateway(0), [0, 1]).await);
+
+    until("the log says so", async || nodes.log(0).contains("has broken")).await;
+}

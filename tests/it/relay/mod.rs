@@ -1,0 +1,89 @@
+//! Tests of the cluster's gateway: nodes in their own processes, and a client that records what a bot's process gets.
+
+mod absence;
+mod deploys;
+mod handshake;
+mod moves;
+pub(crate) mod nodes;
+mod process;
+mod sessions;
+mod voice;
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use apolo::{
+    GuildId,
+    simulator::{Simulator, world::EventKind},
+};
+use tokio::time::interval;
+use tokio_util::task::AbortOnDropHandle;
+
+use nodes::Nodes;
+use process::Process;
+
+/// Causes a message in one guild after the other, and now and then a new role, until it is stopped.
+struct Chat {
+    messages: Arc<Mutex<Vec<String>>>,
+    task: AbortOnDropHandle<()>,
+}
+
+impl Chat {
+    fn start(nodes: &Nodes) -> Self {
+        let (discord, guilds) = (Arc::clone(&nodes.discord), nodes.guilds());
+        let messages = Arc::<Mutex<Vec<String>>>::default();
+        let written = Arc::clone(&messages);
+        let task = tokio::spawn(async move {
+            let mut ticks = interval(Duration::from_millis(10));
+            for (nth, guild) in guilds.into_iter().cycle().enumerate() {
+                ticks.tick().await;
+                written.lock().expect("no panic").push(happen(
+                    &discord,
+                    guild,
+                    EventKind::MessageCreate,
+                ));
+                if nth % 7 == 0 {
+                    // A guild that has reached its limit refuses the change.
+                    let _ = discord.happen(guild, EventKind::RoleCreate);
+                }
+            }
+        });
+        Self { messages, task: AbortOnDropHandle::new(task) }
+    }
+
+    /// Waits until there have been this many more messages.
+    async fn goes_on(&self, more: usize) {
+        let count = || self.messages.lock().expect("no panic").len();
+        let enough = count() + more;
+        nodes::until("more messages", async || count() >= enough).await;
+    }
+
+    /// Returns the ids of all messages.
+    async fn stop(self) -> Vec<String> {
+        self.task.abort();
+        let _ = self.task.await;
+        std::mem::take(&mut self.messages.lock().expect("no panic"))
+    }
+}
+
+/// Causes an event, and returns its id.
+fn happen(discord: &Simulator, guild: GuildId, kind: EventKind) -> String {
+    let event = discord.happen(guild, kind).expect("the guild allows it");
+    let data: serde_json::Value = serde_json::from_str(&event.data).expect("it is JSON");
+    data["id"].as_str().unwrap_or_default().to_owned()
+}
+
+/// Waits until the processes together have got all these messages. Returns how many they have got more than once.
+async fn repeated(processes: &[&Process], messages: &[String]) -> usize {
+    let got = || processes.iter().flat_map(|it| it.got().messages.clone()).collect::<Vec<_>>();
+    let has_all = async || {
+        let got: BTreeSet<_> = got().into_iter().collect();
+        messages.iter().all(|id| got.contains(id))
+    };
+    nodes::until("every message has arrived", has_all).await;
+    let got = got();
+    got.len() - got.iter().collect::<BTreeSet<_>>().len()
+}

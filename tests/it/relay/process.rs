@@ -1,0 +1,272 @@
+//! One connection of a bot's process. It reads in the background, and records what it gets.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
+
+use apolo::GuildId;
+use futures_util::{SinkExt as _, StreamExt as _};
+use serde_json::{Value, json};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{interval, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+use tokio_websockets::{ClientBuilder, CloseCode, Message};
+
+use super::nodes::{TOKEN, WITHIN};
+
+/// `GUILDS`, `GUILD_VOICE_STATES` and `GUILD_MESSAGES`.
+pub(super) const INTENTS: u64 = 1 | 1 << 7 | 1 << 9;
+
+/// What a process has got.
+#[derive(Debug, Default)]
+pub(super) struct Got {
+    pub(super) sequence: u64,
+    pub(super) session: String,
+    /// The guilds that the last READY has named.
+    pub(super) named: BTreeSet<GuildId>,
+    /// Its cache: each guild with the ids of its roles, or `None` while it is unavailable.
+    pub(super) guilds: BTreeMap<GuildId, Option<BTreeSet<String>>>,
+    pub(super) messages: Vec<String>,
+    /// How often it has got each event. `join`, `leave` and `outage` are what a library would report, `repeated role` is
+    /// a change that its cache had already, and `op 9` ends a session.
+    counts: BTreeMap<String, usize>,
+    /// The names of the events, in order.
+    pub(super) order: Vec<String>,
+    /// The code with which the connection has ended.
+    pub(super) closed: Option<u16>,
+}
+
+enum Order {
+    Send(Message),
+    Reads(bool),
+}
+
+/// Dropping it has the effect of `kill -9`.
+pub(super) struct Process {
+    got: watch::Receiver<Got>,
+    orders: mpsc::UnboundedSender<Order>,
+    task: AbortOnDropHandle<()>,
+}
+
+impl Process {
+    /// Identifies, and waits for READY and all guilds.
+    pub(super) async fn start(address: SocketAddr, shard: [u32; 2]) -> Self {
+        let process = Self::identify(address, shard).await;
+        process.ready().await;
+        process
+    }
+
+    pub(super) async fn identify(address: SocketAddr, shard: [u32; 2]) -> Self {
+        Self::identify_with(address, &json!({ "shard": shard })).await
+    }
+
+    /// Identifies with these fields, besides the usual ones.
+    pub(super) async fn identify_with(address: SocketAddr, fields: &Value) -> Self {
+        let mut data =
+            json!({ "token": TOKEN, "intents": INTENTS, "properties": { "browser": "test" } });
+        data.as_object_mut()
+            .expect("an object")
+            .extend(fields.as_object().cloned().expect("an object"));
+        let process = Self::connect(address, Got::default()).await;
+        process.say(&json!({ "op": 2, "d": data }));
+        process
+    }
+
+    /// Cuts the connection, and resumes the session with a new one. Keeps all that the process has got.
+    pub(super) async fn resume(mut self, address: SocketAddr) -> Self {
+        self.kill().await;
+        let got = {
+            let Got { sequence, session, named, guilds, messages, counts, order, .. } =
+                &*self.got();
+            let (session, named, guilds) = (session.clone(), named.clone(), guilds.clone());
+            let (messages, counts, order) = (messages.clone(), counts.clone(), order.clone());
+            Got {
+                sequence: *sequence,
+                session,
+                named,
+                guilds,
+                messages,
+                counts,
+                order,
+                closed: None,
+            }
+        };
+        let resume = json!({ "token": TOKEN, "session_id": got.session, "seq": got.sequence });
+        let answers = got.count("RESUMED") + got.count("op 9");
+        let process = Self::connect(address, got).await;
+        process.say(&json!({ "op": 6, "d": resume }));
+        process
+            .until("an answer to RESUME", |got| got.count("RESUMED") + got.count("op 9") > answers)
+            .await;
+        process
+    }
+
+    async fn connect(address: SocketAddr, got: Got) -> Self {
+        let builder = ClientBuilder::new()
+            .uri(&format!("ws://{address}/?v=10&encoding=json"))
+            .expect("a URL");
+        let (mut socket, _) =
+            timeout(WITHIN, builder.connect()).await.expect("an answer").expect("it is let in");
+        let ((record, got), (orders, mut ordered)) =
+            (watch::channel(got), mpsc::unbounded_channel());
+        let task = tokio::spawn(async move {
+            let (mut reads, mut heartbeats) = (true, interval(Duration::from_secs(10)));
+            let code = loop {
+                tokio::select! {
+                    biased;
+                    Some(order) = ordered.recv() => match order {
+                        Order::Send(message) => drop(socket.send(message).await),
+                        Order::Reads(is_reading) => reads = is_reading,
+                    },
+                    _ = heartbeats.tick(), if reads => drop(socket.send(Message::text(r#"{"op":1,"d":null}"#)).await),
+                    message = socket.next(), if reads => {
+                        let Some(Ok(message)) = message else { break 1006 };
+                        if let Some((code, _)) = message.as_close() {
+                            break code.into();
+                        }
+                        let payload = message.as_text().map(|text| serde_json::from_str(text).expect("JSON"));
+                        payload.into_iter().for_each(|payload| record.send_modify(|got| got.take(&payload)));
+                    }
+                }
+            };
+            record.send_modify(|got| got.closed = Some(code));
+        });
+        Self { got, orders, task: AbortOnDropHandle::new(task) }
+    }
+
+    pub(super) fn got(&self) -> watch::Ref<'_, Got> {
+        self.got.borrow()
+    }
+
+    pub(super) fn count(&self, name: &str) -> usize {
+        self.got().count(name)
+    }
+
+    pub(super) async fn until(&self, what: &str, is_so: impl Fn(&Got) -> bool) {
+        let mut got = self.got.clone();
+        let came = timeout(WITHIN, got.wait_for(is_so)).await.map(|got| got.is_ok());
+        let Got { closed, counts, .. } = &*self.got();
+        assert_eq!(came, Ok(true), "never came: {what}; closed with {closed:?}, after {counts:?}");
+    }
+
+    /// Waits for READY and all guilds that it names.
+    pub(super) async fn ready(&self) {
+        self.until("READY and all guilds", |got| {
+            got.count("READY") > 0 && got.guilds.values().all(Option::is_some)
+        })
+        .await;
+    }
+
+    pub(super) async fn closed(&self) -> u16 {
+        self.until("the end", |got| got.closed.is_some()).await;
+        self.got().closed.unwrap_or_default()
+    }
+
+    pub(super) fn say(&self, payload: &Value) {
+        let _ = self.orders.send(Order::Send(Message::text(payload.to_string())));
+    }
+
+    /// Lets the process hang, or go on.
+    pub(super) fn reads(&self, reads: bool) {
+        let _ = self.orders.send(Order::Reads(reads));
+    }
+
+    /// Ends the session in an orderly way.
+    pub(super) async fn close(&self) {
+        let _ = self.orders.send(Order::Send(Message::close(Some(CloseCode::NORMAL_CLOSURE), "")));
+        self.closed().await;
+    }
+
+    /// Cuts the connection.
+    pub(super) async fn kill(&mut self) {
+        self.task.abort();
+        while self.got.changed().await.is_ok() {}
+    }
+}
+
+impl Got {
+    pub(super) fn count(&self, name: &str) -> usize {
+        self.counts.get(name).copied().unwrap_or_default()
+    }
+
+    fn note(&mut self, name: &str) {
+        *self.counts.entry(name.to_owned()).or_default() += 1;
+    }
+
+    fn take(&mut self, payload: &Value) {
+        let data = &payload["d"];
+        let Some(name) = payload["t"].as_str() else {
+            return self.note(&format!("op {}", payload["op"]));
+        };
+        self.sequence = if name == "READY" { 1 } else { self.sequence + 1 };
+        assert_eq!(payload["s"], self.sequence, "{payload}");
+        self.note(name);
+        self.order.push(name.to_owned());
+        let text = |value: &Value| value.as_str().expect("a text").to_owned();
+        let guild = |value: &Value| GuildId(text(value).parse().expect("an id"));
+        match (name, data["unavailable"].as_bool()) {
+            ("READY", _) => {
+                self.session = text(&data["session_id"]);
+                self.named = data["guilds"]
+                    .as_array()
+                    .expect("a list")
+                    .iter()
+                    .map(|it| guild(&it["id"]))
+                    .collect();
+                self.guilds = self.named.iter().map(|guild| (*guild, None)).collect();
+            }
+            ("GUILD_CREATE", unavailable) => {
+                let roles = data["roles"]
+                    .as_array()
+                    .map(|roles| roles.iter().map(|it| text(&it["id"])).collect());
+                // Libraries report a join unless they know the guild as unavailable, and it has the field.
+                if self.guilds.insert(guild(&data["id"]), roles) != Some(None)
+                    || unavailable.is_none()
+                {
+                    self.note("join");
+                }
+            }
+            ("GUILD_DELETE", Some(true)) => {
+                self.guilds.insert(guild(&data["id"]), None);
+                self.note("outage");
+            }
+            ("GUILD_DELETE", _) => {
+                self.guilds.remove(&guild(&data["id"]));
+                self.note("leave");
+            }
+            ("GUILD_ROLE_CREATE" | "GUILD_ROLE_DELETE", _) => {
+                let roles = self.guilds.get_mut(&guild(&data["guild_id"])).and_then(Option::as_mut);
+                let is_new = roles.is_none_or(|roles| match data["role_id"].as_str() {
+                    Some(role) => roles.remove(role),
+                    None => roles.insert(text(&data["role"]["id"])),
+                });
+                if !is_new {
+                    self.note("repeated role");
+                }
+            }
+            ("MESSAGE_CREATE", _) => self.messages.push(text(&data["id"])),
+            _ => {}
+        }
+    }
+}
+
+impl super::Nodes {
+    /// Waits until the process has exactly its bot shard's guilds, each with the roles that it has at Discord.
+    pub(super) async fn is_known_to(&self, process: &Process, [index, total]: [u32; 2]) {
+        let roles = |guild| {
+            let guild = self.discord.guild(guild).expect("the bot is in it");
+            let roles = guild["roles"].as_array().expect("a list").iter();
+            Some(roles.map(|role| role["id"].as_str().expect("an id").to_owned()).collect())
+        };
+        let own = self
+            .guilds()
+            .into_iter()
+            .filter(|it| (it.0 >> 22) % u64::from(total) == u64::from(index));
+        let real: BTreeMap<_, _> = own.map(|guild| (guild, roles(guild))).collect();
+        process.until("its cache is right", |got| got.guilds == real).await;
+    }
+}
