@@ -4,6 +4,7 @@ use super::{
     batch::ItemBatch,
     control::ResumeFrom,
     feed::Intake,
+    numbering,
     options::ResumePoint,
     payload::PayloadLimits,
     port::{FeedMarker, LostReason},
@@ -57,12 +58,17 @@ impl ShardMemory {
         let session = Session {
             number: self.number,
             id: SessionId(id.to_owned()),
-            resume_url: resume_url.to_owned(),
+            resume_url: numbering::stored_url(resume_url, ready),
         };
         self.sequencer = Sequencer::started_by(ready);
         self.publisher.session(Some(&session));
         self.session = Some(session.clone());
         self.feed.mark(FeedMarker::SessionStarted(session));
+    }
+
+    /// Gives an event of the current session its own sequence. See [`numbering`].
+    pub(super) fn numbered(&self, sent: Sequence, json: String) -> (Sequence, String) {
+        numbering::received(self.session.as_ref(), sent, json)
     }
 
     /// Whether the current session has this id.

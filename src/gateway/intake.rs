@@ -94,10 +94,18 @@ impl GatewayConnection<'_> {
     ) -> PayloadOutcome {
         self.dispatched_at = self.now;
         let kind = name.as_ref().and_then(EventName::kind);
-        match (sequence, name) {
-            (Some(sequence), Some(name)) if kind == Some(EventType::Ready) => {
-                self.ready(sequence, name, json)
+        let (sequence, json) = match sequence {
+            // READY decides how its session is numbered.
+            Some(sent) if kind == Some(EventType::Ready) => {
+                return self.ready(sent, EventName::new("READY"), json);
             }
+            Some(sent) => {
+                let (sequence, json) = self.core.numbered(sent, json);
+                (Some(sequence), json)
+            }
+            None => (None, json),
+        };
+        match (sequence, name) {
             // Discord does not document whether RESUMED has a sequence number of its own.
             (sequence, Some(name)) if kind == Some(EventType::Resumed) => {
                 self.resumed(sequence.unwrap_or_else(|| self.core.sequencer.last()), name, json)
@@ -111,7 +119,7 @@ impl GatewayConnection<'_> {
         }
     }
 
-    fn ready(&mut self, sequence: Sequence, name: EventName, json: String) -> PayloadOutcome {
+    fn ready(&mut self, sent: Sequence, name: EventName, json: String) -> PayloadOutcome {
         #[derive(serde::Deserialize)]
         struct Ready {
             session_id: String,
@@ -128,11 +136,13 @@ impl GatewayConnection<'_> {
         if self.core.is_session(&session_id) {
             // A RESUME from the very beginning replays READY, because no event of the session had been handled. Discord
             // may also send READY twice.
+            let (sequence, json) = self.core.numbered(sent, json);
             return self.offer(sequence, name, json, None);
         }
         metrics::counter!("apolo_gateway_identifies_total", "outcome" => "accepted").increment(1);
         // Without a URL of its own, the session is resumed at the main URL.
-        self.core.start_session(&session_id, &resume_gateway_url.unwrap_or_default(), sequence);
+        self.core.start_session(&session_id, &resume_gateway_url.unwrap_or_default(), sent);
+        let (sequence, json) = self.core.numbered(sent, json);
         self.behind_since = None;
         self.stage = ConnectionStage::Ready { since: self.now };
         self.offer(sequence, name, json, None)?;

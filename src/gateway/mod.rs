@@ -39,6 +39,7 @@ mod identify_gate;
 mod intake;
 mod link;
 mod name;
+mod numbering;
 mod options;
 mod payload;
 mod port;

@@ -16,6 +16,7 @@ use super::{
     hosts::RefusedUrl,
     identify_gate::IdentifyGate,
     link::GatewayLink,
+    numbering,
     options::GatewayOptions,
     port::{ConnectionPhase, ConnectionStatus, Exit, Permits},
     reconnect::{
@@ -231,7 +232,7 @@ impl Supervisor {
         let mut config = self.options.profile.connection(&self.main_url, gate);
         if let (ConnectionAttempt::Resume(url), Some(session)) = (&mut *attempt, &self.core.session)
         {
-            let after = self.core.sequencer.last().0;
+            let after = numbering::resumed_after(session, self.core.sequencer.last());
             config = config.session(TwilightSession::new(after, session.id.0.clone()));
             if *url == ResumeUrl::Session {
                 match self.options.hosts.admit(&session.resume_url) {

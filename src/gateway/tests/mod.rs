@@ -1,6 +1,7 @@
 //! The supervisor against a scripted gateway.
 
 mod commands;
+mod numbering;
 mod readings;
 
 use std::{

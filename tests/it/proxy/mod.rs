@@ -6,6 +6,7 @@ mod events;
 mod guilds;
 mod hostile;
 mod members;
+mod numbering;
 mod presence;
 mod processes;
 mod scripted;
