@@ -183,7 +183,8 @@ impl<'a> GatewayConnection<'a> {
         if let Some(wait) = close
             && !around.stop.is_fenced()
         {
-            self.link.close(wait).await;
+            let is_last = around.stop.ends_session && matches!(outcome, ConnectionOutcome::Stopped);
+            self.link.close(wait, is_last).await;
         }
         (outcome, lived)
     }

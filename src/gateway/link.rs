@@ -107,16 +107,16 @@ impl GatewayLink {
         self.shard.send(json);
     }
 
-    /// Sends close code 4000, which keeps the session, and waits up to `wait` for the answer.
+    /// Sends close code 4000, which keeps the session, or 1000 if `ends_session`. Waits up to `wait` for the answer.
     ///
     /// A `wait` of zero polls once, which is enough to write the frame. If the connection was never opened or has
     /// already ended, twilight is not polled, because it would open the next one. The shard is dropped in every case.
-    pub(super) async fn close(mut self, wait: Duration) {
+    pub(super) async fn close(mut self, wait: Duration, ends_session: bool) {
         if !self.opened || self.ended {
             return;
         }
         self.closing = true;
-        self.shard.close(CloseFrame::RESUME);
+        self.shard.close(if ends_session { CloseFrame::NORMAL } else { CloseFrame::RESUME });
         let answered = future::poll_fn(|cx| {
             loop {
                 let read = match self.poll_read(cx) {
@@ -132,7 +132,7 @@ impl GatewayLink {
                 }
             }
         });
-        // It does not matter whether Discord answered: the session lives on either way.
+        // It does not matter whether Discord answered: the close code has its effect either way.
         drop(timeout(wait, answered).await);
     }
 

@@ -12,12 +12,13 @@ use tokio_util::sync::CancellationToken;
 
 /// Stops a supervisor, in an orderly way ([`Stop::drain`]) or at once ([`Stop::fence`]).
 ///
-/// Both keep the session, so that another node can resume it.
+/// Both keep the session, so that another node can resume it, except after [`Stop::ending_session`].
 #[derive(Clone, Default)]
 pub struct Stop {
     drain: CancellationToken,
     fence: CancellationToken,
     fenced: Arc<FenceCheck>,
+    pub(super) ends_session: bool,
     /// Whether the node has already lost the right to run the shard, even if [`Stop::fence`] has not been called yet.
     ended: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
@@ -52,6 +53,12 @@ impl Stop {
         Self { ended: Some(Arc::new(ended)), ..Self::default() }
     }
 
+    /// Makes [`Stop::drain`] close with code 1000, which ends the session. For a session that is never resumed.
+    #[must_use]
+    pub fn ending_session(self) -> Self {
+        Self { ends_session: true, ..self }
+    }
+
     /// A stop that is triggered together with this one, and can also be triggered alone.
     #[must_use]
     pub fn child(&self) -> Self {
@@ -62,6 +69,7 @@ impl Stop {
                 here: AtomicBool::new(false),
                 above: Some(Arc::clone(&self.fenced)),
             }),
+            ends_session: self.ends_session,
             ended: self.ended.clone(),
         }
     }

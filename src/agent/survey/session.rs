@@ -105,7 +105,7 @@ impl Survey {
         // 1. Open the session, and take guilds until all have arrived or something else ends the survey.
         let Self { supervisor, mut feed, mut filler, permit, own, fence, stop } = self;
         let down = fence.clone();
-        let connection = Stop::guarded(move || down.is_down());
+        let connection = Stop::guarded(move || down.is_down()).ending_session();
         let mut gateway = tokio::spawn(supervisor.run(connection.clone()));
         let end = tokio::select! {
             biased;
@@ -119,7 +119,7 @@ impl Survey {
             _ = &mut gateway => Some(SurveyEnd::Failed("Discord refused it")),
             end = fill(&mut feed, &mut filler, &permit) => end,
         };
-        // 2. Close the session.
+        // 2. End the session. Otherwise, Discord would keep collecting events for it.
         connection.drain();
         if !gateway.is_finished() {
             // Keeps reading in the meantime, because the close must not wait behind a full queue.

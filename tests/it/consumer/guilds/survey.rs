@@ -10,8 +10,11 @@ use std::{
 };
 
 use apolo::{
-    Node, ShardId, ShardTotal, Token, bot::ClosureBot, config::Config, node::Options,
-    simulator::Simulator,
+    Node, ShardId, ShardTotal, Token,
+    bot::ClosureBot,
+    config::Config,
+    node::Options,
+    simulator::{SessionEnd, Simulator},
 };
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -84,7 +87,8 @@ async fn a_shard_without_a_copy_is_surveyed(had_copies: bool) {
     let directory = tempfile::tempdir().expect("a directory");
     let handled = Handled::default();
     let node = start(&discord, directory.path(), had_copies, &handled).await;
-    until(&discord, "the shard", || ready(&node)).await;
+    // If READY were not handled, the RESUME would bring it again, with all guilds.
+    until(&discord, "the shard", || ready(&node) && !handled.of(0).is_empty()).await;
     let own = discord.truth().sessions.swap_remove(0).id;
     node.shutdown().await;
     if had_copies {
@@ -124,6 +128,8 @@ async fn a_shard_without_a_copy_is_surveyed(had_copies: bool) {
     node.shutdown().await;
     let truth = discord.truth();
     assert_eq!((truth.identifies_accepted, truth.identifies_refused), (2, 0));
+    let survey = truth.sessions.iter().find(|session| session.id != own).expect("it was made");
+    assert_eq!(survey.end, Some(SessionEnd::ClosedByClient));
     assert!(truth.broken.is_empty(), "{:?}", truth.broken);
 }
 
