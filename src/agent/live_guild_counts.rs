@@ -7,6 +7,7 @@ use twilight_model::gateway::event::EventType;
 
 use crate::bot::guild_of;
 use crate::gateway::EventName;
+use crate::guilds::RecentJoins;
 use crate::model::{GuildId, Sequence, SessionNumber};
 use crate::state::{GuildCounts, GuildSize};
 
@@ -24,6 +25,7 @@ pub(crate) struct LiveGuildCounts {
     members: u64,
     /// The last counted event, so that events that Discord repeats are not counted twice.
     counted: Sequence,
+    joins: RecentJoins,
 }
 
 /// How many guilds a shard has, and how many members these have.
@@ -58,7 +60,7 @@ impl LiveGuildCounts {
         let counted = counted.unwrap_or_default().sequence;
         let sizes = committed_counts.map(GuildCounts::guilds).unwrap_or_default();
         let guilds: BTreeMap<_, _> = sizes.iter().map(|size| (size.guild, size.members)).collect();
-        Self { members: sum(guilds.values()), guilds, counted }
+        Self { members: sum(guilds.values()), guilds, counted, joins: RecentJoins::default() }
     }
 
     /// Starts a new session, whose sequences begin with 1. The known counts stay until READY and the GUILD_CREATEs
@@ -102,6 +104,9 @@ impl LiveGuildCounts {
             "READY" => self.ready(&parse::<ReadyPayload>(json)?),
             "GUILD_CREATE" => {
                 let guild: GuildPayload = parse(json)?;
+                if guild.unavailable.is_none() {
+                    self.joins.bot_joined(json);
+                }
                 self.set(guild.id(), guild.member_count)
             }
             "GUILD_DELETE" => {
@@ -109,8 +114,12 @@ impl LiveGuildCounts {
                 // The guild is unavailable because of an outage. The bot has not left it.
                 (guild.unavailable != Some(true)).then(|| self.leave(guild.id()))?
             }
+            "GUILD_MEMBER_ADD" if self.joins.is_repeated(json) => None,
             "GUILD_MEMBER_ADD" => self.member(guild_of(name, json)?, 1),
-            "GUILD_MEMBER_REMOVE" => self.member(guild_of(name, json)?, -1),
+            "GUILD_MEMBER_REMOVE" => {
+                self.joins.left(json);
+                self.member(guild_of(name, json)?, -1)
+            }
             _ => None,
         }
     }
@@ -291,6 +300,21 @@ mod tests {
             observe(&mut live_counts, "GUILD_MEMBER_ADD", json!({"guild_id": "2"})),
             (1, 50)
         );
+    }
+
+    #[test]
+    fn a_join_that_is_reported_again_is_counted_once() {
+        let mut live_counts = LiveGuildCounts::default();
+        let joined = json!({"id": "1", "member_count": 50, "joined_at": "noon"});
+        observe(&mut live_counts, "GUILD_CREATE", joined);
+        let own = json!({"guild_id": "1", "user": {"id": "2", "bot": true}, "joined_at": "noon"});
+        let other = json!({"guild_id": "1", "user": {"id": "3"}, "joined_at": "noon"});
+
+        assert_eq!(observe(&mut live_counts, "GUILD_MEMBER_ADD", own), (1, 50));
+        assert_eq!(observe(&mut live_counts, "GUILD_MEMBER_ADD", other.clone()), (1, 51));
+        assert_eq!(observe(&mut live_counts, "GUILD_MEMBER_ADD", other.clone()), (1, 51));
+        assert_eq!(observe(&mut live_counts, "GUILD_MEMBER_REMOVE", other.clone()), (1, 50));
+        assert_eq!(observe(&mut live_counts, "GUILD_MEMBER_ADD", other), (1, 51));
     }
 
     #[test]

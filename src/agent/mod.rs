@@ -365,6 +365,7 @@ impl Agent {
         // An operator may have changed the intents on another node.
         let (intents, profile) = (cluster_config.intents, self.options.gateway.profile.clone());
         self.options.gateway.profile = profile.with_intents(Intents::from_bits_truncate(intents));
+        self.options.guilds.iter().for_each(|guilds| guilds.note_intents(intents));
         let checkpoint = held.checkpoint();
         let options = self.connection(shard, cluster_config.total, held, state.last_session(shard));
         let (supervisor, handles) = Supervisor::new(options, Arc::clone(&self.options.permits))

@@ -111,7 +111,8 @@ pub struct IdentifyProfile {
 }
 
 impl IdentifyProfile {
-    /// A profile with these intents, and Discord's defaults for the rest.
+    /// A profile with these intents. With `GUILD_PRESENCES`, it has the highest `large_threshold`. The rest are
+    /// Discord's defaults.
     ///
     /// # Panics
     ///
@@ -122,6 +123,7 @@ impl IdentifyProfile {
         let config = ConfigBuilder::new(token.expose().to_owned(), intents)
             .queue(IdentifyGate::default())
             .identify_properties(properties)
+            .large_threshold(large_threshold_for(intents))
             .build();
         Self { config }
     }
@@ -143,9 +145,12 @@ impl IdentifyProfile {
         if before.intents() == intents {
             return self;
         }
+        let is_default = before.large_threshold() == large_threshold_for(before.intents());
+        let threshold =
+            if is_default { large_threshold_for(intents) } else { before.large_threshold() };
         let mut config = ConfigBuilder::new(before.token().to_owned(), intents)
             .queue(IdentifyGate::default())
-            .large_threshold(before.large_threshold());
+            .large_threshold(threshold);
         if let Some(properties) = before.identify_properties() {
             config = config.identify_properties(properties.clone());
         }
@@ -159,13 +164,29 @@ impl IdentifyProfile {
     /// (Gateway docs, Identify); other numbers are clamped to that range.
     #[must_use]
     pub fn large_threshold(self, members: u64) -> Self {
-        let members = members.clamp(50, 250);
+        let members = members.clamp(LARGE_THRESHOLD_MIN, LARGE_THRESHOLD_MAX);
         Self { config: ConfigBuilder::from(self.config).large_threshold(members).build() }
     }
 
     /// twilight's configuration of one connection, which asks `gate` for permission to identify.
     pub(super) fn connection(&self, url: &str, gate: IdentifyGate) -> ConfigBuilder<IdentifyGate> {
         ConfigBuilder::from(self.config.clone()).queue(gate).proxy_url(url.to_owned())
+    }
+}
+
+/// The lowest `large_threshold` that Discord accepts, which is also its default.
+const LARGE_THRESHOLD_MIN: u64 = 50;
+
+/// The highest `large_threshold` that Discord accepts.
+const LARGE_THRESHOLD_MAX: u64 = 250;
+
+/// With `GUILD_PRESENCES`, Discord sends all members of guilds up to the threshold. discord.py asks for the highest
+/// one, and relies on these members. A bot that would ask for less only gets more members.
+const fn large_threshold_for(intents: Intents) -> u64 {
+    if intents.contains(Intents::GUILD_PRESENCES) {
+        LARGE_THRESHOLD_MAX
+    } else {
+        LARGE_THRESHOLD_MIN
     }
 }
 

@@ -1,8 +1,9 @@
 //! Applies an event to a guild.
 
 use super::{
-    json::{JsonNode, elements, field},
+    json::{JsonNode, elements, field, fields},
     table::Change,
+    threads::{may_hide_threads, remove_hidden, visible_threads},
 };
 
 /// A list in a guild, and the path to the id of its elements.
@@ -21,6 +22,9 @@ const STAGES: ElementList = ElementList { name: "stage_instances", id: &["id"] }
 const THREADS: ElementList = ElementList { name: "threads", id: &["id"] };
 const VOICE_STATES: ElementList = ElementList { name: "voice_states", id: &["user_id"] };
 
+/// A guild keeps all its members up to this number, twice Discord's limit for a small guild. Each fold writes them all.
+pub(super) const ALL_MEMBERS_MAX: usize = 500;
+
 /// Applies an event to `guild`. `data` is the event's `d`. `own` is the bot's user id, quoted as in JSON.
 ///
 /// Instead of a guild, the `d` of READY can be passed, which contains the bot's user. Returns `None` if the event lacks
@@ -31,15 +35,35 @@ pub(super) fn apply<'a>(
     data: &'a str,
     own: &str,
 ) -> Option<()> {
+    let visible = may_hide_threads(change, data, own).then(|| visible_threads(guild, own));
+    change_part(guild, change, data, own)?;
+    if let Some(visible) = visible.flatten() {
+        remove_hidden(guild, own, visible);
+    }
+    Some(())
+}
+
+fn change_part<'a>(
+    guild: &mut JsonNode<'a>,
+    change: Change,
+    data: &'a str,
+    own: &str,
+) -> Option<()> {
     match change {
-        Change::GuildUpdate | Change::Emojis | Change::Stickers | Change::Sounds => {
+        Change::GuildUpdate | Change::Emojis | Change::Stickers => {
             guild.merge(without(data, &["guild_id"]));
+        }
+        // It lists only the sounds that have changed.
+        Change::Sounds => {
+            for sound in elements(field(data, SOUNDS.name)?)? {
+                SOUNDS.put(guild, JsonNode::Raw(sound));
+            }
         }
         Change::Outage => guild.set("unavailable", JsonNode::Raw("true")),
         Change::RoleCreate | Change::RoleUpdate => {
             ROLES.put(guild, JsonNode::Raw(field(data, "role")?))?;
         }
-        Change::RoleDelete => ROLES.remove(guild, field(data, "role_id")?),
+        Change::RoleDelete => remove_role(guild, field(data, "role_id")?),
         Change::ChannelCreate | Change::ChannelUpdate => {
             CHANNELS.put(guild, without(data, &["guild_id"]))?;
         }
@@ -92,6 +116,17 @@ pub(super) fn apply<'a>(
     Some(())
 }
 
+/// Removes a role, also from its members. Discord sends no GUILD_MEMBER_UPDATE for them.
+fn remove_role(guild: &mut JsonNode<'_>, role: &str) {
+    ROLES.remove(guild, role);
+    for member in guild.list(MEMBERS.name).into_iter().flatten() {
+        let may_have_it = !matches!(member, JsonNode::Raw(text) if !text.contains(role));
+        if may_have_it && let Some(roles) = member.list("roles") {
+            roles.retain(|other| other.at(&[]) != Some(role));
+        }
+    }
+}
+
 fn thread<'a>(guild: &mut JsonNode<'a>, change: Change, data: &'a str, own: &str) -> Option<()> {
     match change {
         Change::ThreadList => return sync_threads(guild, data),
@@ -117,9 +152,23 @@ fn thread<'a>(guild: &mut JsonNode<'a>, change: Change, data: &'a str, own: &str
         _ if JsonNode::Raw(data).at(&["thread_metadata", "archived"]) == Some("true") => {
             THREADS.remove(guild, field(data, "id")?);
         }
-        _ => THREADS.put(guild, without(data, &["newly_created"]))?,
+        _ => {
+            THREADS.put(guild, without(data, &["newly_created"]))?;
+            note_post(guild, data);
+        }
     }
     Some(())
+}
+
+/// Notes a new thread in a forum or media channel, whose `last_message_id` is the id of its last post.
+fn note_post<'a>(guild: &mut JsonNode<'a>, thread: &'a str) {
+    if let [Some("true"), Some(id), Some(parent)] =
+        fields(thread, ["newly_created", "id", "parent_id"])
+        && let Some(channel) = CHANNELS.find(guild, parent)
+        && matches!(channel.at(&["type"]), Some("15" | "16"))
+    {
+        channel.set("last_message_id", JsonNode::Raw(id));
+    }
 }
 
 /// Replaces the active threads of some channels, or of all.
@@ -145,14 +194,48 @@ fn sync_threads<'a>(guild: &mut JsonNode<'a>, data: &'a str) -> Option<()> {
     Some(())
 }
 
-/// Updates the members. The copy only has the members that Discord lists without the intent for presences: the bot, and
-/// members in voice channels.
+/// Whether a guild keeps all its members, because it came as a small guild with presences. See [`super::fold::trim`].
+pub(super) fn keeps_all_members(guild: &mut JsonNode<'_>) -> bool {
+    guild.list(PRESENCES.name).is_some_and(|presences| !presences.is_empty())
+        && guild.at(&["large"]) == Some("false")
+}
+
+/// Turns a small guild into a large one if it has grown too much. Libraries then request its members.
+fn bound_members(guild: &mut JsonNode<'_>, own: &str) -> Option<()> {
+    if guild.list(MEMBERS.name)?.len() <= ALL_MEMBERS_MAX {
+        return None;
+    }
+    guild.set("large", JsonNode::Raw("true"));
+    let in_voice = guild.list(VOICE_STATES.name).cloned().unwrap_or_default();
+    guild.list(MEMBERS.name)?.retain(|member| {
+        let is_in_voice = |user| in_voice.iter().any(|state| state.has_at(VOICE_STATES.id, user));
+        member.at(MEMBERS.id).is_some_and(|user| user == own || is_in_voice(user))
+    });
+    Some(())
+}
+
+/// Updates the members. Unless the guild keeps all of them, it has only the bot and members in voice channels.
 fn member<'a>(guild: &mut JsonNode<'a>, change: Change, data: &'a str, own: &str) -> Option<()> {
+    let keeps_all = keeps_all_members(guild);
     match change {
-        Change::MemberAdd => count_members(guild, 1),
+        Change::MemberAdd => {
+            let user = field(data, "user").and_then(|user| field(user, "id"));
+            // Discord also sends this event for members that are there already.
+            let is_there =
+                user.is_some_and(|user| user == own || MEMBERS.find(guild, user).is_some());
+            if !is_there {
+                count_members(guild, 1);
+            }
+            if keeps_all {
+                MEMBERS.put(guild, without(data, &["guild_id"]))?;
+                bound_members(guild, own);
+            }
+        }
         Change::MemberRemove => {
             let user = field(field(data, "user")?, "id")?;
-            count_members(guild, -1);
+            if !keeps_all || MEMBERS.find(guild, user).is_some() {
+                count_members(guild, -1);
+            }
             MEMBERS.remove(guild, user);
             VOICE_STATES.remove(guild, user);
             PRESENCES.remove(guild, user);
@@ -171,12 +254,16 @@ fn member<'a>(guild: &mut JsonNode<'a>, change: Change, data: &'a str, own: &str
             // Replaced as a whole, because Discord leaves out `self_stream` when a stream ends.
             VOICE_STATES.remove(guild, user);
             if matches!(field(data, "channel_id"), None | Some("null")) {
-                if user != own {
+                if user != own && !keeps_all {
                     MEMBERS.remove(guild, user);
                 }
             } else {
                 guild.push(VOICE_STATES.name, without(data, &["guild_id", "member"]));
                 if let Some(member) = field(data, "member") {
+                    if keeps_all && MEMBERS.find(guild, user).is_none() {
+                        // Without the intent for members, this is the first sign of the join.
+                        count_members(guild, 1);
+                    }
                     MEMBERS.put(guild, JsonNode::Raw(member))?;
                 }
             }

@@ -7,7 +7,7 @@ use tokio::sync::{oneshot, watch};
 use super::{
     GuildReader, WriterHandle,
     queue::{CopyCondition, CopyId, CopyWork, WriteProgress},
-    table::{DispatchEffect, effect},
+    table::{DispatchEffect, VolatileChange, effect},
 };
 use crate::model::{Sequence, SessionId, ShardId};
 
@@ -82,7 +82,15 @@ impl GuildCopy {
         let Some(open) = &self.open else { return };
         let effect = effect(name);
         match effect {
-            DispatchEffect::Nothing => return open.writer.queue.pass(open.id, sequence),
+            DispatchEffect::Nothing => {
+                // The payload is read on the writer's thread, so that it does not delay the event.
+                return match VolatileChange::new(name) {
+                    Some(change) => {
+                        open.push(CopyWork::Note { change, sequence, payload: Arc::clone(payload) })
+                    }
+                    None => open.writer.queue.pass(open.id, sequence),
+                };
+            }
             DispatchEffect::Unknown => {
                 open.push(CopyWork::Unknown { name: name.into(), payload: Arc::clone(payload) });
                 return open.push(CopyWork::Pass(sequence));

@@ -10,9 +10,10 @@ use std::{collections::BTreeSet, io};
 use tokio::time::Instant;
 
 use super::{
+    apply::keeps_all_members,
     fold::{of_session, recounted, trim, without_guilds},
     index::IndexEntry,
-    json::{elements, field, fields},
+    json::{JsonNode, elements, field, fields},
     lend::{GuildRecords, first_record},
     pack::pack,
     queue::Fill,
@@ -79,20 +80,30 @@ impl ShardCopy {
             return Ok(());
         }
         let text = trim(data, self.session.own);
-        match self.joined_since(guild, up_to)? {
+        match self.joined_since(guild, up_to, &text)? {
             0 => self.put_below(guild, up_to, &text),
             joined => self.put_below(guild, up_to, &recounted(&text, -joined)),
         }
     }
 
-    /// How many members have joined a guild, minus those who have left, in the changes that are applied on top.
-    fn joined_since(&mut self, guild: GuildId, up_to: Sequence) -> io::Result<i64> {
+    /// How many members have joined a guild, minus those who have left, in the changes that are applied on top. Joins
+    /// of members that the `surveyed` guild lists are left out, because they are not counted again.
+    fn joined_since(&mut self, guild: GuildId, up_to: Sequence, surveyed: &str) -> io::Result<i64> {
+        let mut surveyed = JsonNode::Raw(surveyed);
+        if self.index.after(guild, up_to).is_empty() || keeps_all_members(&mut surveyed) {
+            return Ok(0);
+        }
+        let listed = surveyed.list("members").map(std::mem::take).unwrap_or_default();
+        let is_listed = |data: &str| {
+            let user = field(data, "user").and_then(|user| field(user, "id"));
+            user.is_some_and(|user| listed.iter().any(|it| it.has_at(&["user", "id"], user)))
+        };
         self.file.flush()?;
         let mut joined = 0;
         for entry in self.index.after(guild, up_to) {
             if entry.place.kind == RecordKind::Change {
                 joined += match decode_change(self.file.read(entry.place)?) {
-                    Some((Change::MemberAdd, _)) => 1,
+                    Some((Change::MemberAdd, data)) if !is_listed(&data) => 1,
                     Some((Change::MemberRemove, _)) => -1,
                     _ => 0,
                 };

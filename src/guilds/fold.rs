@@ -8,11 +8,14 @@ use super::{
     table::Change,
 };
 
-/// The part of a GUILD_CREATE's `d` that is kept: no presences, and of the members only the bot and those in voice
-/// channels. For bots without the intent for presences, Discord sends nothing more, so nothing has to be cut.
+/// The part of a GUILD_CREATE's `d` that is kept. Without the intent for presences, Discord sends only the bot and the
+/// members in voice channels, and nothing has to be cut.
+///
+/// With that intent, only the bot's own presence is kept. A large guild loses its other members. A small one keeps all
+/// of them, and always has a presence of the bot, by which it is recognised later.
 pub(super) fn trim(data: &str, own: Option<u64>) -> Cow<'_, str> {
     let Some(own) = own.map(quoted) else { return Cow::Borrowed(data) };
-    let lists = fields(data, ["members", "voice_states", "presences"]);
+    let [large, lists @ ..] = fields(data, ["large", "members", "voice_states", "presences"]);
     let [members, voice_states, presences] =
         lists.map(|list| list.and_then(elements).unwrap_or_default());
     let voice_states = voice_states.into_iter();
@@ -25,13 +28,25 @@ pub(super) fn trim(data: &str, own: Option<u64>) -> Cow<'_, str> {
         return Cow::Borrowed(data);
     }
     let mut guild = JsonNode::Raw(data);
-    if has_presences {
-        guild.set("presences", JsonNode::Raw("[]"));
-    }
-    if let Some(members) = guild.list("members") {
+    let mut own_presence =
+        presences.into_iter().map(JsonNode::Raw).find(|it| it.has_at(&["user", "id"], &own));
+    if large == Some("false") {
+        // Discord lists no presence of an invisible bot.
+        own_presence.get_or_insert_with(|| JsonNode::Made(plain_presence(&own, "offline")));
+    } else if let Some(members) = guild.list("members") {
         members.retain(is_kept);
     }
+    if has_presences || own_presence.is_some() {
+        guild.set("presences", JsonNode::List(own_presence.into_iter().collect()));
+    }
     Cow::Owned(text(&guild))
+}
+
+/// A presence without activities. `user` is quoted as in JSON.
+pub(super) fn plain_presence(user: &str, status: &str) -> String {
+    format!(
+        r#"{{"user":{{"id":{user}}},"status":"{status}","client_status":{{}},"activities":[]}}"#
+    )
 }
 
 /// Applies changes to a guild. Those that lack a field that is needed change nothing.
@@ -85,6 +100,6 @@ pub(super) fn text(node: &JsonNode<'_>) -> String {
     text
 }
 
-fn quoted(id: u64) -> String {
+pub(super) fn quoted(id: u64) -> String {
     format!("\"{id}\"")
 }

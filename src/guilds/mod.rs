@@ -30,9 +30,12 @@
 //! - **No async task waits for the disk**, and no shard waits for a broken copy. If the disk is nearly full or can't be
 //!   written, the node suspends its copies until there is room.
 //!
-//! The copies contain no presences. Of the members, they contain the bot and those in voice channels. Discord sends the
-//! same to a bot without the intent for presences. Once a bot has requested all members of a guild, `members` keeps a
-//! list of them.
+//! Of the members, a guild contains the bot and those in voice channels. Discord sends the same to a bot without the
+//! intent for presences. With that intent, a small guild comes with all members, and keeps them. Once a bot has
+//! requested all members of a guild, `members` keeps a list of them.
+//!
+//! The presences of other users and the last message of each channel change too often to be written. `volatile` keeps
+//! them in memory, and adds them when a guild is shown.
 //!
 //! A file is a sequence of records (`record`): whole guilds, and the events that have changed them since. Memory only
 //! has the positions of the records (`index`). Once the checkpoint has passed 16 changes of a guild, or 4 KiB, these
@@ -48,6 +51,7 @@ mod fill;
 mod filler;
 mod fold;
 mod index;
+mod joins;
 mod json;
 mod lend;
 mod members;
@@ -60,6 +64,8 @@ mod shard;
 mod table;
 #[cfg(test)]
 mod tests;
+mod threads;
+mod volatile;
 mod window;
 mod writer;
 
@@ -68,7 +74,7 @@ use std::{
     io,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     thread::{self, JoinHandle},
 };
 
@@ -78,6 +84,7 @@ use tracing::warn;
 pub(crate) use availability::{Availability, availability, named_by_ready};
 pub use copy::GuildCopy;
 pub use filler::GuildFiller;
+pub(crate) use joins::RecentJoins;
 pub use lend::{Feed, Followed, GuildRecords, Held, Snapshot};
 pub use members::MemberList;
 pub(crate) use members::MemberRequest;
@@ -97,6 +104,9 @@ const IDENTITY: &str = "identity";
 
 /// Only the node's user may access the folder.
 const MODE: u32 = 0o700;
+
+/// The intent `GUILD_PRESENCES`.
+const PRESENCES: u64 = 1 << 8;
 
 /// The copies of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -132,6 +142,13 @@ impl Guilds {
     #[must_use]
     pub fn behind_since(&self) -> Option<watch::Receiver<Option<Instant>>> {
         self.writer.as_ref().map(|writer| writer.queue.behind_since.subscribe())
+    }
+
+    /// Notes the intents of the shards' sessions, as bits. They decide whether guilds are shown with presences.
+    pub(crate) fn note_intents(&self, intents: u64) {
+        if let Some(writer) = &self.writer {
+            writer.queue.has_presences.store(intents & PRESENCES != 0, Ordering::Relaxed);
+        }
     }
 
     /// Opens the copy of a shard that starts on this node.

@@ -1,6 +1,6 @@
 //! The state of an open copy, also while the node has suspended its copies.
 
-use std::{io, path::Path};
+use std::{io, path::Path, sync::Arc};
 
 use tokio::{
     sync::{oneshot, watch},
@@ -9,13 +9,17 @@ use tokio::{
 use tracing::warn;
 
 use super::{
+    joins::RecentJoins,
     lend::{Follower, Lend},
     members::{self, MemberLists},
     queue::{CopyCondition, CopyWork, Fill, WriteProgress},
+    record::READY,
     shard::ShardCopy,
+    table::{Change, DispatchEffect, VolatileChange},
+    volatile::VolatileParts,
     writer::path,
 };
-use crate::model::{Sequence, SessionId, ShardId};
+use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// An open copy.
 pub(super) struct OpenCopy {
@@ -24,6 +28,9 @@ pub(super) struct OpenCopy {
     pub(super) copy: Option<ShardCopy>,
     /// The member lists. `None` on a standby.
     pub(super) members: Option<MemberLists>,
+    /// Empty on a standby.
+    pub(super) volatile: VolatileParts,
+    joins: RecentJoins,
     session: Option<SessionId>,
     /// How many sessions have started since the copy was opened.
     sessions: u64,
@@ -42,7 +49,7 @@ pub(super) struct OpenCopy {
 }
 
 impl OpenCopy {
-    pub(super) const fn new(
+    pub(super) fn new(
         shard: ShardId,
         session: Option<SessionId>,
         checkpoint: Sequence,
@@ -54,6 +61,8 @@ impl OpenCopy {
             shard,
             copy: None,
             members: None,
+            volatile: VolatileParts::default(),
+            joins: RecentJoins::default(),
             session,
             sessions: 0,
             taken: checkpoint,
@@ -108,8 +117,19 @@ impl OpenCopy {
         Ok(())
     }
 
-    pub(super) fn work(&mut self, work: CopyWork, is_given_up: bool) -> io::Result<()> {
+    pub(super) fn work(&mut self, mut work: CopyWork, is_given_up: bool) -> io::Result<()> {
+        if !self.is_standby {
+            work = self.note(work);
+        }
+        if let Some(members) = &mut self.members {
+            members.follow(&work);
+        }
+        self.discount_repeated_join(&mut work);
         self.pass_on(&work);
+        self.work_on_file(work, is_given_up)
+    }
+
+    fn work_on_file(&mut self, work: CopyWork, is_given_up: bool) -> io::Result<()> {
         match &work {
             CopyWork::Begin(session) => {
                 self.session = Some(session.clone());
@@ -122,9 +142,6 @@ impl OpenCopy {
                 self.taken = self.taken.max(*sequence);
             }
             _ => {}
-        }
-        if let Some(members) = &mut self.members {
-            members.follow(&work);
         }
         let is_change =
             matches!(work, CopyWork::Begin(_) | CopyWork::Take { .. } | CopyWork::Miss(_));
@@ -166,17 +183,84 @@ impl OpenCopy {
                     self.publish()?;
                 }
             }
-            CopyWork::Guild { id, before, answer } => drop(answer.send(copy.guild(id, before)?)),
+            CopyWork::Guild { id, before, has_presences, answer } => {
+                drop(answer.send(self.show(id, before, has_presences)?));
+            }
+            CopyWork::Presences { id, guild, answer } => {
+                drop(answer.send(self.with_presences(id, guild)?));
+            }
             CopyWork::Ids { before, answer } => drop(answer.send(copy.ids(before))),
             CopyWork::Holds(guild, answer) => drop(answer.send(copy.holds(guild))),
             CopyWork::Pass(_) | CopyWork::Commit(_) | CopyWork::Fill(_) => {}
             CopyWork::Open { .. }
+            | CopyWork::Note { .. }
             | CopyWork::Unknown { .. }
             | CopyWork::Lend(..)
             | CopyWork::Members(_)
             | CopyWork::Close => {}
         }
         Ok(())
+    }
+
+    /// Updates what is kept in memory. Returns the work that is left for the files.
+    fn note(&mut self, work: CopyWork) -> CopyWork {
+        let CopyWork::Note { change, sequence, payload } = work else {
+            self.volatile.follow(&work);
+            return work;
+        };
+        match change {
+            VolatileChange::Message => self.volatile.note_message(sequence, &payload),
+            VolatileChange::Presence => {
+                let own = self.copy.as_ref().and_then(|copy| copy.session.own);
+                if let Some(presence) = self.volatile.note_presence(&payload, own) {
+                    // The bot has the same presence in all guilds of a shard, so it is written once, into READY. As a
+                    // GUILD_UPDATE it reaches the file and the standby, and every version can read it.
+                    let payload = format!(r#"{{"d":{{"id":"{READY}","presences":[{presence}]}}}}"#);
+                    let effect = DispatchEffect::Part(Change::GuildUpdate);
+                    return CopyWork::Take { effect, sequence, payload: Arc::new(payload) };
+                }
+            }
+        }
+        CopyWork::Pass(sequence)
+    }
+
+    /// Turns a join that was reported before into an update of the member, which changes no count.
+    fn discount_repeated_join(&mut self, work: &mut CopyWork) {
+        let CopyWork::Take { effect: DispatchEffect::Part(change), sequence, payload } = work
+        else {
+            return;
+        };
+        if *sequence <= self.taken {
+            return;
+        }
+        match change {
+            Change::MemberAdd if self.joins.is_repeated(payload) => *change = Change::MemberUpdate,
+            Change::MemberRemove => self.joins.left(payload),
+            _ => {}
+        }
+    }
+
+    /// A guild as it was before an event, with the parts that are kept in memory.
+    fn show(
+        &mut self,
+        id: GuildId,
+        before: Sequence,
+        has_presences: bool,
+    ) -> io::Result<Option<String>> {
+        let Some(copy) = &mut self.copy else { return Ok(None) };
+        let Some(guild) = copy.guild(id, before)? else { return Ok(None) };
+        if id == READY {
+            return Ok(Some(VolatileParts::without_own_presence(guild)));
+        }
+        let guild = self.volatile.with_last_messages(id, before, guild);
+        Ok(Some(if has_presences { self.with_presences(id, guild)? } else { guild }))
+    }
+
+    fn with_presences(&mut self, id: GuildId, guild: String) -> io::Result<String> {
+        let Some(copy) = &mut self.copy else { return Ok(guild) };
+        let Some(own) = copy.session.own else { return Ok(guild) };
+        let ready = copy.guild(READY, Sequence(u64::MAX))?.unwrap_or_default();
+        Ok(self.volatile.with_presences(id, &guild, (own, &ready)))
     }
 
     pub(super) fn give_up(&mut self) {

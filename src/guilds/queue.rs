@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use tokio::{
 use super::{
     lend::{GuildRecords, Lend},
     members::MemberWork,
-    table::DispatchEffect,
+    table::{DispatchEffect, VolatileChange},
 };
 use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
@@ -36,6 +36,10 @@ const BEHIND_BYTES: usize = 32 * 1024 * 1024;
 /// The most bytes of waiting payloads. This is only reached if the disk hangs while all shards of a large node start.
 /// Then the copies lose events, but the node does not run out of memory.
 const WAITING_MAX: usize = 512 * 1024 * 1024;
+
+/// The most bytes of waiting messages and presences, which is a second of the busiest node. Beyond it they are not
+/// noted, because the guilds need the thread more.
+const NOTED_WAITING_MAX: usize = 16 * 1024 * 1024;
 
 /// Distinguishes successive copies of the same shard.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -100,6 +104,12 @@ pub(super) enum CopyWork {
         sequence: Sequence,
         payload: Arc<String>,
     },
+    /// An event that changes nothing in the file.
+    Note {
+        change: VolatileChange,
+        sequence: Sequence,
+        payload: Arc<String>,
+    },
     /// An event whose name the table does not know.
     Unknown {
         name: Box<str>,
@@ -117,7 +127,14 @@ pub(super) enum CopyWork {
     Guild {
         id: GuildId,
         before: Sequence,
+        has_presences: bool,
         answer: oneshot::Sender<Option<String>>,
+    },
+    /// Sets the presences of a guild to which members were added.
+    Presences {
+        id: GuildId,
+        guild: String,
+        answer: oneshot::Sender<String>,
     },
     Ids {
         before: Sequence,
@@ -135,6 +152,8 @@ pub(super) struct WorkQueue {
     bell: Condvar,
     /// Changed only while `waiting` is locked.
     pub(super) behind_since: watch::Sender<Option<Instant>>,
+    /// Whether the shards' sessions have the intent for presences.
+    pub(super) has_presences: AtomicBool,
 }
 
 #[derive(Default)]
@@ -142,6 +161,8 @@ struct QueuedWork {
     work: Vec<(CopyId, CopyWork)>,
     /// The size of the waiting payloads.
     bytes: usize,
+    /// The same for [`CopyWork::Note`].
+    noted_bytes: usize,
     is_urgent: bool,
     is_closed: bool,
     copies: u64,
@@ -160,6 +181,7 @@ impl CopyWork {
             self,
             Self::Flush(_)
                 | Self::Guild { .. }
+                | Self::Presences { .. }
                 | Self::Ids { .. }
                 | Self::Holds(..)
                 | Self::Members(_)
@@ -194,6 +216,14 @@ impl WorkQueue {
                 waiting.bytes += payload.len();
             }
         }
+        if let CopyWork::Note { sequence, payload, .. } = &work {
+            if waiting.noted_bytes + payload.len() > NOTED_WAITING_MAX {
+                let sequence = *sequence;
+                drop(waiting);
+                return self.pass(copy, sequence);
+            }
+            waiting.noted_bytes += payload.len();
+        }
         if let CopyWork::Fill(Fill::Ready(payload) | Fill::Guild(payload)) = &work {
             if waiting.bytes + payload.len() > WAITING_MAX {
                 work = CopyWork::Fill(Fill::Stop);
@@ -216,7 +246,7 @@ impl WorkQueue {
         }
     }
 
-    /// Notes an event that changes nothing. This must be cheap, because nine of ten events are like that.
+    /// Notes an event that changes nothing. This must be cheap, because many events are like that.
     pub(super) fn pass(&self, copy: CopyId, sequence: Sequence) {
         let mut waiting = self.lock();
         if let Some((last, CopyWork::Pass(passed))) = waiting.work.last_mut()
@@ -245,7 +275,7 @@ impl WorkQueue {
             return None;
         }
         waiting.is_urgent = false;
-        waiting.bytes = 0;
+        (waiting.bytes, waiting.noted_bytes) = (0, 0);
         Some(std::mem::take(&mut waiting.work))
     }
 

@@ -1,6 +1,9 @@
 //! The side of a copy that consumers use.
 
-use std::{future::pending, sync::Arc};
+use std::{
+    future::pending,
+    sync::{Arc, atomic::Ordering},
+};
 
 use tokio::sync::{oneshot, watch};
 
@@ -41,9 +44,15 @@ impl GuildReader {
     /// or if the bot was not in it at that time.
     ///
     /// `unavailable` is `true` while Discord reports an outage of the guild. The other fields are then as they were
-    /// before the outage, or missing.
+    /// before the outage, or missing. Presences are the newest known ones, whatever `before` is.
     pub async fn guild(&self, id: GuildId, before: Sequence) -> Option<String> {
-        self.ask(|answer| CopyWork::Guild { id, before, answer }).await?
+        let has_presences = self.has_presences();
+        self.ask(|answer| CopyWork::Guild { id, before, has_presences, answer }).await?
+    }
+
+    /// Whether the shard's session has the intent for presences.
+    pub(super) fn has_presences(&self) -> bool {
+        self.copy.as_ref().is_some_and(|copy| copy.queue.has_presences.load(Ordering::Relaxed))
     }
 
     /// Returns the `d` of the last READY, without its guilds. The bot's user in it is up to date.

@@ -117,13 +117,30 @@ pub(super) fn effect(name: &str) -> DispatchEffect {
     }
 }
 
+/// An event that changes only the part of a guild that is kept in memory. Its effect is [`DispatchEffect::Nothing`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum VolatileChange {
+    Message,
+    Presence,
+}
+
+impl VolatileChange {
+    pub(super) fn new(name: &str) -> Option<Self> {
+        match name {
+            "MESSAGE_CREATE" => Some(Self::Message),
+            "PRESENCE_UPDATE" => Some(Self::Presence),
+            _ => None,
+        }
+    }
+}
+
 /// Whether an event may change what a bot knows about its guilds.
 #[must_use]
 pub fn changes_guilds(name: &str) -> bool {
     effect(name) != DispatchEffect::Nothing
 }
 
-/// Whether an event is known to change nothing in a GUILD_CREATE, or nothing that a copy keeps.
+/// Whether an event is known to change nothing in a GUILD_CREATE, or nothing that a copy writes.
 fn changes_nothing(name: &str) -> bool {
     const ABOUT_OTHER_THINGS: &[&str] = &[
         "APPLICATION_COMMAND_",

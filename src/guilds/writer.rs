@@ -20,6 +20,7 @@ use super::{
     open_copy::OpenCopy,
     queue::{CopyId, CopyWork, GATHERED_FOR, GATHERED_ITEMS_MAX, WorkQueue},
     shard::ShardCopy,
+    volatile,
 };
 use crate::model::ShardId;
 
@@ -219,6 +220,7 @@ impl CopyWriter {
         let copies = self.copies.values().filter_map(|kept| kept.copy.as_ref());
         gauge!("apolo_guild_copies_bytes").set(copies.map(ShardCopy::bytes).sum::<u64>() as f64);
         self.bound_members();
+        volatile::bound(self.copies.values_mut().map(|kept| &mut kept.volatile).collect());
     }
 
     /// Changes a copy's files, unless the copies are suspended.

@@ -4,7 +4,7 @@ use metrics::counter;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
 use super::MemberRequest;
-use crate::guilds::GuildReader;
+use crate::guilds::{GuildReader, queue::CopyWork};
 use crate::model::{GuildId, Sequence};
 
 /// Guilds with more blocks of members are sent without their members. This is the size of 5,000 members, or two
@@ -26,7 +26,12 @@ impl GuildReader {
         };
         let alone = guild.clone();
         let whole = spawn_blocking(move || list.put_into(&guild).ok()).await;
-        Some(whole.ok().flatten().unwrap_or(alone))
+        match whole.ok().flatten() {
+            Some(guild) if self.has_presences() => {
+                self.ask(|answer| CopyWork::Presences { id, guild, answer }).await
+            }
+            whole => Some(whole.unwrap_or(alone)),
+        }
     }
 
     /// Sends the data of each GUILD_MEMBERS_CHUNK that answers a request, after `wrap`. Returns `false` if the node does

@@ -21,17 +21,17 @@ use crate::model::GuildId;
 const SHARD: ShardId = ShardId(3);
 const NEWEST: Sequence = Sequence(u64::MAX);
 
-fn data_dir() -> TempDir {
+pub(super) fn data_dir() -> TempDir {
     let data_dir = TempDir::new().unwrap();
     fs::write(data_dir.path().join(IDENTITY), "").unwrap();
     data_dir
 }
 
-fn take(copy: &mut GuildCopy, name: &str, sequence: u64, data: &Value) {
+pub(super) fn take(copy: &mut GuildCopy, name: &str, sequence: u64, data: &Value) {
     copy.take(name, Sequence(sequence), &Arc::new(payload(name, sequence, data)));
 }
 
-fn session(name: &str) -> SessionId {
+pub(super) fn session(name: &str) -> SessionId {
     SessionId(name.to_owned())
 }
 

@@ -2,6 +2,7 @@
 
 mod cost;
 mod fill;
+mod fresh;
 mod interface;
 mod model;
 mod random;

@@ -105,7 +105,12 @@ fn change(guild: &mut Value, name: &str, mut data: Value) {
                 put(list(guild, "threads"), data);
             }
         }
-        "GUILD_MEMBER_ADD" => count(guild, 1),
+        "GUILD_MEMBER_ADD" => {
+            let user = &data["user"]["id"];
+            if !list(guild, "members").iter().any(|member| member["user"]["id"] == *user) {
+                count(guild, 1);
+            }
+        }
         "GUILD_MEMBER_REMOVE" => {
             count(guild, -1);
             let user = &data["user"]["id"];

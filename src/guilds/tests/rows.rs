@@ -39,9 +39,8 @@ fn a_guild_update_replaces_members_by_name() {
 }
 
 #[test]
-fn emojis_stickers_and_sounds_come_as_whole_lists() {
-    let guild =
-        json!({"id": "5", "emojis": [{"id": "6"}], "stickers": [], "soundboard_sounds": []});
+fn emojis_and_stickers_come_as_whole_lists_and_sounds_are_merged_by_id() {
+    let guild = json!({"id": "5", "emojis": [{"id": "6"}], "stickers": [], "soundboard_sounds": [{"sound_id": "4"}]});
 
     let seen = after(
         &guild,
@@ -56,7 +55,8 @@ fn emojis_stickers_and_sounds_come_as_whole_lists() {
     );
 
     let expected = json!({
-        "id": "5", "emojis": [{"id": "7"}], "stickers": [{"id": "8"}], "soundboard_sounds": [{"sound_id": "9"}]
+        "id": "5", "emojis": [{"id": "7"}], "stickers": [{"id": "8"}],
+        "soundboard_sounds": [{"sound_id": "4"}, {"sound_id": "9"}],
     });
     assert_eq!(seen, expected);
 }

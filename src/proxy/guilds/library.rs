@@ -7,9 +7,8 @@
 use super::ready::{Availability, availability};
 use crate::model::GuildId;
 
-/// The intents `GUILD_MEMBERS` and `GUILD_PRESENCES`.
+/// The intent `GUILD_MEMBERS`.
 const MEMBERS: u64 = 1 << 1;
-const PRESENCES: u64 = 1 << 8;
 
 /// A library, or a group of libraries that behave in the same way.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -55,10 +54,9 @@ impl Library {
     }
 
     /// Whether the library gets each guild together with its members, if the node knows them. Otherwise, discord.py and
-    /// disnake would request them, 110 guilds a minute, and not be ready before. With the intent for presences they do
-    /// this anyway, because the node does not store presences.
+    /// disnake would request them, 110 guilds a minute, and not be ready before.
     pub(in crate::proxy) fn gets_members(self, intents: u64) -> bool {
-        self == Self::Python && intents & (MEMBERS | PRESENCES) == MEMBERS
+        self == Self::Python && intents & MEMBERS != 0
     }
 
     /// Whether a process may still have guilds of an earlier session, which it keeps if READY does not name them. When

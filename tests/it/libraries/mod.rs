@@ -11,6 +11,7 @@ mod moves;
 mod node;
 mod pair;
 mod placement;
+mod presences;
 mod processes;
 mod restarts;
 mod trial;

@@ -30,7 +30,9 @@ pub(super) fn fields(json: &mut Json, role: &Role) {
     json.number("primary_color", color);
     json.constant("\"secondary_color\":null,\"tertiary_color\":null");
     json.close();
-    json.format("permissions", format_args!("{}", look & 0x0003_ffff_ffff_ffff));
+    // The bot is an administrator, because it is sent the events and threads of all channels.
+    let administrator = if role.n == 1 { 1 << 3 } else { 0 };
+    json.format("permissions", format_args!("{}", (look & 0x0003_ffff_ffff_ffff) | administrator));
     json.number("position", role.n);
     json.flag("hoist", look.is_multiple_of(3));
     json.flag("mentionable", look.is_multiple_of(5));
