@@ -126,6 +126,11 @@ impl Known {
         point: (SessionNumber, Sequence),
     ) {
         self.add_shard(shard, epoch, point);
+        self.miss_guilds(shard);
+    }
+
+    /// Records that the process has not got all guilds of a shard. They follow later.
+    pub(super) fn miss_guilds(&mut self, shard: ShardId) {
         self.shards.entry(shard).and_modify(|known| known.has_guilds = false);
     }
 

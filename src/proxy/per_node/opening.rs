@@ -21,12 +21,10 @@ use super::{
     share_claims::ShareClaims,
 };
 use crate::agent::ShardRegistry;
-use crate::bot::DeliveryPoint;
+use crate::bot::{DeliveryPoint, EventIdentity};
 use crate::groups::{Subscription, TakenEvent};
 use crate::guilds::GuildReader;
-use crate::model::{
-    Checkpoint, Epoch, GuildId, NodeId, Sequence, SessionNumber, ShardId, ShardShare,
-};
+use crate::model::{Checkpoint, Epoch, GuildId, NodeId, Sequence, ShardId, ShardShare};
 use crate::proxy::{guilds::ready::Availability, traffic};
 use crate::state::{Shard, State};
 
@@ -66,6 +64,7 @@ pub(super) struct Opening {
     /// Discord's READY, without the guilds.
     pub(super) ready: String,
     pub(super) guilds: Vec<GuildAtSequence>,
+    pub(super) points: BTreeMap<ShardId, DeliveryPoint>,
     pub(super) known: Known,
     /// Events that no process has handled, in order.
     pub(super) waiting: VecDeque<TakenEvent>,
@@ -100,7 +99,7 @@ struct Gathered {
     /// When the last guild arrived.
     last: Option<Instant>,
     /// The last GUILD_CREATE of each guild.
-    whole: HashMap<GuildId, (SessionNumber, Sequence)>,
+    whole: BTreeMap<GuildId, EventIdentity>,
 }
 
 impl Sources<'_> {
@@ -129,7 +128,7 @@ impl Sources<'_> {
         }
         let guilds = gathered.guilds(&points).await;
         let waiting = self.sort_out(subscription, gathered.waiting);
-        Opening { ready, guilds, known, waiting }
+        Opening { ready, guilds, points, known, waiting }
     }
 
     /// Collects the guilds and the unhandled events of these shards. `unsent` has those of their events that were taken
@@ -302,7 +301,6 @@ impl Gathered {
         let mut handled = Vec::new();
         for taken in events {
             let what = self.named.read(&taken);
-            let (_, session, sequence) = what.place;
             match (what.name, what.guild) {
                 ("READY", _) => {
                     let named = taken.event().data().and_then(named_by);
@@ -313,7 +311,7 @@ impl Gathered {
                 (_, Some((guild, _))) if what.is_introduction() => {
                     self.awaited.remove(&guild);
                     self.last = Some(Instant::now());
-                    self.whole.insert(guild, (session, sequence));
+                    self.whole.insert(guild, what.place);
                 }
                 _ => {
                     self.waiting.push_back(taken);
@@ -334,12 +332,24 @@ impl Gathered {
             let mut there = point.guilds.ids_before(point.taken.next()).await;
             // As at Discord, a guild that is late is named, and unavailable until it comes.
             there.extend(self.named.awaited(point));
+            let later = self.introduced_after(point);
+            there.extend(later.keys());
             for guild in firsts.guilds(point, there) {
-                let before = firsts.before(point, guild);
+                let before =
+                    later.get(&guild).map_or_else(|| firsts.before(point, guild), |it| it.next());
                 guilds.push(GuildAtSequence { guild, before, reader: point.guilds.clone() });
             }
         }
         guilds
+    }
+
+    /// The guilds whose GUILD_CREATE came after the shard had said how far it is. The process does not get this event,
+    /// so it must get the guild as it was after it.
+    fn introduced_after(&self, point: &DeliveryPoint) -> BTreeMap<GuildId, Sequence> {
+        let later = self.whole.iter().filter(|(_, (shard, session, sequence))| {
+            *shard == point.shard && (*session, *sequence) > (point.session, point.taken)
+        });
+        later.map(|(guild, (_, _, sequence))| (*guild, *sequence)).collect()
     }
 
     fn has_all_guilds(&self) -> bool {
@@ -367,7 +377,7 @@ impl FirstUnhandled {
             let is_old = gathered
                 .whole
                 .get(&guild)
-                .is_some_and(|(of, whole)| *of != session || *whole > sequence);
+                .is_some_and(|(_, of, whole)| *of != session || *whole > sequence);
             if !is_current || is_old {
                 continue;
             }

@@ -1,11 +1,12 @@
 //! Tests how a bot is told of its guilds: after READY, in a new session of Discord, and when it joins one.
 
-use apolo::config::Config;
+use apolo::{ShardId, config::Config};
 use serde_json::{Value, json};
 
 use super::{
     client::Process,
     scripted::{Scripted, guild},
+    until,
 };
 
 /// The dispatches up to the next TYPING_START, each as its name, its id and its field `unavailable`.
@@ -42,6 +43,25 @@ async fn nothing_follows_a_ready_until_it_has_been_read() {
     bot.until("a second READY", is_ready).await;
     assert!(bot.is_pinged_next().await, "after the second READY");
     assert_eq!(story(&discord, &mut bot).await, ["GUILD_CREATE 8 false"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_gets_its_guilds_if_their_shard_restarts_behind_ready() {
+    let mut discord = Scripted::start().await;
+    let beside = discord.node(Config::default()).await;
+    discord.ready(&[7]).await;
+    discord.introduce(7, &[]);
+    let mut bot = beside.connect().await;
+    bot.identify_with("Eris", Value::Null).await;
+    bot.until("READY", |heard| heard["t"] == "READY").await;
+    // Otherwise the restart would bring the guild from Discord once more.
+    let checkpoint = || beside.node.state().shards()[&ShardId(0)].checkpoint().sequence.0;
+    until("the guild is committed", || checkpoint() == 2).await;
+
+    assert!(beside.node.registry().respawn(ShardId(0)));
+    until("the shard resumes", || !discord.heard(6).is_empty()).await;
+
+    bot.until("its guild", |heard| heard["t"] == "GUILD_CREATE").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
