@@ -113,6 +113,7 @@ impl Session<'_, '_> {
                 () = self.connection.accepted.stop.cancelled() => return self.release(false).await,
                 () = sleep_until(broken + within) => true,
                 _ = changes.changed() => false,
+                true = self.reports.next(), if !self.reports.is_empty() => false,
                 Some(message) = self.inbox.recv() => self.take(message).is_err(),
                 _ = self.looks.tick() => {
                     self.follow_owners(&self.gateway.relay.state());
