@@ -156,6 +156,10 @@ impl Metrics {
         metrics::counter!("apolo_nodes_lost_total").increment(0);
         metrics::counter!("apolo_shards_silent_total").increment(0);
         metrics::counter!("apolo_shards_dead_total").increment(0);
+        for reason in ["size", "age", "moved", "superseded", "crashes", "interaction"] {
+            metrics::counter!("apolo_backlog_events_dropped_total", "reason" => reason)
+                .increment(0);
+        }
         Ok(metrics)
     }
 
@@ -164,6 +168,13 @@ impl Metrics {
     pub fn render(&self) -> String {
         self.process.collect();
         self.handle.render()
+    }
+
+    /// Renders the metrics that `publish` sets, and forgets them. This is for series whose labels come and go.
+    pub(crate) fn render_once(publish: impl FnOnce()) -> String {
+        let recorder = PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&recorder, publish);
+        recorder.handle().render()
     }
 
     /// Folds the samples that have gathered since the last call. To be called every few seconds: between two calls

@@ -8,6 +8,7 @@
 //! `http/openapi.json` describes their JSON. A new field needs a default, because nodes and commands of different
 //! versions talk to each other.
 
+mod gateway;
 mod jobs;
 mod kv;
 mod kv_write;
@@ -17,6 +18,11 @@ mod source;
 mod tokens;
 mod view;
 
+#[cfg(test)]
+pub(crate) use gateway::tests::gateway as sample_gateway;
+pub use gateway::{
+    BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
+};
 pub(crate) use jobs::bytes_of;
 pub use jobs::{
     JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged, JobsRequest,
@@ -26,6 +32,7 @@ pub use kv::{
     Expected, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvProblem, KvRequest, KvRow,
     KvScore, KvText, ScoreChange,
 };
+pub(crate) use ready::gateway_readiness;
 pub use ready::{Readiness, ReadinessCondition, readiness};
 pub use source::{BackupStream, ChangeRequest, ChangeResult, GuildProblem, Source};
 pub use tokens::{TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{NodeRow, StatusView, ready::list};
+use super::{
+    BotShardRow, GatewayView, NodeRow, StatusView,
+    ready::{list, list_numbers},
+};
 
 /// If a consumer has had an event for this long, it has forgotten the event, or its handler hangs.
 pub(super) const UNACKNOWLEDGED_FOR: Duration = Duration::from_secs(60);
@@ -41,6 +44,7 @@ pub(super) fn notes(view: &StatusView) -> Vec<String> {
         .iter()
         .map(|clock| format!("{clock}; set it right, for example with an NTP client"));
     clocks
+        .chain(view.gateway.iter().flat_map(of_the_gateway))
         .chain(over)
         .chain(old)
         .chain(missed)
@@ -48,6 +52,33 @@ pub(super) fn notes(view: &StatusView) -> Vec<String> {
         .chain(without_guilds(view))
         .chain(held_back(view))
         .collect()
+}
+
+/// The reasons why events don't reach the bot's processes on the cluster's gateway.
+fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
+    let named = |is_so: fn(&BotShardRow) -> bool| {
+        list_numbers(gateway.bot_shards.iter().filter(|row| is_so(row)).map(|row| row.bot_shard))
+    };
+    let unconnected = named(|row| !row.status.is_connected()).map(|list| {
+        format!("bot shards without a connected process: {list}; their events wait: start the bot's processes")
+    });
+    let bypassed = (!gateway.bypassed_by.is_empty()).then(|| {
+        format!(
+            "the events of {} don't reach the gateway: stop the processes that are connected there to --discord-addr, \
+             or to --bot-addr in the group bot",
+            gateway.bypassed_by.join(", ")
+        )
+    });
+    let behind = named(|row| row.status.is_connected() && row.backlog.is_behind()).map(|list| {
+        format!("bot shards whose events have waited for over a minute: {list}; their processes hang or are too slow")
+    });
+    let dropped = named(|row| row.backlog.dropped > 0).map(|list| {
+        format!(
+            "bot shards with dropped events: {list}; {} events since the nodes started, whose logs say why",
+            gateway.backlog.dropped
+        )
+    });
+    [unconnected, bypassed, behind, dropped].into_iter().flatten().collect()
 }
 
 /// Some members prevent the cluster from writing the newest data format.
@@ -98,8 +129,26 @@ fn without_guilds(view: &StatusView) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{NodeSaid, RaftRole, ShardRow, view::tests::view};
+    use crate::api::{
+        BotShardStatus, NodeSaid, RaftRole, ShardRow, sample_gateway, view::tests::view,
+    };
     use crate::model::{Format, ShardId};
+
+    #[test]
+    fn each_reason_why_events_miss_the_bot_is_noted() {
+        let mut gateway = sample_gateway(4);
+        assert_eq!(of_the_gateway(&gateway), Vec::<String>::new());
+
+        gateway.bot_shards[1].status = BotShardStatus::Disconnected;
+        gateway.bot_shards[2].backlog.oldest_ms = Some(60_000);
+        gateway.bot_shards[3].backlog.dropped = 7;
+        gateway.bypassed_by = vec!["apolo-1".to_owned()];
+
+        let notes = of_the_gateway(&gateway);
+        let expected = ["process: 1;", "events of apolo-1 don't", "minute: 2;", "events: 3;"];
+        assert_eq!(notes.len(), expected.len());
+        assert!(notes.iter().zip(expected).all(|(note, text)| note.contains(text)), "{notes:?}");
+    }
 
     #[test]
     fn shards_without_a_copy_of_their_guilds_are_named() {

@@ -38,6 +38,9 @@ pub struct ReadinessCondition {
 /// How many shards are listed in a text. The list of shards has them all.
 const SHARDS_NAMED_MAX: usize = 20;
 
+/// The consumer group whose events the cluster's gateway can get instead.
+const BOT_GROUP: &str = "bot";
+
 /// Decides whether a node is ready.
 ///
 /// A shard that has lost its connection and is reconnecting does not make its node unready, because Discord asks every
@@ -49,8 +52,35 @@ const SHARDS_NAMED_MAX: usize = 20;
 /// nodes out of service would only hide their status.
 #[must_use]
 pub fn readiness(view: &StatusView) -> Readiness {
+    let mut conditions = of_the_node(view);
+    conditions.push(condition("halt", view.halted.is_none(), || match &view.halted {
+        Some(halt) => {
+            format!("shard {} was closed with {}. {}", halt.shard, halt.code, halt.advice)
+        }
+        None => "shards may identify".to_owned(),
+    }));
+    conditions.push(shards(view));
+    conditions.extend(view.disk.map(disk));
+    conditions.extend(view.consumers.as_ref().map(|it| consumers(it, view)));
+    let ready = conditions.iter().all(|condition| condition.holds);
+    Readiness { ready, conditions, notes: notes(view) }
+}
+
+/// Decides whether a load balancer should send the bot's processes to this node.
+///
+/// An entry node serves the shards of all nodes, so its own shards and consumers don't count. Neither does the data
+/// format: a rolling upgrade waits for each node to be ready, and the format rises only after the last one.
+pub(crate) fn gateway_readiness(view: &StatusView) -> Readiness {
+    let mut conditions = of_the_node(view);
+    conditions.extend(view.disk.map(disk));
+    let ready = conditions.iter().all(|condition| condition.holds);
+    Readiness { ready, conditions, notes: Vec::new() }
+}
+
+/// The conditions for being a working member of the cluster.
+fn of_the_node(view: &StatusView) -> Vec<ReadinessCondition> {
     let lacks = view.lacks.as_deref().unwrap_or("`apolo status` shows the state of each node");
-    let mut conditions = vec![
+    vec![
         condition("member", view.waiting.is_none(), || match &view.waiting {
             Some(waiting) => format!("not a member yet: {waiting}"),
             None => "is a member of its cluster".to_owned(),
@@ -88,18 +118,7 @@ pub fn readiness(view: &StatusView) -> Readiness {
                 if view.draining { "hands its shards off and will stop" } else { "does not drain" };
             words.to_owned()
         }),
-        condition("halt", view.halted.is_none(), || match &view.halted {
-            Some(halt) => {
-                format!("shard {} was closed with {}. {}", halt.shard, halt.code, halt.advice)
-            }
-            None => "shards may identify".to_owned(),
-        }),
-        shards(view),
-    ];
-    conditions.extend(view.disk.map(disk));
-    conditions.extend(view.consumers.as_ref().map(|it| consumers(it, events_behind(view))));
-    let ready = conditions.iter().all(|condition| condition.holds);
-    Readiness { ready, conditions, notes: notes(view) }
+    ]
 }
 
 /// Whether the disk has free space. The node ends at the first write that finds none.
@@ -128,7 +147,8 @@ fn events_behind(view: &StatusView) -> u64 {
 
 /// Whether every group that events wait for has consumers that acknowledge events. A single slow handler is no problem
 /// as long as no other event waits.
-fn consumers(consumers: &ConsumersView, behind: u64) -> ReadinessCondition {
+fn consumers(consumers: &ConsumersView, view: &StatusView) -> ReadinessCondition {
+    let (behind, gateway) = (events_behind(view), view.gateway.as_ref());
     let missing = |group: &&ConsumerGroup| group.required && group.absent_ms.is_some();
     let missing: Vec<_> = consumers.groups.iter().filter(missing).collect();
     let stalled: Vec<_> = consumers
@@ -148,11 +168,13 @@ fn consumers(consumers: &ConsumersView, behind: u64) -> ReadinessCondition {
             );
         }
         if missing.is_empty() {
-            let counts: Vec<_> = consumers
-                .groups
-                .iter()
-                .map(|group| format!("{}: {} connected", group.name, group.consumers))
-                .collect();
+            let served = gateway
+                .filter(|it| it.serving)
+                .map(|_| format!("{BOT_GROUP}: served by the gateway"));
+            let count =
+                |group: &ConsumerGroup| format!("{}: {} connected", group.name, group.consumers);
+            let counts: Vec<_> =
+                served.into_iter().chain(consumers.groups.iter().map(count)).collect();
             let none = "no consumer is connected, and events do not wait for one".to_owned();
             return if counts.is_empty() { none } else { counts.join(", ") };
         }
@@ -167,8 +189,11 @@ fn consumers(consumers: &ConsumersView, behind: u64) -> ReadinessCondition {
                 names.join(", "),
             );
         }
+        let url = gateway.and_then(|it| it.url.as_ref()).filter(|_| names.contains(&BOT_GROUP));
+        let first =
+            url.map(|url| format!("no bot is connected to {url}, and ")).unwrap_or_default();
         format!(
-            "no consumer of group {} is connected to {}{since}, so events wait ({waiting} here): start one, or \
+            "{first}no consumer of group {} is connected to {}{since}, so events wait ({waiting} here): start one, or \
              set --wait-for none to let events pass",
             names.join(", "),
             consumers.url,
@@ -265,7 +290,12 @@ impl ShardTrouble {
 }
 
 pub(super) fn list<'a>(rows: impl Iterator<Item = &'a ShardRow>) -> Option<String> {
-    let rows: Vec<_> = rows.map(|row| row.shard.to_string()).collect();
+    list_numbers(rows.map(|row| row.shard.0))
+}
+
+/// The first of these numbers, and how many more there are. `None` if there are none.
+pub(super) fn list_numbers(numbers: impl Iterator<Item = u32>) -> Option<String> {
+    let rows: Vec<_> = numbers.map(|number| number.to_string()).collect();
     let named = rows.get(..SHARDS_NAMED_MAX.min(rows.len()))?.join(", ");
     match rows.len() {
         0 => None,
@@ -511,6 +541,21 @@ mod tests {
 
         assert!(readiness.ready);
         assert_eq!(readiness.conditions.last().unwrap().detail, "2 here; reconnecting: 1");
+    }
+
+    #[test]
+    fn only_the_node_itself_decides_whether_it_is_ready_for_the_gateway() {
+        let mut view = view(1);
+        view.shards[0].status = ShardStatus::Dead;
+        view.halted = Some(HaltView { code: 4004, shard: ShardId(0), advice: String::new() });
+        let is_ready = |view: StatusView| gateway_readiness(&view).ready;
+        let disk = Some(DiskSpace { free_bytes: 0, reserve_in_use: true });
+
+        assert!(is_ready(view.clone()));
+        assert!(!is_ready(StatusView { lease: false, ..view.clone() }));
+        assert!(!is_ready(StatusView { leader: None, ..view.clone() }));
+        assert!(!is_ready(StatusView { draining: true, ..view.clone() }));
+        assert!(!is_ready(StatusView { disk, ..view }));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::QueuesView;
+use super::{GatewayView, QueuesView};
 use crate::model::{
     DiskSpace, Format, Sequence, SessionNumber, ShardId, ShardStatus, SystemHealth, UnixMillis,
     WrongClock,
@@ -82,6 +82,9 @@ pub struct StatusView {
     /// The consumers of this node. `None` if it accepts none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumers: Option<ConsumersView>,
+    /// The cluster's gateway. `None` if the bot does not use it and this node has not opened its port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<GatewayView>,
     /// The queues with their jobs, without the age of the oldest ones. `None` if there are no queues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<QueuesView>,
@@ -475,6 +478,7 @@ pub(super) mod tests {
             target: None,
             kept: KvUsage::default(),
             consumers: None,
+            gateway: None,
             jobs: None,
             shards: (0..shards).map(connected).collect(),
         }

@@ -10,6 +10,7 @@
 
 mod backup;
 mod bench;
+mod bot_shards;
 mod ca;
 mod changes;
 mod client;

@@ -2,12 +2,12 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use crate::api::{NodeRow, RaftRole, StatusView, readiness};
+use crate::api::{GatewayView, NodeRow, RaftRole, StatusView, readiness};
 use crate::config::ClientFlags;
 use crate::model::{HealthStatus, UnixMillis, escaped};
 
 use super::{
-    CommandFailure,
+    CommandFailure, bot_shards,
     client::ApiClient,
     configure::{configure, warn},
     output::{redraw, say, say_json, say_line_of_json, table, thousands},
@@ -74,12 +74,15 @@ async fn watch(client: &ApiClient, json: bool) -> Result<(), CommandFailure> {
 
 fn describe(view: &StatusView, now: UnixMillis) -> String {
     let mut text = String::new();
-    let node = &view.node;
+    let (node, gateway) = (&view.node, view.gateway.as_ref());
     let up = uptime(node.uptime_ms);
     let _ = writeln!(text, "{} ({}), apolo {}, up {up}", node.name, node.id, node.version);
     match view.health {
         Some(health) => {
             let verdict = match health.status {
+                HealthStatus::Healthy if gateway.is_some_and(GatewayView::is_degraded) => {
+                    "degraded"
+                }
                 HealthStatus::Healthy => "healthy",
                 HealthStatus::Degraded => "degraded",
                 HealthStatus::Critical => "critical",
@@ -96,6 +99,9 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
             );
         }
         None => text.push_str("the number of shards is not known yet\n"),
+    }
+    if let Some(gateway) = gateway {
+        let _ = writeln!(text, "{}", bot_shards::summary(gateway));
     }
     if let Some(limits) = view.identifies {
         let resets = Duration::from_secs(limits.resets_at.since(now).as_secs());
@@ -116,10 +122,20 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
         let (bytes, limit) = (thousands(view.kept.bytes), thousands(view.kept.limit));
         let _ = writeln!(text, "key-value data: {bytes} of {limit} bytes");
     }
+    let mut tables = gateway.map(bot_shards::tables).unwrap_or_default();
     if view.nodes.len() > 1 {
-        let _ = write!(text, "\n{}\n\n", nodes(&view.nodes));
+        tables = format!("{}\n\n{tables}", nodes(&view.nodes));
     }
-    let readiness = readiness(view);
+    if !tables.is_empty() {
+        let _ = write!(text, "\n{tables}");
+    }
+    text.push_str(&conditions(view));
+    text
+}
+
+/// Whether the node is ready, with the reasons and the warnings.
+fn conditions(view: &StatusView) -> String {
+    let (mut text, readiness) = (String::new(), readiness(view));
     text.push_str(if readiness.ready { "ready\n" } else { "not ready\n" });
     for condition in readiness.conditions {
         let mark = if condition.holds { "ok " } else { "NO " };

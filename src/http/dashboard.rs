@@ -15,6 +15,7 @@ use super::shared::{Shared, problem};
 const INDEX: &str = "apolo (a browser shows the dashboard here)
 /health               200 while the process and its disk work, else 503
 /ready                200 or 503, with every condition
+/ready?for=gateway    200 if the bot's processes can connect here, else 503
 /startup              200 once the data directory is open, also while other nodes are missing
 /metrics              metrics for Prometheus
 /api/v1/openapi.json  this API as OpenAPI 3.1
@@ -47,6 +48,7 @@ const PARTS: &[(&str, &str, &str)] = &[
     ("dashboard.css", CSS, include_str!("dashboard/dashboard.css")),
     ("dashboard.js", JS, include_str!("dashboard/dashboard.js")),
     ("details.js", JS, include_str!("dashboard/details.js")),
+    ("gateway.js", JS, include_str!("dashboard/gateway.js")),
     ("health.js", JS, include_str!("dashboard/health.js")),
     ("icon.svg", "image/svg+xml", include_str!("dashboard/icon.svg")),
     ("jobs.js", JS, include_str!("dashboard/jobs.js")),

@@ -43,11 +43,12 @@ pub(crate) use streams::FORGOTTEN;
 
 // The data types of this API. Programs use them under these paths.
 pub use crate::api::{
-    BackupStream, ChangeRequest, ChangeResult, ConsumerGroup, ConsumersView, ExcessShards,
-    Expected, GuildProblem, HaltView, HealthBody, JobAdded, JobRow, JobSelection, JobState,
-    JobToAdd, JobsAnswer, JobsChanged, JobsRequest, KvAnswer, KvAsk, KvChange, KvChanges, KvDone,
-    KvPage, KvProblem, KvRequest, KvRow, KvScore, KvText, KvUsage, NodeRow, NodeSaid, NodeStatus,
-    QueueRow, QueuesView, RaftRole, Readiness, ReadinessCondition, ScoreChange, ShardHistory,
-    ShardPhase, ShardRow, ShardTarget, Source, StatusView, TokenAnswer, TokenAsk, TokenCreated,
-    TokenRequest, TokenRow, Unhalted, readiness,
+    BacklogView, BackupStream, BotShardRow, BotShardStatus, ChangeRequest, ChangeResult,
+    ConsumerGroup, ConsumersView, ExcessShards, Expected, GatewayView, GuildProblem, HaltView,
+    HealthBody, JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged,
+    JobsRequest, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvProblem, KvRequest, KvRow,
+    KvScore, KvText, KvUsage, NodeRow, NodeSaid, NodeStatus, ProcessView, QueueRow, QueuesView,
+    RaftRole, Readiness, ReadinessCondition, ScoreChange, ShardHistory, ShardPhase, ShardRow,
+    ShardTarget, Source, StatusView, TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow,
+    Unhalted, WaitReason, WaitingProcess, readiness,
 };

@@ -27,8 +27,8 @@ mod tests {
     use super::*;
     use crate::api::{
         ConsumerGroup, ConsumersView, ExcessShards, HaltView, HealthBody, NodeRow, NodeSaid,
-        QueueRow, QueuesView, RaftRole, ShardHistory, ShardTarget, StatusView, readiness,
-        sample_view,
+        QueueRow, QueuesView, RaftRole, ShardHistory, ShardTarget, StatusView, WaitingProcess,
+        readiness, sample_gateway, sample_view,
     };
     use crate::http::status_cache::without_shards;
     use crate::model::{DiskSpace, Format, ShardId, UnixMillis, WrongClock};
@@ -145,7 +145,10 @@ mod tests {
         let over = vec![ExcessShards { node: "apolo-0".to_owned(), shards: 9 }];
         let rate = Some(JobRate { jobs: 40, per_ms: 1_000 });
         let queue = QueueRow { queue: "mail".to_owned(), rate, ..QueueRow::default() };
+        let mut gateway = sample_gateway(2);
+        gateway.waiting.push(WaitingProcess::default());
         StatusView {
+            gateway: Some(gateway),
             jobs: Some(QueuesView { queues: vec![queue], ..QueuesView::default() }),
             never_started: vec!["cd".to_owned()],
             disk: Some(DiskSpace { free_bytes: 1 << 30, reserve_in_use: false }),
@@ -198,7 +201,7 @@ mod tests {
             ("View", serde_json::to_value(full()).unwrap()),
             ("View", serde_json::to_value(StatusView::default()).unwrap()),
             ("Health", serde_json::to_value(HealthBody::from(full())).unwrap()),
-            ("Cluster", without_shards(&full())),
+            ("Cluster", without_shards(full())),
             ("ShardHistory", serde_json::to_value(history).unwrap()),
             ("Readiness", serde_json::to_value(readiness(&full())).unwrap()),
         ];

@@ -5,17 +5,17 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     Extension, Json, Router,
     body::Bytes,
-    extract::{DefaultBodyLimit, Path, Request, State},
+    extract::{DefaultBodyLimit, Path, Query, Request, State, rejection::QueryRejection},
     http::{HeaderMap, StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{ChangeRequest, HealthBody, Source, readiness};
+use crate::api::{ChangeRequest, HealthBody, Source, gateway_readiness, readiness};
 use crate::model::{ShardId, Token};
 
 use super::{
@@ -42,6 +42,13 @@ struct Startup {
     started: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting: Option<String>,
+}
+
+/// The query of `/ready`.
+#[derive(Deserialize)]
+struct ReadyQuery {
+    #[serde(rename = "for")]
+    purpose: Option<String>,
 }
 
 /// All routes. Each connection adds its [`ApiCaller`](audit::ApiCaller) and its [`ConnectionKind`] to the request.
@@ -105,8 +112,17 @@ async fn health(State(shared): State<Shared>) -> Response {
     (code, Json(body)).into_response()
 }
 
-async fn ready(State(shared): State<Shared>) -> Response {
-    let readiness = readiness(&shared.source.view());
+async fn ready(
+    query: Result<Query<ReadyQuery>, QueryRejection>,
+    State(shared): State<Shared>,
+) -> Response {
+    let readiness = match query.as_ref().map(|query| query.purpose.as_deref()) {
+        Ok(None) => readiness(&shared.source.view()),
+        Ok(Some("gateway")) => gateway_readiness(&shared.source.view()),
+        Ok(Some(_)) | Err(_) => {
+            return problem(StatusCode::BAD_REQUEST, "the only value of `for` is `gateway`");
+        }
+    };
     let code = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, Json(readiness)).into_response()
 }

@@ -10,6 +10,9 @@ use crate::api::{Readiness, ShardRow, Source, StatusView, readiness};
 /// How long a status is shared. This is half the time between two messages to a reader.
 const FRESH: Duration = Duration::from_millis(500);
 
+/// The most bot shards, and the most waiting processes, in a status without shards. The stream sends it every second.
+const BOT_SHARDS_LISTED_MAX: usize = 64;
+
 /// The node's status at one moment.
 #[derive(Debug)]
 pub(super) struct StatusSnapshot {
@@ -45,15 +48,19 @@ impl StatusCache {
             Some(same) if **same == row => Arc::clone(same),
             _ => Arc::new(row),
         });
-        let snapshot = StatusSnapshot { head: without_shards(&view), ready, rows: rows.collect() };
+        let snapshot = StatusSnapshot { head: without_shards(view), ready, rows: rows.collect() };
         let snapshot = Arc::new(snapshot);
         *last = Some((Instant::now(), Arc::clone(&snapshot)));
         snapshot
     }
 }
 
-/// The status as JSON, without the shards.
-pub(super) fn without_shards(view: &StatusView) -> Value {
+/// The status as JSON, without the shards, and with only some of many bot shards.
+pub(super) fn without_shards(mut view: StatusView) -> Value {
+    view.shards.clear();
+    if let Some(gateway) = &mut view.gateway {
+        gateway.abridge(BOT_SHARDS_LISTED_MAX);
+    }
     let mut value = serde_json::to_value(view).unwrap_or_default();
     if let Some(fields) = value.as_object_mut() {
         fields.remove("shards");

@@ -20,6 +20,7 @@ use tracing::warn;
 
 use super::{
     Node, NodeError, Stops,
+    bot_shards::OwnGateway,
     cluster_time::ClusterTime,
     consumers::{self, BotPort},
     discord::DiscordApi,
@@ -127,6 +128,7 @@ impl Parts {
         let (draining, leave) = (CancellationToken::new(), Arc::new(Notify::new()));
         let mut view = self.view(&member, (&registry, &kv, &jobs), handles.admin.clone());
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
+        view.gateway.backlogs = relay.as_ref().map(|it| it.backlogs().clone());
         self.show(view, &member);
         self.let_bots_in(&member, bot_token, (&registry, &ipc, &jobs), relay);
         let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
@@ -244,6 +246,10 @@ impl Parts {
             draining: CancellationToken::new(),
             shards_per_pod: self.config.shards_per_pod,
             bot_port: self.bot_port.as_ref().map(BotPort::shown),
+            gateway: OwnGateway {
+                address: self.endpoints.gateway.as_ref().map(|it| it.address),
+                backlogs: None,
+            },
         }
     }
 
@@ -255,7 +261,8 @@ impl Parts {
         stop: &CancellationToken,
     ) -> JoinHandle<()> {
         let (raft, stop) = (member.raft.clone(), || stop.clone());
-        let telling = story::tell(raft.clone(), self.startup_status.told(), stop());
+        let telling =
+            story::tell(raft.clone(), self.startup_status.told(), self.config.profile, stop());
         let over = target::watch(raft, member.me, self.config.shards_per_pod, stop());
         let keeping = AbortOnDropHandle::new(self.threads.spawn(keeping));
         let upkeep = upkeep(self.metrics.clone(), self.config.data_dir.clone(), stop());
@@ -264,13 +271,13 @@ impl Parts {
 
     /// Shows the node over HTTP and to the other nodes.
     fn show(&self, view: NodeView, member: &ClusterMember) {
-        let registry = view.registry.clone();
+        let (registry, gateway) = (view.registry.clone(), view.gateway.clone());
         self.startup_status.open(view);
         // Weak, because the status holds the transport, which in turn would hold the status.
         let shown = Arc::downgrade(&self.startup_status);
         let look =
             move || shown.upgrade().map(|startup_status| startup_status.look()).unwrap_or_default();
-        peer_status::serve(&member.transport, registry, self.own_groups(), look);
+        peer_status::serve(&member.transport, registry, self.own_groups(), gateway, look);
     }
 
     fn own_groups(&self) -> OwnGroups {

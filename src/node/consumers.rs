@@ -8,7 +8,9 @@ use tracing::info;
 use super::NodeError;
 use crate::api;
 use crate::config::Config;
-use crate::consumer::{self, ConsumerHub, ConsumerServer, Consumers, PATH, TOKEN_FILE};
+use crate::consumer::{
+    self, ConsumerHub, ConsumerServer, Consumers, GROUP_DEFAULT, PATH, TOKEN_FILE,
+};
 use crate::http::{self, Port};
 use crate::model::Token;
 
@@ -78,12 +80,19 @@ impl ShownPort {
         format!("ws://{}{PATH}", self.address)
     }
 
-    /// Updates the gauges.
-    pub(super) fn publish(&self) {
+    /// Updates the gauges. While the gateway serves the group `bot`, the group has no number of consumers.
+    pub(super) fn publish(&self, is_served: bool) {
         self.consumers.publish();
+        if is_served && self.consumers.groups().iter().any(|group| group.name == GROUP_DEFAULT) {
+            metrics::gauge!("apolo_consumer_group_consumers", "group" => GROUP_DEFAULT)
+                .set(f64::NAN);
+        }
     }
 
-    pub(super) fn view(&self) -> api::ConsumersView {
-        api::ConsumersView { url: self.url(), groups: self.consumers.groups() }
+    /// The groups, without the group `bot` while the gateway serves it.
+    pub(super) fn view(&self, is_served: bool) -> api::ConsumersView {
+        let mut groups = self.consumers.groups();
+        groups.retain(|group| !is_served || group.name != GROUP_DEFAULT);
+        api::ConsumersView { url: self.url(), groups }
     }
 }

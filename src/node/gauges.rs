@@ -4,10 +4,16 @@ use std::{collections::BTreeMap, time::Duration};
 
 use metrics::gauge;
 
-use crate::api::{NodeRow, RaftRole, ShardPhase, ShardRow, StatusView, readiness};
+use crate::api::{
+    BotShardStatus, GatewayView, NodeRow, RaftRole, ShardPhase, ShardRow, StatusView, WaitReason,
+    readiness,
+};
 use crate::model::{NodeId, ShardStatus, UnixMillis};
 use crate::state::State;
 use crate::transport::PathQuality;
+
+/// The most bot shards with series of their own. Each has six on every node.
+const BOT_SHARDS_LABELLED_MAX: usize = 64;
 
 /// Values that are not part of the view.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +92,42 @@ pub(super) fn publish_paths(state: &State, me: NodeId, paths: &BTreeMap<NodeId, 
             .set(number(|path| path.sent as f64));
         gauge!("apolo_transport_lost_packets", "peer" => peer())
             .set(number(|path| path.lost as f64));
+    }
+}
+
+/// Publishes the bot shards, with this node's part of their backlogs. The labels change with the bot's processes, so
+/// these gauges must not outlast the scrape.
+pub(super) fn publish_gateway(mut gateway: GatewayView) {
+    for status in BotShardStatus::ALL {
+        let count = gateway.bot_shards.iter().filter(|row| row.status == status).count();
+        gauge!("apolo_bot_shards", "status" => status.as_str()).set(count as f64);
+    }
+    for reason in WaitReason::ALL {
+        let count = gateway.waiting.iter().filter(|waiter| waiter.reason == reason).count();
+        gauge!("apolo_bot_processes_waiting", "reason" => reason.as_str()).set(count as f64);
+    }
+    gauge!("apolo_backlog_bypassed").set(is(!gateway.bypassed_by.is_empty()));
+    gauge!("apolo_backlog_events").set(gateway.backlog.events as f64);
+    gauge!("apolo_backlog_bytes").set(gateway.backlog.bytes as f64);
+    gauge!("apolo_backlog_oldest_seconds").set(gateway.backlog.oldest_ms.map_or(0.0, seconds));
+    gateway.abridge(BOT_SHARDS_LABELLED_MAX);
+    for row in gateway.bot_shards {
+        let (label, backlog) = ([("bot_shard", row.bot_shard.to_string())], row.backlog);
+        gauge!("apolo_bot_shard_connected", &label).set(is(row.status.is_connected()));
+        gauge!("apolo_bot_shard_backlog_events", &label).set(backlog.events as f64);
+        gauge!("apolo_bot_shard_backlog_bytes", &label).set(backlog.bytes as f64);
+        gauge!("apolo_bot_shard_backlog_oldest_seconds", &label)
+            .set(backlog.oldest_ms.map_or(0.0, seconds));
+        gauge!("apolo_bot_shard_dropped_events", &label).set(backlog.dropped as f64);
+        if let Some(process) = row.process {
+            let labels = [
+                ("bot_shard", row.bot_shard.to_string()),
+                ("address", process.address),
+                ("library", process.library),
+                ("entry_node", process.node),
+            ];
+            gauge!("apolo_bot_shard_info", &labels).set(1.0);
+        }
     }
 }
 

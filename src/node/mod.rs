@@ -16,6 +16,7 @@
 
 mod assemble;
 mod backup;
+mod bot_shards;
 mod budget;
 mod changes;
 mod clocks;

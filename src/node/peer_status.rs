@@ -9,7 +9,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Mutex, watch},
@@ -18,10 +18,13 @@ use tokio::{
 };
 use tracing::info;
 
-use super::groups::OwnGroups;
+use super::{
+    bot_shards::{NodeBacklogs, OwnGateway},
+    groups::OwnGroups,
+};
 use crate::agent::ShardRegistry;
 use crate::api::ShardRow;
-use crate::model::{LogIndex, NodeId, ShardId};
+use crate::model::{LogIndex, NodeId, ShardId, ShardTotal};
 use crate::placement::NodeGroups;
 use crate::state::{NodePresence, State};
 use crate::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
@@ -53,6 +56,8 @@ enum StatusRequest {
     Respawn(Vec<ShardId>),
     /// Asks for the node's consumer groups. Older nodes refuse this.
     Groups,
+    /// Asks for the node's part of the backlogs of this many bot shards. Older nodes refuse this.
+    Backlogs(ShardTotal),
 }
 
 /// The answer to a request.
@@ -61,6 +66,7 @@ enum StatusAnswer {
     How(Box<StatusPage>),
     Respawned(u32),
     Groups(NodeGroups),
+    Backlogs(NodeBacklogs),
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -83,6 +89,8 @@ pub(super) struct PeerReport {
     at: Instant,
     /// The shards that run on the node.
     pub(super) rows: BTreeMap<ShardId, ShardRow>,
+    /// The number of bot shards that the node was asked about, and its answer.
+    pub(super) backlogs: Option<(ShardTotal, NodeBacklogs)>,
 }
 
 /// The answers of the other nodes.
@@ -123,9 +131,13 @@ impl PeerStatus {
             return Arc::clone(answers);
         }
         let others = self.others(&states.borrow());
+        let total = states.borrow().claims().total();
         let asked = others.iter().copied().map(async |node| {
-            let said = timeout(ANSWER_WITHIN, self.how(node)).await;
-            Some((node, said.ok()??))
+            let how = timeout(ANSWER_WITHIN, self.how(node));
+            let (said, backlogs) = join(how, self.backlogs(node, total)).await;
+            // Half an answer would make the sum of the backlogs jump.
+            let is_whole = backlogs.is_some() || total.is_none();
+            is_whole.then_some((node, PeerReport { backlogs, ..said.ok()?? }))
         });
         let mut answers: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
         for (node, said) in remembered.iter().flat_map(|(_, before)| before.nodes.iter()) {
@@ -164,6 +176,7 @@ impl PeerStatus {
                 round_trip,
                 at: sent,
                 rows: BTreeMap::new(),
+                backlogs: None,
             });
             known.rows.extend(rows.into_iter().map(|row| (row.shard, row)));
             match next {
@@ -171,6 +184,20 @@ impl PeerStatus {
                 Some(next) if next > from => from = next,
                 _ => return said,
             }
+        }
+    }
+
+    /// Asks `node` for its part of the backlogs, if the bot uses the cluster's gateway. Every node then knows this
+    /// request, because it can read the claims.
+    async fn backlogs(
+        &self,
+        node: NodeId,
+        total: Option<ShardTotal>,
+    ) -> Option<(ShardTotal, NodeBacklogs)> {
+        let total = total?;
+        match self.request(node, &StatusRequest::Backlogs(total), ANSWER_WITHIN).await? {
+            StatusAnswer::Backlogs(backlogs) => Some((total, backlogs)),
+            _ => None,
         }
     }
 
@@ -207,11 +234,13 @@ pub(super) fn serve(
     transport: &Transport,
     registry: ShardRegistry,
     groups: OwnGroups,
+    gateway: OwnGateway,
     look: impl Fn() -> OwnStatus + Send + Sync + 'static,
 ) {
     let answer = move |ask| match ask {
         StatusRequest::How { from } => StatusAnswer::How(Box::new(page(look(), from))),
         StatusRequest::Groups => StatusAnswer::Groups(groups.now()),
+        StatusRequest::Backlogs(total) => StatusAnswer::Backlogs(gateway.backlogs(total)),
         StatusRequest::Respawn(shards) => {
             let count = shards.iter().filter(|shard| registry.respawn(**shard)).count();
             info!(shards = count, "restarting shards, as another node requested");
@@ -297,6 +326,24 @@ mod tests {
         let bytes = serde_json::to_vec(&answer).unwrap();
 
         assert!(bytes.len() < Protocol::Neighbour.frame_max(), "{}", bytes.len());
+    }
+
+    #[test]
+    fn the_backlogs_of_all_bot_shards_fit_into_a_frame() {
+        let most = u64::MAX;
+        let part = crate::api::BacklogView {
+            events: most,
+            bytes: most,
+            oldest_ms: Some(most),
+            dropped: most,
+        };
+        let parts = (0..crate::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
+        let answer = StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts });
+
+        let bytes = serde_json::to_vec(&answer).unwrap();
+
+        assert!(bytes.len() < Protocol::Neighbour.frame_max(), "{}", bytes.len());
+        assert_eq!(serde_json::from_slice::<StatusAnswer>(&bytes).unwrap(), answer);
     }
 
     /// New versions may add fields. So this checks that old messages can still be read, and not that new ones look the

@@ -52,6 +52,16 @@ pub(super) fn add(
         };
         row.said = Some(said);
     }
+    if let Some(gateway) = &mut view.gateway {
+        for (id, node) in state.nodes() {
+            let said = answers.nodes.get(id).and_then(|said| said.backlogs.as_ref());
+            if let Some((_, part)) =
+                said.filter(|(total, _)| Some(*total) == state.claims().total())
+            {
+                part.add_to(gateway, state.claims(), &node.name);
+            }
+        }
+    }
     for row in &mut view.shards {
         let owner = state.shards().get(&row.shard).and_then(|shard| shard.assignment());
         let said = owner.and_then(|held| answers.nodes.get(&held.node)?.rows.get(&row.shard));

@@ -6,16 +6,25 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::model::UnixMillis;
+use crate::lease::Timing;
+use crate::model::{Profile, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::state::State;
 use crate::timeline::{Fact, FactKind, Narrator, Timeline};
 
 /// Records events until `stop`.
-pub(super) async fn tell(raft: RaftHandle, timeline: Timeline, stop: CancellationToken) {
+pub(super) async fn tell(
+    raft: RaftHandle,
+    timeline: Timeline,
+    profile: Profile,
+    stop: CancellationToken,
+) {
     let mut states = raft.cluster_states();
     let first = Arc::clone(&states.borrow_and_update());
-    let mut narrator = Narrator::new(first);
+    // A follower keeps its vote for one election timeout, and then waits for about another.
+    let timing = Timing::of(profile);
+    let mut narrator =
+        Narrator::new(first).with_silences(timing.ttl + timing.margin, 2 * timing.election);
     loop {
         let changed = stop.run_until_cancelled(states.changed()).await;
         if !matches!(changed, Some(Ok(()))) {

@@ -7,7 +7,9 @@ use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    backup, changes,
+    backup,
+    bot_shards::OwnGateway,
+    changes,
     clocks::NodeClocks,
     consumers::ShownPort,
     gauges::{self, ExtraGauges},
@@ -59,6 +61,7 @@ pub(super) struct NodeView {
     /// The soft target for the number of shards on a node.
     pub(super) shards_per_pod: Option<u32>,
     pub(super) bot_port: Option<ShownPort>,
+    pub(super) gateway: OwnGateway,
 }
 
 impl fmt::Debug for NodeView {
@@ -105,6 +108,8 @@ impl NodeView {
     }
 
     fn view_of(&self, state: &State) -> StatusView {
+        let gateway = self.gateway.view(state, &self.name);
+        let is_served = gateway.as_ref().is_some_and(|it| it.serving);
         StatusView {
             node: api::NodeStatus {
                 id: self.me.to_string(),
@@ -128,7 +133,8 @@ impl NodeView {
             identifies: state.ledger().limits(),
             target: self.shards_per_pod.map(|soft_target| target::target(state, soft_target)),
             kept: KvUsage { bytes: state.kv().bytes(), limit: TOTAL_BYTES_MAX },
-            consumers: self.bot_port.as_ref().map(ShownPort::view),
+            consumers: self.bot_port.as_ref().map(|port| port.view(is_served)),
+            gateway,
             jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
             shards: self.rows(state),
             ..self.core.pulse()
@@ -180,14 +186,20 @@ impl Source for NodeView {
             certificate_until: self.credentials.validity().1,
             now: UnixMillis::now(),
         };
-        gauges::publish(&self.view(), more);
+        let view = self.view();
+        gauges::publish(&view, more);
         let state = self.state();
         gauges::publish_paths(&state, self.me, &self.peer_status.paths());
         self.jobs.publish(&state);
         if let Some(port) = &self.bot_port {
-            port.publish();
+            port.publish(view.gateway.as_ref().is_some_and(|it| it.serving));
         }
-        self.metrics.as_ref().map(Metrics::render).unwrap_or_default()
+        let Some(metrics) = &self.metrics else { return String::new() };
+        let mut text = metrics.render();
+        if let Some(gateway) = view.gateway.filter(|it| it.total.is_some()) {
+            text.push_str(&Metrics::render_once(|| gauges::publish_gateway(gateway)));
+        }
+        text
     }
 
     fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {

@@ -115,6 +115,8 @@ pub struct Fact {
     pub shards: Vec<ShardId>,
     /// How long it took, for kinds that have a duration.
     pub took: Option<Duration>,
+    /// For a failover: the time from the node's last sign of life until it was declared lost, where `took` begins.
+    pub(super) silence: Duration,
     /// Additional text for the sentence.
     pub(super) more: String,
 }
@@ -136,7 +138,8 @@ pub struct TimelineEntry {
     pub from: Option<String>,
     /// The shards, in order.
     pub shards: Vec<ShardId>,
-    /// How long it took, in milliseconds, for kinds that have a duration.
+    /// How long it took, in milliseconds, for kinds that have a duration. A failover counts from the node's last sign of
+    /// life.
     pub took_ms: Option<u64>,
     /// The fact as a sentence.
     pub text: String,
@@ -144,7 +147,15 @@ pub struct TimelineEntry {
 
 impl Fact {
     pub(super) const fn new(kind: FactKind) -> Self {
-        Self { kind, node: None, from: None, shards: Vec::new(), took: None, more: String::new() }
+        Self {
+            kind,
+            node: None,
+            from: None,
+            shards: Vec::new(),
+            took: None,
+            silence: Duration::ZERO,
+            more: String::new(),
+        }
     }
 
     pub(super) fn at(kind: FactKind, node: impl Into<String>) -> Self {
@@ -158,7 +169,7 @@ impl Fact {
         let from = self.from.as_deref().unwrap_or("no node");
         let shards = named(&self.shards);
         let (are, run) = if self.shards.len() == 1 { ("is", "runs") } else { ("are", "run") };
-        let took = self.took.unwrap_or_default().as_secs_f64();
+        let took = (self.took.unwrap_or_default() + self.silence).as_secs_f64();
         match self.kind {
             FactKind::NodeJoined => format!("{node} joined the cluster"),
             FactKind::NodeLeft => format!("{node} left the cluster"),
@@ -180,7 +191,7 @@ impl Fact {
             FactKind::ShardMoved => format!("{node} took over {shards} from {from}"),
             FactKind::Failover => {
                 format!(
-                    "{shards} of lost {node} {run} again, {took:.1} s after it was declared lost"
+                    "{shards} of lost {node} {run} again, {took:.1} s after its last sign of life"
                 )
             }
             FactKind::Handoff => {
@@ -192,8 +203,9 @@ impl Fact {
 
     pub(super) fn entry(self, id: u64, at_ms: UnixMillis) -> TimelineEntry {
         let text = self.text();
-        let Self { kind, node, from, shards, took, .. } = self;
-        let took_ms = took.map(|took| u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
+        let Self { kind, node, from, shards, took, silence, .. } = self;
+        let took_ms =
+            took.map(|took| u64::try_from((took + silence).as_millis()).unwrap_or(u64::MAX));
         TimelineEntry { id, at_ms, kind, node, from, shards, took_ms, text }
     }
 }

@@ -1,6 +1,6 @@
 //! Follows the replicated state, and turns its changes into facts.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
@@ -10,7 +10,7 @@ use super::{
     spans::OpenSpans,
 };
 use crate::model::{NodeId, ShardId};
-use crate::state::{NodePresence, State};
+use crate::state::{Drain, NodePresence, State};
 
 /// Turns changes of the state into facts. If it misses some states in between, it reports the result of their changes.
 #[derive(Debug)]
@@ -19,21 +19,50 @@ pub struct Narrator {
     /// Shards without an owner, and their last owners.
     orphans: BTreeMap<ShardId, NodeId>,
     spans: OpenSpans,
+    /// How long a follower has been silent when it is declared lost.
+    lost_after: Duration,
+    /// How long a leader has been silent when another one is elected.
+    replaced_after: Duration,
+    /// The leader before the current one, and when it was replaced.
+    former_leader: Option<(NodeId, Instant)>,
 }
 
 impl Narrator {
     /// Begins with `state`, and reports only later changes.
     #[must_use]
     pub fn new(state: Arc<State>) -> Self {
-        Self { before: state, orphans: BTreeMap::new(), spans: OpenSpans::default() }
+        Self {
+            before: state,
+            orphans: BTreeMap::new(),
+            spans: OpenSpans::default(),
+            lost_after: Duration::ZERO,
+            replaced_after: Duration::ZERO,
+            former_leader: None,
+        }
+    }
+
+    /// Sets how long a follower is silent before it is declared lost, and a leader before it is replaced. Only the
+    /// leader hears every node, so the others derive a node's last sign of life from these times.
+    pub(crate) const fn with_silences(
+        mut self,
+        lost_after: Duration,
+        replaced_after: Duration,
+    ) -> Self {
+        (self.lost_after, self.replaced_after) = (lost_after, replaced_after);
+        self
     }
 
     /// Returns what has changed since the last call. `now` is used to measure durations.
     pub fn observe(&mut self, state: &Arc<State>, now: Instant) -> Vec<Fact> {
         let before = std::mem::replace(&mut self.before, Arc::clone(state));
         let mut facts = diff::of_the_cluster(&before, state);
+        let leader = |state: &State| state.lead().map(|lead| lead.node);
+        if let Some(former) = leader(&before).filter(|node| Some(*node) != leader(state)) {
+            self.former_leader = Some((former, now));
+        }
         for id in newly_lost(&before, state) {
-            self.spans.lose(&before, id, now);
+            let silence = self.silence(&before, id, now);
+            self.spans.lose(&before, id, silence, now);
         }
         let moves = self.join(diff::moves(&before, state));
         for step in &moves {
@@ -43,6 +72,20 @@ impl Narrator {
         facts.extend(diff::conditions(&before, state));
         facts.extend(self.spans.finish(state, now));
         facts
+    }
+
+    /// How long a node has been silent that is declared lost now.
+    fn silence(&self, before: &State, node: NodeId, now: Instant) -> Duration {
+        // A node that stops says so itself.
+        if before.nodes().get(&node).is_some_and(|it| matches!(it.drain, Drain::Stopping { .. })) {
+            return Duration::ZERO;
+        }
+        let replaced = self.former_leader.filter(|(former, _)| *former == node);
+        // A former leader that has outlasted a lease has been a follower since.
+        let since = replaced
+            .map(|(_, at)| now.saturating_duration_since(at))
+            .filter(|since| *since < self.lost_after);
+        since.map_or(self.lost_after, |since| since + self.replaced_after)
     }
 
     /// Combines the two moves of a shard that had no owner for a while: from its last owner to the new one.

@@ -1,6 +1,9 @@
 //! Measures failovers and handoffs: the time from the first step until all affected shards are ready again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -21,6 +24,8 @@ pub(super) enum SpanKind {
 #[derive(Debug)]
 struct OpenSpan {
     began: Instant,
+    /// How long the old owner had been silent by then.
+    silence: Duration,
     /// The name of the old owner. It is stored here, because the state no longer has it after the node was removed.
     from: String,
     shards: BTreeSet<ShardId>,
@@ -33,12 +38,13 @@ pub(super) struct OpenSpans(BTreeMap<SpanKind, OpenSpan>);
 
 impl OpenSpans {
     /// Begins the failover of a lost node's shards.
-    pub(super) fn lose(&mut self, before: &State, from: NodeId, now: Instant) {
+    pub(super) fn lose(&mut self, before: &State, from: NodeId, silence: Duration, now: Instant) {
         let shards: BTreeSet<_> = before.owned_by(from).map(|(shard, _)| shard).collect();
         // Handoffs to the lost node can't succeed. Their shards are now part of the failover.
         self.0.retain(|what, _| !matches!(what, SpanKind::Handoff { to, .. } if *to == from));
         if !shards.is_empty() {
-            self.add(SpanKind::Failover { from }, name(before, from), shards, now);
+            self.add(SpanKind::Failover { from }, name(before, from), shards, now).silence =
+                silence;
         }
     }
 
@@ -61,15 +67,23 @@ impl OpenSpans {
         }
     }
 
-    fn add(&mut self, what: SpanKind, from: String, shards: BTreeSet<ShardId>, now: Instant) {
+    fn add(
+        &mut self,
+        what: SpanKind,
+        from: String,
+        shards: BTreeSet<ShardId>,
+        now: Instant,
+    ) -> &mut OpenSpan {
         let span = self.0.entry(what).or_insert_with(|| OpenSpan {
             began: now,
+            silence: Duration::ZERO,
             from,
             shards: BTreeSet::new(),
             waiting: BTreeSet::new(),
         });
         span.waiting.extend(&shards);
         span.shards.extend(shards);
+        span
     }
 
     /// Ends everything that is complete in this state, and returns it as facts.
@@ -108,6 +122,7 @@ fn done(state: &State, what: SpanKind, span: &OpenSpan, now: Instant) -> Fact {
     Fact {
         shards: span.shards.iter().copied().collect(),
         took: Some(now.saturating_duration_since(span.began)),
+        silence: span.silence,
         ..fact
     }
 }

@@ -105,9 +105,25 @@ fn a_failover_is_told_in_four_lines_with_its_duration() {
         story.told(),
         [
             "shard 0 is ready on apolo-1",
-            "2 shards (0, 1) of lost apolo-0 run again, 1.3 s after it was declared lost",
+            "2 shards (0, 1) of lost apolo-0 run again, 1.3 s after its last sign of life",
         ]
     );
+}
+
+#[test]
+fn a_failover_counts_from_the_last_sign_of_life() {
+    let mut story = Story::begun(1);
+    let narrator = Narrator::new(Arc::new(story.state.clone()));
+    story.narrator = narrator.with_silences(Duration::from_millis(2_100), Duration::from_secs(1));
+    let moves = vec![story.step(0, TWO)];
+    story.lose(ONE, moves);
+    story.told();
+
+    story.pass(Duration::from_millis(300));
+    story.become_ready(&[ShardId(0)]);
+
+    let told = story.told();
+    assert_eq!(told[1], "shard 0 of lost apolo-0 runs again, 2.4 s after its last sign of life");
 }
 
 #[test]
@@ -126,7 +142,7 @@ fn a_shard_without_a_new_owner_keeps_a_failover_open() {
     let told = story.told();
     assert_eq!(
         told[1],
-        "2 shards (0, 1) of lost apolo-0 run again, 60.0 s after it was declared lost"
+        "2 shards (0, 1) of lost apolo-0 run again, 60.0 s after its last sign of life"
     );
 }
 

@@ -117,6 +117,24 @@ export class Mock {
     this.changes = [];
   }
 
+  // A bot on the cluster's gateway, with a process for each bot shard and one spare.
+  serveBot(total = 4) {
+    const process = (n) => ({ address: `10.42.0.${17 + n}`, library: 'discord.js', node: this.nodes[n % this.nodes.length].name });
+    const backlog = () => ({ events: 0, bytes: 0, oldestMs: null, dropped: 0 });
+    this.view.consumers.groups.shift();
+    this.view.gateway = { url: 'http://127.0.0.1:7420/api', total, connected: total, serving: true, bypassedBy: [], backlog: backlog(),
+      botShards: Array.from({ length: Math.min(total, 64) }, (_, n) => ({ botShard: n, status: 'connected', process: process(n), backlog: backlog() })),
+      waitingCount: 1, waiting: [{ botShard: 0, total, process: process(70), reason: 'spare' }] };
+  }
+
+  // A bot shard has been without its process for a while.
+  endProcess(n) {
+    const { gateway } = this.view;
+    gateway.backlog = { events: 2_310, bytes: 3_400_000, oldestMs: 41_000, dropped: 12 };
+    gateway.connected -= 1;
+    Object.assign(gateway.botShards[n], { status: 'missing', process: null, backlog: gateway.backlog });
+  }
+
   sendAll(response) {
     send(response, 'status', this.seen());
     send(response, 'ready', this.ready);

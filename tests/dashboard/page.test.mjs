@@ -286,6 +286,30 @@ test('jobs are shown, and can be changed with the API token', { skip }, async ()
   assert.deepEqual(changes, [{ pause: { queue: 'mail' } }, { retry: { jobs: [1_712] } }]);
 });
 
+test('a bot shard without a process is shown, and the cluster is not healthy', { skip }, async () => {
+  await open({}, { before: (node) => node.serveBot(4_096) });
+  await settled('#verdict-title', 'Healthy');
+  await settled('#bot-shards tbody tr', '10.42.0.17discord.jsapolo-0');
+  await settled('#waiters', 'spare: takes over');
+
+  mock.endProcess(1);
+
+  await settled('#verdict-title', 'Degraded');
+  assert.equal(await textOf('#reasons'), '1 of 4,096 bot shards has no connected process.');
+  assert.match(await textOf('#bot-shards tbody tr:nth-child(2)'), /^1missing.*2,310.*12$/);
+  assert.match(await textOf('#gateway-sum'), /The table has 64 of them/);
+  assert.deepEqual(complaints, []);
+});
+
+test('nodes are sorted by name', { skip }, async () => {
+  await open({ names: (n) => ['apolo-10', 'apolo-2', 'apolo-1'][n] });
+  await settled('#verdict-title', 'Healthy');
+
+  const sorted = ['apolo-1', 'apolo-2', 'apolo-10'];
+  assert.deepEqual(await page.$$eval('#nodes .name', (all) => all.map((it) => it.textContent)), sorted);
+  assert.deepEqual(await page.$$eval('.group', (all) => all.map((it) => it.getAttribute('aria-label'))), sorted);
+});
+
 test('without queues, nothing is said of jobs', { skip }, async () => {
   await open();
   await settled('#verdict-title', 'Healthy');

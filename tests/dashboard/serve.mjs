@@ -7,6 +7,7 @@ import { Mock } from './mock.mjs';
 const [nodes = 3, shards = 48 * nodes] = process.argv.slice(2).map(Number);
 const mock = new Mock({ nodes, shards });
 mock.work();
+mock.serveBot();
 console.log(await mock.listen(3_100));
 
 for (let round = 1; ; round += 1) {

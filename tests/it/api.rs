@@ -114,6 +114,7 @@ impl Source for Fake {
             target: None,
             kept: KvUsage::default(),
             consumers: None,
+            gateway: None,
             jobs: None,
             shards: vec![connected, halted],
         }

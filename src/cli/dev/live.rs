@@ -20,7 +20,7 @@ const DRAW_EVERY: Duration = Duration::from_millis(500);
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
 /// The lines that are not rows of the table: its heading, the summary, the prompt, and what was printed before.
-const OTHER_LINES: usize = 9;
+const OTHER_LINES: usize = 13;
 
 /// Shows the progress of the start and then the table, until `stop` or until the time limit.
 pub(super) async fn watch(

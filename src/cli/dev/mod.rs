@@ -3,6 +3,7 @@
 
 mod bot;
 mod cluster;
+mod gateway;
 mod live;
 mod picture;
 mod recorder;
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CommandFailure,
+    client::ApiClient,
     configure::configure,
     output::{say, thousands},
     run::consumers,
@@ -204,6 +206,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         Some(address) => Some(listen(Port::Discord, address, ports[2]).await?),
         None => None,
     };
+    find_gateway_port(&mut config).await?;
 
     let stop = CancellationToken::new();
     tokio::spawn(shutdown_requested(stop.clone()));
@@ -222,7 +225,16 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     introduce(&run, &config, log)?;
     let limit = arguments.run_for.map(|span| run.started + span);
     live::watch(&run, &screen, arguments.max_concurrency, &stop, limit).await;
-    finish(run).await
+    finish(run, config).await
+}
+
+/// Moves the gateway to a free port, if the user has not set its address and the usual port is in use.
+async fn find_gateway_port(config: &mut Config) -> Result<(), CommandFailure> {
+    if let Some(address) = gateway::wanted(config).filter(|_| !gateway::is_given(config)) {
+        let free = listen(Port::Gateway, address, false).await?;
+        config.gateway_addr = Some(free.local_addr().map_err(NodeError::Socket)?);
+    }
+    Ok(())
 }
 
 /// The maximum number of nodes, so that a small machine can run them.
@@ -286,13 +298,16 @@ fn introduce(run: &DevRun, config: &Config, log: Option<PathBuf>) -> Result<(), 
     let http = reached(run.node.http_addr());
     say(format_args!("dashboard  http://{http}/ (also /health /ready /metrics /api/v1/shards)"))?;
     say(format_args!("simulator  {}", run.simulator.api_url()))?;
+    if let Some(address) = run.node.gateway_addr() {
+        gateway::introduce(address)?;
+    }
     if let Some(address) = run.node.bot_addr() {
         say(format_args!("bots       ws://{}{PATH} ({})", reached(address), bot_token(config)))?;
     }
     if let Some(address) = run.node.discord_addr() {
         let address = reached(address);
         say(format_args!(
-            "discord    http://{address}/api (for a bot in any library, with DISCORD_TOKEN={TOKEN})"
+            "discord    http://{address}/api (the older port, which serves the guilds of one node)"
         ))?;
     }
     say(format_args!("data       {}", config.data_dir.display()))?;
@@ -311,13 +326,16 @@ fn bot_token(config: &Config) -> String {
 }
 
 /// Stops the events, waits for the last ones, stops the node, and prints the summary.
-async fn finish(run: DevRun) -> Result<(), CommandFailure> {
+async fn finish(run: DevRun, mut config: Config) -> Result<(), CommandFailure> {
     let ran = run.started.elapsed();
     run.simulator.set_event_rate(0.0);
     let settled = Instant::now() + SETTLE_WITHIN;
     while Instant::now() < settled && judge(&run.simulator.truth(), &run.bot.counts()).missing > 0 {
         sleep(SETTLE_EVERY).await;
     }
+    config.endpoint = format!("http://{}", reached(run.node.http_addr())).parse().ok();
+    let view = ApiClient::new(&config)?.view().await.ok();
+    let backlog = view.and_then(|view| view.gateway).unwrap_or_default().backlog;
     let draining = Instant::now();
     run.node.shutdown().await;
     let drained = draining.elapsed();
@@ -327,7 +345,7 @@ async fn finish(run: DevRun) -> Result<(), CommandFailure> {
     run.simulator.stop().await;
     summarise(&truth, &counts, &verdict, ran, drained)?;
     if verdict.is_good() {
-        return say("nothing was lost");
+        return say(gateway::conclusion(backlog));
     }
     Err(CommandFailure::failed(complaint(&verdict)))
 }

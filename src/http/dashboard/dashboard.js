@@ -1,6 +1,7 @@
 // The page's entry point: it reads two event streams and draws everything from them.
 
 import { Details } from './details.js';
+import { Gateway } from './gateway.js';
 import { verdict } from './health.js';
 import { Jobs } from './jobs.js';
 import { ShardMap } from './map.js';
@@ -23,6 +24,7 @@ let asked = false;
 
 const shards = new Shards();
 const nodes = new Nodes();
+const gateway = new Gateway();
 const jobs = new Jobs();
 const timeline = new Timeline();
 const map = new ShardMap(shards, (id) => details.show(id));
@@ -37,6 +39,7 @@ const main = new Stream('/api/v1/status/stream', {
   status: (view) => {
     // Another process answers now, and its events have ids of their own.
     const other = status && (status.node.id !== view.node.id || view.node.uptimeMs < status.node.uptimeMs);
+    view.nodes?.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
     status = view;
     // Rows of shards come together with the status. If none came, no shard has received an event, and the rates must
     // fall.
@@ -72,6 +75,7 @@ function render() {
   if (!status) return;
   renderFigures();
   nodes.render(status);
+  gateway.render(status);
   jobs.render(status);
   map.render(status.nodes ?? []);
   renderEmptyMap();
@@ -164,7 +168,7 @@ function renderFigures() {
 
   const failover = timeline.last('failover');
   write(at('failover'), failover ? milliseconds(failover.tookMs ?? NaN) : 'none');
-  write(at('failover-under'), failover ? `${failover.node ?? ''} at ${moment(failover.atMs)}, from when it was declared lost` : 'since this node started');
+  write(at('failover-under'), failover ? `${failover.node ?? ''} at ${moment(failover.atMs)}, from its last sign of life` : 'since this node started');
 }
 
 // Draws the rates of the last two minutes. At first, when there are fewer values, they are spread over the width.

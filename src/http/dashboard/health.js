@@ -1,5 +1,6 @@
 // Judges the state of the cluster, and gives the reasons in sentences. Pure.
 
+import { troubles } from './gateway.js';
 import { silent } from './nodes.js';
 import { STATES } from './states.js';
 import { number, plural } from './words.js';
@@ -41,6 +42,8 @@ export function verdict(status, ready, counts) {
   if (status.draining && !(status.nodes ?? []).some((it) => it.drains && it.name === name)) {
     notes.push(`${name} is handing off its shards, and will stop.`);
   }
+
+  for (const text of troubles(status.gateway)) add('degraded', text);
 
   const health = status.health;
   if (!health) add('degraded', 'The number of shards is not known yet.');

@@ -122,7 +122,7 @@ export class ShardMap {
     return owners;
   }
 
-  // Puts every cell under its owner. Known nodes come first, in the cluster's order, then other owners, and then the
+  // Puts every cell under its owner. Known nodes come first, by name, then other owners, and then the
   // shards without an owner.
   regroup(names) {
     const focused = document.activeElement?.closest?.('.cell');

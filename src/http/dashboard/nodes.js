@@ -110,7 +110,7 @@ export class Nodes {
   }
 }
 
-function badge(cell, word, kind) {
+export function badge(cell, word, kind) {
   if (cell.dataset.of === word) return;
   cell.dataset.of = word;
   cell.replaceChildren(element('span', { class: `badge ${kind}` }, word));

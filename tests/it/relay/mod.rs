@@ -7,6 +7,7 @@ mod moves;
 pub(crate) mod nodes;
 mod process;
 mod sessions;
+mod status;
 mod voice;
 
 use std::{

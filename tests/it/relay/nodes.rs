@@ -119,14 +119,7 @@ impl Nodes {
                 ("DISCORD_TOKEN", TOKEN),
                 ("APOLO_API_TOKEN", "test"),
             ])
-            .args([
-                "join",
-                "--bot-addr=none",
-                "--name",
-                &name(nth),
-                "--expect",
-                &self.addresses.len().to_string(),
-            ])
+            .args(["join", "--name", &name(nth), "--expect", &self.addresses.len().to_string()])
             .args(
                 [("gateway", gateway), ("discord", per_node), ("http", http), ("quic", quic)]
                     .map(|(key, address)| format!("--{key}-addr={address}")),
@@ -135,6 +128,7 @@ impl Nodes {
             .arg(directory.join("ca"))
             .arg("--data-dir")
             .arg(directory.join(name(nth)))
+            .env("APOLO_BOT_ADDR", "none")
             .args(&self.settings)
             .args(self.addresses.iter().map(|it| it.quic.to_string()))
             .stdout(Stdio::null())

@@ -77,7 +77,11 @@ impl Process {
     }
 
     /// Cuts the connection, and resumes the session with a new one. Keeps all that the process has got.
-    pub(super) async fn resume(mut self, address: SocketAddr) -> Self {
+    pub(super) async fn resume(self, address: SocketAddr) -> Self {
+        self.resume_with(address, TOKEN).await
+    }
+
+    pub(super) async fn resume_with(mut self, address: SocketAddr, token: &str) -> Self {
         self.kill().await;
         let got = {
             let Got { sequence, session, named, guilds, messages, counts, order, .. } =
@@ -95,7 +99,7 @@ impl Process {
                 closed: None,
             }
         };
-        let resume = json!({ "token": TOKEN, "session_id": got.session, "seq": got.sequence });
+        let resume = json!({ "token": token, "session_id": got.session, "seq": got.sequence });
         let answers = got.count("RESUMED") + got.count("op 9");
         let process = Self::connect(address, got).await;
         process.say(&json!({ "op": 6, "d": resume }));

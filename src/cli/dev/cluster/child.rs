@@ -42,6 +42,8 @@ pub(super) struct Child {
     pub(super) addr: SocketAddr,
     /// The address that bots connect to.
     pub(super) bots: SocketAddr,
+    /// The address of its gateway, if it has one.
+    pub(super) gateway: Option<SocketAddr>,
     dir: PathBuf,
     words: Vec<String>,
     bot_token: Option<Token>,
@@ -65,7 +67,15 @@ impl Child {
             format!("--bot-addr={bots}"),
             format!("--data-dir={}", dir.join(DATA_DIR).display()),
         ]);
-        Self { name, addr, bots, dir, words, bot_token: None, process: None }
+        Self { name, addr, bots, gateway: None, dir, words, bot_token: None, process: None }
+    }
+
+    /// Sets the address of the node's gateway, or closes it.
+    pub(super) fn with_gateway(mut self, gateway: Option<SocketAddr>) -> Self {
+        let address = gateway.map_or_else(|| "none".to_owned(), |address| address.to_string());
+        self.words.push(format!("--gateway-addr={address}"));
+        self.gateway = gateway;
+        self
     }
 
     /// Sets the token that bots must use.

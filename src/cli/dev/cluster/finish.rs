@@ -12,7 +12,7 @@ use super::{
 };
 use crate::cli::{
     CommandFailure,
-    dev::{complaint, verdict::DeliveryVerdict},
+    dev::{complaint, gateway::conclusion, verdict::DeliveryVerdict},
     output::{say, thousands},
 };
 use crate::simulator::Truth;
@@ -36,6 +36,7 @@ pub(super) async fn finish(mut run: ClusterRun) -> Result<(), CommandFailure> {
         }
         sleep(LOOK_EVERY).await;
     };
+    let backlog = run.seen.borrow().backlog;
     let draining = Instant::now();
     let killed = drain(&mut run.children).await;
     let drained = draining.elapsed();
@@ -61,7 +62,7 @@ pub(super) async fn finish(mut run: ClusterRun) -> Result<(), CommandFailure> {
         say(format_args!("           {killed} did not drain in time and were killed"))?;
     }
     if verdict.is_good() {
-        return say("nothing was lost");
+        return say(conclusion(backlog));
     }
     Err(CommandFailure::failed(complaint(&verdict)))
 }

@@ -4,8 +4,10 @@
 //!
 //! - No node outlives it, even if it is killed.
 //! - Every wait has a time limit.
-//! - The exit status is 0 only if all events that the simulator has sent are covered by the cluster's last checkpoints.
+//! - The exit status is 0 only if all events that the simulator has sent are covered by the cluster's last checkpoints,
+//!   or wait for a bot that has gone.
 
+mod balancer;
 mod child;
 mod deaths;
 mod finish;
@@ -23,14 +25,15 @@ use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior, interval},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{Arguments, TOKEN, bot_token, logs, picture::DrawnLines};
+use super::{Arguments, TOKEN, bot_token, gateway, listen, logs, picture::DrawnLines};
 use crate::cli::{CommandFailure, ca, client::ApiClient, configure::configure, output::say};
 use crate::config::Config;
 use crate::consumer::PATH;
+use crate::http::Port;
 use crate::model::{Sequence, Token};
-use crate::node::identify_time;
+use crate::node::{NodeError, identify_time};
 use crate::simulator::Simulator;
 use crate::transport::CertificateAuthority;
 
@@ -53,7 +56,7 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 const START_WITHIN: Duration = Duration::from_secs(240);
 
 /// Settings that `apolo dev` uses itself, and does not pass on to the nodes.
-const OWN_SETTINGS: &[&str] = &["data-dir", "ca-dir"];
+const OWN_SETTINGS: &[&str] = &["data-dir", "ca-dir", "gateway-addr"];
 
 /// The state of a run.
 struct ClusterRun {
@@ -85,6 +88,8 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
         config.endpoint = format!("http://{}", child.addr).parse().ok();
         clients.push(ApiClient::new(&config)?);
     }
+    let (sender, seen) = watch::channel(PolledNodes::default());
+    let _balancer = open_gateway(&config, &children, seen.clone()).await?;
     say(format_args!("simulator  {}", simulator.api_url()))?;
     say(format_args!("data       {}", root.display()))?;
     if let Some(log) = log {
@@ -101,7 +106,6 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
     say(format_args!(
         "Kill a node and watch its shards resume. The node is restarted after {again} s."
     ))?;
-    let (sender, seen) = watch::channel(PolledNodes::default());
     tokio::spawn(poll(clients, sender));
     let run = ClusterRun {
         simulator,
@@ -117,6 +121,19 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
         result = live(run, arguments, &stop) => result,
         () = at_once.cancelled() => Err(CommandFailure::failed("a second signal stopped the run at once")),
     }
+}
+
+/// Opens the one address at which a bot reaches all nodes, and prints it. It is served until the handle is dropped.
+async fn open_gateway(
+    config: &Config,
+    children: &[Child],
+    seen: watch::Receiver<PolledNodes>,
+) -> Result<Option<AbortOnDropHandle<()>>, CommandFailure> {
+    let Some(address) = gateway::wanted(config) else { return Ok(None) };
+    let listener = listen(Port::Gateway, address, gateway::is_given(config)).await?;
+    gateway::introduce(listener.local_addr().map_err(NodeError::Socket)?)?;
+    let gateways = children.iter().filter_map(|child| child.gateway).collect();
+    Ok(Some(AbortOnDropHandle::new(tokio::spawn(balancer::balance(listener, gateways, seen)))))
 }
 
 async fn live(
@@ -149,8 +166,9 @@ fn plan(
             None => ca::create_anew(&authority)?,
         }
     }
-    let mut addresses = free_addresses(2 * arguments.nodes)
+    let mut addresses = free_addresses(3 * arguments.nodes)
         .map_err(|error| failed("can't find free ports on 127.0.0.1", error))?;
+    let gateways = addresses.split_off(2 * arguments.nodes);
     let bots = addresses.split_off(arguments.nodes);
     let mut words: Vec<String> = addresses.iter().map(ToString::to_string).collect();
     words.extend(arguments.flags.words(OWN_SETTINGS));
@@ -166,10 +184,11 @@ fn plan(
         }
     }
     let bot_token = config.bot_token.as_ref().map_or(TOKEN, Token::expose);
-    let child = |(nth, (addr, bots))| {
+    let child = |(nth, (addr, bots)): (usize, _)| {
         let name = format!("node-{}", nth + 1);
         let dir = root.join(&name);
-        Child::new(name, (addr, bots), dir, &words).with_bot_token(bot_token)
+        let gateway = gateway::wanted(config).map(|_| gateways[nth]);
+        Child::new(name, (addr, bots), dir, &words).with_gateway(gateway).with_bot_token(bot_token)
     };
     Ok(addresses.into_iter().zip(bots).enumerate().map(child).collect())
 }

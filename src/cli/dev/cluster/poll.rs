@@ -8,7 +8,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, timeout},
 };
 
-use crate::api::StatusView;
+use crate::api::{BacklogView, StatusView, gateway_readiness};
 use crate::cli::client::ApiClient;
 use crate::model::{SessionNumber, ShardId};
 
@@ -18,7 +18,11 @@ const ASK_EVERY: Duration = Duration::from_millis(400);
 /// How long a node may take to answer. A local node needs milliseconds, and one that hangs must not delay the table.
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
 
-/// The highest committed checkpoint that any node has reported for each session.
+/// A bot that has left an event unread for this long counts as away. It may be stopped in a debugger.
+const BOT_HANGS_AFTER: Duration = Duration::from_secs(10);
+
+/// The highest committed checkpoint that any node has reported for each session. While the bot is away, it is the
+/// last event that the owner has received.
 pub(super) type Checkpoints = BTreeMap<(ShardId, SessionNumber), u64>;
 
 /// What the nodes have reported.
@@ -30,6 +34,10 @@ pub(super) struct PolledNodes {
     /// What a node that is not yet a member waits for.
     pub(super) waiting: Option<String>,
     pub(super) checkpoints: Checkpoints,
+    /// The positions of the nodes that are ready for a bot's processes.
+    pub(super) ready: Vec<usize>,
+    /// The events that wait for a bot on the gateway, and the most dropped ones that were reported.
+    pub(super) backlog: BacklogView,
 }
 
 /// Asks the nodes until the receiver is dropped.
@@ -39,9 +47,18 @@ pub(super) async fn poll(clients: Vec<ApiClient>, seen: watch::Sender<PolledNode
     while !seen.is_closed() {
         rounds.tick().await;
         let answers = join_all(clients.iter().map(|client| timeout(ANSWER_WITHIN, client.view())));
-        let views: Vec<StatusView> =
-            answers.await.into_iter().filter_map(|answer| answer.ok()?.ok()).collect();
+        let answers: Vec<_> = answers.await.into_iter().map(|answer| answer.ok()?.ok()).collect();
+        let is_ready =
+            |nth: &usize| answers[*nth].as_ref().is_some_and(|it| gateway_readiness(it).ready);
+        let ready: Vec<_> = (0..answers.len()).filter(is_ready).collect();
+        let views: Vec<StatusView> = answers.into_iter().flatten().collect();
         seen.send_modify(|now| {
+            now.ready = ready;
+            if let Some(gateway) = views.iter().find_map(|view| view.gateway.as_ref()) {
+                // A node that is killed forgets how many events it has dropped.
+                let dropped = now.backlog.dropped.max(gateway.backlog.dropped);
+                now.backlog = BacklogView { dropped, ..gateway.backlog };
+            }
             now.waiting = views.iter().find_map(|view| view.waiting.clone());
             note(&mut now.checkpoints, &views);
             now.view = merge(views);
@@ -50,10 +67,17 @@ pub(super) async fn poll(clients: Vec<ApiClient>, seen: watch::Sender<PolledNode
 }
 
 fn note(checkpoints: &mut Checkpoints, views: &[StatusView]) {
-    for row in views.iter().flat_map(|view| &view.shards) {
-        if let Some(session) = row.session {
+    for view in views {
+        // A checkpoint stays before the events that wait for a bot that has gone. These events are not lost.
+        let is_bot_away = view.gateway.as_ref().is_some_and(|gateway| {
+            let oldest = gateway.backlog.oldest_ms.map(Duration::from_millis);
+            gateway.unconnected() > 0 || oldest >= Some(BOT_HANGS_AFTER)
+        });
+        for row in &view.shards {
+            let Some(session) = row.session else { continue };
+            let safe = if is_bot_away && row.here { row.sequence } else { row.checkpoint };
             let highest = checkpoints.entry((row.shard, session)).or_default();
-            *highest = row.checkpoint.0.max(*highest);
+            *highest = safe.0.max(row.checkpoint.0).max(*highest);
         }
     }
 }

@@ -1,0 +1,247 @@
+//! The bot's processes on the cluster's gateway, as the API shows them.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// A bot shard whose oldest event has waited this long is behind. A failover or a deploy takes less.
+const BEHIND_FROM: Duration = Duration::from_secs(60);
+
+/// The cluster's gateway.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct GatewayView {
+    /// The URL that bots use at this node instead of Discord's API. `None` if the node has not opened the port.
+    pub url: Option<String>,
+    /// The number of bot shards. `None` unless the bot uses the gateway.
+    pub total: Option<u32>,
+    /// How many of them have a connected process.
+    pub connected: u32,
+    /// Whether the events of this node's shards go to the gateway.
+    pub serving: bool,
+    /// The nodes whose events go to another kind of process, although the gateway has processes.
+    pub bypassed_by: Vec<String>,
+    /// The sum of all backlogs.
+    pub backlog: BacklogView,
+    /// The bot shards, in order.
+    pub bot_shards: Vec<BotShardRow>,
+    /// The number of processes that wait for a bot shard.
+    pub waiting_count: usize,
+    /// These processes, in the order of their arrival.
+    pub waiting: Vec<WaitingProcess>,
+}
+
+/// The events that wait for the bot. In a survey, this is the sum over the nodes that have answered. Otherwise it is
+/// this node's part.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BacklogView {
+    /// The number of events that no process has handled yet.
+    pub events: u64,
+    /// Their size, as `--backlog-size` counts it.
+    pub bytes: u64,
+    /// How long the oldest of them has waited, in milliseconds.
+    pub oldest_ms: Option<u64>,
+    /// The number of events that the nodes have dropped since they started.
+    pub dropped: u64,
+}
+
+/// A bot shard.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BotShardRow {
+    /// Its number, counted from 0.
+    pub bot_shard: u32,
+    /// Whether it has a process.
+    pub status: BotShardStatus,
+    /// The process that has it.
+    pub process: Option<ProcessView>,
+    /// Its events that wait.
+    pub backlog: BacklogView,
+}
+
+/// Whether a bot shard has a process.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum BotShardStatus {
+    /// Its process is connected, and has its guilds.
+    Connected,
+    /// Its process is connected, and is receiving its guilds.
+    Loading,
+    /// Its process has lost the connection, and may still come back.
+    Disconnected,
+    /// It has no process.
+    #[default]
+    Missing,
+}
+
+/// A process of the bot. It has no session id, because that would let a reader resume the session.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ProcessView {
+    /// Its IP address. A loopback address is shown as `localhost@` and the name of the machine.
+    pub address: String,
+    /// The name of its library.
+    pub library: String,
+    /// The name of its entry node, which has its connection.
+    pub node: String,
+}
+
+/// A process that waits for a bot shard.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct WaitingProcess {
+    /// The bot shard that it has asked for.
+    pub bot_shard: u32,
+    /// The number of bot shards that it has asked for.
+    pub total: u32,
+    /// The process.
+    pub process: ProcessView,
+    /// Why it waits.
+    pub reason: WaitReason,
+}
+
+/// Why a process waits.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum WaitReason {
+    /// It takes over when the bot shard's process ends.
+    #[default]
+    Spare,
+    /// It was displaced, and takes over again if its successor ends.
+    Fallback,
+    /// It is about to take over.
+    Takeover,
+    /// It would take over, but takeovers are paused.
+    Paused,
+    /// It is about to continue its session.
+    Resume,
+    /// Its shards don't know their guilds yet.
+    Guilds,
+}
+
+impl GatewayView {
+    /// How many bot shards have no connected process.
+    #[must_use]
+    pub fn unconnected(&self) -> u32 {
+        self.total.unwrap_or_default().saturating_sub(self.connected)
+    }
+
+    /// Whether some events can't reach the bot now, or reach it late.
+    #[must_use]
+    pub fn is_degraded(&self) -> bool {
+        self.unconnected() > 0 || !self.bypassed_by.is_empty() || self.backlog.is_behind()
+    }
+
+    /// Keeps at most `rows_max` bot shards and as many waiting processes, preferably those that need attention. The
+    /// sums stay as they are.
+    pub(crate) fn abridge(&mut self, rows_max: usize) {
+        self.bot_shards.sort_by_key(|row| {
+            let backlog = row.backlog;
+            (row.status.is_connected(), !backlog.is_behind(), backlog.dropped == 0, row.bot_shard)
+        });
+        self.bot_shards.truncate(rows_max);
+        self.bot_shards.sort_by_key(|row| row.bot_shard);
+        if self.waiting.len() > rows_max {
+            self.waiting.sort_by_key(|waiter| waiter.reason == WaitReason::Spare);
+            self.waiting.truncate(rows_max);
+        }
+    }
+}
+
+impl BacklogView {
+    /// Whether the oldest event has waited for too long.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.oldest_ms.is_some_and(|ms| Duration::from_millis(ms) >= BEHIND_FROM)
+    }
+
+    /// Adds another part.
+    pub(crate) fn include(&mut self, part: Self) {
+        self.events = self.events.saturating_add(part.events);
+        self.bytes = self.bytes.saturating_add(part.bytes);
+        self.oldest_ms = self.oldest_ms.max(part.oldest_ms);
+        self.dropped = self.dropped.saturating_add(part.dropped);
+    }
+}
+
+impl BotShardStatus {
+    /// Every status.
+    pub const ALL: [Self; 4] = [Self::Connected, Self::Loading, Self::Disconnected, Self::Missing];
+
+    /// Whether a process is connected.
+    #[must_use]
+    pub const fn is_connected(self) -> bool {
+        matches!(self, Self::Connected | Self::Loading)
+    }
+
+    /// Its name in the API and in metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Connected => "connected",
+            Self::Loading => "loading",
+            Self::Disconnected => "disconnected",
+            Self::Missing => "missing",
+        }
+    }
+}
+
+impl WaitReason {
+    /// Every reason.
+    pub const ALL: [Self; 6] =
+        [Self::Spare, Self::Fallback, Self::Takeover, Self::Paused, Self::Resume, Self::Guilds];
+
+    /// Its name in the API and in metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Spare => "spare",
+            Self::Fallback => "fallback",
+            Self::Takeover => "takeover",
+            Self::Paused => "paused",
+            Self::Resume => "resume",
+            Self::Guilds => "guilds",
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A gateway with `total` connected bot shards.
+    pub(crate) fn gateway(total: u32) -> GatewayView {
+        let row = |bot_shard| BotShardRow {
+            bot_shard,
+            status: BotShardStatus::Connected,
+            process: Some(ProcessView {
+                address: "10.0.0.7".to_owned(),
+                library: "discord.js".to_owned(),
+                node: "apolo-0".to_owned(),
+            }),
+            backlog: BacklogView::default(),
+        };
+        GatewayView {
+            url: Some("http://127.0.0.1:7420/api".to_owned()),
+            total: Some(total),
+            connected: total,
+            serving: true,
+            bot_shards: (0..total).map(row).collect(),
+            ..GatewayView::default()
+        }
+    }
+
+    #[test]
+    fn an_abridged_list_keeps_the_bot_shards_that_need_attention() {
+        let mut view = gateway(4_096);
+        view.bot_shards[4_000].status = BotShardStatus::Missing;
+        view.bot_shards[3_000].backlog.oldest_ms = Some(61_000);
+        view.bot_shards[2_000].backlog.dropped = 1;
+
+        view.abridge(4);
+
+        let kept: Vec<_> = view.bot_shards.iter().map(|row| row.bot_shard).collect();
+        assert_eq!(kept, [0, 2_000, 3_000, 4_000]);
+    }
+}

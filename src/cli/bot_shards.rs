@@ -1,0 +1,109 @@
+//! The part of `apolo status` about the bot's processes on the cluster's gateway.
+
+use std::fmt::Write as _;
+
+use super::output::{table, thousands};
+use crate::api::{BotShardRow, GatewayView, ProcessView, WaitReason, WaitingProcess};
+
+/// The most rows in each table, so that the status fits on a screen. `--json` has all of them.
+const ROWS_MAX: usize = 16;
+
+/// The gateway's address, and a summary of the bot shards.
+pub(super) fn summary(gateway: &GatewayView) -> String {
+    let url = gateway.url.as_deref().unwrap_or("not open on this node");
+    let Some(total) = gateway.total else {
+        return format!("gateway: {url}, no bot is connected there");
+    };
+    format!(
+        "gateway: {url}, {} of {} bot shards connected, {} events wait, {} dropped",
+        thousands(gateway.connected.into()),
+        thousands(total.into()),
+        thousands(gateway.backlog.events),
+        thousands(gateway.backlog.dropped),
+    )
+}
+
+/// The tables of bot shards and waiting processes, each followed by a blank line.
+pub(super) fn tables(gateway: &GatewayView) -> String {
+    let mut shown = gateway.clone();
+    shown.abridge(ROWS_MAX);
+    let mut text = String::new();
+    let mut add = |titles: &[&str], rows: Vec<Vec<String>>, all: usize| {
+        if rows.is_empty() {
+            return;
+        }
+        let more = all.saturating_sub(rows.len());
+        let _ = writeln!(text, "{}", table(titles, rows));
+        if more > 0 {
+            let _ = writeln!(text, " … and {} more; --json lists all", thousands(more as u64));
+        }
+        text.push('\n');
+    };
+    add(BOT_SHARDS, shown.bot_shards.iter().map(bot_shard).collect(), gateway.bot_shards.len());
+    add(WAITING, shown.waiting.iter().map(waiting).collect(), gateway.waiting_count);
+    text
+}
+
+const BOT_SHARDS: &[&str] = &[
+    ">bot shard",
+    "status",
+    "process",
+    "library",
+    "entry node",
+    ">backlog",
+    ">bytes",
+    ">oldest",
+    ">dropped",
+];
+
+const WAITING: &[&str] = &[">waits for", "process", "library", "entry node", "why"];
+
+fn bot_shard(row: &BotShardRow) -> Vec<String> {
+    let backlog = row.backlog;
+    let oldest = backlog.oldest_ms.map(|ms| format!("{:.1} s", ms as f64 / 1_000.0));
+    let mut cells = vec![row.bot_shard.to_string(), row.status.as_str().to_owned()];
+    cells.extend(row.process.as_ref().map_or_else(|| ["-"; 3].map(str::to_owned), process));
+    cells.extend([
+        thousands(backlog.events),
+        thousands(backlog.bytes),
+        oldest.unwrap_or_else(|| "-".to_owned()),
+        thousands(backlog.dropped),
+    ]);
+    cells
+}
+
+fn waiting(waiter: &WaitingProcess) -> Vec<String> {
+    let why = match waiter.reason {
+        WaitReason::Spare => "spare: takes over when the process ends",
+        WaitReason::Fallback => "fallback: takes over again if its successor ends",
+        WaitReason::Takeover => "is taking over",
+        WaitReason::Paused => "takeovers are paused for up to 5 minutes",
+        WaitReason::Resume => "is resuming its session",
+        WaitReason::Guilds => "its guilds are not known yet",
+    };
+    let mut cells = vec![format!("{} of {}", waiter.bot_shard, waiter.total)];
+    cells.extend(process(&waiter.process));
+    cells.push(why.to_owned());
+    cells
+}
+
+fn process(process: &ProcessView) -> [String; 3] {
+    [process.address.clone(), process.library.clone(), process.node.clone()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::sample_gateway;
+
+    #[test]
+    fn thousands_of_bot_shards_fit_on_a_screen_with_the_one_that_lacks_a_process() {
+        let mut gateway = sample_gateway(4_096);
+        gateway.bot_shards[4_000] = BotShardRow { bot_shard: 4_000, ..BotShardRow::default() };
+
+        let text = tables(&gateway);
+
+        assert_eq!(text.lines().count(), ROWS_MAX + 3, "{text}");
+        assert!(text.contains("4000  missing") && text.contains("and 4,080 more"), "{text}");
+    }
+}

@@ -1,0 +1,63 @@
+//! What `apolo dev` says about the cluster's gateway: how to connect a bot, and what the bot has not got.
+
+use std::net::SocketAddr;
+
+use super::{TOKEN, reached};
+use crate::api::BacklogView;
+use crate::cli::{
+    CommandFailure,
+    output::{say, thousands},
+};
+use crate::config::{Config, Origin};
+
+/// Whether the user has set the gateway's address. It is then an error if the port is in use.
+pub(super) fn is_given(config: &Config) -> bool {
+    !matches!(config.origin("gateway-addr"), Origin::Default)
+}
+
+/// The address for the gateway, unless the settings turn it off.
+pub(super) fn wanted(config: &Config) -> Option<SocketAddr> {
+    let is_on = config.guild_state && (is_given(config) || config.discord_addr.is_some());
+    config.gateway_addr.filter(|_| is_on)
+}
+
+/// Prints the gateway's address, and the lines to put into a bot.
+pub(super) fn introduce(address: SocketAddr) -> Result<(), CommandFailure> {
+    let address = reached(address);
+    say(format_args!(
+        "\
+gateway    http://{address}/api (for a bot in any library, with DISCORD_TOKEN={TOKEN})
+           discord.js: new Client({{ intents, rest: {{ api: \"http://{address}/api\" }} }})
+           discord.py: discord.http.Route.BASE = \"http://{address}/api/v10\"
+                       discord.gateway.DiscordWebSocket.DEFAULT_GATEWAY = yarl.URL(\"ws://{address}\")"
+    ))
+}
+
+/// The last lines of a run in which the nodes got every event. A bot on the gateway may still lack some.
+pub(super) fn conclusion(backlog: BacklogView) -> String {
+    let waited = match backlog.events {
+        0 => String::new(),
+        events => format!("bot        {} events were still waiting for it\n", thousands(events)),
+    };
+    match backlog.dropped {
+        0 => format!("{waited}nothing was lost"),
+        dropped => format!(
+            "{waited}the nodes got every event, but dropped {} that the bot did not get in time",
+            thousands(dropped)
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_with_dropped_events_does_not_claim_that_nothing_was_lost() {
+        let waiting = BacklogView { events: 5, ..BacklogView::default() };
+        let dropped = BacklogView { dropped: 3, ..BacklogView::default() };
+
+        assert!(conclusion(waiting).ends_with("still waiting for it\nnothing was lost"));
+        assert!(conclusion(dropped).starts_with("the nodes got every event, but dropped 3 "));
+    }
+}

@@ -1,0 +1,78 @@
+// The bot's processes on the cluster's gateway: the bot shards, and the processes that wait for one.
+
+import { Table, badge, text } from './nodes.js';
+import { NONE, bytes, milliseconds, number, plural, write } from './words.js';
+
+// A bot shard whose oldest event has waited this long is behind, as in `apolo status`.
+const BEHIND_MS = 60_000;
+
+const BADGES = { connected: 'up', loading: 'draining', disconnected: 'lost', missing: 'lost' };
+
+const REASONS = {
+  spare: 'spare: takes over when the process ends',
+  fallback: 'fallback: takes over again if its successor ends',
+  takeover: 'is taking over',
+  paused: 'takeovers are paused for up to 5 minutes',
+  resume: 'is resuming its session',
+  guilds: 'its guilds are not known yet',
+};
+
+const PROCESS = [['Process', 'address'], ['Library', 'library'], ['Entry node', 'node']]
+  .map(([label, key]) => ({ label, read: text((row) => row.process?.[key] ?? NONE) }));
+
+const at = (id) => document.getElementById(id);
+
+const marked = (read, isBad) => ({ backlog }, cell) => {
+  cell.classList.toggle('bad', isBad(backlog));
+  write(cell, read(backlog));
+};
+
+// Why events don't reach the bot now, or reach it late, in sentences.
+export function troubles(gateway) {
+  if (!gateway?.total) return [];
+  const { total, connected, bypassedBy, backlog } = gateway;
+  const without = total - connected;
+  return [
+    without > 0 && `${number(without)} of ${plural(total, 'bot shard')} ${without === 1 ? 'has' : 'have'} no connected process.`,
+    bypassedBy.length > 0 && `${plural(bypassedBy.length, 'node')} ${bypassedBy.length === 1 ? 'sends its' : 'send their'} events to another kind of process.`,
+    backlog.oldestMs >= BEHIND_MS && 'Events have waited for the bot for over a minute.',
+  ].filter(Boolean);
+}
+
+export class Gateway {
+  constructor() {
+    this.shards = new Table(at('bot-shards').tBodies[0], [
+      { label: 'Bot shard', head: true, read: text((row) => String(row.botShard)) },
+      { label: 'Status', read: (row, cell) => badge(cell, row.status, BADGES[row.status]) },
+      ...PROCESS,
+      { label: 'Backlog', number: true, read: text((row) => number(row.backlog.events)) },
+      { label: 'Size', number: true, read: text((row) => bytes(row.backlog.bytes)) },
+      { label: 'Oldest', number: true, read: marked((it) => milliseconds(it.oldestMs ?? NaN), (it) => it.oldestMs >= BEHIND_MS) },
+      { label: 'Dropped', number: true, read: marked((it) => number(it.dropped), (it) => it.dropped > 0) },
+    ]);
+    this.waiting = new Table(at('waiters').querySelector('tbody'), [
+      { label: 'Waits for', head: true, read: text((row) => `${row.botShard} of ${row.total}`) },
+      ...PROCESS,
+      { label: 'Why', read: text((row) => REASONS[row.reason] ?? row.reason) },
+    ]);
+  }
+
+  render({ gateway }) {
+    at('gateway').hidden = !gateway;
+    if (!gateway) return;
+    const { url, total, connected, backlog, botShards, waiting, waitingCount } = gateway;
+    write(at('gateway-under'), url ? `Bots connect to ${url}` : 'The gateway is not open on this node');
+    write(at('gateway-sum'), !total ? 'No bot is connected to the gateway.'
+      : `${number(connected)} of ${number(total)} connected. Backlog: ${plural(backlog.events, 'event')}, ${bytes(backlog.bytes)}. Dropped: ${number(backlog.dropped)}.${some(botShards, total)}`);
+    at('bot-shards').parentElement.hidden = !botShards.length;
+    this.shards.fill(botShards, (row) => row.botShard);
+    at('waiters').hidden = !waiting.length;
+    write(at('waiters-sum'), `${plural(waitingCount, 'process', 'processes')}.${some(waiting, waitingCount)}`);
+    this.waiting.fill(waiting, (row, nth) => nth);
+  }
+}
+
+// The node sends only some rows of a long list.
+function some(rows, all) {
+  return rows.length < all ? ` The table has ${number(rows.length)} of them, preferably those that need attention.` : '';
+}
