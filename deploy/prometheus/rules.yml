@@ -158,6 +158,35 @@ groups:
         annotations:
           summary: "a consumer of group {{ $labels.group }} has not acknowledged an event for {{ $value | humanizeDuration }}"
           action: "A handler hangs, or does not acknowledge its event. This blocks the guild, and later the shard. Restart the consumer."
+      - alert: ApoloBotShardWithoutProcess
+        # A node without a lease may not know that the bot shard has a process again.
+        expr: max by (job, namespace, bot_shard) (apolo_bot_shard_connected and on (job, namespace, instance) apolo_lease_holds == 1) == 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "bot shard {{ $labels.bot_shard }} has no connected process"
+          action: "Start the bot's process; its log says why it ended. `apolo status` shows each bot shard, and the processes that wait."
+      - alert: ApoloBotEventsDropped
+        # A new process finds superseded changes in its guilds, so it misses nothing.
+        expr: sum by (job, namespace, reason) (increase(apolo_backlog_events_dropped_total{reason!="superseded"}[10m])) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "events were dropped before the bot got them, for the reason `{{ $labels.reason }}`"
+          action: "Run `apolo status` to see which bot shards. Their processes were away or too slow; a larger --backlog-size bridges a longer time."
+      - alert: ApoloBotBehind
+        expr: max by (job, namespace) (apolo_backlog_oldest_seconds) > 60
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "an event has waited for the bot for {{ $value | humanizeDuration }}"
+          action: "Run `apolo status` to see which bot shards. Their processes are missing, hang, or are slower than events arrive."
+      - alert: ApoloGatewayBypassed
+        expr: apolo_backlog_bypassed == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "the events of {{ $labels.instance }} don't reach the bot's processes on the gateway"
+          action: "Stop the processes that are connected to this node's --discord-addr, or to its --bot-addr in the group `bot`."
       - alert: ApoloKvFull
         expr: max by (job, namespace) (apolo_kv_bytes) / max by (job, namespace) (apolo_kv_limit_bytes) > 0.9
         for: 10m

@@ -495,6 +495,75 @@ tests:
               summary: "a consumer of group bot has not acknowledged an event for 1m 10s"
               action: "A handler hangs, or does not acknowledge its event. This blocks the guild, and later the shard. Restart the consumer."
 
+  - name: ApoloBotShardWithoutProcess
+    interval: 10s
+    input_series:
+      - { series: 'apolo_lease_holds{instance="a"}', values: "1x12" }
+      - { series: 'apolo_lease_holds{instance="b"}', values: "0x12" }
+      - { series: 'apolo_bot_shard_connected{instance="a",bot_shard="0"}', values: "1x12" }
+      - { series: 'apolo_bot_shard_connected{instance="a",bot_shard="1"}', values: "1 0x12" }
+      - { series: 'apolo_bot_shard_connected{instance="b",bot_shard="1"}', values: "1x12" }
+      - { series: 'apolo_bot_shard_connected{instance="b",bot_shard="2"}', values: "0x12" }
+    alert_rule_test:
+      - { eval_time: 60s, alertname: ApoloBotShardWithoutProcess, exp_alerts: [] }
+      - eval_time: 90s
+        alertname: ApoloBotShardWithoutProcess
+        exp_alerts:
+          - exp_labels: { severity: page, bot_shard: "1" }
+            exp_annotations:
+              summary: "bot shard 1 has no connected process"
+              action: "Start the bot's process; its log says why it ended. `apolo status` shows each bot shard, and the processes that wait."
+
+  - name: ApoloBotEventsDropped
+    interval: 1m
+    input_series:
+      - { series: 'apolo_backlog_events_dropped_total{instance="a",reason="size"}', values: "0x5 40x5" }
+      - { series: 'apolo_backlog_events_dropped_total{instance="a",reason="superseded"}', values: "0+5x11" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: ApoloBotEventsDropped, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: ApoloBotEventsDropped
+        exp_alerts:
+          - exp_labels: { severity: ticket, reason: size }
+            exp_annotations:
+              summary: "events were dropped before the bot got them, for the reason `size`"
+              action: "Run `apolo status` to see which bot shards. Their processes were away or too slow; a larger --backlog-size bridges a longer time."
+
+  - name: ApoloBotBehind
+    interval: 10s
+    input_series:
+      - { series: 'apolo_backlog_oldest_seconds{instance="a"}', values: "0+10x20" }
+    alert_rule_test:
+      - { eval_time: 100s, alertname: ApoloBotBehind, exp_alerts: [] }
+      - eval_time: 150s
+        alertname: ApoloBotBehind
+        exp_alerts:
+          - exp_labels: { severity: ticket }
+            exp_annotations:
+              summary: "an event has waited for the bot for 2m 30s"
+              action: "Run `apolo status` to see which bot shards. Their processes are missing, hang, or are slower than events arrive."
+
+  - name: ApoloGatewayBypassed
+    interval: 10s
+    input_series:
+      - { series: 'apolo_backlog_bypassed{instance="a"}', values: "0 1x12" }
+    alert_rule_test:
+      - { eval_time: 60s, alertname: ApoloGatewayBypassed, exp_alerts: [] }
+      - eval_time: 90s
+        alertname: ApoloGatewayBypassed
+        exp_alerts:
+          - exp_labels: { severity: page, instance: a }
+            exp_annotations:
+              summary: "the events of a don't reach the bot's processes on the gateway"
+              action: "Stop the processes that are connected to this node's --discord-addr, or to its --bot-addr in the group `bot`."
+
+  - name: no consumer is missing while the gateway serves its group
+    interval: 10s
+    input_series:
+      - { series: 'apolo_consumer_group_consumers{instance="a",group="bot"}', values: "0 NaN NaN NaN NaN NaN NaN NaN NaN NaN" }
+    alert_rule_test:
+      - { eval_time: 90s, alertname: ApoloConsumerMissing, exp_alerts: [] }
+
   - name: ApoloKvFull
     interval: 1m
     input_series:
