@@ -57,10 +57,12 @@ pub(super) fn notes(view: &StatusView) -> Vec<String> {
 /// The reasons why events don't reach the bot's processes on the cluster's gateway.
 fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
     let named = |is_so: fn(&BotShardRow) -> bool| {
-        list_numbers(gateway.bot_shards.iter().filter(|row| is_so(row)).map(|row| row.bot_shard))
+        let found = || gateway.bot_shards.iter().filter(|row| is_so(row)).map(|row| row.bot_shard);
+        let noun = if found().count() == 1 { "bot shard" } else { "bot shards" };
+        list_numbers(found()).map(|list| format!("{noun} {list}"))
     };
     let unconnected = named(|row| !row.status.is_connected()).map(|list| {
-        format!("bot shards without a connected process: {list}; their events wait: start the bot's processes")
+        format!("no process is connected for {list}, so events wait: start the bot's processes")
     });
     let bypassed = (!gateway.bypassed_by.is_empty()).then(|| {
         format!(
@@ -70,11 +72,11 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
         )
     });
     let behind = named(|row| row.status.is_connected() && row.backlog.is_behind()).map(|list| {
-        format!("bot shards whose events have waited for over a minute: {list}; their processes hang or are too slow")
+        format!("events of {list} have waited for over a minute: a process hangs or is too slow")
     });
     let dropped = named(|row| row.backlog.dropped > 0).map(|list| {
         format!(
-            "bot shards with dropped events: {list}; {} events since the nodes started, whose logs say why",
+            "{} events of {list} were dropped since the nodes started; their logs say why",
             gateway.backlog.dropped
         )
     });
@@ -145,7 +147,8 @@ mod tests {
         gateway.bypassed_by = vec!["apolo-1".to_owned()];
 
         let notes = of_the_gateway(&gateway);
-        let expected = ["process: 1;", "events of apolo-1 don't", "minute: 2;", "events: 3;"];
+        let expected =
+            ["for bot shard 1,", "events of apolo-1 don't", "shard 2 have", "shard 3 were"];
         assert_eq!(notes.len(), expected.len());
         assert!(notes.iter().zip(expected).all(|(note, text)| note.contains(text)), "{notes:?}");
     }

@@ -66,7 +66,7 @@ async fn every_node_shows_each_bot_shard_with_its_process_and_the_backlog_of_all
     assert!(text.contains("\ndegraded: 6 of 6 shards ready"), "{text}");
     assert!(text.contains("1 of 2 bot shards connected") && text.contains("spare:"), "{text}");
     let ready = nodes.get(2, "ready").await.expect("a node without a process is ready");
-    assert!(ready.contains("bot shards without a connected process: 1;"), "{ready}");
+    assert!(ready.contains("no process is connected for bot shard 1,"), "{ready}");
     let metrics = nodes.get(2, "metrics").await.expect("it answers");
     assert!(metrics.contains("apolo_bot_shard_connected{bot_shard=\"1\"} 0\n"), "{metrics}");
     assert!(!metrics.contains("apolo_consumer_group_consumers{group=\"bot\"} 0"), "{metrics}");
