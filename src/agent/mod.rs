@@ -75,7 +75,9 @@ use crate::ipc::Ipc;
 use crate::jobs::Jobs;
 use crate::kv::Kv;
 use crate::lease::{Fence, OwnLease};
-use crate::model::{BootEpoch, Epoch, NodeId, SessionNumber, ShardId, ShardTotal, UnixMillis};
+use crate::model::{
+    BootEpoch, Epoch, NodeId, Sequence, SessionNumber, ShardId, ShardTotal, UnixMillis,
+};
 use crate::raft::RaftHandle;
 use crate::state::{Shard, ShardReport, State};
 use crate::transport::Transport;
@@ -362,21 +364,20 @@ impl Agent {
             return;
         };
         self.halted_shards.remove(shard);
-        // An operator may have changed the intents on another node.
-        let (intents, profile) = (cluster_config.intents, self.options.gateway.profile.clone());
-        self.options.gateway.profile = profile.with_intents(Intents::from_bits_truncate(intents));
-        self.options.guilds.iter().for_each(|guilds| guilds.note_intents(intents));
+        self.adopt_intents(cluster_config.intents);
         let checkpoint = held.checkpoint();
         let options = self.connection(shard, cluster_config.total, held, state.last_session(shard));
         let (supervisor, handles) = Supervisor::new(options, Arc::clone(&self.options.permits))
             .expect("the gateway's URL was admitted when the node started");
         let stop = CancellationToken::new();
         let owned = (shard, cluster_config.total, epoch);
-        let guilds = self.copy_of(shard, held);
-        let commands = handles.commands.clone();
-        let shared = self.shared(owned, commands, fence.clone(), stop.clone(), guilds.reader());
         let resumed = held.session().map(|_| checkpoint.session);
         let after = resumed.map(|_| checkpoint).unwrap_or_default();
+        let backlog = self.backlogs.as_ref().map(|it| it.open(owned, after));
+        let shown_from = backlog.as_ref().map(|it| it.shown_from(checkpoint));
+        let guilds = self.copy_of(shard, held, shown_from.unwrap_or(checkpoint.sequence));
+        let commands = handles.commands.clone();
+        let shared = self.shared(owned, commands, fence.clone(), stop.clone(), guilds.reader());
         let live_counts = LiveGuildCounts::inherit(state.guild_counts().get(&shard), resumed);
         let uncommitted: Arc<Mutex<UncommittedGuildCounts>> = Arc::default();
         let progress = Arc::new(Mutex::new(Progress::at(checkpoint, live_counts.totals())));
@@ -388,7 +389,7 @@ impl Agent {
             report_early: Arc::clone(&self.report_early),
             session: after.session,
             handled: after.sequence,
-            backlog: self.backlogs.as_ref().map(|it| it.open((shard, shared.total), epoch, after)),
+            backlog,
             unreported: held.health().last_check.is_none(),
             live_counts,
             uncommitted: Arc::clone(&uncommitted),
@@ -430,11 +431,18 @@ impl Agent {
         self.tasks.spawn_on(run, &self.options.bots);
     }
 
-    /// Opens the node's copy of a shard's guilds.
-    fn copy_of(&self, shard: ShardId, held: &Shard) -> GuildCopy {
+    /// An operator may have changed the intents on another node.
+    fn adopt_intents(&mut self, intents: u64) {
+        let profile = self.options.gateway.profile.clone();
+        self.options.gateway.profile = profile.with_intents(Intents::from_bits_truncate(intents));
+        self.options.guilds.iter().for_each(|guilds| guilds.note_intents(intents));
+    }
+
+    /// Opens the node's copy of a shard's guilds. No bot gets an event at or below `handled` any more.
+    fn copy_of(&self, shard: ShardId, held: &Shard, handled: Sequence) -> GuildCopy {
         let Some(guilds) = &self.options.guilds else { return GuildCopy::none() };
         let session = held.session().map(|session| &session.id);
-        guilds.shard(shard, session, held.checkpoint().sequence)
+        guilds.shard(shard, session, handled)
     }
 
     fn connection(

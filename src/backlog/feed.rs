@@ -11,7 +11,7 @@ use crate::state::claims::BacklogNote;
 /// How often a stopping shard checks whether a process has fallen silent.
 const SETTLED_EVERY: Duration = Duration::from_millis(100);
 
-/// Puts a shard's events into its backlog. Dropping it ends the backlog and its subscriptions.
+/// Puts a shard's events into its backlog. Dropping it ends the backlog's subscriptions.
 #[derive(Debug)]
 pub(crate) struct BacklogFeed {
     backlogs: Backlogs,
@@ -40,6 +40,15 @@ impl BacklogFeed {
         start: Checkpoint,
     ) -> Self {
         Self { backlogs, shared, unserved: Some(VecDeque::new()), handled: start }
+    }
+
+    pub(super) fn serving(backlogs: Backlogs, shared: Arc<SharedBacklog>) -> Self {
+        Self { backlogs, shared, unserved: None, handled: Checkpoint::default() }
+    }
+
+    /// The earliest point at which the copy must still show guilds, if the shard starts after `start`.
+    pub(crate) fn shown_from(&self, start: Checkpoint) -> Sequence {
+        self.shared.lock().shown_from(start)
     }
 
     /// Takes an event. Call it for each one, in order.
@@ -106,6 +115,6 @@ impl BacklogFeed {
 
 impl Drop for BacklogFeed {
     fn drop(&mut self) {
-        self.backlogs.remove(&self.shared);
+        self.shared.lock().end(Instant::now());
     }
 }

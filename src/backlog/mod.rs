@@ -56,8 +56,8 @@ use tokio::{
 use tracing::warn;
 
 use crate::model::{BotShard, Checkpoint, Epoch, ShardId, ShardTotal};
-use crate::state::{State, claims::BacklogNote};
-use shard::ShardBacklog;
+use crate::state::{Shard, State, claims::BacklogNote};
+use shard::{Run, ShardBacklog};
 
 /// Once a node's backlogs have this many times the size of one, each may have only its share of that amount. So together
 /// they never have more than twice as much.
@@ -138,20 +138,26 @@ impl Backlogs {
         self.0.is_serving.load(SeqCst)
     }
 
-    /// Opens the backlog of a shard that starts here, after the event `start`.
+    /// Opens the backlog of a shard that starts here, after the event `start`. A shard that has not been on another node
+    /// since it stopped gets its backlog back.
     pub(crate) fn open(
         &self,
-        shard: (ShardId, ShardTotal),
-        epoch: Epoch,
+        (id, shards, epoch): (ShardId, ShardTotal, Epoch),
         start: Checkpoint,
     ) -> BacklogFeed {
+        let shard = (id, shards);
+        let (before, now) = (self.shards().get(&shard.0).cloned(), Instant::now());
+        if let Some(before) = before {
+            if self.is_serving() && before.lock().go_on(epoch, now) {
+                return BacklogFeed::serving(self.clone(), before);
+            }
+            self.remove(&before);
+        }
         let state = Arc::clone(&self.0.states.borrow());
         let total = state.claims().total().unwrap_or(ShardTotal::ONE);
         let note = state.backlog_notes().get(&shard.0);
-        let backlog =
-            Mutex::new(ShardBacklog::new((shard, epoch), start, total, note, Instant::now()));
         let shared = Arc::new(SharedBacklog {
-            backlog,
+            backlog: Mutex::new(ShardBacklog::new((shard, epoch), start, total, note, now)),
             counted_bytes: AtomicUsize::new(0),
             changed: Notify::new(),
         });
@@ -174,15 +180,19 @@ impl Backlogs {
         Ok((Subscription { shared, shard, bot_shard: subscribe.bot_shard, id }, opening))
     }
 
-    /// Follows the claims, and reports dropped events. Each shard then checks its limits.
+    /// Follows the claims, frees the backlogs of shards that have moved, and reports dropped events. Each shard then checks its limits.
     pub(crate) fn tidy(&self) {
         let (shards, now) = (self.shards().clone(), Instant::now());
         let state = Arc::clone(&self.0.states.borrow());
         let newest = newest_claim(&state);
-        for shared in shards.values() {
+        for (shard, shared) in &shards {
             let mut backlog = shared.lock();
             self.collect_dropped(&mut backlog);
-            if backlog.is_serving {
+            let is_here = state.shards().get(shard).and_then(Shard::epoch) == Some(backlog.epoch);
+            if backlog.run == Run::Stopped && !(is_here && self.is_serving()) {
+                drop(backlog);
+                self.remove(shared);
+            } else if backlog.is_serving {
                 backlog.follow(state.claims(), newest, now);
                 if backlog.bytes() > 0 {
                     shared.changed.notify_one();
@@ -198,7 +208,7 @@ impl Backlogs {
             let mut backlog = shared.lock();
             let checkpoint = backlog.checkpoint();
             // A stopping shard commits its final note itself.
-            (!backlog.is_stopping).then(|| (shard, backlog.epoch, backlog.note(checkpoint)))
+            (backlog.run == Run::Running).then(|| (shard, backlog.epoch, backlog.note(checkpoint)))
         };
         let shards = self.shards().clone();
         shards.into_iter().filter_map(note).collect()
@@ -268,7 +278,7 @@ impl Backlogs {
 
     fn remove(&self, shared: &Arc<SharedBacklog>) {
         let mut backlog = shared.lock();
-        backlog.end(Instant::now());
+        backlog.free(Instant::now());
         self.collect_dropped(&mut backlog);
         drop(backlog);
         self.count_bytes(shared, 0);

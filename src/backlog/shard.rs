@@ -34,6 +34,17 @@ const BLOCKS_FOR: Duration = Duration::from_secs(10);
 /// How long a stopping shard waits for a process that reads nothing.
 const STOP_WAITS_FOR: Duration = Duration::from_secs(3);
 
+/// Whether a backlog's shard runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Run {
+    Running,
+    Stopping,
+    /// The shard may start here again, for example after the node's lease has lapsed.
+    Stopped,
+    /// The events are gone.
+    Freed,
+}
+
 #[derive(Debug)]
 pub(super) struct ShardBacklog {
     /// The shard, and the cluster's number of shards.
@@ -41,7 +52,7 @@ pub(super) struct ShardBacklog {
     pub(super) epoch: Epoch,
     /// Whether the backlog gets the shard's events. Until then its queues are empty.
     pub(super) is_serving: bool,
-    pub(super) is_stopping: bool,
+    pub(super) run: Run,
     total: ShardTotal,
     /// The latest claim that is known. Only a later one can change the total.
     newest_claim: Epoch,
@@ -68,7 +79,7 @@ impl ShardBacklog {
             shard,
             epoch,
             is_serving: false,
-            is_stopping: false,
+            run: Run::Running,
             total,
             newest_claim: Epoch::default(),
             queues: queues(total, shard, now),
@@ -87,8 +98,11 @@ impl ShardBacklog {
     fn inherit(&mut self, note: &BacklogNote) {
         let is_same = note.counted.session == self.taken.session;
         let since = self.taken.sequence.0.saturating_sub(note.counted.sequence.0);
-        // After a crash, the note is up to a second old. The later events are divided evenly.
-        let since = if is_same { since / self.queues.len() as u64 } else { 0 };
+        // After a crash, the note is up to a second old. The later events are divided evenly among the losers.
+        let has_lost = note.behind.iter().any(|(_, events)| *events > 0);
+        let is_loser = |events: u32| events > 0 || !has_lost;
+        let losers = note.behind.iter().filter(|(_, events)| is_loser(*events)).count().max(1);
+        let since = if is_same { since / losers as u64 } else { 0 };
         for (bot_shard, events) in &note.behind {
             // If the total has changed since, the first bot shard gets the blame.
             let mut queues = self.queues.values_mut();
@@ -97,8 +111,9 @@ impl ShardBacklog {
                 continue;
             };
             queue.gap = Some(self.taken);
-            if *events > 0 {
-                queue.count_dropped(DropReason::Moved, u64::from(*events) + since);
+            let lost = u64::from(*events) + since;
+            if is_loser(*events) && lost > 0 {
+                queue.count_dropped(DropReason::Moved, lost);
             }
         }
     }
@@ -202,7 +217,7 @@ impl ShardBacklog {
     ) -> Result<(ReaderId, Opening), SubscribeRefusal> {
         let Subscribe { bot_shard, claim, .. } = subscribe;
         let is_other = bot_shard.total != self.total;
-        if !self.is_serving || self.is_stopping || is_other && claim < self.newest_claim {
+        if !self.is_serving || self.run != Run::Running || is_other && claim < self.newest_claim {
             return Err(SubscribeRefusal::NotNow);
         }
         if is_other {
@@ -297,12 +312,19 @@ impl ShardBacklog {
         waits.fold(sequence, Sequence::min)
     }
 
+    /// The earliest point at which the copy must still show guilds, if the shard starts after `start`.
+    pub(super) fn shown_from(&self, start: Checkpoint) -> Sequence {
+        let is_same = self.is_serving && self.taken.session == start.session;
+        if is_same { self.oldest().min(start.sequence) } else { start.sequence }
+    }
+
     /// What the next owner must know if it resumes at `checkpoint`. Queues that have caught up are no longer noted.
     pub(super) fn note(&mut self, checkpoint: Sequence) -> Option<BacklogNote> {
         let counted = Checkpoint { sequence: checkpoint, ..self.taken };
         let far = self.recent.len().checked_sub(NOTED_FROM).and_then(|at| self.recent.get(at));
         // The checkpoint of a stopping shard is final.
-        let far = far.copied().filter(|_| !self.is_stopping).unwrap_or_default().max(checkpoint);
+        let far =
+            far.copied().filter(|_| self.run == Run::Running).unwrap_or_default().max(checkpoint);
         let far = Checkpoint { sequence: far, ..self.taken };
         let mut behind = Vec::new();
         for queue in self.queues.values_mut() {
@@ -327,7 +349,7 @@ impl ShardBacklog {
 
     /// Asks the processes to acknowledge at once, because the shard stops.
     pub(super) fn stop(&mut self) {
-        self.is_stopping = true;
+        self.run = Run::Stopping;
         let readers = self.queues.values().filter_map(|queue| queue.reader.as_ref());
         readers.for_each(|reader| (reader.sink)(Delivery::Hurry));
     }
@@ -342,14 +364,32 @@ impl ShardBacklog {
         })
     }
 
-    /// Ends all subscriptions, and frees the events.
+    /// The shard has stopped. Ends all subscriptions.
     pub(super) fn end(&mut self, now: Instant) {
-        self.is_stopping = true;
+        if self.run != Run::Freed {
+            self.run = Run::Stopped;
+        }
         for queue in self.queues.values_mut() {
             queue.end_reader(Delivery::Ended);
             queue.end_predecessor(now);
-            (queue.entries, queue.bytes) = (VecDeque::new(), 0);
         }
+    }
+
+    /// The shard starts again. Returns whether this is still its backlog.
+    pub(super) fn go_on(&mut self, epoch: Epoch, now: Instant) -> bool {
+        let goes_on = self.is_serving && (self.run, self.epoch) == (Run::Stopped, epoch);
+        if goes_on {
+            self.run = Run::Running;
+            self.queues.values_mut().for_each(|queue| queue.heard = now);
+        }
+        goes_on
+    }
+
+    /// Ends all subscriptions, and frees the events.
+    pub(super) fn free(&mut self, now: Instant) {
+        self.run = Run::Freed;
+        self.end(now);
+        self.queues.values_mut().for_each(|it| (it.entries, it.bytes) = (VecDeque::new(), 0));
     }
 }
 

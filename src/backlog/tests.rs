@@ -1,1 +1,244 @@
-//! Tests.
+//! Tests of one shard's backlog, with a clock of their own.
+
+use std::sync::mpsc;
+
+use super::{shard::REPLAYED_MAX, *};
+use crate::gateway::EventName;
+use crate::model::{GuildId, LogIndex, Sequence, SessionNumber};
+
+/// A guild of the first of two bot shards, and one of the second.
+const GUILDS: [GuildId; 2] = [GuildId(2 << 22), GuildId(3 << 22)];
+
+/// The only shard of a bot with two bot shards.
+struct Rig {
+    backlog: ShardBacklog,
+    taken: u64,
+    now: Instant,
+}
+
+/// A subscription, and what it was sent.
+struct Process {
+    bot_shard: BotShard,
+    id: send::ReaderId,
+    opening: Opening,
+    deliveries: mpsc::Receiver<Delivery>,
+}
+
+const fn at(sequence: u64) -> Checkpoint {
+    Checkpoint { session: SessionNumber(1), sequence: Sequence(sequence) }
+}
+
+const fn epoch(index: u64) -> Epoch {
+    Epoch { generation: 1, index: LogIndex(index) }
+}
+
+fn bot_shard(index: u64) -> BotShard {
+    BotShard::new(index, 2).unwrap()
+}
+
+impl Rig {
+    fn new() -> Self {
+        Self::after(0, None)
+    }
+
+    fn after(taken: u64, note: Option<&BacklogNote>) -> Self {
+        let (shard, now) = (((ShardId(0), ShardTotal::ONE), epoch(1)), Instant::now());
+        let mut backlog = ShardBacklog::new(shard, at(taken), bot_shard(0).total, note, now);
+        backlog.is_serving = true;
+        Self { backlog, taken, now }
+    }
+
+    fn push(&mut self, name: &str, guild: GuildId, count: usize) {
+        for _ in 0..count {
+            self.taken += 1;
+            let raw = format!(r#"{{"t":"{name}","d":{{"id":"{guild}","guild_id":"{guild}"}}}}"#);
+            let (position, name, raw) = (at(self.taken), EventName::new(name), Arc::new(raw));
+            let arrival = Arrival { position, name, raw, is_repeated: false, at: self.now };
+            self.backlog.push(arrival, self.now);
+        }
+    }
+
+    /// Subscribes and starts a process that has got the events up to `written`.
+    fn subscribe(
+        &mut self,
+        (index, claim): (u64, u64),
+        needs: Needs,
+        written: u64,
+    ) -> Result<Process, SubscribeRefusal> {
+        let (bot_shard, claim, window) = (bot_shard(index), epoch(claim), u32::MAX);
+        let subscribe =
+            Subscribe { bot_shard, claim, needs, written: at(written), handled: at(0), window };
+        let (sender, deliveries) = mpsc::channel();
+        let sink = Box::new(move |delivery| drop(sender.send(delivery)));
+        let (id, opening) = self.backlog.subscribe(subscribe, sink, self.now)?;
+        self.backlog.queue(bot_shard).unwrap().start(id, self.now);
+        Ok(Process { bot_shard, id, opening, deliveries })
+    }
+
+    fn start(&mut self, index: u64, claim: u64) -> Process {
+        self.subscribe((index, claim), Needs::Guilds, 0).unwrap()
+    }
+
+    fn acknowledge(&mut self, process: &Process, written: u64, handled: u64) {
+        let (written, handled) = (at(written), at(handled));
+        let acknowledgement = Acknowledgement { written, handled, ..Acknowledgement::default() };
+        let queue = self.backlog.queue(process.bot_shard).unwrap();
+        queue.progress(process.id, &acknowledgement, self.now);
+    }
+
+    /// Lets this many seconds pass, and returns whether there is room within `limit`.
+    fn has_room_after(&mut self, seconds: u64, limit: usize) -> bool {
+        self.now += Duration::from_secs(seconds);
+        self.backlog.make_room(|_| limit, self.now)
+    }
+
+    fn dropped(&self) -> Vec<(DropReason, u64)> {
+        self.backlog.queues.values().flat_map(|queue| queue.dropped.clone()).collect()
+    }
+}
+
+impl Process {
+    /// The sequences of the events since the last call.
+    fn got(&self) -> Vec<u64> {
+        let sequence = |delivery| match delivery {
+            Delivery::Event(event) => Some(event.position.sequence.0),
+            _ => None,
+        };
+        self.deliveries.try_iter().filter_map(sequence).collect()
+    }
+}
+
+#[test]
+fn a_later_claim_gets_the_unhandled_events_of_its_own_guilds_and_an_earlier_one_nothing() {
+    let mut rig = Rig::new();
+    let old = rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 3);
+    rig.push("MESSAGE_CREATE", GUILDS[1], 1);
+    assert_eq!(old.got(), [1, 2, 3]);
+    rig.acknowledge(&old, 3, 1);
+
+    let new = rig.start(0, 6);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+
+    assert_eq!((old.got(), new.got()), (vec![], vec![2, 3, 5]));
+    assert_eq!(rig.subscribe((0, 5), Needs::Nothing, 3).err(), Some(SubscribeRefusal::NotNow));
+}
+
+#[test]
+fn an_interaction_goes_to_one_process_at_most() {
+    let mut rig = Rig::new();
+    let old = rig.start(0, 5);
+    rig.push("INTERACTION_CREATE", GUILDS[0], 1);
+
+    let new = rig.start(0, 6);
+
+    assert_eq!((old.got(), new.got()), (vec![1], vec![]));
+    assert_eq!(rig.dropped(), [(DropReason::Interaction, 1)]);
+}
+
+#[test]
+fn a_new_process_gets_each_guild_as_it_was_before_its_first_waiting_change() {
+    let (mut rig, joined, left) = (Rig::new(), GuildId(4 << 22), GuildId(6 << 22));
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 2);
+    rig.push("GUILD_CREATE", joined, 1);
+    rig.push("GUILD_DELETE", left, 1);
+
+    let listed = rig.start(0, 5).opening.list(vec![GUILDS[0], GUILDS[1], joined], [].into_iter());
+
+    let before = |guild, sequence| ListedGuild { guild, before: Some(Sequence(sequence)) };
+    assert_eq!(listed, [before(GUILDS[0], 2), before(left, 5)]);
+}
+
+#[test]
+fn a_full_backlog_waits_for_its_process_until_that_one_has_read_nothing_for_ten_seconds() {
+    let mut rig = Rig::new();
+    let process = rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 10);
+    let limit = rig.backlog.bytes() * 8 / 10;
+    assert!(!rig.has_room_after(9, limit));
+    rig.acknowledge(&process, 1, 0);
+    assert!(!rig.has_room_after(9, limit));
+    assert_eq!(rig.dropped(), []);
+
+    assert!(rig.has_room_after(1, limit));
+
+    assert!(matches!(process.deliveries.try_iter().last(), Some(Delivery::Overrun)));
+    assert_eq!(rig.subscribe((0, 5), Needs::Nothing, 1).err(), Some(SubscribeRefusal::Gap));
+    assert_eq!(rig.start(0, 6).got(), [7, 8, 9, 10]);
+    assert_eq!(rig.dropped(), [(DropReason::Size, 6)]);
+}
+
+#[test]
+fn events_without_a_process_are_dropped_after_ten_minutes() {
+    let mut rig = Rig::new();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+    rig.has_room_after(599, usize::MAX);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    assert_eq!(rig.dropped(), []);
+
+    rig.has_room_after(1, usize::MAX);
+
+    assert_eq!((rig.start(0, 5).got(), rig.dropped()), (vec![3], vec![(DropReason::Age, 2)]));
+}
+
+#[test]
+fn the_checkpoint_passes_a_waiting_event_only_once_the_cluster_knows_and_the_next_owner_counts_it()
+{
+    let mut rig = Rig::new();
+    rig.push("MESSAGE_CREATE", GUILDS[0], REPLAYED_MAX + 100);
+    assert_eq!(rig.backlog.checkpoint(), Sequence(0));
+
+    let note = rig.backlog.note(Sequence(0)).unwrap();
+    rig.backlog.noted(&note);
+    assert_eq!(rig.backlog.checkpoint(), Sequence(100));
+
+    let mut next = Rig::after(100, rig.backlog.note(Sequence(60)).as_ref());
+    assert_eq!(next.dropped(), [(DropReason::Moved, 100)]);
+    assert_eq!(next.subscribe((0, 5), Needs::Nothing, 99).err(), Some(SubscribeRefusal::Gap));
+    assert!(next.subscribe((1, 6), Needs::Nothing, 0).is_ok());
+}
+
+#[test]
+fn a_shard_that_starts_again_with_its_epoch_keeps_its_backlog_and_repeats_nothing() {
+    let mut rig = Rig::new();
+    let process = rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 5);
+    rig.acknowledge(&process, 3, 2);
+    rig.backlog.end(rig.now);
+    assert_eq!(rig.subscribe((0, 6), Needs::Guilds, 0).err(), Some(SubscribeRefusal::NotNow));
+
+    assert!(!rig.backlog.go_on(epoch(2), rig.now));
+    assert!(rig.backlog.go_on(epoch(1), rig.now));
+    rig.taken = 1;
+    rig.push("MESSAGE_CREATE", GUILDS[0], 5);
+
+    assert_eq!(rig.backlog.shown_from(at(4)), Sequence(2));
+    assert_eq!(rig.start(0, 6).got(), [3, 4, 5, 6]);
+}
+
+#[test]
+fn events_on_which_each_process_crashes_are_skipped_in_the_end_and_counted() {
+    let mut rig = Rig::new();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 100);
+
+    let survives = |claim: &u64| {
+        let process = rig.start(0, *claim);
+        while let got = process.got()
+            && let Some(last) = got.last()
+        {
+            if got.contains(&50) {
+                rig.acknowledge(&process, *last, 0);
+                let queue = rig.backlog.queue(process.bot_shard).unwrap();
+                queue.release(process.id, (ShardId(0), true));
+                return false;
+            }
+            rig.acknowledge(&process, *last, *last);
+        }
+        true
+    };
+    let survivor = (1..=10).find(survives);
+
+    assert_eq!((survivor, rig.backlog.bytes()), (Some(5), 0));
+    assert!(matches!(rig.dropped()[..], [(DropReason::Crashes, 1..=25)]), "{:?}", rig.dropped());
+}
