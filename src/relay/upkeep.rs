@@ -149,7 +149,8 @@ impl Relay {
                 if self.commit(command).await
                     && let Some(claim) = ends
                 {
-                    info!(bot_shard = %claim.process.bot_shard, "a process of the bot has not come back, so its session has ended");
+                    let bot_shard = claim.process.bot_shard;
+                    info!(%bot_shard, "a process of the bot has not come back, so its session has ended");
                     self.leave_calls(claim.calls.iter().copied().collect());
                 }
             }

@@ -46,6 +46,9 @@ const EARLY_COMMANDS_MAX: usize = 16;
 /// The longest name of a library that is stored.
 const LIBRARY_BYTES_MAX: usize = 64;
 
+/// The longest session id that may get into Raft's log. Those of this gateway have half as many bytes.
+const SESSION_ID_BYTES_MAX: usize = 64;
+
 /// The longest presence that is stored. Discord accepts no longer command.
 const PRESENCE_BYTES_MAX: usize = 4_096;
 
@@ -128,7 +131,8 @@ impl<'a> GatewayConnection<'a> {
             // 2. Serve it while it has the claim. A displaced process waits again.
             while let Some(claim) = self.claim(&ticket).await? {
                 if claim.origin == ClaimOrigin::Fallback {
-                    info!(bot_shard = %claim.process.bot_shard, "the new process of the bot has ended, so the one before it takes over again");
+                    let bot_shard = claim.process.bot_shard;
+                    info!(%bot_shard, "the new process of the bot has ended, so the one before it takes over again");
                     self.meanwhile(ticket.change(ClaimChange::Release { is_resumable: false }))
                         .await?;
                     break;
@@ -211,8 +215,7 @@ impl<'a> GatewayConnection<'a> {
     /// Asks for the claim of a session. Returns the last sequence number that the process has got.
     async fn resume(&mut self, ticket: &OwnTicket, resume: Resume) -> Result<u64, BotDisconnect> {
         let sequence = resume.seq.unwrap_or_default();
-        // The ids of this gateway are much shorter than this. A longer one must not get into the log.
-        if let Some(session) = resume.session_id.filter(|id| id.len() <= LIBRARY_BYTES_MAX) {
+        if let Some(session) = resume.session_id.filter(|id| id.len() <= SESSION_ID_BYTES_MAX) {
             self.meanwhile(ticket.resume(SessionId(session), sequence)).await?;
         }
         let claims = self.gateway.relay.claims();

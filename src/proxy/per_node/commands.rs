@@ -122,7 +122,7 @@ mod tests {
         let guild = |shard: u64, nth: u64| GuildId((nth * 2 + shard) << 22);
         let guilds = vec![guild(1, 1), guild(0, 2), guild(1, 3)];
 
-        let frames = split(Command::Guilds { op: 31, guilds }, total);
+        let frames = Command::Guilds { op: 31, guilds }.by_shard(total);
 
         let ids = |frame: &str| {
             let frame: Value = serde_json::from_str(frame).unwrap();

@@ -529,7 +529,7 @@ impl Hub {
                     let group = self.group.as_str();
                     warn!(
                         group,
-                        "a bot waits until the consumers of this group disconnect: a group has either consumers of the WebSocket API or a bot on the Discord-compatible endpoint"
+                        "a bot waits until the other processes of this group disconnect: a group has its processes on only one of --gateway-addr, --discord-addr and --bot-addr"
                     );
                 }
                 Err(_) => {}

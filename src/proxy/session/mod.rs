@@ -222,7 +222,8 @@ impl<'a, 'c> Session<'a, 'c> {
     pub(super) async fn run(mut self) -> Result<SessionEnd, BotDisconnect> {
         if self.phase == Phase::Live {
             traffic::began("resumed");
-            info!(bot_shard = %self.claim.process.bot_shard, "a process of the bot has resumed its session");
+            let bot_shard = self.claim.process.bot_shard;
+            info!(%bot_shard, "a process of the bot has resumed its session");
             self.connection.wire.write(answers::resumed(self.journal.next_sequence()));
             std::mem::take(&mut self.connection.commands)
                 .into_iter()

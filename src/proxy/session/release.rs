@@ -10,7 +10,7 @@ use crate::backlog::Needs;
 use crate::model::Checkpoint;
 use crate::proxy::connection::{line::BotDisconnect, wire::Heard};
 use crate::relay::ToOwner;
-use crate::state::claims::{ClaimChange, Demand};
+use crate::state::claims::{ClaimChange, Demand, Wish};
 
 /// How long a process may take to answer the last ping.
 const READS_WITHIN: Duration = Duration::from_secs(5);
@@ -150,7 +150,8 @@ impl Session<'_, '_> {
 
     /// Lets a new process take over. This one goes on handling some events until the new one has its guilds.
     async fn hand_over(mut self) -> Result<SessionEnd, BotDisconnect> {
-        info!(bot_shard = %self.claim.process.bot_shard, "a new process of the bot takes over");
+        let bot_shard = self.claim.process.bot_shard;
+        info!(%bot_shard, "a new process of the bot takes over");
         if let Err(end @ (BotDisconnect::Done | BotDisconnect::Gone)) = self.last_ping().await {
             self.end_claim(if matches!(end, BotDisconnect::Done) {
                 Farewell::Release
@@ -162,7 +163,8 @@ impl Session<'_, '_> {
         }
         self.count_read_as_handled();
         let is_live = std::mem::replace(&mut self.phase, Phase::Assisting) == Phase::Live;
-        self.confirm(if is_live { Farewell::Assist } else { Farewell::Release }).await;
+        let assists = is_live && !self.total_changes();
+        self.confirm(if assists { Farewell::Assist } else { Farewell::Release }).await;
         self.commit(ClaimChange::HandOver).await;
         self.hurries = true;
         let assisted = self.deliver().await;
@@ -171,6 +173,14 @@ impl Session<'_, '_> {
             Interruption::Disconnected(end) => Err(end),
             _ => Ok(SessionEnd::Displaced),
         }
+    }
+
+    /// Whether a process takes over with another number of bot shards. The owners then divide their events anew, and
+    /// could not wait for the acknowledgements of lent ones.
+    fn total_changes(&self) -> bool {
+        let (claims, total) = (self.gateway.relay.claims(), self.claim.process.bot_shard.total);
+        let mut takeovers = claims.waiting().iter().filter(|it| it.wish == Wish::Takeover);
+        takeovers.any(|it| it.process.bot_shard.total != total)
     }
 
     /// Ends the channels on which a predecessor has nothing more to do. Returns whether there are others.

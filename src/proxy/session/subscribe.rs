@@ -100,7 +100,8 @@ impl Session<'_, '_> {
                 feed.stage = FeedStage::Relieved(Instant::now() + RELIEVED_WITHIN)
             }
             Some(ToEntry::Delivery(Delivery::Overrun)) => {
-                warn!(bot_shard = %self.claim.process.bot_shard, shard = shard.0, "a process of the bot has read nothing for 10 s while the shard's backlog was full, so it has to identify again");
+                let bot_shard = self.claim.process.bot_shard;
+                warn!(%bot_shard, shard = shard.0, "a process of the bot has read nothing for 10 s while the shard's backlog was full, so it has to identify again");
                 return Err(Interruption::Invalid);
             }
             // Without the guilds that the process has, joins and leaves can't be told apart.
@@ -108,7 +109,8 @@ impl Session<'_, '_> {
                 return Err(Interruption::Invalid);
             }
             Some(ToEntry::Outdated) => {
-                info!(bot_shard = %self.claim.process.bot_shard, shard = shard.0, "a process of the bot gets a shard's guilds anew");
+                let bot_shard = self.claim.process.bot_shard;
+                info!(%bot_shard, shard = shard.0, "a process of the bot gets a shard's guilds anew");
                 feed.needs = Needs::Guilds;
                 self.detach(shard);
             }

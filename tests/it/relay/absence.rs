@@ -6,28 +6,9 @@ use apolo::{GuildId, ShardId, simulator::world::EventKind};
 use futures_util::future::join_all;
 use serde_json::json;
 
-use super::{Nodes, Process, happen, nodes::until, repeated};
+use super::{Nodes, Process, flood, happen, nodes::until, repeated};
 
 const DROPPED: &str = "apolo_backlog_events_dropped_total";
-
-/// Causes messages in a guild, with a new role after each hundred, no faster than its shard takes them.
-async fn flood(nodes: &Nodes, guild: GuildId, count: usize) -> Vec<String> {
-    let mut messages = Vec::new();
-    while messages.len() < count {
-        let taken = nodes.metric(r#"apolo_events_total{type="MESSAGE_CREATE""#).await;
-        for _ in 0..5 {
-            messages
-                .extend((0..100).map(|_| happen(&nodes.discord, guild, EventKind::MessageCreate)));
-            // A guild that has reached its limit refuses the change.
-            let _ = nodes.discord.happen(guild, EventKind::RoleCreate);
-        }
-        let is_taken = async || {
-            nodes.metric(r#"apolo_events_total{type="MESSAGE_CREATE""#).await >= taken + 500.0
-        };
-        until("the shard takes them", is_taken).await;
-    }
-    messages
-}
 
 /// A guild of this bot shard of five, and its shard.
 fn guild_of(nodes: &Nodes, index: u64) -> (GuildId, ShardId) {

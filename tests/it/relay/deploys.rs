@@ -3,11 +3,15 @@
 use apolo::simulator::world::EventKind;
 use futures_util::future::join_all;
 
-use super::{Chat, Nodes, Process, happen, nodes::until, repeated};
+use super::{
+    Chat, Nodes, Process, happen,
+    nodes::{PATIENT, until},
+    repeated,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of_shards() {
-    let nodes = Nodes::start(3, &[]).await;
+    let nodes = Nodes::start(3, &[PATIENT]).await;
     let mut all = vec![Process::start(nodes.gateway(0), [0, 1]).await];
     let chat = Chat::start(&nodes);
 
@@ -16,9 +20,7 @@ async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of
         let start =
             |index| Process::start(nodes.gateway((round + index as usize + 1) % 3), [index, total]);
         let new = join_all((0..total).map(start)).await;
-        for process in &new {
-            process.until("it gets events", |got| !got.messages.is_empty()).await;
-        }
+        chat.reaches(|| new.iter().flat_map(|it| it.got().messages.clone()).collect()).await;
         for old in &mut all {
             old.kill().await;
         }
@@ -34,7 +36,7 @@ async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_old_process_answers_while_the_new_one_loads_and_takes_over_again_if_that_one_ends() {
-    let nodes = Nodes::start(3, &[]).await;
+    let nodes = Nodes::start(3, &[PATIENT]).await;
     let guild = nodes.guilds()[0];
     let old = Process::start(nodes.gateway(0), [0, 1]).await;
     let new = Process::identify(nodes.gateway(1), [0, 1]).await;
@@ -59,7 +61,7 @@ async fn the_old_process_answers_while_the_new_one_loads_and_takes_over_again_if
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_spares_one_of_three_replicas_gets_ready_and_the_next_when_it_dies() {
-    let nodes = Nodes::start(3, &["--spares"]).await;
+    let nodes = Nodes::start(3, &["--spares", PATIENT]).await;
     let chat = Chat::start(&nodes);
     let mut replicas =
         join_all((0..3).map(|nth| Process::identify(nodes.gateway(nth), [0, 1]))).await;

@@ -27,13 +27,14 @@ use nodes::Nodes;
 use process::Process;
 
 /// Causes a message in one guild after the other, and now and then a new role, until it is stopped.
-struct Chat {
+pub(crate) struct Chat {
     messages: Arc<Mutex<Vec<String>>>,
+    guilds: usize,
     task: AbortOnDropHandle<()>,
 }
 
 impl Chat {
-    fn start(nodes: &Nodes) -> Self {
+    pub(crate) fn start(nodes: &Nodes) -> Self {
         let (discord, guilds) = (Arc::clone(&nodes.discord), nodes.guilds());
         let messages = Arc::<Mutex<Vec<String>>>::default();
         let written = Arc::clone(&messages);
@@ -52,18 +53,27 @@ impl Chat {
                 }
             }
         });
-        Self { messages, task: AbortOnDropHandle::new(task) }
+        Self { messages, guilds: nodes.guilds().len(), task: AbortOnDropHandle::new(task) }
     }
 
     /// Waits until there have been this many more messages.
-    async fn goes_on(&self, more: usize) {
+    pub(crate) async fn goes_on(&self, more: usize) {
         let count = || self.messages.lock().expect("no panic").len();
         let enough = count() + more;
         nodes::until("more messages", async || count() >= enough).await;
     }
 
+    /// Waits until `got` has a whole round of messages, one of each guild. Earlier processes then get no more.
+    pub(crate) async fn reaches(&self, got: impl Fn() -> BTreeSet<String>) {
+        let has_round = async || {
+            let (got, messages) = (got(), self.messages.lock().expect("no panic"));
+            messages.split(|id| !got.contains(id)).any(|run| run.len() >= self.guilds)
+        };
+        nodes::until("a message of each guild", has_round).await;
+    }
+
     /// Returns the ids of all messages.
-    async fn stop(self) -> Vec<String> {
+    pub(crate) async fn stop(self) -> Vec<String> {
         self.task.abort();
         let _ = self.task.await;
         std::mem::take(&mut self.messages.lock().expect("no panic"))
@@ -71,7 +81,7 @@ impl Chat {
 }
 
 /// Causes an event, and returns its id.
-fn happen(discord: &Simulator, guild: GuildId, kind: EventKind) -> String {
+pub(crate) fn happen(discord: &Simulator, guild: GuildId, kind: EventKind) -> String {
     let event = discord.happen(guild, kind).expect("the guild allows it");
     let data: serde_json::Value = serde_json::from_str(&event.data).expect("it is JSON");
     data["id"].as_str().unwrap_or_default().to_owned()
@@ -87,4 +97,23 @@ async fn repeated(processes: &[&Process], messages: &[String]) -> usize {
     nodes::until("every message has arrived", has_all).await;
     let got = got();
     got.len() - got.iter().collect::<BTreeSet<_>>().len()
+}
+
+/// Causes messages in a guild, with a new role after each hundred, no faster than its shard takes them.
+pub(crate) async fn flood(nodes: &Nodes, guild: GuildId, count: usize) -> Vec<String> {
+    let mut messages = Vec::new();
+    while messages.len() < count {
+        let taken = nodes.metric(r#"apolo_events_total{type="MESSAGE_CREATE""#).await;
+        for _ in 0..5 {
+            messages
+                .extend((0..100).map(|_| happen(&nodes.discord, guild, EventKind::MessageCreate)));
+            // A guild that has reached its limit refuses the change.
+            let _ = nodes.discord.happen(guild, EventKind::RoleCreate);
+        }
+        let is_taken = async || {
+            nodes.metric(r#"apolo_events_total{type="MESSAGE_CREATE""#).await >= taken + 500.0
+        };
+        nodes::until("the shard takes them", is_taken).await;
+    }
+    messages
 }

@@ -6,12 +6,17 @@ use apolo::{
 };
 use futures_util::future::join_all;
 
-use super::{Chat, Nodes, Process, happen, nodes::quiet_discord, repeated};
+use super::{
+    Chat, Nodes, Process, happen,
+    nodes::{PATIENT, quiet_discord},
+    repeated,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_number_of_bot_shards_gets_each_guild_and_message_once_by_discords_formula() {
-    let nodes = Nodes::start(3, &[]).await;
+    let nodes = Nodes::start(3, &[PATIENT]).await;
 
+    let mut earlier = Vec::new();
     for total in [1, 3, 5, 16] {
         let start = |index| Process::start(nodes.gateway(index as usize % 3), [index, total]);
         let processes = join_all((0..total).map(start)).await;
@@ -33,6 +38,8 @@ async fn any_number_of_bot_shards_gets_each_guild_and_message_once_by_discords_f
             );
             assert_eq!(process.count("join"), 0);
         }
+        // The successor of a killed process would get its last messages again.
+        earlier.push(processes);
     }
     assert_eq!(nodes.identifies_spent(), 0);
 }

@@ -26,6 +26,9 @@ pub(crate) const TOKEN: &str = "MTAwMDAwMDAwMDAwMDAwMDAx.GexAmp.of-a-token-that-
 /// The time limit of each wait, long enough for a busy machine.
 pub(crate) const WITHIN: Duration = Duration::from_secs(90);
 
+/// The setting for tests in which no node fails. A busy machine then does not make one look lost.
+pub(crate) const PATIENT: &str = "--profile=wan";
+
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// Waits until a condition holds.
@@ -162,16 +165,29 @@ impl Nodes {
 
     /// Drains a node, and waits until it has no shards.
     pub(crate) async fn drain(&self, nth: usize) {
-        let url = format!("http://{}/api/v1/drain/{}", self.addresses[nth].http, name(nth));
-        let asked = async || {
-            let answer = reqwest::Client::new().post(&url).bearer_auth("test").send().await;
-            answer.is_ok_and(|answer| answer.status().is_success())
-        };
-        until("the drain is accepted", asked).await;
+        self.ask("drain", nth).await;
         let is_empty = |view: StatusView| {
             view.shards.iter().all(|it| it.node.as_ref().is_some_and(|it| *it != name(nth)))
         };
         until("the node is empty", async || self.view(nth).await.is_some_and(is_empty)).await;
+    }
+
+    /// Asks for a change of a node, such as `undrain`.
+    pub(crate) async fn ask(&self, change: &str, nth: usize) {
+        let url = format!("http://{}/api/v1/{change}/{}", self.addresses[nth].http, name(nth));
+        let asked = async || {
+            let answer = reqwest::Client::new().post(&url).bearer_auth("test").send().await;
+            answer.is_ok_and(|answer| answer.status().is_success())
+        };
+        until("the change is accepted", asked).await;
+    }
+
+    /// In how many voice channels the bot is.
+    pub(crate) fn calls(&self) -> usize {
+        self.shards
+            .shards()
+            .map(|shard| self.discord.voice_channels(shard, self.shards).len())
+            .sum()
     }
 
     /// The body of a successful answer of a node's HTTP port.
@@ -191,6 +207,11 @@ impl Nodes {
     pub(crate) async fn owner(&self, shard: ShardId) -> usize {
         let owner = self.view(0).await.expect("it answers").shards[shard.0 as usize].node.clone();
         (0..self.addresses.len()).find(|nth| owner == Some(name(*nth))).expect("it has an owner")
+    }
+
+    pub(crate) async fn has_shards(&self, nth: usize) -> bool {
+        let owns = |view: StatusView| view.shards.iter().any(|it| it.node == Some(name(nth)));
+        self.view(nth).await.is_some_and(owns)
     }
 
     /// The sum of a metric over the running nodes. `name` may go on with the beginning of its labels.

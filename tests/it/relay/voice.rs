@@ -14,10 +14,6 @@ async fn join(process: &Process, guilds: &[GuildId]) {
     process.until("the servers", |got| got.count("VOICE_SERVER_UPDATE") == guilds.len()).await;
 }
 
-fn calls(nodes: &Nodes) -> usize {
-    nodes.shards.shards().map(|shard| nodes.discord.voice_channels(shard, nodes.shards).len()).sum()
-}
-
 /// One guild of each shard.
 fn guilds(nodes: &Nodes) -> Vec<GuildId> {
     nodes.shards.shards().map(|shard| nodes.discord.guild_ids(shard, nodes.shards)[0]).collect()
@@ -38,12 +34,12 @@ async fn calls_survive_a_drain_and_the_loss_of_the_entry_node_and_end_with_their
     let message =
         super::happen(&nodes.discord, guilds[0], apolo::simulator::world::EventKind::MessageCreate);
     super::repeated(&[&again], &[message]).await;
-    assert_eq!(calls(&nodes), guilds.len());
+    assert_eq!(nodes.calls(), guilds.len());
 
     // The process may be a new one after all.
     join(&again, &guilds[..2]).await;
     again.close().await;
-    until("the bot leaves", async || calls(&nodes) == 0).await;
+    until("the bot leaves", async || nodes.calls() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,6 +53,6 @@ async fn a_new_process_gets_a_voice_server_for_the_channel_that_the_old_one_hold
     new.until("READY", |got| got.count("READY") == 1).await;
     join(&new, &guilds[..3]).await;
 
-    until("the other calls end", async || calls(&nodes) == 3).await;
+    until("the other calls end", async || nodes.calls() == 3).await;
     assert_eq!(new.count("VOICE_STATE_UPDATE"), 3, "it hears only of its own joins");
 }
