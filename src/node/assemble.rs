@@ -122,9 +122,8 @@ impl Parts {
         let token = discord.token();
         let agent = self.agent(&member, gateway, permits.clone(), handles.reports, shards);
         let relay = self.relay(&member, &registry, &stop.rest);
-        let agent = agent
-            .with_token(token.clone())
-            .with_backlogs(relay.as_ref().map(|it| it.backlogs().clone()));
+        let backlogs = relay.as_ref().map(|it| it.backlogs().clone());
+        let agent = agent.with_token(token.clone()).with_backlogs(backlogs);
         let (draining, leave) = (CancellationToken::new(), Arc::new(Notify::new()));
         let mut view = self.view(&member, (&registry, &kv, &jobs), handles.admin.clone());
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));

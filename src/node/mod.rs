@@ -240,7 +240,7 @@ impl Node {
         let told = waiting.clone();
         let entry =
             NodeEntry { config: config.clone(), candidates, waiting, opened, core, clocks, stop };
-        let entered = threads.run(async move { entry.enter().await });
+        let entered = threads.run(Box::pin(async move { entry.enter().await }));
         let member = match tokio::try_join!(entered, socket) {
             Ok((member, ())) => member,
             Err(error) => {

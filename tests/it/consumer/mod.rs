@@ -55,7 +55,7 @@ impl Beside {
         config.bot_token = Token::parse(TOKEN);
         config.discord_api = discord.api_url().parse().expect("a URL");
         config.token = Token::parse("any");
-        Box::pin(Self::start_with(config, wait_for, directory)).await
+        Self::start_with(config, wait_for, directory).await
     }
 
     async fn start_with(config: Config, wait_for: &[&str], directory: TempDir) -> Self {
