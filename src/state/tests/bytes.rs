@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::model::{JobId, RunToken};
+use crate::model::{BotShard, GuildId, JobId, RunToken};
 use crate::state::{
+    claims::{BacklogNote, BotProcess, ClaimChange, ClaimCommand, Ticket, Waiter, Wish},
     jobs::{
         EventOrigin, JobBatch, JobOutcome, JobPriority, JobRate, JobSpec, JobStart, JobStep,
         NewJob, QueueLimits, RunEnd,
@@ -58,7 +59,10 @@ fn commands_written_by_version_1_are_still_read() {
         assert_eq!(decode_command(&bytes), Ok(command.clone()), "{line}");
         assert_eq!(encode_command(&command), bytes, "{line}");
     }
-    assert_eq!(golden.lines().count(), one_of_each().len(), "every kind has its golden bytes");
+    let hex = |command| encode_command(command).iter().map(|it| format!("{it:02x}")).collect();
+    let all = one_of_each();
+    let lacking: Vec<String> = all.iter().skip(golden.lines().count()).map(hex).collect();
+    assert_eq!(golden.lines().count(), all.len(), "every kind has its golden bytes: {lacking:?}");
 }
 
 #[test]
@@ -326,6 +330,40 @@ fn one_of_each() -> Vec<Command> {
     commands.push(Command::RaiseFormat(Format(6)));
     let epoch = Epoch { generation: 1, index: LogIndex(300) };
     commands.extend(job_batches(epoch).map(Command::Jobs));
+    commands.extend(claim_commands(epoch).into_iter().map(Command::Claims));
+    commands
+}
+
+fn claim_commands(epoch: Epoch) -> Vec<ClaimCommand> {
+    let (ticket, node, boot) = (Ticket(300), NodeId(2), BootEpoch(3));
+    let (bot_shard, session) = (BotShard::new(1, 5).unwrap(), SessionId("abc".to_owned()));
+    let process = BotProcess {
+        bot_shard,
+        session: session.clone(),
+        address: "10.0.0.1".to_owned(),
+        library: "test".to_owned(),
+        intents: 513,
+        presence: Some("{}".to_owned()),
+    };
+    let counted = Checkpoint { session: SessionNumber(1), sequence: Sequence(400) };
+    let note = BacklogNote { counted, behind: vec![(bot_shard, 7)] };
+    let mut commands = vec![
+        ClaimCommand::Wait { waiter: Waiter { ticket, node, process, wish: Wish::Spare }, boot },
+        ClaimCommand::Resume { ticket, node, boot, session, sequence: 9 },
+        ClaimCommand::End(ticket),
+        ClaimCommand::Admit(ticket),
+        ClaimCommand::Withdraw,
+        ClaimCommand::NoteBacklogs(vec![(ShardId(4), epoch, Some(note))]),
+    ];
+    let changes = [
+        ClaimChange::Resumable,
+        ClaimChange::Broken,
+        ClaimChange::SharesAddress,
+        ClaimChange::Calls { joined: vec![GuildId(5)], left: vec![GuildId(6)] },
+        ClaimChange::Release { is_resumable: true },
+        ClaimChange::HandOver,
+    ];
+    commands.extend(changes.map(|change| ClaimCommand::Change(ticket, change)));
     commands
 }
 

@@ -153,7 +153,8 @@ fn aim(command: &mut Command, state: &State) {
         | Command::CountGuilds(_)
         | Command::Kv(_)
         | Command::Restore(_)
-        | Command::Jobs(_) => {}
+        | Command::Jobs(_)
+        | Command::Claims(_) => {}
     }
 }
 
