@@ -78,7 +78,8 @@ impl Script {
         self.run(url, &[("SHARDS", &shards), ("SHARD_COUNT", &count)])
     }
 
-    fn run(self, url: &str, variables: &[(&str, &str)]) -> Bot {
+    /// Starts the bot with these environment variables.
+    pub(super) fn run(self, url: &str, variables: &[(&str, &str)]) -> Bot {
         let program = if self.is_python() { place(".venv/bin/python") } else { "node".into() };
         let mut child = Command::new(program)
             .arg(place(self.0))
@@ -174,6 +175,11 @@ impl Bot {
         let reports = self.reports.borrow();
         let new = of(&reports, event).get(known..).unwrap_or_default();
         new.iter().filter_map(|report| report["id"].as_str()).map(str::to_owned).collect()
+    }
+
+    /// All reports of a kind.
+    pub(super) fn reports(&self, event: &str) -> Vec<Value> {
+        of(&self.reports.borrow(), event).to_vec()
     }
 
     /// Whether the library has said that it is ready.

@@ -82,6 +82,13 @@ impl Guilds {
         twice
     }
 
+    /// Those of these guilds that belong to some of `total` shards.
+    pub(super) fn of_shards(mut self, shards: &[u32], total: u32) -> Self {
+        let shard = |id: &str| (id.parse::<u64>().expect("an id") >> 22) % u64::from(total);
+        self.0.retain(|id, _| shards.iter().any(|own| u64::from(*own) == shard(id)));
+        self
+    }
+
     /// The same guilds without their member counts, which hikari does not keep up to date.
     pub(super) fn without_members(mut self) -> Self {
         self.0.values_mut().for_each(|guild| guild.members = 0);

@@ -3,6 +3,7 @@
 //! `.ci/run` installs the libraries. Without them, these tests skip themselves.
 
 mod bot;
+mod cluster;
 mod crashes;
 mod guilds;
 mod hello;

@@ -29,6 +29,10 @@ pub(super) struct Closed(pub(super) u16);
 impl Process {
     /// Connects, and checks the HELLO.
     pub(super) async fn connect(address: SocketAddr, query: &str) -> Self {
+        Self::connect_with(address, query, 41_250).await
+    }
+
+    pub(super) async fn connect_with(address: SocketAddr, query: &str, heartbeat_ms: u64) -> Self {
         let url = format!("ws://{address}/?v=10&encoding=json{query}");
         let builder = ClientBuilder::new().uri(&url).expect("a URL");
         let connected = timeout(DEADLINE, builder.connect()).await.expect("an answer");
@@ -39,7 +43,7 @@ impl Process {
             let hello = process.hear().await.expect("HELLO");
             assert_eq!(
                 (&hello["op"], &hello["d"]["heartbeat_interval"]),
-                (&json!(10), &json!(41_250))
+                (&json!(10), &json!(heartbeat_ms))
             );
         }
         process

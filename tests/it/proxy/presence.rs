@@ -9,6 +9,7 @@ async fn start() -> (Scripted, Beside) {
     let mut discord = Scripted::start().await;
     let mut config = Config::default();
     config.presence = Some(Presence::parse("idle").expect("a presence"));
+    config.gateway_addr = Some(([127, 0, 0, 1], 0).into());
     let beside = discord.node(config).await;
     discord.ready(&[7]).await;
     discord.introduce(7, &[]);
@@ -17,7 +18,18 @@ async fn start() -> (Scripted, Beside) {
 
 /// Starts a process that identifies as discord.js does if the bot has set no presence.
 async fn process(beside: &Beside) -> Process {
-    let mut bot = beside.connect().await;
+    identify(beside.connect().await).await
+}
+
+/// The same on the cluster's gateway.
+async fn process_on_gateway(beside: &Beside) -> Process {
+    identify(
+        Process::connect_with(beside.node.gateway_addr().expect("it listens"), "", 10_000).await,
+    )
+    .await
+}
+
+async fn identify(mut bot: Process) -> Process {
     let empty = json!({ "activities": [], "afk": false, "since": null, "status": "online" });
     bot.identify_with("@discordjs/ws 1.2.3", empty).await;
     bot.ready().await;
@@ -70,4 +82,34 @@ async fn the_presence_outlasts_a_resume_a_new_session_and_a_restart_of_the_node(
     bot.until("an event", |heard| heard["t"] == "TYPING_START").await;
     set(&mut bot, json!("invisible")).await;
     assert_shown(&discord, &["dnd", "dnd", "invisible"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_the_gateway_the_presence_outlasts_a_new_session_and_ends_with_its_process() {
+    let (mut discord, beside) = start().await;
+    let mut first = process_on_gateway(&beside).await;
+    let last = || discord.heard(3).pop().unwrap_or_default()["status"].take();
+    set(&mut first, json!("dnd")).await;
+    first.while_reading(until("the bot's presence", || last() == "dnd")).await;
+    let before = discord.heard(3).len();
+
+    discord.end_session();
+    discord.ready(&[7]).await;
+    discord.introduce(7, &[]);
+    let last = || discord.heard(3).pop().unwrap_or_default()["status"].take();
+    let is_again = || discord.heard(3).len() > before && last() == "dnd";
+    first.while_reading(until("it is shown again", is_again)).await;
+    first.close().await;
+
+    let mut second = process_on_gateway(&beside).await;
+    second.while_reading(until("the node's presence", || last() == "idle")).await;
+}
+
+impl Process {
+    async fn while_reading(&mut self, work: impl Future<Output = ()>) {
+        tokio::select! {
+            () = work => {}
+            () = async { while self.hear().await.is_ok() {} } => panic!("it was closed"),
+        }
+    }
 }

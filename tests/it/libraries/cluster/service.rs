@@ -1,0 +1,49 @@
+//! One address for all nodes, like a Service of Kubernetes.
+
+use std::net::SocketAddr;
+
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+    sync::watch,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::operate::support::free_address;
+
+/// Passes each connection on to the first node that takes it.
+pub(super) struct Service {
+    address: SocketAddr,
+    nodes: watch::Sender<Vec<SocketAddr>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Service {
+    pub(super) async fn start(nodes: Vec<SocketAddr>) -> Self {
+        let (address, (nodes, listed)) = (free_address(), watch::channel(nodes));
+        let listener = TcpListener::bind(address).await.expect("the port is free");
+        let task = tokio::spawn(async move {
+            while let Ok((bot, _)) = listener.accept().await {
+                let nodes = listed.borrow().clone();
+                tokio::spawn(pass_on(bot, nodes));
+            }
+        });
+        Self { address, nodes, _task: AbortOnDropHandle::new(task) }
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Sets the nodes for later connections.
+    pub(super) fn list(&self, nodes: Vec<SocketAddr>) {
+        self.nodes.send_replace(nodes);
+    }
+}
+
+async fn pass_on(mut bot: TcpStream, nodes: Vec<SocketAddr>) -> std::io::Result<()> {
+    let mut node = TcpStream::connect(&nodes[..]).await?;
+    bot.set_nodelay(true)?;
+    node.set_nodelay(true)?;
+    copy_bidirectional(&mut bot, &mut node).await.map(drop)
+}
