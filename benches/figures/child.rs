@@ -20,6 +20,9 @@ const PATIENCE: Duration = Duration::from_secs(900);
 /// precise.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
+/// The unit of the times in `/proc/PID/stat` (`USER_HZ`).
+const TICK: Duration = Duration::from_millis(10);
+
 /// A running node. It is killed when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Node(Child);
@@ -65,7 +68,7 @@ impl Node {
 
     /// The most resident memory that the node has had, in bytes.
     pub(crate) fn peak(&self) -> Result<f64, Failure> {
-        memory(&self.0.id().to_string(), "VmHWM:")
+        peak(&self.0.id().to_string())
     }
 
     /// Kills the node with `kill -9`.
@@ -92,6 +95,20 @@ pub(crate) fn own_resident() -> Result<f64, Failure> {
 /// A process's resident memory, in bytes.
 pub(crate) fn resident(process: &str) -> Result<f64, Failure> {
     memory(process, "VmRSS:")
+}
+
+/// The most resident memory that a process has had, in bytes.
+pub(crate) fn peak(process: &str) -> Result<f64, Failure> {
+    memory(process, "VmHWM:")
+}
+
+/// How long a process has used the processors.
+pub(crate) fn processor_time(process: &str) -> Result<Duration, Failure> {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
+    // The name in parentheses may contain spaces. After it, the user and system times are the 12th and 13th fields.
+    let (_, fields) = stat.rsplit_once(')').ok_or("no name")?;
+    let times = fields.split_whitespace().skip(11).take(2).map(str::parse::<u32>);
+    Ok(TICK * times.sum::<Result<u32, _>>()?)
 }
 
 fn memory(process: &str, field: &str) -> Result<f64, Failure> {

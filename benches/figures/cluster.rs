@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     Failure,
-    child::{established, resident, until},
+    child::{established, peak, processor_time, resident, until},
     mortal, ports,
 };
 
@@ -47,6 +47,7 @@ struct Node {
     quic: SocketAddr,
     /// Where bots in any library connect, if the cluster has them.
     discord: SocketAddr,
+    gateway: SocketAddr,
     process: Option<Child>,
 }
 
@@ -71,12 +72,13 @@ impl Cluster {
     ) -> Result<Self, Failure> {
         let directory = TempDir::new()?;
         CertificateAuthority::create(&directory.path().join("ca"), UnixMillis::now())?;
-        let addresses = ports::free(3 * NODES)?;
-        let nodes = (1..).zip(addresses.chunks(3)).map(|(nth, own)| Node {
+        let addresses = ports::free(4 * NODES)?;
+        let nodes = (1..).zip(addresses.chunks(4)).map(|(nth, own)| Node {
             name: format!("node-{nth}"),
             http: own[0],
             quic: own[1],
             discord: own[2],
+            gateway: own[3],
             process: None,
         });
         let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).build()?;
@@ -94,14 +96,15 @@ impl Cluster {
         let peers: Vec<_> = self.nodes.iter().map(|node| node.quic.to_string()).collect();
         let (directory, log) = (self.directory.path(), self.log(node));
         let node = &mut self.nodes[node];
-        let discord = if self.has_bots { node.discord.to_string() } else { "none".to_owned() };
+        let [discord, gateway] = [node.discord, node.gateway]
+            .map(|address| if self.has_bots { address.to_string() } else { "none".to_owned() });
         let child = mortal::command(env!("CARGO_BIN_EXE_apolo"), &log)?
             .arg("join")
             .args(peers)
             .args(["--expect", &NODES.to_string(), "--name", &node.name])
             .args(["--http-addr", &node.http.to_string(), "--quic-addr", &node.quic.to_string()])
             .args(["--total-shards", &self.shards.to_string(), "--log-format", "json"])
-            .args(["--bot-addr", "none", "--discord-addr", &discord])
+            .args(["--bot-addr", "none", "--discord-addr", &discord, "--gateway-addr", &gateway])
             .arg("--ca-dir")
             .arg(directory.join("ca"))
             .arg("--data-dir")
@@ -125,6 +128,10 @@ impl Cluster {
 
     pub(crate) fn name(&self, node: usize) -> &str {
         &self.nodes[node].name
+    }
+
+    pub(crate) fn gateway(&self, node: usize) -> SocketAddr {
+        self.nodes[node].gateway
     }
 
     /// Moves all shards to one node that does not lead, and returns this node.
@@ -196,8 +203,22 @@ impl Cluster {
 
     /// A node's resident memory, in bytes.
     pub(crate) fn resident(&self, node: usize) -> Result<f64, Failure> {
+        resident(&self.process(node)?)
+    }
+
+    /// The most resident memory that a node has had, in bytes.
+    pub(crate) fn peak(&self, node: usize) -> Result<f64, Failure> {
+        peak(&self.process(node)?)
+    }
+
+    /// How long the running nodes together have used the processors.
+    pub(crate) fn processor_time(&self) -> Result<Duration, Failure> {
+        self.living().map(|node| processor_time(&self.process(node)?)).sum()
+    }
+
+    fn process(&self, node: usize) -> Result<String, Failure> {
         let process = self.nodes[node].process.as_ref().and_then(Child::id);
-        resident(&process.ok_or("the node is dead")?.to_string())
+        Ok(process.ok_or("the node is dead")?.to_string())
     }
 
     /// The log lines of all nodes since this time.

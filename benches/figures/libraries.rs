@@ -4,7 +4,7 @@
 //! messages does nothing.
 
 use std::{
-    env, fs,
+    env,
     hint::black_box,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -26,6 +26,7 @@ use tokio::{
 
 use crate::{
     Failure,
+    child::processor_time,
     recording::{Recording, SHARDS},
     replay::Replay,
     report::{Goal, Report},
@@ -37,9 +38,6 @@ const PATIENCE: Duration = Duration::from_secs(90);
 /// A bot that uses less than `IDLE` of the processor in this time has handled all that it got.
 const SETTLE: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_millis(100);
-
-/// The unit of the times in `/proc/PID/stat` (`USER_HZ`).
-const TICK: Duration = Duration::from_millis(10);
 
 const TOKEN: &str = "a.benchmark.token";
 
@@ -162,11 +160,7 @@ impl Bot {
     }
 
     fn processor_time(&self) -> Result<Duration, Failure> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id()))?;
-        // The name in parentheses may contain spaces. After it, the user and system times are the 12th and 13th fields.
-        let (_, fields) = stat.rsplit_once(')').ok_or("no name")?;
-        let times = fields.split_whitespace().skip(11).take(2).map(str::parse::<u32>);
-        Ok(TICK * times.sum::<Result<u32, _>>()?)
+        processor_time(&self.0.id().to_string())
     }
 }
 

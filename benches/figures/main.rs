@@ -14,6 +14,7 @@ mod child;
 mod cluster;
 mod commits;
 mod etcd;
+mod gateway;
 mod group;
 mod guilds;
 mod ipc;
@@ -111,6 +112,8 @@ enum Group {
     /// Events for a second of processor time, beside discord.js and discord.py (needs what `.ci/run` installs in
     /// `tests/libraries`).
     Libraries,
+    /// Latency, events a second and memory on the cluster's gateway, beside a client that is connected directly.
+    Gateway,
     /// Resident memory of an idle shard, and with a full key-value store.
     Memory,
     /// From start to READY, and from a kill to RESUMED, with 64 shards.
@@ -184,6 +187,9 @@ fn measure(options: &Options) -> Result<Report, Failure> {
     }
     if wanted(Group::Libraries) {
         libraries::measure(&mut report, rounds)?;
+    }
+    if wanted(Group::Gateway) {
+        gateway::measure(&mut report, rounds)?;
     }
     if wanted(Group::Starts) {
         starts::measure(&mut report, rounds)?;
