@@ -47,7 +47,8 @@ pub(crate) enum ToEntry {
     Delivery(Delivery),
     /// The answer to a subscription that needs guilds, or their ids.
     Listed(Listing),
-    /// The process has missed events, or its guilds were incomplete. It must subscribe for its guilds.
+    /// The process has missed events, or its guilds were incomplete. It must subscribe for its guilds. After a request
+    /// for members: only Discord knows them.
     Outdated,
     /// The data of each requested guild. `None` if the copy does not have it.
     Guilds(Vec<Option<String>>),

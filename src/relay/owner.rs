@@ -178,7 +178,11 @@ impl Owner {
         replies: &Outlet<ToEntry>,
     ) -> Option<()> {
         let intents = self.states.borrow().cluster_config()?.intents;
-        let request = MemberRequest::read(guild, frame).filter(|_| intents & MEMBERS != 0)?;
+        let Some(request) = MemberRequest::read(guild, frame).filter(|_| intents & MEMBERS != 0)
+        else {
+            replies.send(ToEntry::Outdated);
+            return None;
+        };
         let (sender, mut chunks) = mpsc::channel(1);
         let answering =
             async move { reader.answer_members(&request, &sender, ToEntry::Chunk).await };
@@ -190,7 +194,7 @@ impl Owner {
             Some(())
         };
         let (is_known, sent) = join(answering, sending).await;
-        sent.filter(|()| is_known).map(|()| replies.send(ToEntry::Done))
+        sent.map(|()| replies.send(if is_known { ToEntry::Done } else { ToEntry::Outdated }))
     }
 }
 

@@ -26,6 +26,10 @@ const COMMAND_WITHIN: Duration = Duration::from_secs(120);
 /// The pause between two attempts to pass a command on.
 const COMMAND_EVERY: Duration = Duration::from_millis(100);
 
+/// How often an owner is asked for members before Discord is. A link also ends when a node renews its certificate, and
+/// Discord refuses a second request for a guild within 30 s.
+const MEMBERS_TRIES: usize = 3;
+
 impl Relay {
     /// The data of each guild, as it was before an event. `None` if the owner has not answered.
     pub(crate) async fn guilds(
@@ -62,17 +66,33 @@ impl Relay {
         frame: &str,
         chunks: &mpsc::Sender<String>,
     ) -> bool {
-        let request = Request::Members { guild, frame: frame.to_owned() };
-        let Some((outlet, mut inbox)) = self.ask(shard, request) else { return false };
+        for _ in 0..MEMBERS_TRIES {
+            let request = Request::Members { guild, frame: frame.to_owned() };
+            if let Some(is_answered) = self.pass_chunks(shard, request, chunks).await {
+                return is_answered;
+            }
+            sleep(COMMAND_EVERY).await;
+        }
+        false
+    }
+
+    /// Returns whether the owner knows the members. `None` if the channel ends before it has said so.
+    async fn pass_chunks(
+        &self,
+        shard: ShardId,
+        request: Request,
+        chunks: &mpsc::Sender<String>,
+    ) -> Option<bool> {
+        let (outlet, mut inbox) = self.ask(shard, request)?;
         loop {
-            match answer(&mut inbox).await {
-                Some(ToEntry::Chunk(chunk)) => {
+            match answer(&mut inbox).await? {
+                ToEntry::Chunk(chunk) => {
                     if chunks.send(chunk).await.is_err() {
-                        return true;
+                        return Some(true);
                     }
                     outlet.send(ToOwner::Next);
                 }
-                answer => return answer.is_some(),
+                verdict => return Some(matches!(verdict, ToEntry::Done)),
             }
         }
     }
