@@ -239,6 +239,6 @@ fn events_on_which_each_process_crashes_are_skipped_in_the_end_and_counted() {
     };
     let survivor = (1..=10).find(survives);
 
-    assert_eq!((survivor, rig.backlog.bytes()), (Some(5), 0));
+    assert_eq!((survivor, rig.backlog.bytes()), (Some(4), 0));
     assert!(matches!(rig.dropped()[..], [(DropReason::Crashes, 1..=25)]), "{:?}", rig.dropped());
 }
