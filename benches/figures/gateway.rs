@@ -59,6 +59,9 @@ const FILLS: (f64, Duration) = (15_000.0, Duration::from_secs(90));
 /// Both the simulator and the gateway ask for no more.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(10);
 
+/// How long the gateway may take to learn what a client has read. The next client would get the rest again.
+const PINGED_WITHIN: Duration = Duration::from_millis(500);
+
 /// How long the slow client takes for an event.
 const SLOW_FOR: Duration = Duration::from_millis(2);
 
@@ -197,6 +200,7 @@ async fn take_turn(
         chat.pace(pace)?;
         latencies.push(chat.finish()?);
     }
+    sleep(PINGED_WITHIN).await;
     try_join_all(clients.into_iter().map(Client::close)).await?;
     let used = (each(after.0 - before.0), each(after.1 - before.1));
     Ok(Turn { loaded_ms, latencies, per_second: events / took.as_secs_f64(), used })
