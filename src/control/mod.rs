@@ -81,6 +81,8 @@ pub struct LeaderLoop {
     membership: MembershipChanges,
     first_shards: FirstShards,
     handoffs: Handoffs,
+    /// A node whose loss must be proposed again. A leader without a quorum can't propose, but may keep its term.
+    unproposed_loss: Option<NodeId>,
     /// What the nodes say about their consumer groups.
     groups: watch::Sender<BTreeMap<NodeId, NodeGroups>>,
     /// The nodes as last seen in this term: boot epoch, number of losses, presence.
@@ -130,6 +132,7 @@ impl LeaderLoop {
             me: raft.id(),
             first_shards: FirstShards::default(),
             handoffs: Handoffs::new(lease.clock().now()),
+            unproposed_loss: None,
             groups: watch::Sender::default(),
             lease_server,
             permit_issuer: PermitIssuer::new(asks, options.spawn_delay),
@@ -330,20 +333,26 @@ impl LeaderLoop {
             let mut silent =
                 present.filter(|(id, _)| term.leader_term.is_silent(&timing, now, **id));
             let found = silent.next().map(|(id, node)| (*id, node.clone()));
-            let found = found.map(|(id, node)| (id, node, term.leader_term.silence(now, id)));
-            found.filter(|(id, _, _)| term.leader_term.begin_loss(*id))
+            let leases = &mut term.leader_term;
+            found.map(|(id, node)| (id, node, leases.silence(now, id), leases.begin_loss(id)))
         };
-        let Some((id, node, silence)) = silent else { return Ok(()) };
+        let Some((id, node, silence, is_new)) = silent else { return Ok(()) };
+        if self.unproposed_loss.take() != Some(id) && !is_new {
+            return Ok(());
+        }
         let moves = placement::on_loss(state, id);
         let reports = self.reports.of(state, id);
         let shards = state.owned_by(id).count();
         let silent_ms = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
-        info!(node = %node.name, shards, silent_ms, "the node is lost: its lease has expired");
+        if is_new {
+            info!(node = %node.name, shards, silent_ms, "the node is lost: its lease has expired");
+        }
         let loss = NodeLoss { node: id, boot: node.boot, losses: node.losses };
         if proposer.insist(Command::LoseNode { loss, reports, moves }).await {
             debug!(node = %node.name, shards, "the loss is committed");
             Ok(())
         } else {
+            self.unproposed_loss = Some(id);
             Err(())
         }
     }

@@ -46,7 +46,7 @@ impl Proposer {
     }
 
     /// Repeats a proposal until its result is known. The command must have the same effect if it is applied more than
-    /// once. Returns `false` if the term has ended.
+    /// once. Returns `false` if the term has ended, or if the leader has no quorum now.
     pub(crate) async fn insist(&self, command: Command) -> bool {
         loop {
             match self.raft.propose_in(self.term, command.clone()).await {

@@ -88,6 +88,31 @@ async fn a_node_without_a_quorum_sends_nothing_and_lets_its_processes_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_gets_its_quorum_back_replaces_the_node_that_is_still_missing() {
+    let mut nodes = Nodes::start(3, &[]).await;
+    let leader =
+        (0..3).find(|nth| nodes.log(*nth).contains("is now the leader")).expect("a leader");
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    for other in others {
+        nodes.kill(other);
+    }
+    let is_missed = |nodes: &Nodes, nth| {
+        nodes
+            .log(leader)
+            .contains(&format!("its lease has expired node={}", super::nodes::name(nth)))
+    };
+    let has_tried = async || {
+        others.iter().any(|nth| is_missed(&nodes, *nth))
+            || nodes.log(leader).contains("no shard runs")
+    };
+    super::nodes::until("the leader misses a node", has_tried).await;
+
+    nodes.run(others[usize::from(is_missed(&nodes, others[0]))]);
+
+    nodes.are_whole().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_session_that_has_ended_is_not_resumed() {
     let nodes = Nodes::start(1, &[]).await;
     let process = Process::start(nodes.gateway(0), [0, 1]).await;
