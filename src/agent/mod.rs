@@ -67,7 +67,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::backlog::Backlogs;
+use crate::backlog::{BacklogFeed, Backlogs};
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{self, Commands, FatalClose, Intents, Permits, ResumePoint, Supervisor};
 use crate::guilds::{GuildCopy, GuildReader, Guilds};
@@ -75,9 +75,7 @@ use crate::ipc::Ipc;
 use crate::jobs::Jobs;
 use crate::kv::Kv;
 use crate::lease::{Fence, OwnLease};
-use crate::model::{
-    BootEpoch, Epoch, NodeId, Sequence, SessionNumber, ShardId, ShardTotal, UnixMillis,
-};
+use crate::model::{BootEpoch, Epoch, NodeId, SessionNumber, ShardId, ShardTotal, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::state::{Shard, ShardReport, State};
 use crate::transport::Transport;
@@ -374,8 +372,7 @@ impl Agent {
         let resumed = held.session().map(|_| checkpoint.session);
         let after = resumed.map(|_| checkpoint).unwrap_or_default();
         let backlog = self.backlogs.as_ref().map(|it| it.open(owned, after));
-        let shown_from = backlog.as_ref().map(|it| it.shown_from(checkpoint));
-        let guilds = self.copy_of(shard, held, shown_from.unwrap_or(checkpoint.sequence));
+        let guilds = self.copy_of(shard, held, backlog.as_ref());
         let commands = handles.commands.clone();
         let shared = self.shared(owned, commands, fence.clone(), stop.clone(), guilds.reader());
         let live_counts = LiveGuildCounts::inherit(state.guild_counts().get(&shard), resumed);
@@ -438,11 +435,16 @@ impl Agent {
         self.options.guilds.iter().for_each(|guilds| guilds.note_intents(intents));
     }
 
-    /// Opens the node's copy of a shard's guilds. No bot gets an event at or below `handled` any more.
-    fn copy_of(&self, shard: ShardId, held: &Shard, handled: Sequence) -> GuildCopy {
+    /// Opens the node's copy of a shard's guilds. It must still show them as they were before the backlog's events.
+    fn copy_of(&self, shard: ShardId, held: &Shard, backlog: Option<&BacklogFeed>) -> GuildCopy {
         let Some(guilds) = &self.options.guilds else { return GuildCopy::none() };
         let session = held.session().map(|session| &session.id);
-        guilds.shard(shard, session, handled)
+        let checkpoint = held.checkpoint();
+        guilds.shard(
+            shard,
+            session,
+            backlog.map_or(checkpoint.sequence, |it| it.shown_from(checkpoint)),
+        )
     }
 
     fn connection(

@@ -123,16 +123,15 @@ impl Parts {
         let agent = self.agent(&member, gateway, permits.clone(), handles.reports, shards);
         let relay = self.relay(&member, &registry, &stop.rest);
         let backlogs = relay.as_ref().map(|it| it.backlogs().clone());
-        let agent = agent.with_token(token.clone()).with_backlogs(backlogs);
+        let agent = agent.with_token(token.clone()).with_backlogs(backlogs.clone());
         let (draining, leave) = (CancellationToken::new(), Arc::new(Notify::new()));
         let mut view = self.view(&member, (&registry, &kv, &jobs), handles.admin.clone());
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
-        view.gateway.backlogs = relay.as_ref().map(|it| it.backlogs().clone());
+        view.gateway.backlogs = backlogs;
         self.show(view, &member);
         self.let_bots_in(&member, bot_token, (&registry, &ipc, &jobs), relay);
         let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
-        let keeping = join(keeping, asking).map(drop);
-        let upkeep = self.background(&member, keeping, &stop.rest);
+        let upkeep = self.background(&member, join(keeping, asking).map(drop), &stop.rest);
         let pod = self.pod();
         Ok(Node {
             registry,
