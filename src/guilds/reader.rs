@@ -44,7 +44,7 @@ impl GuildReader {
     /// or if the bot was not in it at that time.
     ///
     /// `unavailable` is `true` while Discord reports an outage of the guild. The other fields are then as they were
-    /// before the outage, or missing. Presences are the newest known ones, whatever `before` is.
+    /// before the outage, or missing. Presences are always the newest known ones.
     pub async fn guild(&self, id: GuildId, before: Sequence) -> Option<String> {
         let has_presences = self.has_presences();
         self.ask(|answer| CopyWork::Guild { id, before, has_presences, answer }).await?

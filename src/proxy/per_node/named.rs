@@ -1,5 +1,5 @@
-//! Remembers which guilds Discord's READY has named. A GUILD_CREATE of such a guild is no join, whatever its field
-//! `unavailable` says.
+//! Remembers which guilds Discord's READY has named. A GUILD_CREATE of such a guild is no join, even without the field
+//! `unavailable`.
 //!
 //! All processes share this, because one may get the READY and the next one the guilds.
 
