@@ -14,6 +14,7 @@ const { urlToHttpOptions } = require('node:url');
 
 const REST_HOST = /^((canary|ptb)\.)?discord(app)?\.com$/;
 const GATEWAY_HOST = /^gateway(-[a-z0-9-]+)?\.discord\.gg$/;
+const GATEWAY_PATH = /^\/\?(.*&)?v=\d/;
 
 const node = process.env.APOLO_GATEWAY_URL && new URL(process.env.APOLO_GATEWAY_URL);
 const reported = new Set();
@@ -89,7 +90,7 @@ function goesToNode(origin, path, isWebSocket) {
 
   const isNode = url.origin === node.origin;
   // Seyfert takes only the host name from the gateway's URL, and always uses TLS on port 443.
-  const isNodeWithoutPort = url.hostname === node.hostname && !url.port && /[?&]encoding=/.test(path);
+  const isNodeWithoutPort = url.hostname === node.hostname && !url.port && GATEWAY_PATH.test(path);
   const goes = isWebSocket
     ? isNode || isNodeWithoutPort || GATEWAY_HOST.test(url.hostname)
     : (isNode || REST_HOST.test(url.hostname)) && /^\/api\//.test(path);

@@ -33,8 +33,9 @@ class RedirectOnImport:
     def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
         if name != REQUEST_MODULE:
             return None
-        later_finders = sys.meta_path[sys.meta_path.index(self) + 1 :]
-        spec: Any = next(filter(None, (finder.find_spec(name, path, target) for finder in later_finders)), None)
+        later = sys.meta_path[sys.meta_path.index(self) + 1 :]
+        specs = (finder.find_spec(name, path, target) for finder in later if hasattr(finder, "find_spec"))
+        spec: Any = next(filter(None, specs), None)
         if spec is None:
             return None
         execute = spec.loader.exec_module
@@ -74,7 +75,7 @@ def goes_to_node(node: Any, url: Any, is_websocket: bool) -> bool:
     is_node = (host, url.port) == (node.host, node.port)
     if is_websocket:
         # A node behind a TLS proxy may call itself ws://HOST, which must not send the token to port 80.
-        is_node_without_port = host == node.host and url.is_default_port() and "encoding" in url.query
+        is_node_without_port = host == node.host and url.is_default_port() and url.path == "/" and "v" in url.query
         goes = is_node or is_node_without_port or bool(fullmatch(GATEWAY_HOST, host))
     else:
         goes = (is_node or bool(fullmatch(REST_HOST, host))) and url.raw_path.startswith("/api/")
