@@ -16,6 +16,18 @@ def checks(directory: Path) -> Iterator[tuple[str, Iterator[str]]]:
 
     nodes = {name: it for name, it in services("compose.yaml").items() if name.startswith("node-")}
     yield "compose: the bot reaches every node", unreached(services("compose.app.yaml")["app"], nodes)
+    yield "compose: the discord.js bot reaches its node", unreached_alone(services("discordjs/compose.yaml"))
+
+
+def unreached_alone(services: Object) -> Iterator[str]:
+    url = urlsplit(services["bot"]["environment"]["DISCORD_API_URL"])
+    for name, service in services.items():
+        if "network_mode" in service:
+            yield f"{name} has a network_mode, so it is not on the project's network"
+        if any(it.endswith(f":{url.port}") for it in service.get("ports", [])):
+            yield f"{name} publishes port {url.port}, which is not encrypted"
+    if services.get(url.hostname, {}).get("environment", {}).get("APOLO_GATEWAY_ADDR") != f"[::]:{url.port}":
+        yield f"no service {url.hostname} listens on [::]:{url.port}"
 
 
 def unreached(bot: Object, nodes: dict[str, Object]) -> Iterator[str]:

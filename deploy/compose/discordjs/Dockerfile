@@ -1,0 +1,7 @@
+FROM node:22-slim
+WORKDIR /bot
+COPY package.json package-lock.json ./
+RUN npm ci --omit=dev
+COPY . .
+USER node
+CMD ["node", "bot.js"]
