@@ -23,6 +23,7 @@ const OTHERS: &[(&[&str], &str)] = &[
     (&["kubectl", "helm", "openssl", "base64", "sed"], "deploy/kubernetes/check reads them"),
     (&["install", "systemd-sysusers", "systemctl", "chown"], "they change the machine"),
     (&["deploy/tarball", "vector", "sudo"], "they need a release build, or Vector"),
+    (&["deploy/packages", "deploy/packaging/test", "npx"], "`.ci/run` tests the packages"),
     (&["cd", "cat", "chmod", "export", "unset", "sleep", "curl"], "they are the shell's"),
 ];
 
