@@ -15,7 +15,7 @@ concurrency:
 jobs:
   run:
     runs-on: ubuntu-latest
-    timeout-minutes: 40
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - uses: actions/cache@v4
@@ -24,7 +24,37 @@ jobs:
             ~/.cargo/registry
             target
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
+      # Red-DiscordBot, which the tests run, supports no later version.
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
       - run: .ci/run
+      - name: Give what root has built back to the user who saves the cache
+        run: sudo chown -R "$USER" ~/.cargo target
+
+  # The Rust tests depend on chaos/, which needs Linux. This job runs the binary and its packages.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cargo/registry
+            target
+          key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: rustup toolchain install
+      - run: cargo build --locked --bin apolo
+      - run: target/debug/apolo dev --for 30s
+      - run: target/debug/apolo dev --nodes 3 --for 30s
+      - run: deploy/packaging/test target/debug/apolo
 
   deny:
     runs-on: ubuntu-latest

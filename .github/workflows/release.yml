@@ -1,0 +1,101 @@
+# Builds and tests the packages and the image, and keeps them as artifacts of the run. It publishes nothing.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  packages:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { platform: linux-x64, runner: ubuntu-24.04 }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm }
+          - { platform: darwin-x64, runner: macos-15-intel }
+          - { platform: darwin-arm64, runner: macos-15 }
+    name: packages (${{ matrix.platform }})
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - name: Build on Debian 12, so that the binary runs with older C libraries than the runner's
+        if: runner.os == 'Linux'
+        run: |
+          rust=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
+          docker run --rm --volume "$PWD:/src" --workdir /src "rust:$rust-bookworm" \
+            cargo build --release --locked --bin apolo
+      - name: Build
+        if: runner.os == 'macOS'
+        run: |
+          rustup toolchain install
+          cargo build --release --locked --bin apolo
+      - name: Compare the tag with the version
+        if: github.ref_type == 'tag'
+        run: test "$(target/release/apolo --version)" = "apolo ${GITHUB_REF_NAME#v}"
+      - run: deploy/packages target/release/apolo dist
+      - name: Allow the test its network namespaces
+        if: runner.os == 'Linux'
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: deploy/packaging/test --made dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-${{ matrix.platform }}
+          path: dist
+          if-no-files-found: error
+
+  source:
+    strategy:
+      fail-fast: false
+      matrix:
+        way: [cargo-git, crate]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # cargo can't fetch from a shallow clone.
+          fetch-depth: 0
+      - name: Use the repository's toolchain outside of it too
+        run: |
+          rustup toolchain install
+          rustup default "$(rustup show active-toolchain | cut -d' ' -f1)"
+      - name: Allow the test its network namespaces
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: deploy/packaging/test --${{ matrix.way }}
+
+  image:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { platform: amd64, runner: ubuntu-24.04 }
+          - { platform: arm64, runner: ubuntu-24.04-arm }
+    name: image (${{ matrix.platform }})
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: docker build --tag apolo:dev .
+      - run: deploy/image/test apolo:dev
+      - name: Save it under its version
+        run: |
+          version=$(docker run --rm apolo:dev --version | cut -d' ' -f2)
+          docker tag apolo:dev "apolo:$version"
+          docker save --output "apolo-$version-image-${{ matrix.platform }}.tar" "apolo:$version"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image-${{ matrix.platform }}
+          path: apolo-*.tar
+          if-no-files-found: error
