@@ -1,8 +1,6 @@
 //! Cron patterns in a time zone.
 
-use std::str::FromStr as _;
-
-use croner::Cron;
+use croner::{Cron, parser::CronParser};
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 use thiserror::Error;
 
@@ -38,7 +36,9 @@ pub(super) struct CronSchedule {
 
 impl CronSchedule {
     pub(super) fn parse(pattern: &str, zone: &str) -> Result<Self, ScheduleError> {
-        let cron = Cron::from_str(pattern).map_err(|error| ScheduleError::Pattern {
+        // `0/10` means `0-59/10`, as in Quartz and BullMQ.
+        let parser = CronParser::builder().sloppy_ranges(true).build();
+        let cron = parser.parse(pattern).map_err(|error| ScheduleError::Pattern {
             pattern: pattern.to_owned(),
             why: error.to_string(),
         })?;
@@ -99,6 +99,16 @@ mod tests {
         let hours = ["2026-10-25T00:00:00Z", "2026-10-25T01:00:00Z", "2026-10-25T02:00:00Z"];
 
         assert_eq!(times("0 * * * *", "2026-10-24T23:10:00Z", 3), hours.map(at));
+    }
+
+    #[test]
+    fn a_step_from_one_value_goes_to_the_end_of_its_field() {
+        for (short, long) in
+            [("0/10 4 1 3 *", "0-59/10 4 1 3 *"), ("0 0 2/8 1 3 ?", "0 0 2-23/8 1 3 *")]
+        {
+            let after = "2026-01-01T00:00:00Z";
+            assert_eq!(times(short, after, 8), times(long, after, 8), "{short}");
+        }
     }
 
     #[test]
