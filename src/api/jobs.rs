@@ -3,12 +3,14 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::KvPage;
-use crate::model::{JobId, RunToken, UnixMillis};
-use crate::state::jobs::{JobPriority, JobRate, JobSpec, JobStart, JobStatus, NewJob};
+use crate::model::{
+    Epoch, JobId, LogIndex, RunToken, Sequence, SessionNumber, ShardId, UnixMillis,
+};
+use crate::state::jobs::{EventOrigin, JobPriority, JobRate, JobSpec, JobStart, JobStatus, NewJob};
 
 /// A request for the job queue. Unknown fields are refused, so that a misspelled one is not ignored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,6 +102,17 @@ pub enum JobsRequest {
         /// How many of its jobs start in a time.
         rate: Option<JobRate>,
     },
+    /// Begins to restore the jobs of a backup, whose highest id this is. It has a path of its own.
+    #[serde(skip)]
+    Reserve(JobId),
+    /// Restores a part of them. It has a path of its own.
+    #[serde(skip)]
+    Restore {
+        /// The answer to [`Self::Reserve`].
+        after: JobId,
+        /// The part, as it is in the backup.
+        part: Bytes,
+    },
 }
 
 /// The default maximum number of rows.
@@ -124,7 +137,7 @@ pub struct JobToAdd {
     #[serde(default)]
     pub data: Box<RawValue>,
     /// It starts no earlier than in so many milliseconds.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "delay")]
     pub delay_ms: u64,
     /// It starts no earlier than at this time, by the clocks of most nodes.
     pub at: Option<UnixMillis>,
@@ -135,6 +148,29 @@ pub struct JobToAdd {
     pub attempts: Option<u16>,
     /// A key. The job is only added if the queue has no other job with this key, except for failed ones.
     pub once: Option<String>,
+    /// The event that the job is added for. If the event is delivered again, it adds no second job of this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub once_per_event: Option<JobEvent>,
+}
+
+/// An event, with the fields that a consumer got with it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JobEvent {
+    /// The shard.
+    pub shard: ShardId,
+    /// The shard's session.
+    pub session: SessionNumber,
+    /// The event's sequence number.
+    pub sequence: Sequence,
+    /// The shard's epoch, such as `1.9`.
+    pub epoch: String,
+}
+
+/// Reads a delay as BullMQ does. A delay is often a difference of two times, so it can be negative or have a fraction.
+fn delay<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    let ms = Option::<f64>::deserialize(from)?.unwrap_or_default();
+    Ok(ms.ceil() as u64)
 }
 
 /// Some jobs.
@@ -302,10 +338,13 @@ pub enum JobsAnswer {
     Queues(QueuesView),
     /// To [`JobsRequest::Schedules`].
     Schedules(Vec<ScheduleRow>),
-    /// To [`JobsRequest::Retry`], [`JobsRequest::Remove`], [`JobsRequest::Schedule`] and [`JobsRequest::Unschedule`].
+    /// To [`JobsRequest::Retry`], [`JobsRequest::Remove`], [`JobsRequest::Schedule`], [`JobsRequest::Unschedule`] and
+    /// [`JobsRequest::Restore`].
     Changed(JobsChanged),
     /// To [`JobsRequest::Pause`], [`JobsRequest::Resume`] and [`JobsRequest::Limit`]: the queue after the change.
     Queue(QueueRow),
+    /// To [`JobsRequest::Reserve`]: the last id that the cluster had used.
+    Reserved(JobId),
 }
 
 impl JobsRequest {
@@ -334,7 +373,8 @@ impl TryFrom<JobToAdd> for NewJob {
     type Error = String;
 
     fn try_from(job: JobToAdd) -> Result<Self, String> {
-        let JobToAdd { queue, name, data, delay_ms, at, priority, attempts, once } = job;
+        let JobToAdd { queue, name, data, delay_ms, at, priority, attempts, once, once_per_event } =
+            job;
         let start = match at {
             None => JobStart::After(delay_ms),
             Some(at) if delay_ms == 0 => JobStart::At(at),
@@ -346,7 +386,23 @@ impl TryFrom<JobToAdd> for NewJob {
             once: once.map(Into::into),
             ..JobSpec::new(queue.into(), name.into(), bytes_of(data))
         };
-        Ok(Self { spec: Arc::new(spec), start, event: None })
+        let event = once_per_event.map(EventOrigin::try_from).transpose()?;
+        Ok(Self { spec: Arc::new(spec), start, event })
+    }
+}
+
+impl TryFrom<JobEvent> for EventOrigin {
+    type Error = String;
+
+    fn try_from(JobEvent { shard, session, sequence, epoch }: JobEvent) -> Result<Self, String> {
+        let read = epoch.split_once('.').and_then(|(generation, index)| {
+            Some(Epoch {
+                generation: generation.parse().ok()?,
+                index: LogIndex(index.parse().ok()?),
+            })
+        });
+        let wrong = || "`oncePerEvent` needs the event's `epoch`, such as \"1.9\"".to_owned();
+        Ok(Self { shard, epoch: read.ok_or_else(wrong)?, session, sequence })
     }
 }
 
@@ -405,6 +461,8 @@ mod tests {
         };
 
         assert_eq!(job(r#""delayMs":5"#), Ok(JobStart::After(5)));
+        assert_eq!(job(r#""delayMs":-5"#), Ok(JobStart::After(0)));
+        assert_eq!(job(r#""delayMs":1500.5"#), Ok(JobStart::After(1_501)));
         assert_eq!(job(r#""at":5"#), Ok(JobStart::At(UnixMillis(5))));
         assert!(job(r#""at":5,"delayMs":5"#).unwrap_err().contains("only one"));
     }

@@ -6,7 +6,7 @@ use crate::state::kv::ValueKind;
 
 /// A request for the key-value data in one namespace.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KvRequest {
     /// The namespace.
     pub namespace: String,
@@ -14,9 +14,9 @@ pub struct KvRequest {
     pub ask: KvAsk,
 }
 
-/// An operation on key-value data.
+/// An operation on key-value data. Unknown fields are refused: a misspelled `ttlMs` would keep a key for ever.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
 pub enum KvAsk {
     /// Reads a key. The answer is a row, or null.
     Get {

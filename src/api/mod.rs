@@ -25,8 +25,8 @@ pub use gateway::{
 };
 pub(crate) use jobs::bytes_of;
 pub use jobs::{
-    JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged, JobsRequest,
-    QueueRow, QueuesView, ScheduleRow,
+    JobAdded, JobEvent, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged,
+    JobsRequest, QueueRow, QueuesView, ScheduleRow,
 };
 pub use kv::{
     Expected, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvProblem, KvRequest, KvRow,

@@ -1,5 +1,5 @@
-//! Backup files of a bot's key-value data. A file contains the data at one revision, and can be restored into any
-//! cluster.
+//! Backup files of a bot's key-value data, jobs and schedules. A file contains them as they were at one moment, and can
+//! be restored into any cluster.
 //!
 //! Reading a file promises:
 //!
@@ -15,29 +15,36 @@
 //!  magic 8 · version u32 · crc32 of both            the same in all versions
 //!  frame: Header                                    origin and size of the data
 //!  frame: Chunk …                                   items, in the same encoding as the log entries of a restore
-//!  frame: End                                       number of chunks, and a digest of header and chunks
+//!  frame: JobsHeader                                version 2: how many jobs and schedules follow
+//!  frame: Jobs …                                    version 2: queues, jobs and schedules
+//!  frame: End                                       number of chunks, and a digest of all frames before
 //!
 //!  frame = kind u8 · length u32 · crc32 of the payload · crc32 of those three · payload        (little-endian)
 //! ```
 
+mod jobs;
 mod read;
 #[cfg(test)]
 mod tests;
 mod write;
 
+pub use jobs::{BackupJobs, JobCounts, JobsHeader, decode_jobs};
 pub use read::{Backup, BackupError, read};
-pub use write::frames;
+pub use write::{frames, frames_with_jobs};
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::{ClusterId, UnixMillis};
 
-/// The version of the format that is written.
-pub const VERSION: u32 = 1;
+/// The newest version of the format.
+pub const VERSION: u32 = 2;
 
-/// The longest file, in bytes. All data that a cluster can store fits, because an entry is smaller in a file than it
-/// counts in the cluster.
-pub const FILE_BYTES_MAX: usize = 80 * 1024 * 1024;
+/// The version of a file without jobs, schedules and settings of queues, which every apolo can restore.
+pub const VERSION_WITHOUT_JOBS: u32 = 1;
+
+/// The longest file, in bytes. All data that a cluster can store fits, because an entry or a job is smaller in a file
+/// than it counts in the cluster.
+pub const FILE_BYTES_MAX: usize = 160 * 1024 * 1024;
 
 /// The first bytes of a file. A program that copies the file as text changes its first byte or its line ending, which
 /// is then noticed.
@@ -59,6 +66,8 @@ enum FrameKind {
     Header = 1,
     Chunk = 2,
     End = 3,
+    JobsHeader = 4,
+    Jobs = 5,
 }
 
 /// A description of the backup.

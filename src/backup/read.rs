@@ -4,8 +4,9 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::{
-    BackupCounts, BackupHeader, BackupTrailer, FILE_BYTES_MAX, FRAME, FrameKind, MAGIC, PREAMBLE,
-    SHORT_BYTES_MAX, VERSION, seed,
+    BackupCounts, BackupHeader, BackupJobs, BackupTrailer, FILE_BYTES_MAX, FRAME, FrameKind,
+    JobCounts, MAGIC, PREAMBLE, SHORT_BYTES_MAX, VERSION, VERSION_WITHOUT_JOBS, decode_jobs,
+    jobs::PART_BYTES_MAX, seed,
 };
 use crate::state::kv::{BackupItem, CHUNK_BYTES_MAX, KeyPath, chained, decode_chunk};
 
@@ -16,10 +17,12 @@ pub struct Backup<'a> {
     pub header: BackupHeader,
     /// The start value of the digest.
     pub seed: [u8; 32],
-    /// The digest of the whole backup.
+    /// The digest of the header and the chunks.
     pub digest: [u8; 32],
     /// The items, in the same encoding as the log entries of a restore.
     pub chunks: Vec<&'a [u8]>,
+    /// The job queue, unless it was empty or the backup is of version 1.
+    pub jobs: Option<BackupJobs<'a>>,
 }
 
 /// Why a file can't be used as a backup.
@@ -74,37 +77,58 @@ pub fn read(bytes: &[u8]) -> Result<Backup<'_>, BackupError> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(BackupError::Long(bytes.len()));
     }
-    preamble(bytes)?;
-    let mut rest = UnreadBytes { bytes, at: PREAMBLE };
-    let (at, payload) = rest.frame(|kind| kind == FrameKind::Header as u8)?.1;
+    let version = preamble(bytes)?;
+    let mut rest = UnreadBytes { bytes, at: PREAMBLE, version };
+    let (at, payload) = rest.frame(FrameKind::Header)?;
     let header: BackupHeader = decode(at, payload)?;
     let seed = seed(payload);
     let (mut digest, mut chunks, mut seen) = (seed, Vec::new(), ItemsRead::default());
-    loop {
-        let wanted = [FrameKind::Chunk as u8, FrameKind::End as u8];
-        let (kind, (at, payload)) = rest.frame(|kind| wanted.contains(&kind))?;
-        if kind == FrameKind::Chunk as u8 {
-            let items = decode_chunk(payload).map_err(|error| malformed(at, &error))?;
-            items.into_iter().for_each(|item| seen.count(item));
-            digest = chained(&digest, payload);
-            chunks.push(payload);
-            continue;
-        }
-        let end: BackupTrailer = decode(at, payload)?;
-        if end.digest != digest || end.chunks as usize != chunks.len() {
-            return Err(BackupError::Damaged { at });
-        }
-        if seen.counts != header.counts {
-            return Err(malformed(at, &"its header does not match its content"));
-        }
-        return match rest.bytes.len() - rest.at {
-            0 => Ok(Backup { header, seed, digest, chunks }),
-            more => Err(BackupError::Trailing(more)),
-        };
+    while rest.is_at(FrameKind::Chunk) {
+        let (at, payload) = rest.frame(FrameKind::Chunk)?;
+        let items = decode_chunk(payload).map_err(|error| malformed(at, &error))?;
+        items.into_iter().for_each(|item| seen.count(item));
+        digest = chained(&digest, payload);
+        chunks.push(payload);
+    }
+    let (mut whole, mut seen_jobs) = (digest, JobCounts::default());
+    let has_jobs = version != VERSION_WITHOUT_JOBS;
+    let jobs = has_jobs.then(|| read_jobs(&mut rest, &mut whole, &mut seen_jobs)).transpose()?;
+    let (at, payload) = rest.frame(FrameKind::End)?;
+    let end: BackupTrailer = decode(at, payload)?;
+    if end.digest != whole || end.chunks as usize != chunks.len() {
+        return Err(BackupError::Damaged { at });
+    }
+    if seen.counts != header.counts || jobs.as_ref().is_some_and(|it| it.header.counts != seen_jobs)
+    {
+        return Err(malformed(at, &"its header does not match its content"));
+    }
+    match rest.bytes.len() - rest.at {
+        0 => Ok(Backup { header, seed, digest, chunks, jobs }),
+        more => Err(BackupError::Trailing(more)),
     }
 }
 
-fn preamble(bytes: &[u8]) -> Result<(), BackupError> {
+/// Reads the frames about jobs. They are added to `digest`, and their items to `seen`.
+fn read_jobs<'a>(
+    rest: &mut UnreadBytes<'a>,
+    digest: &mut [u8; 32],
+    seen: &mut JobCounts,
+) -> Result<BackupJobs<'a>, BackupError> {
+    let (at, payload) = rest.frame(FrameKind::JobsHeader)?;
+    let mut jobs = BackupJobs { header: decode(at, payload)?, parts: Vec::new() };
+    *digest = chained(digest, payload);
+    while rest.is_at(FrameKind::Jobs) {
+        let (at, payload) = rest.frame(FrameKind::Jobs)?;
+        let items = decode_jobs(payload).map_err(|why| malformed(at, &why))?;
+        items.iter().for_each(|item| seen.count(item));
+        *digest = chained(digest, payload);
+        jobs.parts.push(payload);
+    }
+    Ok(jobs)
+}
+
+/// Returns the version of the file.
+fn preamble(bytes: &[u8]) -> Result<u32, BackupError> {
     let shown = bytes.len().min(MAGIC.len());
     if bytes[..shown] != MAGIC[..shown] {
         return Err(BackupError::Foreign);
@@ -115,7 +139,7 @@ fn preamble(bytes: &[u8]) -> Result<(), BackupError> {
         return Err(BackupError::Damaged { at: 0 });
     }
     match number(8) {
-        VERSION => Ok(()),
+        version @ (VERSION_WITHOUT_JOBS | VERSION) => Ok(version),
         other => Err(BackupError::Newer(other)),
     }
 }
@@ -130,23 +154,35 @@ type FramePayload<'a> = (usize, &'a [u8]);
 struct UnreadBytes<'a> {
     bytes: &'a [u8],
     at: usize,
+    version: u32,
 }
 
 impl<'a> UnreadBytes<'a> {
-    /// Reads the next frame. Returns its kind, which must satisfy `fits`, and its payload.
-    fn frame(&mut self, fits: impl Fn(u8) -> bool) -> Result<(u8, FramePayload<'a>), BackupError> {
-        let (all, at) = (self.bytes, self.at);
+    /// Whether the next frame claims to be of this kind.
+    fn is_at(&self, kind: FrameKind) -> bool {
+        self.bytes.get(self.at) == Some(&(kind as u8))
+    }
+
+    /// Reads the next frame, which must be of the kind `wanted`.
+    fn frame(&mut self, wanted: FrameKind) -> Result<FramePayload<'a>, BackupError> {
+        let Self { bytes: all, at, version } = *self;
         let truncated = || BackupError::Truncated { at: all.len() };
         let head = all.get(at..at + FRAME).ok_or_else(truncated)?;
         if u32_at(head, 9) != crc32fast::hash(&head[..9]) {
             return Err(BackupError::Damaged { at });
         }
         let (kind, length) = (head[0], u32_at(head, 1) as usize);
-        let most = if kind == FrameKind::Chunk as u8 { CHUNK_BYTES_MAX } else { SHORT_BYTES_MAX };
-        if !fits(kind) || length > most {
+        let most = match wanted {
+            FrameKind::Chunk => CHUNK_BYTES_MAX,
+            FrameKind::Jobs => PART_BYTES_MAX,
+            FrameKind::Header | FrameKind::JobsHeader | FrameKind::End => SHORT_BYTES_MAX,
+        };
+        if kind != wanted as u8 || length > most {
             return Err(malformed(
                 at,
-                &format!("unexpected part of kind {kind} with {length} bytes"),
+                &format!(
+                    "format version {version} has no part of kind {kind} with {length} bytes here"
+                ),
             ));
         }
         let begin = at + FRAME;
@@ -155,7 +191,7 @@ impl<'a> UnreadBytes<'a> {
             return Err(BackupError::Damaged { at });
         }
         self.at = begin + length;
-        Ok((kind, (at, payload)))
+        Ok((at, payload))
     }
 }
 

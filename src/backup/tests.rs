@@ -8,9 +8,14 @@ use super::{
     write::{frame, preamble},
     *,
 };
-use crate::state::kv::{
-    BackupItem, Condition, KeyPath as Key, KvBatch, KvOperation, KvState, Restore, RestoreId,
-    RestorePlan, RestoreStep, decode_chunk,
+use crate::model::{Format, LogIndex};
+use crate::state::{
+    Command, State,
+    jobs::{JobBatch, JobSpec, JobStart, JobStep, NewJob},
+    kv::{
+        BackupItem, Condition, KeyPath as Key, KvBatch, KvOperation, KvState, Restore, RestoreId,
+        RestorePlan, RestoreStep, decode_chunk,
+    },
 };
 
 const MADE_AT: UnixMillis = UnixMillis(1_790_000_000_000);
@@ -92,20 +97,81 @@ fn a_file_of_version_1_is_still_read() {
     }
 }
 
+/// A state with a paused queue, a schedule, and a job for each delay.
+fn with_jobs(data: &[u8], delays_ms: &[u64]) -> State {
+    let spec = JobSpec::new("mail".into(), "a".into(), Bytes::copy_from_slice(data));
+    let add = |ms: &u64| {
+        let job = NewJob { spec: spec.clone().into(), start: JobStart::After(*ms), event: None };
+        JobStep::Add { jobs: vec![job], writes: Vec::new() }
+    };
+    let (pattern, zone) = ("0 9 * * *".into(), "Europe/Berlin".into());
+    let schedule = JobStep::Schedule { spec: spec.clone().into(), pattern, zone, from: MADE_AT };
+    let pause = JobStep::Pause { queue: "mail".into(), paused: true };
+    let mut state = State::default();
+    state.apply(LogIndex(1), Command::RaiseFormat(Format::MAX));
+    for (index, step) in (2..).zip(delays_ms.iter().map(add).chain([schedule, pause])) {
+        let batch = JobBatch { sent: None, now_ms: 1_000, at: MADE_AT, steps: vec![step] };
+        state.apply(LogIndex(index), Command::Jobs(batch));
+    }
+    state
+}
+
+fn file_with_jobs(state: &State) -> Vec<u8> {
+    frames_with_jobs(&small(), Some(state.jobs()), cluster(), MADE_AT).collect::<Vec<_>>().concat()
+}
+
+fn assert_has_jobs_of(state: &State, bytes: &[u8]) {
+    let backup = read(bytes).unwrap();
+    let parts = backup.jobs.as_ref().unwrap().parts.iter();
+    let jobs = parts.flat_map(|part| decode_jobs(part).unwrap());
+    assert!(jobs.eq(state.jobs().saved(1_000, MADE_AT)));
+    assert_eq!(items(&backup), small().items().collect::<Vec<_>>());
+}
+
+#[test]
+fn a_file_of_version_2_is_still_read() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/backup/backup-v2.apolo");
+    let (golden, state) = (std::fs::read(path).unwrap(), with_jobs(b"[1]", &[0, 500]));
+
+    if env!("CARGO_PKG_VERSION") == "0.1.0" {
+        assert_eq!(file_with_jobs(&state), golden);
+    }
+    assert_has_jobs_of(&state, &golden);
+    let counts = JobCounts { jobs: 2, schedules: 1, limited_queues: 1 };
+    assert_eq!(read(&golden).unwrap().jobs.unwrap().header.counts, counts);
+}
+
+#[test]
+fn many_jobs_and_long_ones_are_split_into_parts_that_can_be_restored() {
+    for state in [with_jobs(b"1", &[0; 600]), with_jobs(&vec![b'1'; 65_536], &[0; 3])] {
+        assert_has_jobs_of(&state, &file_with_jobs(&state));
+    }
+}
+
+#[test]
+fn a_backup_without_jobs_can_be_restored_by_an_older_apolo() {
+    assert_eq!(file_with_jobs(&State::default()), file(&small()));
+}
+
 #[test]
 fn a_file_that_ends_early_says_so_wherever_that_is() {
-    let bytes = file(&small());
-    for at in 0..bytes.len() {
-        assert_eq!(read(&bytes[..at]), Err(BackupError::Truncated { at }));
+    for bytes in [file(&small()), file_with_jobs(&with_jobs(b"1", &[0]))] {
+        for at in 0..bytes.len() {
+            assert_eq!(read(&bytes[..at]), Err(BackupError::Truncated { at }));
+        }
     }
 }
 
 #[test]
 fn each_bit_that_has_changed_is_noticed() {
-    let bytes = file(&small());
+    assert_each_bit_counts(&file(&small()));
+    assert_each_bit_counts(&file_with_jobs(&with_jobs(b"1", &[0])));
+}
+
+fn assert_each_bit_counts(bytes: &[u8]) {
     for at in 0..bytes.len() {
         for bit in 0..8 {
-            let mut changed = bytes.clone();
+            let mut changed = bytes.to_vec();
             changed[at] ^= 1 << bit;
             match read(&changed) {
                 Err(BackupError::Foreign) => assert!(at < MAGIC.len(), "{at}"),
@@ -182,7 +248,7 @@ proptest! {
     fn a_backup_restores_any_data(ops in prop::collection::vec(op(), 0..60)) {
         let user = keeping(ops);
         let bytes = file(&user);
-        let Backup { header, seed, digest, chunks } = read(&bytes).unwrap();
+        let Backup { header, seed, digest, chunks, .. } = read(&bytes).unwrap();
 
         let mut other = KvState::default();
         let id = RestoreId(1);

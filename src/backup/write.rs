@@ -3,37 +3,65 @@
 use bytes::Bytes;
 
 use super::{
-    BackupCounts, BackupHeader, BackupTrailer, FRAME, FrameKind, MAGIC, PREAMBLE, VERSION, seed,
+    BackupCounts, BackupHeader, BackupTrailer, FRAME, FrameKind, JobCounts, JobsHeader, MAGIC,
+    PREAMBLE, VERSION, VERSION_WITHOUT_JOBS, jobs::parts, seed,
 };
 use crate::model::{ClusterId, UnixMillis};
-use crate::state::kv::{KvState, Value, chained};
+use crate::state::{
+    jobs::JobsState,
+    kv::{KvState, Value, chained},
+};
 
-/// Returns the bytes of a backup of `user`, in pieces of about a chunk. Each takes about a millisecond. The first one
-/// takes longer, because it counts all keys.
+/// Returns the bytes of a backup of the key-value data alone. See [`frames_with_jobs`].
 pub fn frames(
     user: &KvState,
     cluster: ClusterId,
     made_at: UnixMillis,
 ) -> impl Iterator<Item = Bytes> {
+    frames_with_jobs(user, None, cluster, made_at)
+}
+
+/// Returns the bytes of a backup, in pieces of about a chunk. Each takes about a millisecond. The first one takes
+/// longer, because all keys and jobs are counted.
+pub fn frames_with_jobs(
+    user: &KvState,
+    jobs: Option<&JobsState>,
+    cluster: ClusterId,
+    made_at: UnixMillis,
+) -> impl Iterator<Item = Bytes> {
     let header = postcard::to_stdvec(&header(user, cluster, made_at)).expect("it serializes");
-    let (mut digest, mut written) = (seed(&header), 0);
-    let mut chunks = user.chunks().fuse();
-    let mut first = Some([&preamble(VERSION)[..], &frame(FrameKind::Header, &header)].concat());
-    let mut ended = false;
-    std::iter::from_fn(move || {
-        if let Some(first) = first.take() {
-            return Some(first.into());
-        }
-        if let Some(chunk) = chunks.next() {
-            digest = chained(&digest, &chunk);
-            written += 1;
-            return Some(frame(FrameKind::Chunk, &chunk).into());
-        }
-        let end =
-            postcard::to_stdvec(&BackupTrailer { chunks: written, digest }).expect("it serializes");
-        let last = !std::mem::replace(&mut ended, true);
-        last.then(|| frame(FrameKind::End, &end).into())
-    })
+    let jobs = jobs.and_then(|jobs| job_frames(jobs, user.now_ms(), made_at));
+    let version = if jobs.is_some() { VERSION } else { VERSION_WITHOUT_JOBS };
+    let mut end = Some(BackupTrailer { chunks: 0, digest: seed(&header) });
+    let first = [&preamble(version)[..], &frame(FrameKind::Header, &header)].concat();
+    let chunks = user.chunks().map(|chunk| (FrameKind::Chunk, chunk));
+    let mut content = chunks.chain(jobs.into_iter().flatten());
+    let rest = std::iter::from_fn(move || {
+        let trailer = end.as_mut()?;
+        let Some((kind, payload)) = content.next() else {
+            let payload = postcard::to_stdvec(&end.take()?).expect("it serializes");
+            return Some(frame(FrameKind::End, &payload));
+        };
+        trailer.digest = chained(&trailer.digest, &payload);
+        trailer.chunks += u32::from(kind == FrameKind::Chunk);
+        Some(frame(kind, &payload))
+    });
+    std::iter::once(first).chain(rest).map(Bytes::from)
+}
+
+/// The kinds and payloads of the frames about jobs. `None` if there is nothing to back up.
+fn job_frames(
+    jobs: &JobsState,
+    now_ms: u64,
+    made_at: UnixMillis,
+) -> Option<impl Iterator<Item = (FrameKind, Bytes)>> {
+    let mut counts = JobCounts::default();
+    jobs.saved(now_ms, made_at).for_each(|item| counts.count(&item));
+    let header = JobsHeader { last: jobs.last_id(), counts };
+    let header = postcard::to_stdvec(&header).expect("it serializes");
+    let parts = parts(jobs.saved(now_ms, made_at)).map(|part| (FrameKind::Jobs, Bytes::from(part)));
+    let frames = std::iter::once((FrameKind::JobsHeader, Bytes::from(header))).chain(parts);
+    (counts != JobCounts::default()).then_some(frames)
 }
 
 fn header(user: &KvState, cluster: ClusterId, made_at: UnixMillis) -> BackupHeader {

@@ -283,7 +283,8 @@ impl ApiClient {
             Some(io::ErrorKind::PermissionDenied) => failure.help(
                 "Only the node's own user can open the socket. Run the command as that user.",
             ),
-            _ => failure,
+            _ if error.is_connect() => failure,
+            _ => failure.unanswered(),
         }
     }
 

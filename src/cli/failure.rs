@@ -19,6 +19,8 @@ pub(super) struct CommandFailure {
     status: u8,
     reports: Vec<MietteDiagnostic>,
     again: Again,
+    /// Whether a request may have reached the node, which has not answered.
+    is_unanswered: bool,
 }
 
 /// Whether it makes sense to repeat the request.
@@ -47,7 +49,7 @@ impl CommandFailure {
     /// Escapes the message, because it can contain text from other sources, such as keys, paths or a node's answer.
     fn new(status: u8, message: &str) -> Self {
         let report = MietteDiagnostic::new(escaped(message));
-        Self { status, reports: vec![report], again: Again::Same }
+        Self { status, reports: vec![report], again: Again::Same, is_unanswered: false }
     }
 
     /// Adds advice for the operator.
@@ -62,6 +64,21 @@ impl CommandFailure {
     pub(super) const fn with_again(mut self, again: Again) -> Self {
         self.again = again;
         self
+    }
+
+    pub(super) const fn unanswered(mut self) -> Self {
+        self.is_unanswered = true;
+        self
+    }
+
+    /// For a request that changes something: says so if it may have been carried out.
+    pub(super) fn of_change(self) -> Self {
+        if !self.is_unanswered {
+            return self;
+        }
+        self.help(
+            "The outcome is in doubt: the change may have been made. Look before you repeat it.",
+        )
     }
 
     pub(super) const fn again(&self) -> Again {
@@ -95,7 +112,7 @@ impl From<ConfigErrors> for CommandFailure {
         let shown = errors.0.into_iter().take(ERRORS_SHOWN_MAX).map(Self::from);
         let more = (more > 0).then(|| Self::usage(format!("and {more} more settings are wrong")));
         let reports = shown.chain(more).flat_map(|failure| failure.reports).collect();
-        Self { status: USAGE, reports, again: Again::Same }
+        Self { status: USAGE, reports, again: Again::Same, is_unanswered: false }
     }
 }
 

@@ -107,9 +107,9 @@ enum Command {
     Kv(kv::Arguments),
     /// Show and change the job queue: add, list, retry and remove jobs, pause and limit queues
     Jobs(jobs::Arguments),
-    /// Write all key-value data to a file
+    /// Write all key-value data, jobs and schedules to a file
     Backup(backup::Arguments),
-    /// Replace all key-value data with a backup
+    /// Replace all key-value data with a backup, and add its jobs
     Restore(backup::RestoreArguments),
     /// Show the value and the source of every setting
     Config(config::Arguments),

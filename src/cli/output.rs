@@ -3,7 +3,7 @@
 use std::{
     fmt,
     io::{self, Write},
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
@@ -56,7 +56,17 @@ pub(super) fn json_line(value: &impl Serialize) -> Result<String, CommandFailure
 
 /// `2026-11-27T19:33:20.123Z`.
 pub(super) fn timestamp(at: UnixMillis) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(at.0)).to_string()
+    date(at, humantime::format_rfc3339_millis)
+}
+
+/// A time in one of the forms of RFC 3339. That ends with the year 9999, so a later time is shown as a number.
+pub(super) fn date(at: UnixMillis, form: fn(SystemTime) -> humantime::Rfc3339Timestamp) -> String {
+    let mut text = String::new();
+    let time = UNIX_EPOCH.checked_add(Duration::from_millis(at.0));
+    match time.map(|time| fmt::write(&mut text, format_args!("{}", form(time)))) {
+        Some(Ok(())) => text,
+        _ => format!("{} ms after 1970", at.0),
+    }
 }
 
 /// Prints bytes.
@@ -168,6 +178,13 @@ mod tests {
         let texts = [0, 999, 1_000, 1_234_567].map(thousands);
 
         assert_eq!(texts, ["0", "999", "1,000", "1,234,567"]);
+    }
+
+    #[test]
+    fn any_time_can_be_shown() {
+        let texts = [1_000, 1_798_131_600_000_000].map(|ms| timestamp(UnixMillis(ms)));
+
+        assert_eq!(texts, ["1970-01-01T00:00:01.000Z", "1798131600000000 ms after 1970"]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tokio_websockets::{CloseCode, Config, Limits, Message, ServerBuilder, WebSocketStream};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::{
     bot::{ConsumerLine, OutgoingFrame},
@@ -150,6 +150,12 @@ impl<'a> ConsumerConnection<'a> {
                 () = stop.cancelled() => DisconnectReason::Stopping,
             }
         };
+        if matches!(end, DisconnectReason::Silent) {
+            warn!(
+                consumer = self.id.0,
+                "a consumer has not answered for {SILENCE_MAX:?}, so its events and jobs go to others; a handler may have blocked its process"
+            );
+        }
         info!(consumer = self.id.0, ?end, "a consumer has disconnected");
         // This comes before the close frame, so that other consumers take over at once.
         drop(self);

@@ -2,11 +2,13 @@
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use serde::{
     Deserialize, Deserializer,
     de::{DeserializeOwned, Error as _},
 };
 use serde_json::{Value, value::RawValue};
+use serde_path_to_error::Segment;
 
 use crate::api::{JobToAdd, JobsRequest, KvAsk, KvRequest};
 use crate::groups::{GROUP_DEFAULT, Group, WINDOW_DEFAULT, WINDOW_MAX, WantedEvents};
@@ -54,7 +56,8 @@ struct IncomingFrame<'a> {
     #[serde(rename = "timestamp")]
     _timestamp: Option<u64>,
     timeout: Option<u64>,
-    error: Option<Value>,
+    #[serde(borrow)]
+    error: Option<&'a RawValue>,
     group: Option<String>,
     notices: Option<bool>,
     guilds: Option<bool>,
@@ -204,8 +207,8 @@ pub(super) type Malformed = String;
 impl<'a> ConsumerCall<'a> {
     /// Parses a frame.
     pub(super) fn read(text: &'a str) -> Result<Self, Malformed> {
-        let frame: IncomingFrame<'a> =
-            serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let frame: IncomingFrame<'a> = serde_json::from_str(text)
+            .map_err(|error| format!("{}{error}", wrong_field::<IncomingFrame<'a>>(text)))?;
         let id = frame.id;
         if id.is_some_and(|id| id.get().len() > ID_BYTES_MAX) {
             let bytes = id.map_or(0, |id| id.get().len());
@@ -394,7 +397,21 @@ fn too_long(name: &str) -> Malformed {
 
 /// Parses the value of a field.
 fn part<T: DeserializeOwned>(field: &str, value: &RawValue) -> Result<T, Malformed> {
-    serde_json::from_str(value.get()).map_err(|error| format!("`{field}`: {error}"))
+    serde_json::from_str(value.get())
+        .map_err(|error| format!("`{field}`: {}{error}", wrong_field::<T>(value.get())))
+}
+
+/// Names the field at which JSON can't be read, as in `add.jobs[0].attempts: `. Tracking the path takes time, so the text
+/// is only read like this after an error.
+fn wrong_field<'a, T: Deserialize<'a>>(text: &'a str) -> String {
+    let read =
+        serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(text));
+    match read.as_ref().map_err(serde_path_to_error::Error::path) {
+        Err(path) if matches!(path.iter().next_back(), Some(Segment::Map { .. })) => {
+            format!("{path}: ")
+        }
+        _ => String::new(),
+    }
 }
 
 /// Parses a list that may be missing.
@@ -409,11 +426,14 @@ fn named(kind: &str, events: Option<&RawValue>) -> Result<BTreeSet<Box<str>>, Ma
     }
 }
 
-/// The consumer's error as text. If it is not text, it is kept as JSON.
-fn words(error: Value) -> String {
-    let mut said = match error {
-        Value::String(text) => text,
-        other => other.to_string(),
+/// The consumer's error as text. If it is not text, it is kept as JSON. No content is refused, because the report must
+/// count: a message that was cut in JavaScript can end with half a surrogate pair, which only bytes can hold.
+fn words(error: &RawValue) -> String {
+    let json = error.get();
+    let mut said = match serde_json::from_str::<Bytes>(json) {
+        Ok(text) if json.starts_with('"') => String::from_utf8_lossy(&text).into_owned(),
+        _ => serde_json::from_str::<Value>(json)
+            .map_or_else(|_| json.to_owned(), |it| it.to_string()),
     };
     said.truncate(said.floor_char_boundary(ERROR_BYTES_MAX));
     said
@@ -463,5 +483,41 @@ impl<'de> Deserialize<'de> for MessageTarget {
                 "the receiver must be a shard's number, {\"shard\":0}, {\"guild\":\"1\"}, {\"node\":\"name\"}, \"all\" or \"nodes\"",
             )
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_counts_with_any_error() {
+        let deep = "[".repeat(2_000) + &"]".repeat(2_000);
+        for (error, beginning) in
+            [(r#""ab\ud83d""#, "ab\u{fffd}"), (&deep, "[["), ("[1, 2]", "[1,2]")]
+        {
+            let frame = format!(r#"{{"type":"ack","delivery":1,"error":{error}}}"#);
+
+            let read = ConsumerCall::read(&frame).unwrap().ask.unwrap();
+
+            let ConsumerRequest::Acknowledge { error: Some(said), .. } = read else {
+                panic!("{read:?}");
+            };
+            assert!(said.starts_with(beginning), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_value_is_refused_with_the_name_of_its_field() {
+        let add =
+            r#"{"type":"jobs","ask":{"add":{"jobs":[{"queue":"a","name":"b","attempts":-1}]}}}"#;
+        let put = r#"{"type":"kv","namespace":"a","ask":{"increment":{"key":"b","by":1,"ttl":5}}}"#;
+        let work = r#"{"type":"work","queue":"a","slots":1.5}"#;
+
+        for (frame, name) in [(add, "add.jobs[0].attempts: "), (put, "`ttlMs`"), (work, "slots: ")]
+        {
+            let why = ConsumerCall::read(frame).and_then(|call| call.ask).unwrap_err();
+            assert!(why.contains(name), "{why}");
+        }
     }
 }

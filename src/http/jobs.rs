@@ -2,7 +2,8 @@
 
 use axum::{
     Json, Router,
-    extract::rejection::JsonRejection,
+    body::Bytes,
+    extract::{Path, rejection::JsonRejection},
     http::StatusCode,
     response::{IntoResponse, Response},
     routing::post,
@@ -14,13 +15,26 @@ use super::{
     shared::{CallerContext, Shared, bounded, refusal},
 };
 use crate::api::{JobsRequest, KvProblem};
+use crate::model::JobId;
 
 /// The maximum size of a request. It has room for the longest list of jobs that can be added at once, with spaces.
 const BODY_BYTES_MAX: usize = 512 * 1024;
 
 pub(super) fn routes() -> Router<Shared> {
-    let routes = Router::new().route("/api/v1/jobs", post(ask));
+    let routes = Router::new()
+        .route("/api/v1/jobs", post(ask))
+        .route("/api/v1/jobs/restore", post(reserve))
+        .route("/api/v1/jobs/restore/{after}", post(restore));
     bounded(routes, BODY_BYTES_MAX, StatusCode::BAD_REQUEST)
+}
+
+/// Begins to restore the jobs of a backup. The request is its highest id.
+async fn reserve(caller: CallerContext, last: Result<Json<JobId>, JsonRejection>) -> Response {
+    ask(caller, last.map(|Json(last)| Json(JobsRequest::Reserve(last)))).await
+}
+
+async fn restore(Path(after): Path<u64>, caller: CallerContext, part: Bytes) -> Response {
+    ask(caller, Ok(Json(JobsRequest::Restore { after: JobId(after), part }))).await
 }
 
 /// Reads or changes the job queue. Reading needs the same permission as changes, because jobs can contain personal

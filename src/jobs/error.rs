@@ -25,7 +25,7 @@ pub enum JobsError {
     Unavailable,
     /// The change was sent, but its outcome is unknown.
     #[error(
-        "the outcome is unknown: the jobs may have been added, or may still be; give them a key (`once`) to add them again safely"
+        "the outcome is in doubt: the change may have been made, or may still be; a key (`once`) keeps a job from being added twice until it has ended"
     )]
     InDoubt,
     /// Too many operations are waiting on this node. Nothing was changed.

@@ -77,6 +77,10 @@ pub const WITHIN: Duration = Duration::from_secs(10);
 /// How soon a call tries again when the queue is full, or when no leader is known.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
+/// How long the end of a job waits for room for the jobs that it adds. It keeps its slot meanwhile, and the jobs that
+/// would make room may need that slot.
+const ROOM_WITHIN: Duration = Duration::from_secs(3);
+
 /// How long a node waits for the beginning of a run that was given to another node. Usually, it has it already.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 
@@ -211,10 +215,13 @@ impl Jobs {
     /// # Errors
     ///
     /// [`JobsError`], also if the cluster refuses the step.
-    pub async fn submit(&self, step: JobStep) -> Result<JobOutcome, JobsError> {
-        step.check()?;
+    pub async fn submit(&self, mut step: JobStep) -> Result<JobOutcome, JobsError> {
+        step::check(&step)?;
         let deadline = Instant::now() + self.within;
-        self.has_format(deadline).await?;
+        let restores = matches!(step, JobStep::Reserve(_) | JobStep::Restore { .. });
+        let format = if restores { Format::JOB_EXTENSIONS } else { Format::JOBS };
+        self.has_format(format, deadline).await?;
+        self.date_delays(&mut step);
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let refusal = match self.steps.submit(step.clone(), left).await? {
@@ -241,10 +248,16 @@ impl Jobs {
         }
     }
 
-    /// Waits until the cluster can store jobs: a few seconds after its last node was updated.
-    async fn has_format(&self, deadline: Instant) -> Result<(), JobsError> {
+    /// Lets the delays of a step go on while the cluster has no leader, if all nodes can read that.
+    fn date_delays(&self, step: &mut JobStep) {
+        let has_dates = || self.state().format() >= Format::JOB_EXTENSIONS;
+        step::date_delays(step, || self.clock.now().filter(|_| has_dates()));
+    }
+
+    /// Waits until the cluster has a format: a few seconds after its last node was updated.
+    async fn has_format(&self, format: Format, deadline: Instant) -> Result<(), JobsError> {
         let mut states = self.states.clone();
-        let has = states.wait_for(|state| state.format() >= Format::JOBS);
+        let has = states.wait_for(|state| state.format() >= format);
         match timeout_at(deadline, has).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(JobsError::Stopped),
@@ -295,8 +308,9 @@ impl Jobs {
             *error = Arc::from(&error[..error.floor_char_boundary(ERROR_BYTES_MAX)]);
         }
         let ending = self.traffic.end(run, &how, self.state().jobs().get(id));
-        let step = JobStep::End { job: id, run, how, jobs, writes };
-        step.check()?;
+        let mut step = JobStep::End { job: id, run, how, jobs, writes };
+        step::check(&step)?;
+        self.date_delays(&mut step);
         if self.state().format() < Format::JOBS {
             // There are no jobs yet, and older nodes could not read the step.
             return Ok(false);
@@ -318,6 +332,27 @@ impl Jobs {
             }
             // Without a leader, the next attempt could fail at once too.
             sleep(RETRY_EVERY).await;
+        }
+    }
+
+    /// [`Jobs::end`], which waits a moment for room if the queue is too full for the jobs that come with the end.
+    pub(crate) async fn end_when_room(
+        &self,
+        (id, run): (JobId, RunToken),
+        job: &JobRecord,
+        end: JobEnd,
+    ) -> Result<bool, JobsError> {
+        let deadline = Instant::now() + ROOM_WITHIN;
+        let added: u64 = end.jobs.iter().map(|job| job.spec.bytes()).sum();
+        loop {
+            let ended = self.end(id, run, end.clone()).await;
+            let Err(JobsError::Refused(JobRefusal::Full { limit, .. })) = ended else {
+                return ended;
+            };
+            let has_room = self.has_room(added.saturating_sub(job.bytes()), limit);
+            if timeout_at(deadline, has_room).await.is_err() {
+                return ended;
+            }
         }
     }
 

@@ -151,7 +151,7 @@ pub struct AddJob {
 }
 
 impl AddJob {
-    /// Starts the job no earlier than after this time, at most a year. Time without a leader does not count.
+    /// Starts the job no earlier than after this time, at most a year. Time without a leader counts.
     pub fn delay(mut self, delay: Duration) -> Self {
         self.start = JobStart::After(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
         self

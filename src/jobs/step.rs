@@ -1,11 +1,59 @@
-//! Steps of the job queue as changes that are committed in batches.
+//! Steps of the job queue as changes that are committed in batches, and what a node does with a step before that.
+
+use std::ops::Range;
 
 use crate::batcher::BatchedChange;
+use crate::model::UnixMillis;
 use crate::state::{
     Command, Outcome,
-    jobs::{JOB_BATCH_BYTES_MAX, JOB_STEPS_MAX, JobBatch, JobOutcome, JobStep},
+    jobs::{
+        JOB_BATCH_BYTES_MAX, JOB_STEPS_MAX, JobBatch, JobOutcome, JobRefusal, JobStart, JobStep,
+        RunEnd,
+    },
     kv::BatchSender,
 };
+
+/// The last date, in milliseconds: the end of the year 9999. Today's date in microseconds is far above it.
+const DATE_MS_MAX: u64 = 253_402_300_799_999;
+
+/// The years 2001 to 2286 in seconds. In milliseconds, these are days in early 1970, which no caller means.
+const DATES_IN_SECONDS: Range<u64> = 1_000_000_000..10_000_000_000;
+
+/// Checks a step before it is proposed. The state can't refuse wrong dates, because its log may already have some.
+pub(super) fn check(step: &JobStep) -> Result<(), JobRefusal> {
+    step.check()?;
+    let (JobStep::Add { jobs, .. } | JobStep::End { jobs, .. }) = step else { return Ok(()) };
+    for job in jobs {
+        let JobStart::At(UnixMillis(at)) = job.start else { continue };
+        let unit = match at {
+            _ if at > DATE_MS_MAX => "microseconds or nanoseconds",
+            _ if DATES_IN_SECONDS.contains(&at) => "seconds",
+            _ => continue,
+        };
+        let why = format!("`at` must be in milliseconds since 1970, but {at} looks like {unit}");
+        return Err(JobRefusal::Invalid(why));
+    }
+    Ok(())
+}
+
+/// Gives each delay of a step its date. `now` is only asked if there is a delay. If it does not know the time, the
+/// delay counts by logical time alone.
+pub(super) fn date_delays(step: &mut JobStep, now: impl Fn() -> Option<UnixMillis>) {
+    let due = |ms: u64| Some(UnixMillis((ms > 0).then(&now).flatten()?.0.saturating_add(ms)));
+    if let JobStep::End { how, .. } = step
+        && let RunEnd::Again { after_ms, error } = how
+        && let Some(due) = due(*after_ms)
+    {
+        *how = RunEnd::AgainBy { after_ms: *after_ms, error: error.take(), due };
+    }
+    if let JobStep::Add { jobs, .. } | JobStep::End { jobs, .. } = step {
+        for job in jobs {
+            if let JobStart::After(ms) = job.start {
+                job.spec = job.spec.with_due(due(ms));
+            }
+        }
+    }
+}
 
 impl BatchedChange for JobStep {
     type Outcome = JobOutcome;

@@ -91,7 +91,7 @@ impl Traffic {
         let queue = queue.or_else(|| job.map(|job| self.labels.of(&job.spec.queue)))?;
         let result = match how {
             RunEnd::Done => "done",
-            RunEnd::Again { .. } => "again",
+            RunEnd::Again { .. } | RunEnd::AgainBy { .. } => "again",
             RunEnd::Failed { .. } => "failed",
             RunEnd::Returned => "returned",
             RunEnd::Lost => "lost",

@@ -11,10 +11,7 @@ use tracing::{error, warn};
 use super::{AssignedJob, IntoJobEnd, JobEnd, JobError, JobRefusal, Jobs, JobsError, RunningJob};
 use crate::kv::Kv;
 use crate::model::{JobId, RunToken, panic_text};
-use crate::state::{
-    jobs::{JobRecord, RunEnd},
-    kv::KvRefusal,
-};
+use crate::state::jobs::{JobRecord, RunEnd};
 
 /// The first pause after a failed attempt. It doubles with each one: 12 attempts take 68 minutes, since Discord can be
 /// away for an hour.
@@ -22,9 +19,6 @@ const FIRST_PAUSE: Duration = Duration::from_secs(2);
 
 /// The longest pause between two attempts.
 const PAUSE_MAX: Duration = Duration::from_hours(1);
-
-/// How soon a job is tried again that could not end because there was no room for what comes with its end.
-const ROOM_PAUSE: Duration = Duration::from_secs(10);
 
 /// How a worker handles jobs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -94,21 +88,13 @@ impl Worker {
             JobEnd::new(self.after_failure(job, error, rand::rng().random()))
         };
         let end = end.unwrap_or_else(|error| failed(&error));
-        let refusal = match jobs.end(id, run, end).await {
+        let refusal = match jobs.end_when_room((id, run), job, end).await {
             Ok(true) => return Ok(FinishedRun::Ended),
             Ok(false) => return Ok(FinishedRun::Late),
             Err(JobsError::Refused(refusal)) => refusal,
             Err(error) => return Err(error),
         };
-        let instead = if let JobRefusal::Full { .. }
-        | JobRefusal::Write { refusal: KvRefusal::Full { .. }, .. } = refusal
-        {
-            let after_ms = u64::try_from(ROOM_PAUSE.as_millis()).unwrap_or(u64::MAX);
-            JobEnd::new(RunEnd::Again { after_ms, error: None })
-        } else {
-            failed(&refusal.to_string())
-        };
-        let is_current = jobs.end(id, run, instead).await?;
+        let is_current = jobs.end(id, run, failed(&refusal.to_string())).await?;
         Ok(if is_current { FinishedRun::Refused(refusal) } else { FinishedRun::Late })
     }
 

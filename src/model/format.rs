@@ -26,6 +26,10 @@ impl Format {
     pub const JOBS: Self = Self(7);
     /// The first format with claims, which the cluster's gateway needs.
     pub const CLAIMS: Self = Self(8);
+    /// The first format in which jobs that may have killed their worker run apart from each other.
+    pub const JOBS_APART: Self = Self(8);
+    /// The first format in which a job's delay also has a date, and in which jobs can be restored from a backup.
+    pub const JOB_EXTENSIONS: Self = Self(8);
 }
 
 impl Default for Format {

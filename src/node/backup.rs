@@ -1,4 +1,4 @@
-//! Backups and restores of the bot's key-value data.
+//! Backups, and restores of the bot's key-value data. Jobs are restored through the job queue.
 
 use std::{io, time::Duration};
 
@@ -12,7 +12,7 @@ use tokio::{
 
 use super::kv::unread;
 use crate::api::{BackupStream, KvProblem};
-use crate::backup::frames;
+use crate::backup::frames_with_jobs;
 use crate::kv::{Consistency, Kv};
 use crate::model::UnixMillis;
 use crate::raft::{ProposeError, RaftHandle};
@@ -39,7 +39,7 @@ const WITHIN: Duration = Duration::from_secs(8);
 /// The wait between two attempts.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// Makes a backup of all key-value data at one moment. It includes every change that was acknowledged before.
+/// Makes a backup of all key-value data and jobs at one moment, with every change that was acknowledged before.
 ///
 /// The backup is encoded on a thread of its own, as fast as it is read. Writes continue in the meantime, because the
 /// state is an immutable snapshot.
@@ -58,7 +58,7 @@ pub(super) async fn backup(kv: &Kv) -> Result<BackupStream, KvProblem> {
     // The thread ends when the backup is complete or its reader is gone.
     drop(spawn_blocking(move || {
         let _place = place;
-        for piece in frames(state.kv(), cluster, made_at) {
+        for piece in frames_with_jobs(state.kv(), Some(state.jobs()), cluster, made_at) {
             // The file then lacks its last frame, which shows that it is incomplete.
             if runtime.block_on(pieces.send_timeout(Ok(piece), READ_WITHIN)).is_err() {
                 return;

@@ -12,12 +12,13 @@ use tokio::time::Instant;
 
 use super::kv::{page, unread};
 use crate::api::{
-    JobAdded, JobRow, JobSelection, JobState, JobsAnswer, JobsChanged, JobsRequest, KvProblem,
-    QueueRow, QueuesView, ScheduleRow, bytes_of,
+    JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged, JobsRequest,
+    KvProblem, QueueRow, QueuesView, ScheduleRow, bytes_of,
 };
+use crate::backup::decode_jobs;
 use crate::jobs::{Jobs, JobsError, next_time};
 use crate::kv::{Consistency, Kv};
-use crate::model::JobId;
+use crate::model::{Format, JobId, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::state::{
     State,
@@ -48,18 +49,7 @@ impl JobsApi {
     /// Handles a request. Returns the answer, or what prevents it.
     pub(super) async fn answer(&self, request: JobsRequest) -> Result<JobsAnswer, KvProblem> {
         match request {
-            JobsRequest::Add { jobs } => {
-                let jobs = jobs.into_iter().map(NewJob::try_from);
-                let jobs = jobs.collect::<Result<_, _>>().map_err(KvProblem::Malformed)?;
-                match self.submit(JobStep::Add { jobs, writes: Vec::new() }).await? {
-                    JobOutcome::Added(added) => {
-                        let added = added.into_iter();
-                        let added = added.map(|job| JobAdded { id: job.id, is_new: job.is_new });
-                        Ok(JobsAnswer::Added(added.collect()))
-                    }
-                    other => unreachable!("jobs were added, with the outcome {other:?}"),
-                }
-            }
+            JobsRequest::Add { jobs } => self.add(jobs).await,
             JobsRequest::List { queue, state: wanted, after, most, local } => {
                 let state = self.read(local).await?;
                 let now_ms = self.now_ms(&state);
@@ -114,6 +104,40 @@ impl JobsApi {
                 let limits = limits(at_once, rate)?;
                 self.set(JobStep::Limit { queue: (&*queue).into(), limits }, queue).await
             }
+            JobsRequest::Reserve(last) => self.restore(JobStep::Reserve(last)).await,
+            JobsRequest::Restore { after, part } => {
+                let items = decode_jobs(&part).map_err(KvProblem::Malformed)?;
+                self.restore(JobStep::Restore { after, items }).await
+            }
+        }
+    }
+
+    async fn add(&self, jobs: Vec<JobToAdd>) -> Result<JobsAnswer, KvProblem> {
+        let jobs = jobs.into_iter().map(NewJob::try_from);
+        let jobs = jobs.collect::<Result<_, _>>().map_err(KvProblem::Malformed)?;
+        match self.submit(JobStep::Add { jobs, writes: Vec::new() }).await? {
+            JobOutcome::Added(added) => {
+                let added =
+                    added.into_iter().map(|job| JobAdded { id: job.id, is_new: job.is_new });
+                Ok(JobsAnswer::Added(added.collect()))
+            }
+            other => unreachable!("jobs were added, with the outcome {other:?}"),
+        }
+    }
+
+    /// Commits a step of a restore.
+    async fn restore(&self, step: JobStep) -> Result<JobsAnswer, KvProblem> {
+        match self.jobs.submit(step).await {
+            Ok(JobOutcome::Reserved(after)) => Ok(JobsAnswer::Reserved(after)),
+            Ok(JobOutcome::Changed(added)) => {
+                Ok(JobsAnswer::Changed(JobsChanged { changed: added.into(), unchanged: 0 }))
+            }
+            Ok(other) => unreachable!("jobs were restored, with the outcome {other:?}"),
+            Err(JobsError::OldNode) => Err(KvProblem::Conflict(format!(
+                "jobs can only be restored in format {}; update all nodes, and remove APOLO_FORMAT_MAX if it is set",
+                Format::JOB_EXTENSIONS
+            ))),
+            Err(error) => Err(problem(error)),
         }
     }
 
@@ -326,7 +350,9 @@ fn row(state: &State, now_ms: u64, id: JobId, job: &JobRecord) -> JobRow {
             JobRow { waited_ms: Some(now_ms.saturating_sub(since_ms)), ..row }
         }
         JobStatus::Delayed { until_ms } => {
-            JobRow { starts_in_ms: Some(until_ms.saturating_sub(now_ms)), ..row }
+            let by_date =
+                job.date().map_or(u64::MAX, |at| at.0.saturating_sub(UnixMillis::now().0));
+            JobRow { starts_in_ms: Some(until_ms.saturating_sub(now_ms).min(by_date)), ..row }
         }
         JobStatus::Dated { at } => JobRow { starts_at: Some(at), ..row },
         JobStatus::Running { token, on, waited_ms, since_ms } => {
@@ -355,7 +381,10 @@ fn problem(error: JobsError) -> KvProblem {
     let why = error.to_string();
     match error {
         JobsError::Refused(
-            JobRefusal::Length { .. } | JobRefusal::Delay(_) | JobRefusal::Long { .. },
+            JobRefusal::Length { .. }
+            | JobRefusal::Delay(_)
+            | JobRefusal::Long { .. }
+            | JobRefusal::Invalid(_),
         )
         | JobsError::Data(_)
         | JobsError::Schedule(_) => KvProblem::Malformed(why),

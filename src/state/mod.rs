@@ -363,8 +363,8 @@ impl State {
     }
 
     fn apply_jobs(&mut self, batch: JobBatch) -> Vec<JobOutcome> {
-        let Self { nodes, shards, kv, jobs, .. } = self;
-        jobs.apply(batch, &mut jobs::Cluster { nodes, shards, kv })
+        let Self { nodes, shards, kv, jobs, format, .. } = self;
+        jobs.apply(batch, &mut jobs::Cluster { nodes, shards, kv, format: *format })
     }
 
     fn form(&mut self, cluster: ClusterId) -> Outcome {

@@ -1,9 +1,10 @@
-//! `apolo backup` and `apolo restore`: the key-value data as a file.
+//! `apolo backup` and `apolo restore`: the key-value data and the jobs as a file.
 //!
 //! A backup is read back and checked before the command reports success. A restore checks the whole file before it
 //! sends anything to the cluster.
 
 mod file;
+mod jobs;
 mod restore;
 mod show;
 
@@ -22,9 +23,10 @@ use crate::config::ClientFlags;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
-The file holds all key-value data (values, counters and leaderboards) as it was
-at one moment, with every write that was answered before. The cluster keeps
-running. Only your user can read the file (mode 0600). It is not encrypted.
+The file holds all key-value data (values, counters and leaderboards), jobs,
+schedules and limits of queues as they were at one moment, with every change
+that was answered before. The cluster keeps running. Only your user can read
+the file (mode 0600). It is not encrypted.
 
 It does not hold the state of the cluster itself: assignments, sessions,
 checkpoints, used identifies, members, certificates, join tokens and held locks.
@@ -77,7 +79,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     } else {
         file::place(&file, &bytes, force)?;
     }
-    let shown = show::BackupSummary::new(&file, bytes.len(), &backup.header);
+    let shown = show::BackupSummary::new(&file, bytes.len(), &backup.header).with_jobs(&backup);
     let text = if json { shown.json()? } else { shown.summary() };
     // If the backup goes to stdout, the summary goes to stderr.
     let text = format!("{text}\n");

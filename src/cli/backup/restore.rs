@@ -1,16 +1,19 @@
-//! `apolo restore`: sends a backup to the cluster in chunks, which replace the key-value data in one step.
+//! `apolo restore`: sends a backup to the cluster in chunks, which replace the key-value data in one step. Then it
+//! adds the backup's jobs.
 
 use std::{path::PathBuf, time::Duration};
 
+use futures_util::future::OptionFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::{
     CommandFailure, file,
-    show::{BackupSummary, many},
+    jobs::JobsRestore,
+    show::{self, BackupSummary, many},
 };
-use crate::backup::{Backup, read};
+use crate::backup::{Backup, JobCounts, read};
 use crate::cli::{
     client::ApiClient,
     configure::configure,
@@ -27,21 +30,24 @@ const WITHIN: Duration = Duration::from_secs(20);
 const WITHIN_FOR_MIB: Duration = Duration::from_secs(3);
 
 /// The pause between two attempts at a step.
-const RETRY: Duration = Duration::from_millis(200);
+pub(super) const RETRY: Duration = Duration::from_millis(200);
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
 The whole file is checked first. Then it is copied to the cluster in parts, and
 replaces all key-value data in one step. No reader sees a mixture of old and new
-data, and a restore that fails changes nothing. You can ask any node. If the
-leader stops meanwhile, the restore continues.
+data, and a restore that fails before this step changes nothing. You can ask any
+node. If the leader stops meanwhile, the restore continues.
 
-Writes that the bot makes before that last step are replaced too. Afterwards:
+Writes that the bot makes before that step are replaced too. Afterwards:
   - revisions and lock tokens are higher than any that either cluster has used
   - watches report that they must read everything again
   - writes that depend on an old revision are refused
   - keys keep their time to live from the backup, plus at most --within
   - locks that are held stay held; locks from the time of the backup are free
+
+Then the jobs and schedules that the cluster lacks are added. None is removed,
+also not with --replace. A job that was done after the backup runs again.
 
 If a whole cluster is lost, form a new one on empty volumes with `apolo join`,
 then restore into it.
@@ -50,6 +56,7 @@ Examples:
   apolo restore bot.apolo --check      check the file, and show what it holds; needs no node
   apolo restore bot.apolo              restore into a cluster without key-value data
   apolo restore bot.apolo --replace    replace the existing key-value data
+  apolo restore bot.apolo --only jobs  add the jobs and schedules, and leave all keys alone
 
 With --endpoint, this needs APOLO_API_TOKEN.")]
 pub(in crate::cli) struct Arguments {
@@ -61,6 +68,9 @@ pub(in crate::cli) struct Arguments {
     /// Replace the existing key-value data
     #[arg(long)]
     replace: bool,
+    /// Restore only a part of the backup: keys, or jobs with schedules
+    #[arg(long, value_name = "PART", conflicts_with = "check", hide_possible_values = true)]
+    only: Option<BackupPart>,
     /// Time limit; keys with a time to live get as much more [default: 20s, and 3s for each MiB]
     #[arg(long, value_name = "TIME", value_parser = within)]
     within: Option<Duration>,
@@ -71,9 +81,23 @@ pub(in crate::cli) struct Arguments {
     flags: ClientFlags,
 }
 
+#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+enum BackupPart {
+    Keys,
+    Jobs,
+}
+
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct RestoreDone {
+    #[serde(flatten)]
+    keys: Option<KeysRestored>,
+    /// How many jobs and schedules the cluster lacked.
+    jobs_and_schedules: u64,
+}
+
+#[derive(Serialize)]
+struct KeysRestored {
     revision: u64,
     keys: u64,
     replaced: u64,
@@ -81,37 +105,74 @@ struct RestoreDone {
 }
 
 pub(in crate::cli) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let Arguments { file, check, replace, within, json, flags } = arguments;
+    let Arguments { file, check, replace, only, within, json, flags } = arguments;
     let bytes = file::open(&file)?;
     let backup = read(&bytes).map_err(|error| {
         CommandFailure::failed(format!("{} can't be restored: {error}", file.display()))
             .help("Nothing was changed.")
     })?;
     if check {
-        let shown = BackupSummary::new(&file, bytes.len(), &backup.header);
+        let shown = BackupSummary::new(&file, bytes.len(), &backup.header).with_jobs(&backup);
         return say(if json { shown.json()? } else { shown.table().trim_end().to_owned() });
     }
     let client = ApiClient::new(&configure(flags)?)?;
     let mib = u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
     let within = within.unwrap_or(WITHIN + WITHIN_FOR_MIB * mib);
-    let done = RunningRestore::begin(&client, &backup, replace, within).await?.through().await?;
-    let Restored { revision, keys, replaced, locks, .. } = done;
+    // 1. Begin both parts, so that a refusal of either changes nothing.
+    let keys = match only {
+        Some(BackupPart::Jobs) => None,
+        _ => Some(RunningRestore::begin(&client, &backup, replace, within).await?),
+    };
+    let saved = backup.jobs.as_ref().filter(|_| only != Some(BackupPart::Keys));
+    let jobs = match OptionFuture::from(saved.map(|it| JobsRestore::begin(&client, it))).await {
+        Some(Err(failure)) => {
+            OptionFuture::from(keys.as_ref().map(RunningRestore::abandon)).await;
+            return Err(failure);
+        }
+        jobs => jobs.transpose()?,
+    };
+    // 2. The keys come first, because the jobs may need them.
+    let keys = OptionFuture::from(keys.map(RunningRestore::through)).await.transpose()?;
+    let keys = keys.map(|Restored { revision, keys, replaced, locks, .. }| KeysRestored {
+        revision,
+        keys,
+        replaced,
+        locks,
+    });
+    let added = OptionFuture::from(jobs.map(JobsRestore::through)).await.transpose()?.unwrap_or(0);
     if json {
-        return say_json(&RestoreDone { revision, keys, replaced, locks });
+        return say_json(&RestoreDone { keys, jobs_and_schedules: added });
     }
-    let gone = match replaced {
-        0 => String::new(),
-        some => format!(" in place of {}", many(some, "key")),
-    };
-    let held = match locks {
-        0 => String::new(),
-        some => format!("; {} still held", many(some, "lock")),
-    };
-    say(format_args!(
-        "restored {}{gone} at revision {}{held}",
-        many(keys, "key"),
-        thousands(revision)
-    ))
+    let counts = saved.map(|jobs| jobs.header.counts);
+    let counts = counts.or_else(|| keys.is_none().then(JobCounts::default));
+    let lines = [keys.map(|keys| keys.line()), counts.map(|counts| jobs_line(counts, added))];
+    lines.into_iter().flatten().try_for_each(say)
+}
+
+impl KeysRestored {
+    fn line(&self) -> String {
+        let gone = match self.replaced {
+            0 => String::new(),
+            some => format!(" in place of {}", many(some, "key")),
+        };
+        let held = match self.locks {
+            0 => String::new(),
+            some => format!("; {} still held", many(some, "lock")),
+        };
+        let (keys, revision) = (many(self.keys, "key"), thousands(self.revision));
+        format!("restored {keys}{gone} at revision {revision}{held}")
+    }
+}
+
+fn jobs_line(counts: JobCounts, added: u64) -> String {
+    match (counts.jobs + counts.schedules).saturating_sub(added) {
+        0 => format!("restored {}", show::jobs(counts)),
+        had => format!(
+            "restored {}, of which the cluster had {} already",
+            show::jobs(counts),
+            thousands(had)
+        ),
+    }
 }
 
 /// A restore that the cluster has accepted.
@@ -130,7 +191,7 @@ impl<'a> RunningRestore<'a> {
         replace: bool,
         within: Duration,
     ) -> Result<Self, CommandFailure> {
-        let Backup { header, seed, digest, chunks } = backup;
+        let Backup { header, seed, digest, chunks, .. } = backup;
         let id = RestoreId(rand::random());
         let plan = RestorePlan {
             id,
@@ -152,13 +213,16 @@ impl<'a> RunningRestore<'a> {
         let bar = bar(self.chunks.iter().map(|chunk| chunk.len() as u64).sum());
         let done = self.steps(&bar).await;
         bar.finish_and_clear();
-        let RestoreId(id) = self.id;
         if done.is_err() {
-            // If this fails too, the cluster discards the restore at its time limit.
-            let abandon = ["restore", &id.to_string(), "abandon"];
-            let _ = self.client.post::<Option<Restored>>(&abandon, &()).await;
+            self.abandon().await;
         }
         done
+    }
+
+    /// If this fails, the cluster discards the restore at its time limit.
+    async fn abandon(&self) {
+        let abandon = ["restore", &self.id.0.to_string(), "abandon"];
+        let _ = self.client.post::<Option<Restored>>(&abandon, &()).await;
     }
 
     async fn steps(&self, bar: &ProgressBar) -> Result<Restored, CommandFailure> {

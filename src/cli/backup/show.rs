@@ -5,9 +5,8 @@ use std::{fmt::Write as _, path::Path};
 use serde::Serialize;
 
 use super::CommandFailure;
-use crate::backup::{BackupCounts, BackupHeader, VERSION};
-use crate::cli::output::thousands;
-use crate::model::UnixMillis;
+use crate::backup::{Backup, BackupCounts, BackupHeader, JobCounts, VERSION, VERSION_WITHOUT_JOBS};
+use crate::cli::output::{date, thousands};
 use crate::state::kv::TOTAL_BYTES_MAX;
 
 /// A backup file and its header.
@@ -19,11 +18,27 @@ pub(super) struct BackupSummary<'a> {
     file_bytes: usize,
     #[serde(flatten)]
     header: &'a BackupHeader,
+    #[serde(flatten)]
+    jobs: JobCounts,
 }
 
 impl<'a> BackupSummary<'a> {
     pub(super) fn new(file: &Path, bytes: usize, header: &'a BackupHeader) -> Self {
-        Self { file: file.display().to_string(), format: VERSION, file_bytes: bytes, header }
+        let (file, jobs) = (file.display().to_string(), JobCounts::default());
+        Self { file, format: VERSION_WITHOUT_JOBS, file_bytes: bytes, header, jobs }
+    }
+
+    /// The same with the backup's jobs, if it has any.
+    pub(super) fn with_jobs(self, backup: &Backup<'_>) -> Self {
+        match &backup.jobs {
+            Some(jobs) => Self { format: VERSION, jobs: jobs.header.counts, ..self },
+            None => self,
+        }
+    }
+
+    /// Its jobs and schedules in words. `None` if the format has none.
+    fn jobs(&self) -> Option<String> {
+        (self.format != VERSION_WITHOUT_JOBS).then(|| jobs(self.jobs))
     }
 
     pub(super) fn json(&self) -> Result<String, CommandFailure> {
@@ -35,8 +50,9 @@ impl<'a> BackupSummary<'a> {
     pub(super) fn summary(&self) -> String {
         let to = if self.file == "-" { String::new() } else { format!(" in {}", self.file) };
         let BackupHeader { counts, revision, .. } = self.header;
+        let jobs = self.jobs().map(|jobs| format!(", with {jobs}")).unwrap_or_default();
         format!(
-            "backed up {} at revision {}: {} bytes{to}",
+            "backed up {} at revision {}{jobs}: {} bytes{to}",
             keys(counts),
             thousands(*revision),
             thousands(self.file_bytes as u64)
@@ -55,12 +71,18 @@ impl<'a> BackupSummary<'a> {
             "file",
             &format!("{}: complete, {size} bytes, format version {}", self.file, self.format),
         );
-        row("made", &format!("{} by apolo {apolo}", utc(*made_at)));
+        row(
+            "made",
+            &format!("{} by apolo {apolo}", date(*made_at, humantime::format_rfc3339_seconds)),
+        );
         row("cluster", &cluster.to_string());
         row("revision", &thousands(*revision));
         row("holds", &keys(counts));
         let (bytes, most) = (thousands(*bytes), thousands(TOTAL_BYTES_MAX));
         row("uses", &format!("{bytes} of the {most} bytes that a cluster can store"));
+        if let Some(jobs) = self.jobs() {
+            row("with", &jobs);
+        }
         if *locks > 0 {
             row("without", &many(*locks, "held lock"));
         }
@@ -72,6 +94,11 @@ impl<'a> BackupSummary<'a> {
 pub(super) fn many(number: u64, what: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{} {what}{plural}", thousands(number))
+}
+
+/// `3 jobs and 1 schedule`.
+pub(super) fn jobs(counts: JobCounts) -> String {
+    format!("{} and {}", many(counts.jobs, "job"), many(counts.schedules, "schedule"))
 }
 
 fn keys(counts: &BackupCounts) -> String {
@@ -94,21 +121,12 @@ fn keys(counts: &BackupCounts) -> String {
     }
 }
 
-/// The time in RFC 3339.
-fn utc(at: UnixMillis) -> String {
-    let seconds = std::time::Duration::from_millis(at.0).as_secs();
-    humantime::format_rfc3339_seconds(
-        std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds),
-    )
-    .to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::model::ClusterId;
+    use crate::model::{ClusterId, UnixMillis};
 
     fn header(counts: BackupCounts) -> BackupHeader {
         BackupHeader {

@@ -19,7 +19,7 @@ use super::{
     output::{Listing, say, say_json},
 };
 use crate::api::{
-    JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsChanged, JobsRequest, KvText, QueueRow,
+    JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsChanged, JobsRequest, QueueRow,
     QueuesView, ScheduleRow,
 };
 use crate::config::ClientFlags;
@@ -129,7 +129,7 @@ struct Add {
     #[arg(default_value = "null", allow_hyphen_values = true)]
     data: String,
     /// Start the job no earlier than after this time, such as 90s or 12h
-    #[arg(long, value_name = "TIME", value_parser = span)]
+    #[arg(long, value_name = "TIME", value_parser = delay, allow_hyphen_values = true)]
     delay: Option<Duration>,
     /// Start it no earlier than at this time, such as 2026-12-24T18:00:00+01:00
     #[arg(long, value_name = "TIME", value_parser = date, conflicts_with = "delay")]
@@ -229,8 +229,17 @@ struct Unschedule {
 
 /// Parses a time with its offset.
 fn date(text: &str) -> Result<UnixMillis, String> {
-    let at = text.parse::<jiff::Timestamp>().map_err(|error| error.to_string())?;
+    let wrong = |error| format!("expected a time such as 2026-12-24T18:00:00+01:00: {error}");
+    let at = text.parse::<jiff::Timestamp>().map_err(wrong)?;
     u64::try_from(at.as_millisecond()).map(UnixMillis).map_err(|_| "it is before 1970".to_owned())
+}
+
+/// Parses a delay. A script may have computed it, so one that is over already means at once.
+fn delay(text: &str) -> Result<Duration, String> {
+    let (length, is_over) = text.strip_prefix('-').map_or((text, false), |rest| (rest, true));
+    let length = humantime::parse_duration(length)
+        .map_err(|error| format!("{error}; try 30s, 15m or 2h"))?;
+    Ok(if is_over { Duration::ZERO } else { length })
 }
 
 const STATES: &[&str] = &["waiting", "running", "delayed", "failed"];
@@ -257,7 +266,8 @@ impl Asking {
     }
 
     async fn ask<T: DeserializeOwned>(&self, request: JobsRequest) -> Result<T, CommandFailure> {
-        self.client.post(&["jobs"], &request).await
+        let answer = self.client.post(&["jobs"], &request).await;
+        if request.only_reads() { answer } else { answer.map_err(CommandFailure::of_change) }
     }
 }
 
@@ -321,8 +331,18 @@ async fn show(Show { id, local, common }: Show) -> Result<(), CommandFailure> {
 async fn add(arguments: Add) -> Result<(), CommandFailure> {
     let Add { queue, name, data, delay, at, priority, attempts, once, common } = arguments;
     let data = data_of(data)?;
-    let delay_ms = delay.map_or(0, millis);
-    let job = JobToAdd { queue, name, data, delay_ms, at, priority, attempts, once };
+    let delay_ms = delay.filter(|delay| !delay.is_zero()).map_or(0, millis);
+    let job = JobToAdd {
+        queue,
+        name,
+        data,
+        delay_ms,
+        at,
+        priority,
+        attempts,
+        once,
+        once_per_event: None,
+    };
     let asking = Asking::new(common)?;
     let added: Vec<JobAdded> = asking.ask(JobsRequest::Add { jobs: vec![job] }).await?;
     if asking.json {
@@ -366,16 +386,20 @@ async fn schedules(common: Common) -> Result<(), CommandFailure> {
 /// JSON from the command line or from stdin.
 fn data_of(text: String) -> Result<Box<RawValue>, CommandFailure> {
     let text = match &*text {
-        "-" => match value_of(io::stdin().lock())? {
-            KvText::Text(text) => text,
-            KvText::Hex(_) => return Err(CommandFailure::usage("the job's data is not text")),
-        },
+        "-" => text_of(io::stdin().lock())?,
         _ => text,
     };
     RawValue::from_string(text).map_err(|error| {
         CommandFailure::usage(format!("the job's data is not JSON: {error}"))
             .help("Text needs quotes of its own: apolo jobs add mail welcome '\"ada\"'")
     })
+}
+
+/// Reads text. Programs on Windows end lines with CRLF, and some begin with a byte order mark.
+fn text_of(input: impl io::Read) -> Result<String, CommandFailure> {
+    let text = value_of(input)?.bytes().and_then(|bytes| String::from_utf8(bytes).ok());
+    let text = text.ok_or_else(|| CommandFailure::usage("the job's data is not text in UTF-8"))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 impl Selection {
@@ -452,6 +476,22 @@ mod tests {
         for wrong in ["40", "0/s", "s/40", "40/", "40/year ago", "1/5000h"] {
             assert!(rate(wrong).is_err_and(|why| why.contains("try 40/s")), "{wrong}");
         }
+    }
+
+    #[test]
+    fn json_from_windows_is_taken() {
+        let text = text_of("\u{feff}{\r\n\"a\": 1}\r\n".as_bytes()).unwrap();
+
+        assert_eq!(data_of(text).unwrap().get(), "{\r\n\"a\": 1}");
+        assert!(text_of(&b"\xff\xfe{\0"[..]).unwrap_err().message().contains("UTF-8"));
+    }
+
+    #[test]
+    fn a_delay_may_be_over_or_have_a_fraction() {
+        let micros = ["-5s", "0s", "1500.5ms"].map(|text| delay(text).unwrap().as_micros());
+
+        assert_eq!(micros, [0, 0, 1_500_500]);
+        assert!(delay("--json").is_err());
     }
 
     #[test]

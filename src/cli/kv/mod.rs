@@ -246,7 +246,7 @@ impl Asking {
     }
 
     async fn change(&self, ask: KvAsk) -> Result<KvDone, CommandFailure> {
-        self.ask(ask).await
+        self.ask(ask).await.map_err(CommandFailure::of_change)
     }
 }
 

@@ -248,7 +248,13 @@ impl ConsumerWorkers {
                 worker.finish(&self.jobs, (*id, *run), job, failed).await.map(drop)
             }
             Overdue::ConsumerLost => {
-                warn!(job = %id, queue = %job.spec.queue, "a consumer was lost with a job, which starts again");
+                warn!(
+                    job = %id,
+                    queue = %job.spec.queue,
+                    name = %job.spec.name,
+                    losses = job.losses.saturating_add(1),
+                    "a consumer was lost with a job: its process has ended, or was blocked. The job starts again, unless this is its third loss"
+                );
                 self.jobs.end(*id, *run, JobEnd::new(RunEnd::Lost)).await.map(drop)
             }
         };

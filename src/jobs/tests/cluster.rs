@@ -225,3 +225,74 @@ async fn no_schedule_is_set_while_the_clusters_time_is_unknown() {
 
     assert!(matches!(set, Err(JobsError::Unavailable)), "{set:?}");
 }
+
+#[tokio::test]
+async fn delays_and_pauses_follow_the_clock_while_logical_time_stands_still() {
+    let nodes = JobCluster::of(1, Format::MAX).await;
+    let jobs = &nodes.jobs[&NODE];
+    let mut server = jobs.serve("mail", 1);
+    nodes.clock.set("2030-01-01T00:00:00Z");
+    let id = jobs.queue("mail").add("a", &()).delay(Duration::from_hours(1)).await.unwrap().id;
+
+    nodes.clock.set("2030-01-01T01:00:01Z");
+    let first = next_job(&mut server).await;
+    let again = JobEnd::new(RunEnd::Again { after_ms: 3_600_000, error: None });
+    jobs.end(id, first.run, again).await.unwrap();
+    let date = jobs.queue("mail").get(id).unwrap().date();
+
+    assert_eq!(date, Some(nodes.clock.set("2030-01-01T02:00:02Z")));
+    assert_eq!(next_job(&mut server).await.id, id);
+}
+
+#[tokio::test]
+async fn a_delay_has_no_date_while_a_node_could_not_read_it() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let queue = nodes.jobs[&NODE].queue("mail");
+    nodes.clock.set("2030-01-01T00:00:00Z");
+
+    let id = queue.add("a", &()).delay(Duration::from_hours(1)).await.unwrap().id;
+
+    assert_eq!(queue.get(id).unwrap().spec.extensions, []);
+}
+
+#[tokio::test]
+async fn a_date_in_another_unit_is_refused_with_the_unit() {
+    let queue = Jobs::stopped(watch::channel(Arc::default()).1).queue("mail");
+
+    for (at, unit) in
+        [(1_798_131_600_000_000, "like microseconds"), (1_798_131_600, "like seconds")]
+    {
+        let why = queue.add("a", &()).at(UnixMillis(at)).await.unwrap_err().to_string();
+        assert!(why.contains("`at` must be in milliseconds") && why.contains(unit), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn an_end_that_finds_no_room_for_its_jobs_is_a_failed_attempt() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let jobs = &nodes.jobs[&NODE];
+    let mut server = jobs.serve("mail", 1);
+    let id = jobs.queue("mail").add("a", &()).attempts(1).await.unwrap().id;
+    let assigned = next_job(&mut server).await;
+    // A schedule counts twice, so half as many bytes fill the queue.
+    let spec =
+        |name: String, bytes| JobSpec::new("full".into(), name.into(), vec![b'1'; bytes].into());
+    let schedules = (0..382).map(|nth: u32| {
+        let (spec, pattern, zone) =
+            (spec(nth.to_string(), 65_300).into(), "0 9 * * *".into(), "UTC".into());
+        jobs.submit(JobStep::Schedule { spec, pattern, zone, from: UnixMillis(0) })
+    });
+    for schedule in schedules {
+        schedule.await.unwrap();
+    }
+    let next =
+        NewJob { spec: spec("b".into(), 40_000).into(), start: JobStart::default(), event: None };
+    let end = JobEnd::with(RunEnd::Done, vec![next; 2], Vec::new());
+
+    let worker = Worker::default();
+    worker.finish(jobs, (id, assigned.run), &assigned.job, Ok(end)).await.unwrap();
+
+    let job = jobs.queue("mail").get(id).unwrap();
+    assert!(matches!(job.status, JobStatus::Failed { .. }), "{:?}", job.status);
+    assert!(job.error.unwrap().starts_with("the job queue is full"));
+}

@@ -11,7 +11,7 @@ use super::{
     schedule::counted,
 };
 use crate::{
-    model::{JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis},
+    model::{Format, JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis},
     state::{
         NodeRecord, Shard,
         kv::{KvOperation, KvState},
@@ -20,21 +20,19 @@ use crate::{
 
 type Done = Result<JobOutcome, JobRefusal>;
 
-/// Nodes that serve a queue, each with its slots.
-type Servers = Vec<(NodeLife, u32)>;
-
 /// What a batch is applied to, beside the jobs.
 pub(in crate::state) struct Cluster<'a> {
     pub(in crate::state) nodes: &'a BTreeMap<NodeId, NodeRecord>,
     pub(in crate::state) shards: &'a BTreeMap<ShardId, Shard>,
     pub(in crate::state) kv: &'a mut KvState,
+    pub(in crate::state) format: Format,
 }
 
 /// The time of a batch.
 #[derive(Clone, Copy)]
-struct Now {
-    ms: u64,
-    at: UnixMillis,
+pub(super) struct Now {
+    pub(super) ms: u64,
+    pub(super) at: UnixMillis,
 }
 
 impl JobsState {
@@ -74,7 +72,7 @@ impl JobsState {
             steps.into_iter().map(|step| take(step).unwrap_or_else(JobOutcome::Refused)).collect()
         };
         // 4. Free slots get waiting jobs.
-        self.hand_over(cluster.nodes, now);
+        self.hand_over(cluster, now);
         if let Some(sent) = sent {
             self.senders.note(sent, &outcomes);
         }
@@ -147,6 +145,10 @@ impl JobsState {
             JobStep::Fire { queue, name, last, at } => {
                 Ok(JobOutcome::Changed(self.fire((queue, name), last, at, now).into()))
             }
+            JobStep::Reserve(last) => Ok(JobOutcome::Reserved(self.reserve(last))),
+            JobStep::Restore { after, items } => {
+                self.restore(after, items, now).map(JobOutcome::Changed)
+            }
         }
     }
 
@@ -210,19 +212,25 @@ impl JobsState {
             }
             return there(id);
         }
-        let (used, more) = (self.bytes(), spec.bytes());
-        if used + more > JOBS_BYTES_MAX {
-            return Err(JobRefusal::Full { used, limit: JOBS_BYTES_MAX, more });
-        }
-        let queues = self.table.queues();
-        if !queues.contains_key(&spec.queue) && queues.size() >= QUEUES_MAX {
-            return Err(JobRefusal::QueuesMany);
-        }
+        self.check_room(&spec.queue, spec.bytes())?;
         let id = self.insert(spec, start, now);
         if let Some(key) = event {
             self.events.insert_mut(key, id);
         }
         Ok(AddedJob { id, is_new: true })
+    }
+
+    /// Checks that a job of `more` bytes can be added to a queue.
+    pub(super) fn check_room(&self, queue: &Arc<str>, more: u64) -> Result<(), JobRefusal> {
+        let used = self.bytes();
+        if more > 0 && used + more > JOBS_BYTES_MAX {
+            return Err(JobRefusal::Full { used, limit: JOBS_BYTES_MAX, more });
+        }
+        let queues = self.table.queues();
+        if !queues.contains_key(queue) && queues.size() >= QUEUES_MAX {
+            return Err(JobRefusal::QueuesMany);
+        }
+        Ok(())
     }
 
     fn insert(&mut self, spec: Arc<JobSpec>, start: JobStart, now: Now) -> JobId {
@@ -239,13 +247,13 @@ impl JobsState {
 
     /// Lets a job wait for a slot whose date has come. False if it does not wait for one.
     fn start(&mut self, id: JobId, now: Now) -> bool {
-        let dated = |job: &&JobRecord| matches!(job.status, JobStatus::Dated { .. });
+        let dated = |job: &&JobRecord| job.date().is_some();
         let Some(job) = self.table.get(id).filter(dated).cloned() else { return false };
         self.table.place(id, JobRecord { status: waits(now, 0), ..job });
         true
     }
 
-    fn set_schedule(
+    pub(super) fn set_schedule(
         &mut self,
         spec: Arc<JobSpec>,
         pattern: Arc<str>,
@@ -331,12 +339,17 @@ impl JobsState {
     }
 
     fn end(&mut self, id: JobId, mut job: JobRecord, how: RunEnd, now: Now) {
+        if how != RunEnd::Done {
+            // The date of an earlier delay must not cut the next one short.
+            let due = if let RunEnd::AgainBy { due, .. } = how { Some(due) } else { None };
+            job.spec = job.spec.with_due(due);
+        }
         match how {
             RunEnd::Done => {
                 self.table.remove(id);
                 return;
             }
-            RunEnd::Again { after_ms, error } => {
+            RunEnd::Again { after_ms, error } | RunEnd::AgainBy { after_ms, error, .. } => {
                 if let Some(error) = error {
                     job.attempts = job.attempts.saturating_add(1);
                     job.error = Some(shortened(error));
@@ -378,7 +391,7 @@ impl JobsState {
         Ok(JobOutcome::Changed(1))
     }
 
-    fn set(&mut self, queue: Arc<str>, change: impl FnOnce(&mut QueueSettings)) -> Done {
+    pub(super) fn set(&mut self, queue: Arc<str>, change: impl FnOnce(&mut QueueSettings)) -> Done {
         let mut settings = self.settings(&queue);
         change(&mut settings);
         if !settings.paused && settings.limits == Default::default() {
@@ -449,101 +462,6 @@ impl JobsState {
             self.table.remove(id);
         }
     }
-
-    /// Gives waiting jobs to nodes with free slots.
-    ///
-    /// This rule is part of what the log means: a change of it needs a new [`Format`](crate::model::Format), and this
-    /// one has to stay for older logs.
-    fn hand_over(&mut self, nodes: &BTreeMap<NodeId, NodeRecord>, now: Now) {
-        let mut queues: Vec<(Arc<str>, Servers)> = Vec::new();
-        let mut over = Vec::new();
-        for ((queue, life), slots) in &self.slots {
-            if !life.is_current(nodes) {
-                over.push((queue.clone(), *life));
-                continue;
-            }
-            match queues.last_mut().filter(|(last, _)| last == queue) {
-                Some((_, workers)) => workers.push((*life, *slots)),
-                None => queues.push((queue.clone(), vec![(*life, *slots)])),
-            }
-        }
-        for key in over {
-            self.slots.remove_mut(&key);
-        }
-        // Not always the same queue first: a busy one would leave the others nothing.
-        if !queues.is_empty() {
-            let first = choose_index(self.last, queues.len());
-            queues.rotate_left(first);
-        }
-        let mut left = MOVED_MAX;
-        for (queue, workers) in queues {
-            left = self.hand_over_of(&queue, workers, left, now);
-        }
-    }
-
-    /// The same for one queue, and at most `left` jobs. Returns how many are left.
-    fn hand_over_of(
-        &mut self,
-        queue: &Arc<str>,
-        mut workers: Servers,
-        mut left: usize,
-        now: Now,
-    ) -> usize {
-        let mut settings = self.settings(queue);
-        let Some(counts) = self.table.queues().get(queue).filter(|_| !settings.paused) else {
-            return left;
-        };
-        for (life, slots) in &mut workers {
-            *slots = slots.saturating_sub(counts.running_on(*life));
-        }
-        let mut room = settings.limits.at_once.unwrap_or(u32::MAX).saturating_sub(counts.running);
-        while room > 0
-            && let Some(id) = self.table.next_waiting(queue)
-        {
-            let most = workers.iter().map(|(_, free)| *free).max().unwrap_or_default();
-            if most == 0 {
-                break;
-            }
-            let wait = if left == 0 { Some(0) } else { settings.starts_at(now.ms) };
-            if let Some(at_ms) = wait {
-                self.due_ms = Some(self.due_ms.map_or(at_ms, |due| due.min(at_ms)));
-                break;
-            }
-            self.last += 1;
-            let token = RunToken(self.last);
-            let equals = workers.iter_mut().filter(|(_, free)| *free == most);
-            let mut equals: Vec<_> = equals.collect();
-            let nth = choose_index(token.0, equals.len());
-            let (on, free) = &mut *equals[nth];
-            *free -= 1;
-            let Some(job) = self.table.get(id).cloned() else { break };
-            let waited_ms = match job.status {
-                JobStatus::Waiting { since_ms } => now.ms.saturating_sub(since_ms),
-                JobStatus::Delayed { .. }
-                | JobStatus::Dated { .. }
-                | JobStatus::Running { .. }
-                | JobStatus::Failed { .. } => 0,
-            };
-            let status = JobStatus::Running { token, on: *on, waited_ms, since_ms: now.ms };
-            self.table.place(id, JobRecord { status, ..job });
-            settings.start(now.ms);
-            room -= 1;
-            left -= 1;
-        }
-        if settings.limits.rate.is_some() {
-            self.settings.insert_mut(queue.clone(), settings);
-        }
-        left
-    }
-}
-
-/// An index below `count`, the same on all replicas. The counter is mixed first, because it often grows in even steps:
-/// its remainder alone would always choose the same of two queues or nodes.
-fn choose_index(counter: u64, count: usize) -> usize {
-    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
-    let mixed = counter.wrapping_mul(MULTIPLIER);
-    let mixed = (mixed ^ (mixed >> 32)).wrapping_mul(MULTIPLIER);
-    usize::try_from(mixed >> 32).unwrap_or_default() % count
 }
 
 /// The status of a job that is to start in so many milliseconds.

@@ -5,9 +5,9 @@ use std::{fmt, sync::Arc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::limits::JOB_OVERHEAD_BYTES;
+use super::limits::{DUE_MARGIN_MS, JOB_OVERHEAD_BYTES, SUSPECT_LOSSES};
 use crate::model::{
-    BootEpoch, Epoch, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis,
+    BootEpoch, Epoch, JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis,
 };
 
 /// What is to be done.
@@ -25,13 +25,18 @@ pub struct JobSpec {
     pub attempts_max: Option<u16>,
     /// No other job with this key is added to the queue until this one has ended or failed.
     pub once: Option<Arc<str>>,
-    /// What later formats add. Empty in this one.
+    /// What the cluster notes about the job. Leave it empty.
     pub extensions: Vec<JobExtension>,
 }
 
-/// Something about a job that a later format adds, as a new variant.
+/// Something about a job that format 7 does not have. A later format can add variants at the end.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub enum JobExtension {}
+pub enum JobExtension {
+    /// When its last delay ends by the cluster's clock. Logical time alone stands still without a leader.
+    Due(UnixMillis),
+    /// The id that it had before it was restored from a backup.
+    FirstId(JobId),
+}
 
 /// Which of a queue's waiting jobs start first. Within a priority, it is the oldest.
 #[derive(
@@ -62,7 +67,7 @@ pub struct NewJob {
 /// When a new job starts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum JobStart {
-    /// After so many milliseconds in which the cluster has a leader. 0 means at once.
+    /// After so many milliseconds. 0 means at once.
     After(u64),
     /// At this time, also if the cluster has no leader before.
     At(UnixMillis),
@@ -161,6 +166,24 @@ impl JobRecord {
         let error = self.error.as_ref().map_or(0, |error| error.len());
         self.spec.bytes() + error as u64
     }
+
+    /// The time of day at which the leader starts it, if it waits for one.
+    pub(crate) fn date(&self) -> Option<UnixMillis> {
+        match self.status {
+            JobStatus::Dated { at } => Some(at),
+            JobStatus::Delayed { .. } => {
+                self.spec.due().map(|due| UnixMillis(due.0.saturating_add(DUE_MARGIN_MS)))
+            }
+            JobStatus::Waiting { .. } | JobStatus::Running { .. } | JobStatus::Failed { .. } => {
+                None
+            }
+        }
+    }
+
+    /// Whether it may be the cause of its workers' losses.
+    pub(super) const fn is_suspect(&self) -> bool {
+        self.losses >= SUSPECT_LOSSES
+    }
 }
 
 impl JobSpec {
@@ -175,6 +198,33 @@ impl JobSpec {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         JOB_OVERHEAD_BYTES + self.length() as u64
+    }
+
+    /// See [`JobExtension::Due`].
+    pub(crate) fn due(&self) -> Option<UnixMillis> {
+        self.extensions.iter().find_map(|extension| match extension {
+            JobExtension::Due(due) => Some(*due),
+            JobExtension::FirstId(_) => None,
+        })
+    }
+
+    /// The same with another [`JobExtension::Due`], or without one.
+    pub(crate) fn with_due(self: &Arc<Self>, due: Option<UnixMillis>) -> Arc<Self> {
+        let mut spec = Arc::clone(self);
+        if self.due() != due {
+            let extensions = &mut Arc::make_mut(&mut spec).extensions;
+            extensions.retain(|extension| !matches!(extension, JobExtension::Due(_)));
+            extensions.extend(due.map(JobExtension::Due));
+        }
+        spec
+    }
+
+    /// See [`JobExtension::FirstId`].
+    pub(super) fn first_id(&self) -> Option<JobId> {
+        self.extensions.iter().find_map(|extension| match extension {
+            JobExtension::FirstId(id) => Some(*id),
+            JobExtension::Due(_) => None,
+        })
     }
 
     pub(super) fn length(&self) -> usize {

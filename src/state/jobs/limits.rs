@@ -57,5 +57,17 @@ pub(super) const BURST_US: u64 = 100_000;
 /// must not take down all nodes within seconds.
 pub(super) const SECOND_LOSS_MS: u64 = 60_000;
 
+/// How often a job's worker must have been lost for the job to be a suspect. A node runs one suspect at a time, so the
+/// last loss of a job that kills its process is not the last loss of the jobs that ran beside it before.
+pub(super) const SUSPECT_LOSSES: u8 = LOSSES_MAX - 1;
+
+/// How long after its date a delay ends at the latest, in milliseconds. Nodes know the cluster's clock to within a
+/// second, so the date never cuts a delay short. It only decides after a time without a leader.
+pub(super) const DUE_MARGIN_MS: u64 = 1_000;
+
+/// The highest id that a backup may have. It leaves room for more ids than a cluster can use, and JavaScript can still
+/// tell them apart.
+pub(super) const RESTORED_ID_MAX: u64 = 1 << 52;
+
 /// How often a job's worker may be lost. After that it counts as failed.
 pub(super) const LOSSES_MAX: u8 = 3;

@@ -16,13 +16,16 @@
 //!               └── lost for the second time
 //! ```
 //!
-//! Time is that of the key-value store: it grows while the cluster has a leader. A delay is never cut short. Dates and
-//! schedules count by the clocks of most voters. Nothing is decided by them here: the leader says when a time has come.
+//! Time is that of the key-value store: it grows while the cluster has a leader. Dates and schedules count by the clocks
+//! of most voters. Nothing is decided by them here: the leader says when a time has come. A delay has a date too, so
+//! that a time without a leader does not lengthen it.
 
 mod apply;
+mod hand_over;
 mod job;
 mod limits;
 mod queue;
+mod saved;
 mod schedule;
 mod step;
 mod table;
@@ -40,6 +43,7 @@ pub use limits::{
     MOVED_MAX, ONCE_BYTES_MAX, PATTERN_BYTES_MAX, QUEUES_MAX, SCHEDULES_MAX, SLOTS_MAX,
 };
 pub use queue::{JobRate, QueueLimits, QueueSettings};
+pub use saved::SavedItem;
 pub use schedule::Schedule;
 pub use step::{AddedJob, JobBatch, JobOutcome, JobRefusal, JobStep, RunEnd};
 pub use table::QueueCounts;

@@ -16,7 +16,7 @@ pub struct QueueLimits {
 
 /// So many jobs in so many milliseconds, evenly spread.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JobRate {
     /// How many.
     pub jobs: u32,

@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use super::{
     JOB_BATCH_BYTES_MAX, JOB_BYTES_MAX, JOB_NAME_BYTES_MAX, JOB_STEPS_MAX, JobSpec, JobStart,
-    NewJob, ONCE_BYTES_MAX, PATTERN_BYTES_MAX, QUEUES_MAX, QueueLimits, SCHEDULES_MAX,
-    limits::DELAY_MS_MAX,
+    NewJob, ONCE_BYTES_MAX, PATTERN_BYTES_MAX, QUEUES_MAX, QueueLimits, SCHEDULES_MAX, SavedItem,
+    limits::{DELAY_MS_MAX, RESTORED_ID_MAX},
 };
 use crate::{
     model::{JobId, RunToken, UnixMillis},
@@ -110,6 +110,15 @@ pub enum JobStep {
     },
     /// Removes those of these jobs that have failed. One that was retried in the meantime stays.
     RemoveFailed(Vec<JobId>),
+    /// Begins a restore: no new job gets an id up to this one, which is the highest of a backup.
+    Reserve(JobId),
+    /// Adds what a backup holds and the cluster lacks. It can be repeated.
+    Restore {
+        /// The outcome of [`Self::Reserve`]. Jobs with a higher id keep it, and the others get a new one.
+        after: JobId,
+        /// A part of the backup.
+        items: Vec<SavedItem>,
+    },
 }
 
 /// How a run ended.
@@ -133,6 +142,15 @@ pub enum RunEnd {
     Returned,
     /// The worker was lost.
     Lost,
+    /// [`Self::Again`], with a date for the end of the pause.
+    AgainBy {
+        /// In so many milliseconds.
+        after_ms: u64,
+        /// Why, if that counts as an attempt.
+        error: Option<Arc<str>>,
+        /// When the pause ends by the cluster's clock.
+        due: UnixMillis,
+    },
 }
 
 /// What became of one step.
@@ -148,6 +166,8 @@ pub enum JobOutcome {
     Changed(u32),
     /// Nothing was changed.
     Refused(JobRefusal),
+    /// The ids above this one were unused, and are now reserved for a restore.
+    Reserved(JobId),
 }
 
 /// A job that was to be added.
@@ -224,6 +244,9 @@ pub enum JobRefusal {
     /// There are too many schedules.
     #[error("there are already {SCHEDULES_MAX} schedules, which is the maximum")]
     SchedulesMany,
+    /// A value can't be meant as it is.
+    #[error("{0}")]
+    Invalid(String),
 }
 
 impl JobStep {
@@ -238,7 +261,9 @@ impl JobStep {
             | Self::Remove(jobs)
             | Self::RemoveFailed(jobs)
             | Self::Start(jobs) => jobs.len().max(1),
+            Self::Restore { items, .. } => items.len().max(1),
             Self::Serve { .. }
+            | Self::Reserve(_)
             | Self::Limit { .. }
             | Self::Pause { .. }
             | Self::Schedule { .. }
@@ -256,7 +281,9 @@ impl JobStep {
             Self::Add { jobs, writes } => carried(jobs, writes),
             Self::End { how, jobs, writes, .. } => {
                 let error = match how {
-                    RunEnd::Again { error, .. } => error.as_ref().map_or(0, |error| error.len()),
+                    RunEnd::Again { error, .. } | RunEnd::AgainBy { error, .. } => {
+                        error.as_ref().map_or(0, |error| error.len())
+                    }
                     RunEnd::Failed { error } => error.len(),
                     RunEnd::Done | RunEnd::Returned | RunEnd::Lost => 0,
                 };
@@ -275,6 +302,8 @@ impl JobStep {
             Self::Unschedule { queue, name } | Self::Fire { queue, name, .. } => {
                 queue.len() + name.len()
             }
+            Self::Reserve(_) => 0,
+            Self::Restore { items, .. } => items.iter().map(SavedItem::bytes).sum(),
         };
         FRAME + own
     }
@@ -296,11 +325,16 @@ impl JobStep {
                 length("queue's name", queue.len(), 1, JOB_NAME_BYTES_MAX)?;
             }
             Self::Schedule { spec, pattern, zone, .. } => {
-                spec.check()?;
-                length("pattern", pattern.len(), 1, PATTERN_BYTES_MAX)?;
-                length("time zone", zone.len(), 1, PATTERN_BYTES_MAX)?;
+                check_schedule(spec, pattern, zone)?;
             }
+            Self::Reserve(last) if last.0 > RESTORED_ID_MAX => {
+                return Err(JobRefusal::Invalid(format!(
+                    "no cluster has a job with the id {last}"
+                )));
+            }
+            Self::Restore { items, .. } => items.iter().try_for_each(SavedItem::check)?,
             Self::Retry(_)
+            | Self::Reserve(_)
             | Self::Remove(_)
             | Self::RemoveFailed(_)
             | Self::Start(_)
@@ -316,7 +350,7 @@ impl JobStep {
 }
 
 impl JobSpec {
-    fn check(&self) -> Result<(), JobRefusal> {
+    pub(super) fn check(&self) -> Result<(), JobRefusal> {
         length("queue's name", self.queue.len(), 1, JOB_NAME_BYTES_MAX)?;
         length("job's name", self.name.len(), 1, JOB_NAME_BYTES_MAX)?;
         length("job's data", self.data.len(), 0, JOB_BYTES_MAX)?;
@@ -335,6 +369,12 @@ impl NewJob {
     }
 }
 
+pub(super) fn check_schedule(spec: &JobSpec, pattern: &str, zone: &str) -> Result<(), JobRefusal> {
+    spec.check()?;
+    length("pattern", pattern.len(), 1, PATTERN_BYTES_MAX)?;
+    length("time zone", zone.len(), 1, PATTERN_BYTES_MAX)
+}
+
 /// Bytes of the jobs and writes that a step carries.
 fn carried(jobs: &[NewJob], writes: &[KvOperation]) -> usize {
     /// Numbers, tags and lengths of a job.
@@ -343,7 +383,12 @@ fn carried(jobs: &[NewJob], writes: &[KvOperation]) -> usize {
     jobs + writes.iter().map(KvOperation::bytes).sum::<usize>()
 }
 
-fn length(what: &str, bytes: usize, least: usize, most: usize) -> Result<(), JobRefusal> {
+pub(super) fn length(
+    what: &str,
+    bytes: usize,
+    least: usize,
+    most: usize,
+) -> Result<(), JobRefusal> {
     if (least..=most).contains(&bytes) {
         Ok(())
     } else {

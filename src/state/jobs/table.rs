@@ -10,13 +10,21 @@ use crate::model::{JobId, RunToken, UnixMillis};
 
 type Jobs = RedBlackTreeMapSync<JobId, JobRecord>;
 
+/// Waiting jobs of each queue, in the order in which they start.
+type WaitingJobs = RedBlackTreeSetSync<(Arc<str>, JobPriority, JobId)>;
+
 /// Jobs, and what follows from them. Written as the jobs alone.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Jobs", into = "Jobs")]
 pub(super) struct JobTable {
     jobs: Jobs,
-    /// The waiting jobs of each queue, in the order in which they start.
-    waiting: RedBlackTreeSetSync<(Arc<str>, JobPriority, JobId)>,
+    /// The waiting jobs, without the suspects.
+    waiting: WaitingJobs,
+    waiting_suspects: WaitingJobs,
+    /// The runs of suspects on each node.
+    suspect_runs: RedBlackTreeSetSync<(NodeLife, RunToken)>,
+    /// The jobs that got a new id when they were restored: when they were added, their first id, and the new one.
+    renumbered: RedBlackTreeSetSync<(UnixMillis, JobId, JobId)>,
     /// The delayed jobs, by when they are due.
     delayed: RedBlackTreeSetSync<(u64, JobId)>,
     /// The jobs that start at a time of day.
@@ -102,11 +110,27 @@ impl JobTable {
         &self.queues
     }
 
-    /// The job that a queue starts next.
-    pub(super) fn next_waiting(&self, queue: &Arc<str>) -> Option<JobId> {
-        let first = (queue.clone(), JobPriority::High, JobId(0));
-        let (of, _, id) = self.waiting.range(first..).next()?;
-        (of == queue).then_some(*id)
+    /// The first waiting job of a queue that is no suspect.
+    pub(super) fn next_waiting(&self, queue: &Arc<str>) -> Option<(JobPriority, JobId)> {
+        first_of(&self.waiting, queue)
+    }
+
+    /// The first waiting suspect of a queue.
+    pub(super) fn next_suspect(&self, queue: &Arc<str>) -> Option<(JobPriority, JobId)> {
+        first_of(&self.waiting_suspects, queue)
+    }
+
+    /// Whether a node runs a suspect, of any queue: one process may serve several.
+    pub(super) fn runs_suspect(&self, life: NodeLife) -> bool {
+        let mut runs = self.suspect_runs.range((life, RunToken(0))..);
+        runs.next().is_some_and(|(on, _)| *on == life)
+    }
+
+    /// Whether there is a job that was added at this time, and with this id. A restore may have given it another.
+    pub(super) fn has(&self, added_at: UnixMillis, first_id: JobId) -> bool {
+        let mut renumbered = self.renumbered.range((added_at, first_id, JobId(0))..);
+        renumbered.next().is_some_and(|(at, id, _)| (*at, *id) == (added_at, first_id))
+            || self.get(first_id).is_some_and(|job| job.added_at == added_at)
     }
 
     /// The delayed job that is due next, and when.
@@ -167,6 +191,12 @@ impl JobTable {
     }
 
     fn enter(&mut self, id: JobId, job: &JobRecord) {
+        if let Some(at) = job.date() {
+            self.dated.insert_mut((at, id));
+        }
+        if let Some(first_id) = job.spec.first_id() {
+            self.renumbered.insert_mut((job.added_at, first_id, id));
+        }
         let queue = &job.spec.queue;
         if !self.queues.contains_key(queue) {
             self.queues.insert_mut(queue.clone(), QueueCounts::default());
@@ -175,19 +205,21 @@ impl JobTable {
         match job.status {
             JobStatus::Waiting { .. } => {
                 counts.waiting += 1;
-                self.waiting.insert_mut((queue.clone(), job.spec.priority, id));
+                let waiting =
+                    if job.is_suspect() { &mut self.waiting_suspects } else { &mut self.waiting };
+                waiting.insert_mut((queue.clone(), job.spec.priority, id));
             }
             JobStatus::Delayed { until_ms } => {
                 counts.delayed += 1;
                 self.delayed.insert_mut((until_ms, id));
             }
-            JobStatus::Dated { at } => {
-                counts.delayed += 1;
-                self.dated.insert_mut((at, id));
-            }
+            JobStatus::Dated { .. } => counts.delayed += 1,
             JobStatus::Running { token, on, .. } => {
                 counts.start(on);
                 self.runs.insert_mut((on, token), id);
+                if job.is_suspect() {
+                    self.suspect_runs.insert_mut((on, token));
+                }
             }
             JobStatus::Failed { since_ms, .. } => {
                 counts.failed += 1;
@@ -203,24 +235,32 @@ impl JobTable {
     }
 
     fn leave(&mut self, id: JobId, job: &JobRecord) {
+        if let Some(at) = job.date() {
+            self.dated.remove_mut(&(at, id));
+        }
+        if let Some(first_id) = job.spec.first_id() {
+            self.renumbered.remove_mut(&(job.added_at, first_id, id));
+        }
         let queue = &job.spec.queue;
         let counts = self.queues.get_mut(queue).expect("a queue is there while it has jobs");
         match job.status {
             JobStatus::Waiting { .. } => {
                 counts.waiting -= 1;
-                self.waiting.remove_mut(&(queue.clone(), job.spec.priority, id));
+                let waiting =
+                    if job.is_suspect() { &mut self.waiting_suspects } else { &mut self.waiting };
+                waiting.remove_mut(&(queue.clone(), job.spec.priority, id));
             }
             JobStatus::Delayed { until_ms } => {
                 counts.delayed -= 1;
                 self.delayed.remove_mut(&(until_ms, id));
             }
-            JobStatus::Dated { at } => {
-                counts.delayed -= 1;
-                self.dated.remove_mut(&(at, id));
-            }
+            JobStatus::Dated { .. } => counts.delayed -= 1,
             JobStatus::Running { token, on, .. } => {
                 counts.end(on);
                 self.runs.remove_mut(&(on, token));
+                if job.is_suspect() {
+                    self.suspect_runs.remove_mut(&(on, token));
+                }
             }
             JobStatus::Failed { since_ms, .. } => {
                 counts.failed -= 1;
@@ -238,6 +278,15 @@ impl JobTable {
             }
         }
     }
+}
+
+fn first_of(waiting: &WaitingJobs, queue: &Arc<str>) -> Option<(JobPriority, JobId)> {
+    if waiting.is_empty() {
+        return None;
+    }
+    let first = (queue.clone(), JobPriority::High, JobId(0));
+    let (of, priority, id) = waiting.range(first..).next()?;
+    (of == queue).then_some((*priority, *id))
 }
 
 impl From<Jobs> for JobTable {

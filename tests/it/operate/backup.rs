@@ -214,14 +214,14 @@ async fn a_file_that_is_no_whole_backup_changes_nothing() {
     let mut flipped = bytes.clone();
     flipped[bytes.len() / 2] ^= 1;
     let mut newer = bytes.clone();
-    newer[8] += 1;
+    newer[8] = 3;
     let sum = crc32fast::hash(&newer[..12]);
     newer[12..16].copy_from_slice(&sum.to_le_bytes());
 
     for (wrong, why) in [
         (&flipped[..], "the backup is damaged"),
         (&bytes[..bytes.len() / 2], "the backup is incomplete"),
-        (&newer, "format version 2"),
+        (&newer, "format version 3"),
         (b"#!/bin/sh\n", "not an apolo backup"),
         (b"", "the backup is incomplete"),
     ] {
@@ -236,4 +236,35 @@ async fn a_file_that_is_no_whole_backup_changes_nothing() {
     let checked = done(&cluster, 0, &["restore", "--check"], &file).await;
     assert!(checked.contains("complete") && checked.contains("1 counter"), "{checked}");
     assert_eq!(shown(&cluster, 0).await, before, "it was checked, and no more");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_gets_the_reminders_and_schedules_of_the_lost_one() {
+    let directory = TempDir::new().unwrap();
+    let file = directory.path().join("bot.apolo");
+    let jobs = |cluster: &Cluster| cluster.places[0].jobs.clone().unwrap().within(DEADLINE);
+    let lost = Cluster::of(1, SHARDS).await;
+    let queue = jobs(&lost).queue("mail");
+    let due = queue.add("now", &"ada").await.unwrap().id;
+    let later = queue.add("later", &()).delay(Duration::from_hours(1)).await.unwrap().id;
+    queue.schedule("digest", "0 9 1 1 *", "Europe/Berlin", &()).await.unwrap();
+    kv(&lost, 0).namespace("test").put("a", "1").await.unwrap();
+    let said = done(&lost, 0, &["backup"], &file).await;
+    assert!(said.contains("with 2 jobs and 1 schedule"), "{said}");
+    drop(lost);
+    let cluster = Cluster::of(1, SHARDS).await;
+    let jobs = jobs(&cluster);
+
+    done(&cluster, 0, &["restore", "--only", "keys"], &file).await;
+    assert_eq!(jobs.queue("mail").get(due), None);
+    let first = done(&cluster, 0, &["restore", "--replace"], &file).await;
+    let second = done(&cluster, 0, &["restore", "--only", "jobs"], &file).await;
+
+    assert!(first.ends_with("restored 2 jobs and 1 schedule"), "{first}");
+    assert!(second.contains("the cluster had 3 already"), "{second}");
+    let mut server = jobs.serve("mail", 2);
+    let assigned = timeout(DEADLINE, server.next()).await.unwrap().unwrap();
+    assert_eq!((assigned.id, &assigned.job.spec.data[..]), (due, &br#""ada""#[..]));
+    assert_eq!(jobs.queue("mail").get(later).unwrap().status.to_string(), "delayed");
+    assert_eq!(jobs.state().jobs().schedules().count(), 1);
 }

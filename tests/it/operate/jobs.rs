@@ -116,6 +116,15 @@ async fn a_script_adds_all_jobs_or_none_over_http() {
     let (status, why) = ask(json!({"add": {"jobs": [{"queue": "mail", "nam": "c"}]}})).await;
     assert_eq!(status, 400);
     assert!(why["error"].as_str().is_some_and(|why| why.contains("unknown field `nam`")), "{why}");
+    for (option, value, cause) in [
+        ("jobId", json!("a"), "`once`"),
+        ("attempts", json!(-1), "attempts"),
+        ("at", json!(1_798_131_600_000_000_u64), "milliseconds"),
+    ] {
+        let job = json!({"queue": "mail", "name": "c", option: value});
+        let (status, why) = ask(json!({"add": {"jobs": [job]}})).await;
+        assert!(status == 400 && why.to_string().contains(cause), "{why}");
+    }
 
     let (_, rows) = ask(json!({"list": {"queue": "mail"}})).await;
     let ids: Vec<_> = rows.as_array().expect("a list").iter().map(|row| &row["id"]).collect();

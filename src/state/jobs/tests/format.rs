@@ -1,7 +1,7 @@
 //! Tests of what the stored formats fix about jobs.
 
 use super::*;
-use crate::model::{ClusterId, Format};
+use crate::model::ClusterId;
 use crate::state::{Command, Outcome, State, decode_state, encode_state};
 
 #[test]

@@ -1,6 +1,7 @@
 //! What becomes of jobs, batch by batch.
 
 mod format;
+mod format_8;
 mod random;
 mod rules;
 
@@ -9,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{apply::Cluster, limits::*, *};
-use crate::model::{BootEpoch, Epoch, LogIndex, UnixMillis};
+use crate::model::{BootEpoch, Epoch, Format, LogIndex, UnixMillis};
 use crate::state::{
     Assignment, NodeRecord, Shard,
     kv::{BatchSender, Condition, KeyPath, KvOperation, KvState},
@@ -25,6 +26,7 @@ struct Rig {
     nodes: BTreeMap<NodeId, NodeRecord>,
     shards: BTreeMap<ShardId, Shard>,
     kv: KvState,
+    format: Format,
     batches: u64,
 }
 
@@ -38,6 +40,7 @@ impl Rig {
             nodes: [ONE, TWO].map(node).into(),
             shards: [(SHARD, shard)].into(),
             kv: KvState::default(),
+            format: Format::MAX,
             batches: 0,
         }
     }
@@ -50,8 +53,8 @@ impl Rig {
     }
 
     fn apply(&mut self, batch: JobBatch) -> Vec<JobOutcome> {
-        let Self { jobs, nodes, shards, kv, .. } = self;
-        let outcomes = jobs.apply(batch, &mut Cluster { nodes, shards, kv });
+        let Self { jobs, nodes, shards, kv, format, .. } = self;
+        let outcomes = jobs.apply(batch, &mut Cluster { nodes, shards, kv, format: *format });
         let read: JobsState =
             postcard::from_bytes(&postcard::to_stdvec(&self.jobs).unwrap()).unwrap();
         assert_eq!(read, self.jobs, "what is counted follows from the jobs");
@@ -407,7 +410,7 @@ fn where_there_is_no_room_a_job_can_still_end_and_add_the_next() {
         let batch = JobBatch { steps: vec![add(vec![large()])], ..JobBatch::default() };
         let Rig { jobs, nodes, shards, kv, .. } = &mut rig;
         if let JobOutcome::Refused(refusal) =
-            jobs.apply(batch, &mut Cluster { nodes, shards, kv }).remove(0)
+            jobs.apply(batch, &mut Cluster { nodes, shards, kv, format: Format::MAX }).remove(0)
         {
             break refusal;
         }

@@ -83,8 +83,16 @@ impl Model {
                 assert_eq!(*self.runs.entry(token).or_insert((id, on)), (id, on));
             }
         }
-        for (_, counts) in jobs.queues().filter(|(_, counts)| counts.waiting > 0) {
-            let are_busy = jobs.slots().all(|(_, life, slots)| counts.running_on(life) >= slots);
+        for (_, job) in jobs.after(JobId(0)) {
+            let (JobStatus::Waiting { .. }, Some((_, counts))) =
+                (&job.status, jobs.queues().next())
+            else {
+                continue;
+            };
+            let are_busy = jobs.slots().all(|(_, life, slots)| {
+                counts.running_on(life) >= slots
+                    || job.is_suspect() && jobs.table.runs_suspect(life)
+            });
             assert!(are_busy, "a job waits although a slot is free");
         }
     }

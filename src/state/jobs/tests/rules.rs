@@ -102,7 +102,10 @@ fn the_oldest_failed_jobs_make_room_also_when_no_other_batch_follows() {
     // Not through the rig, which reads the whole state back after each batch.
     let apply = |rig: &mut Rig, steps| {
         let Rig { jobs, nodes, shards, kv, .. } = rig;
-        jobs.apply(JobBatch { steps, ..JobBatch::default() }, &mut Cluster { nodes, shards, kv });
+        jobs.apply(
+            JobBatch { steps, ..JobBatch::default() },
+            &mut Cluster { nodes, shards, kv, format: Format::MAX },
+        );
     };
     for _ in 0..FAILED_BYTES_MAX.div_ceil(large.spec.bytes()) {
         let id = JobId(rig.jobs.last + 1);
