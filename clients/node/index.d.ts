@@ -38,7 +38,7 @@ export interface Message {
   isBroadcast: boolean;
 }
 
-/** Returns the answer: anything that JSON can express. */
+/** Returns the answer: anything that JSON can express. In `data`, a whole number beyond 2^53 is a string. */
 export type Handler = (data: any, message: Message) => unknown;
 
 /** A gateway event of one of this node's shards. */
@@ -69,9 +69,9 @@ export interface SubscribeOptions {
 }
 
 export interface JobOptions {
-  /** The job starts no earlier than after so many ms. */
+  /** The job starts no earlier than after so many ms. A fraction is rounded up; a negative delay is none. */
   delay?: number;
-  /** The job starts no earlier than at this time, in place of `delay`. */
+  /** The job starts no earlier than at this time, in place of `delay`. A number is in ms since 1970. */
   at?: Date | number;
   /** Jobs of a higher priority always start first. Default: `normal`. */
   priority?: "high" | "normal" | "low";
@@ -79,6 +79,11 @@ export interface JobOptions {
   attempts?: number;
   /** A key. The job is only added if the queue has no other job with this key, except for failed ones. */
   once?: string;
+  /**
+   * Only in a handler of `subscribe`. If the event is delivered again, it adds no second job of this name to the queue,
+   * even if the first one is done.
+   */
+  oncePerEvent?: boolean;
 }
 
 export interface NewJob {
@@ -90,7 +95,7 @@ export interface NewJob {
 
 export interface AddedJob {
   id: number;
-  /** False if the queue had a job with this key already. Then this is that job's id. */
+  /** False if there was a job with this key, or for this event. Then this is that job's id. */
   isNew: boolean;
 }
 
@@ -115,6 +120,7 @@ export interface Job<T = any> {
   readonly run: number;
   readonly queueName: string;
   readonly name: string;
+  /** A whole number beyond 2^53, such as an id from Python, is a string of its digits. */
   readonly data: T;
   /** How often the job was tried before and failed. */
   readonly attemptsMade: number;
@@ -193,7 +199,7 @@ export interface Entry {
   kind: string;
   /** Text, or bytes that are not UTF-8. */
   value?: string | Uint8Array;
-  /** Of a counter; of a leaderboard, the number of its members. */
+  /** Of a counter; of a leaderboard, the number of its members. Counts and scores beyond 2^53 are BigInts. */
   number?: number;
   /** Of a lock. */
   holder?: string;
@@ -226,7 +232,7 @@ export interface Namespace {
   /** Returns whether there was such a key. */
   delete(key: string, options?: { expected?: Expected }): Promise<boolean>;
   /** Adds to a counter and returns the new count. The `ttl` in ms counts from the first increment. */
-  increment(key: string, by?: number, options?: { ttl?: number }): Promise<number>;
+  increment(key: string, by?: number | bigint, options?: { ttl?: number }): Promise<number>;
   /** Changes of keys that begin with `prefix`, from now on. */
   watch(prefix?: string): AsyncIterableIterator<Change>;
   leaderboard(key: string): Leaderboard;
@@ -236,8 +242,8 @@ export interface Namespace {
 
 export interface Leaderboard {
   /** Returns the new score. */
-  add(member: string, points: number): Promise<number>;
-  set(member: string, score: number): Promise<void>;
+  add(member: string, points: number | bigint): Promise<number>;
+  set(member: string, score: number | bigint): Promise<void>;
   remove(member: string): Promise<void>;
   /** The highest scores. Default: 10 of them. */
   top(most?: number): Promise<{ member: string; score: number }[]>;

@@ -1,12 +1,14 @@
 import { readFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import WebSocket from "ws";
+import { BlockWatch } from "./blocked.js";
 import { ApoloError, InDoubtError, errorFrom } from "./errors.js";
+import { parse, stringify } from "./json.js";
 
 /** @typedef {{ type: string, [field: string]: any }} Frame */
 /** @typedef {(frame: Frame) => void} Send */
-/** @typedef {{ type: string, text: string, repeats: boolean, isSent: boolean, timer: NodeJS.Timeout,
- *              resolve: Send, reject: (error: Error) => void }} Asked */
+/** @typedef {{ type: string, text: string, repeats: boolean, changes: boolean, isSent: boolean, isInDoubt: boolean,
+ *              timer: NodeJS.Timeout, resolve: Send, reject: (error: Error) => void }} Asked */
 
 const URL_DEFAULT = "ws://127.0.0.1:3001/bot/v1";
 
@@ -30,11 +32,14 @@ const ABOUT_JOBS = ["work", "done", "failed", "jobs"];
 
 /** @param {Frame} frame */
 function encode(frame) {
-  const text = JSON.stringify(frame);
+  const text = stringify(frame);
   const bytes = Buffer.byteLength(text);
   if (bytes <= FRAME_BYTES_MAX) return text;
   throw new ApoloError("tooLarge", `the message has ${bytes} bytes as JSON; the maximum is ${FRAME_BYTES_MAX}`);
 }
+
+/** @param {string} code @param {string} why */
+const inDoubt = (code, why) => new InDoubtError(code, `the outcome is in doubt: ${why}`);
 
 /** A connection to a node that is made again whenever it ends, with the requests that wait for an answer. */
 export class Connection {
@@ -50,6 +55,8 @@ export class Connection {
   /** @type {Map<number, Asked>} */
   #asked = new Map();
   #lastId = 0;
+  /** How many connections have ended. */
+  ended = 0;
   #stopping = new AbortController();
   #isOver = false;
   /** @type {Promise<void> | undefined} */
@@ -87,11 +94,11 @@ export class Connection {
   /**
    * Sends a request and resolves with the frame that answers it. While there is no connection, the request waits.
    * @param {Frame} frame
-   * @param {{ timeout?: number, repeats?: boolean }} options A request that `repeats` is sent again if the connection
-   * ends before the answer: it changes nothing.
+   * @param {{ timeout?: number, repeats?: boolean, changes?: boolean }} options A request that `repeats` is sent again
+   * if the connection ends before the answer. If it also `changes` something, the first one may have counted.
    * @returns {Promise<Frame>}
    */
-  ask(frame, { timeout = 30_000, repeats = false } = {}) {
+  ask(frame, { timeout = 30_000, repeats = false, changes = false } = {}) {
     return new Promise((resolve, reject) => {
       if (this.#isOver) throw new ApoloError("closed", "the client was closed");
       if (this.#asked.size >= ASKED_MAX) {
@@ -101,7 +108,7 @@ export class Connection {
       const id = ++this.#lastId;
       const text = encode({ ...frame, id });
       const timer = setTimeout(() => this.#expire(id, timeout), timeout);
-      const asked = { type: frame.type, text, repeats, isSent: false, timer, resolve, reject };
+      const asked = { type: frame.type, text, repeats, changes, isSent: false, isInDoubt: false, timer, resolve, reject };
       this.#asked.set(id, asked);
       this.#send(id, asked);
     });
@@ -123,11 +130,12 @@ export class Connection {
   /** @param {() => void} connected */
   async #run(connected) {
     const { signal } = this.#stopping;
+    const watch = new BlockWatch(this.#log);
     let wasConnected = false;
     try {
       for (let failures = 0; ; failures++) {
         const began = performance.now();
-        const { reason, isFinal } = await this.#serve(() => {
+        const { reason, isFinal } = await this.#serve(watch, () => {
           wasConnected = true;
           connected();
         });
@@ -140,18 +148,20 @@ export class Connection {
         if (signal.aborted) return;
       }
     } finally {
+      watch.stop();
       this.#isOver = true;
       const error = new ApoloError("closed", "the client was closed before the request was sent");
-      for (const id of this.#asked.keys()) this.#settle(id)?.reject(error);
+      for (const id of this.#asked.keys()) this.#refuse(id, error);
     }
   }
 
   /**
    * One connection, from its beginning to its end, and why it has ended.
+   * @param {BlockWatch} watch
    * @param {() => void} connected
    * @returns {Promise<{ reason: string, isFinal?: boolean }>}
    */
-  async #serve(connected) {
+  async #serve(watch, connected) {
     let token;
     try {
       token = await this.#readToken();
@@ -161,14 +171,17 @@ export class Connection {
     const headers = { authorization: `Bearer ${token}` };
     const options = { headers, handshakeTimeout: HANDSHAKE_MS_MAX, perMessageDeflate: false };
     const socket = new WebSocket(this.#url, options);
-    const silence = setTimeout(() => socket.terminate(), SILENCE_MS_MAX);
     let reason = "";
     let isFinal = false;
+    const silence = setTimeout(() => {
+      reason ||= `the node has sent nothing for ${SILENCE_MS_MAX / 1_000} s`;
+      socket.terminate();
+    }, SILENCE_MS_MAX);
 
     socket.on("ping", () => silence.refresh());
     socket.on("message", (text) => {
       silence.refresh();
-      const frame = JSON.parse(text.toString());
+      const frame = parse(text.toString());
       if (frame.type !== "hello") {
         this.#receive(frame, socket);
       } else if (this.#stopping.signal.aborted) {
@@ -202,12 +215,15 @@ export class Connection {
     });
 
     clearTimeout(silence);
+    reason = watch.reason() ?? reason;
     this.#socket = undefined;
+    this.ended++;
     for (const [id, asked] of this.#asked) {
+      asked.isInDoubt ||= asked.isSent && asked.changes;
       if (asked.repeats) asked.isSent = false;
       if (!asked.isSent) continue;
       const message = `the connection ended before the answer came, so the request may have been handled: ${reason}`;
-      this.#settle(id)?.reject(new InDoubtError("disconnected", message));
+      this.#settle(id)?.reject(inDoubt("disconnected", message));
     }
     return { reason, isFinal };
   }
@@ -217,6 +233,7 @@ export class Connection {
     if (frame.type === "response") this.#settle(frame.id)?.resolve(frame);
     else if (frame.type !== "error") this.#hear(frame, (answer) => this.#write(socket, answer));
     else if (frame.id === undefined) this.#log(frame.error.message);
+    else if (frame.error.code === "unavailable") this.#refuse(frame.id, errorFrom(frame.error));
     else this.#settle(frame.id)?.reject(errorFrom(frame.error));
   }
 
@@ -246,14 +263,22 @@ export class Connection {
     return asked;
   }
 
+  /** Ends a request that was not carried out, unless that happened on an earlier connection.
+   *  @param {number} id @param {ApoloError} error */
+  #refuse(id, error) {
+    const asked = this.#settle(id);
+    const why = "the connection ended before the answer came, and the request could not be repeated";
+    asked?.reject(asked.isInDoubt ? inDoubt(error.code, why) : error);
+  }
+
   /** @param {number} id @param {number} timeout */
   #expire(id, timeout) {
     if (!this.#asked.get(id)?.isSent) {
       const message = `there was no connection to ${this.#url} for ${timeout} ms; nothing was sent`;
-      return this.#settle(id)?.reject(new ApoloError("notConnected", message));
+      return this.#refuse(id, new ApoloError("notConnected", message));
     }
     const message = `no answer came within ${timeout} ms; the request may have been handled`;
-    const fail = () => this.#settle(id)?.reject(new InDoubtError("timedOut", message));
+    const fail = () => this.#settle(id)?.reject(inDoubt("timedOut", message));
     /** @type {Asked} */ (this.#asked.get(id)).timer = setTimeout(fail, GRACE_MS);
   }
 }

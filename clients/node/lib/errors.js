@@ -25,8 +25,19 @@ export class UnrecoverableError extends Error {
 /** A node keeps no more of an error. */
 const ERROR_LENGTH_MAX = 4_096;
 
-/** @param {unknown} error */
-export const textOf = (error) => (error instanceof Error ? error.message : String(error)).slice(0, ERROR_LENGTH_MAX);
+/** What a handler has thrown, which can be any value, as text that every node can read. @param {unknown} error */
+export function textOf(error) {
+  let text;
+  try {
+    text = String(error instanceof Error ? error.message : error);
+  } catch {
+    text = "the handler threw a value that has no text";
+  }
+  return text.slice(0, ERROR_LENGTH_MAX).replace(/\p{Surrogate}/gu, "\ufffd");
+}
+
+/** The same for the log. @param {unknown} error */
+export const traceOf = (error) => (error instanceof Error && typeof error.stack === "string" ? error.stack : textOf(error));
 
 /**
  * The error that a node's answer describes.

@@ -1,8 +1,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Connection } from "./connection.js";
-import { ApoloError, ConflictError, HandlerError, InDoubtError, UnrecoverableError, errorFrom, textOf } from "./errors.js";
-import { Queue, Workers } from "./jobs.js";
+import { ApoloError, ConflictError, HandlerError, InDoubtError, UnrecoverableError } from "./errors.js";
+import { errorFrom, textOf, traceOf } from "./errors.js";
+import { Queue, Workers, handledEvent } from "./jobs.js";
 import { Namespace } from "./kv.js";
+import { count, millis, only, text } from "./options.js";
 
 export { ApoloError, ConflictError, HandlerError, InDoubtError, UnrecoverableError };
 
@@ -48,8 +50,9 @@ class Apolo {
 
   /** @param {Api.Receiver | Api.Everyone} receiver @param {string} event @param {unknown} [data]
    *  @param {{ timeout?: number }} [options] @returns {Promise<any>} */
-  async request(receiver, event, data, { timeout = 30_000 } = {}) {
-    const request = { type: "request", receiver, event, data, timeout };
+  async request(receiver, event, data, options) {
+    const timeout = millis("timeout", only(options, ["timeout"]).timeout) ?? 30_000;
+    const request = { type: "request", receiver, event: text("event", event), data, timeout };
     const { data: answer } = await this.#connection.ask(request, { timeout });
     if (receiver !== "all" && receiver !== "nodes") return answer;
     const failed = Object.entries(answer.failed).map(([who, problem]) => [who, errorFrom(problem)]);
@@ -58,17 +61,19 @@ class Apolo {
 
   /** @param {Api.Everyone} receiver @param {string} event @param {unknown} [data] */
   async broadcast(receiver, event, data) {
-    await this.#connection.ask({ type: "broadcast", receiver, event, data });
+    await this.#connection.ask({ type: "broadcast", receiver, event: text("event", event), data });
   }
 
-  /** @param {string} event @param {Api.Handler} handler @param {{ idempotent?: boolean }} options */
-  registerHandler(event, handler, { idempotent = false } = {}) {
+  /** @param {string} event @param {Api.Handler} handler @param {{ idempotent?: boolean }} [options] */
+  registerHandler(event, handler, options) {
+    const idempotent = Boolean(only(options, ["idempotent"]).idempotent);
     this.#handlers.set(event, { handler, idempotent });
     this.#connection.tell({ type: "register", events: [event], idempotent });
   }
 
   /** @param {string} namespace */
   kv(namespace) {
+    text("namespace", namespace);
     return new Namespace((ask, options) => this.#connection.ask({ type: "kv", namespace, ask }, options));
   }
 
@@ -88,6 +93,9 @@ class Apolo {
 
   /** @param {Api.EventHandlers} handlers @param {Api.SubscribeOptions} options */
   async subscribe(handlers, options = {}) {
+    const { group, window } = only(options, ["group", "window", "onGuild", "onGuilds"]);
+    text("group", group ?? "");
+    count("window", window);
     this.#subscription = { handlers, options };
     await this.#subscribe();
   }
@@ -152,7 +160,7 @@ class Apolo {
   /** @param {Set<Promise<unknown>>} running @param {Promise<unknown>} work */
   #track(running, work) {
     const done = work
-      .catch((error) => this.#log(`a handler failed: ${error?.stack ?? error}`))
+      .catch((error) => this.#log(`a handler failed: ${traceOf(error)}`))
       .finally(() => running.delete(done));
     running.add(done);
   }
@@ -172,8 +180,11 @@ class Apolo {
 
   /** @param {Frame} frame @param {Send} send */
   async #handle({ delivery, name, data, shard, session, sequence, epoch, redelivered }, send) {
+    const { ended } = this.#connection;
+    const origin = { shard, session, sequence, epoch };
+    const handle = () => this.#subscription?.handlers[name]?.(data, { name, ...origin, redelivered });
     try {
-      await this.#subscription?.handlers[name]?.(data, { name, shard, session, sequence, epoch, redelivered });
+      await handledEvent.run({ origin, isOver: () => this.#connection.ended !== ended }, handle);
       send({ type: "ack", delivery });
     } catch (error) {
       send({ type: "ack", delivery, error: textOf(error) });
@@ -184,5 +195,5 @@ class Apolo {
 
 /** @param {Api.ConnectOptions} options @returns {Promise<Api.Apolo>} */
 export async function connect(options = {}) {
-  return new Apolo(options).open();
+  return new Apolo(only(options, ["url", "token", "tokenFile", "log"])).open();
 }

@@ -1,6 +1,8 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ApoloError, UnrecoverableError, textOf } from "./errors.js";
-import { put } from "./kv.js";
+import { ApoloError, ConflictError, UnrecoverableError, textOf, traceOf } from "./errors.js";
+import { increment, put } from "./kv.js";
+import { count, millis, only, text, wrong } from "./options.js";
 
 /** @import * as Api from "../index.js" */
 /** @import { Connection, Frame } from "./connection.js" */
@@ -8,10 +10,39 @@ import { put } from "./kv.js";
 
 const AT_ONCE = 16;
 const BUSY_MS = 100;
+const PRIORITIES = ["high", "normal", "low"];
+/** For a request that has the same effect if it is sent twice. */
+const IDEMPOTENT = { repeats: true, changes: true };
 
-/** @param {string} queue @param {string} name @param {unknown} data @param {Api.JobOptions} options */
-function toAdd(queue, name, data, { delay, at, priority, attempts, once } = {}) {
-  return { queue, name, data, delayMs: delay, at: at?.valueOf(), priority, attempts, once };
+/** The event whose handler runs. @type {AsyncLocalStorage<{ origin: object, isOver: () => boolean }>} */
+export const handledEvent = new AsyncLocalStorage();
+
+function eventOrigin() {
+  const event = handledEvent.getStore();
+  if (!event) {
+    throw new ApoloError("malformed", "`oncePerEvent` only works in a handler of `subscribe`; elsewhere, use `once`");
+  }
+  // Another process may have handled the event since. Then the cluster no longer knows the event's jobs.
+  if (event.isOver()) throw new ConflictError("conflict", "the connection that brought the event has ended, so it comes again");
+  return event.origin;
+}
+
+/** @param {unknown} at */
+function date(at) {
+  const time = at?.valueOf();
+  if (time !== undefined && !Number.isFinite(time)) throw wrong("at", "a valid Date, or milliseconds since 1970", at);
+  return millis("at", time);
+}
+
+/** @param {string} queue @param {string} name @param {unknown} data @param {Api.JobOptions} [options] */
+function toAdd(queue, name, data, options) {
+  const { delay, at, priority, attempts, once, oncePerEvent } =
+    only(options, ["delay", "at", "priority", "attempts", "once", "oncePerEvent"]);
+  if (priority !== undefined && !PRIORITIES.includes(priority)) throw wrong("priority", '"high", "normal" or "low"', priority);
+  if (typeof (oncePerEvent ?? false) !== "boolean") throw wrong("oncePerEvent", "true or false", oncePerEvent);
+  const start = { delayMs: millis("delay", delay), at: date(at) };
+  const repetition = { attempts: count("attempts", attempts), once, oncePerEvent: oncePerEvent ? eventOrigin() : undefined };
+  return { queue, name, data, priority, ...start, ...repetition };
 }
 
 /** @implements {Api.Queue} */
@@ -33,22 +64,23 @@ export class Queue {
 
   /** @param {Api.NewJob[]} jobs @returns {Promise<Api.AddedJob[]>} */
   async addBulk(jobs) {
+    for (const job of jobs) only(job, ["name", "data", "opts"]);
     const add = { jobs: jobs.map(({ name, data, opts }) => toAdd(this.#name, name, data, opts)) };
-    // With keys, the same jobs are not added twice.
-    const repeats = add.jobs.every(({ once }) => typeof once === "string");
-    return (await this.#connection.ask({ type: "jobs", ask: { add } }, { repeats })).data;
+    // Not repeated, even with a key: that no longer counts once its job has ended.
+    return (await this.#connection.ask({ type: "jobs", ask: { add } })).data;
   }
 
-  /** @param {string} name @param {string} pattern @param {unknown} [data] @param {{ zone?: string }} options */
-  async schedule(name, pattern, data, { zone } = {}) {
+  /** @param {string} name @param {string} pattern @param {unknown} [data] @param {{ zone?: string }} [options] */
+  async schedule(name, pattern, data, options) {
+    const { zone } = only(options, ["zone"]);
     const schedule = { queue: this.#name, name, pattern, zone, data };
-    await this.#connection.ask({ type: "jobs", ask: { schedule } }, { repeats: true });
+    await this.#connection.ask({ type: "jobs", ask: { schedule } }, IDEMPOTENT);
   }
 
   /** @param {string} name */
   async unschedule(name) {
     const unschedule = { queue: this.#name, name };
-    await this.#connection.ask({ type: "jobs", ask: { unschedule } }, { repeats: true });
+    await this.#connection.ask({ type: "jobs", ask: { unschedule } }, IDEMPOTENT);
   }
 }
 
@@ -65,9 +97,9 @@ class JobEnd {
     return this;
   }
 
-  /** @param {string} namespace @param {string} key @param {number} by @param {{ ttl?: number }} options */
-  increment(namespace, key, by = 1, { ttl } = {}) {
-    this.#writes.push({ namespace, ask: { increment: { key, by, ttlMs: ttl } } });
+  /** @param {string} namespace @param {string} key @param {number} by @param {{ ttl?: number }} [options] */
+  increment(namespace, key, by = 1, options) {
+    this.#writes.push({ namespace, ask: increment(key, by, options) });
     return this;
   }
 
@@ -85,8 +117,7 @@ class JobEnd {
 class Again {
   /** @param {number} afterMs */
   constructor(afterMs) {
-    // The node takes whole milliseconds, but Discord's `retry_after` has fractions.
-    this.frame = { type: "failed", afterMs: Math.max(0, Math.ceil(afterMs)) };
+    this.frame = { type: "failed", afterMs: millis("delay", Number(afterMs)) };
   }
 }
 
@@ -132,9 +163,11 @@ export class Workers {
     this.#log = log;
   }
 
-  /** @param {string} queue @param {Api.JobHandler} handler @param {Api.WorkOptions} options */
-  async work(queue, handler, { atOnce = AT_ONCE, withinMs } = {}) {
-    this.#queues.set(queue, { handler, slots: atOnce, withinMs });
+  /** @param {string} queue @param {Api.JobHandler} handler @param {Api.WorkOptions} [options] */
+  async work(queue, handler, options) {
+    const { atOnce, withinMs } = only(options, ["atOnce", "withinMs"]);
+    const worker = { handler, slots: count("atOnce", atOnce) ?? AT_ONCE, withinMs: millis("withinMs", withinMs) };
+    this.#queues.set(text("queue", queue), worker);
     try {
       await this.#serve(queue);
     } catch (error) {
@@ -199,7 +232,7 @@ export class Workers {
       const returned = await this.#queues.get(queue)?.handler(new Job(frame, signal));
       if (returned instanceof JobEnd || returned instanceof Again) end = returned.frame;
     } catch (error) {
-      if (!signal.aborted) this.#log(`job ${job} of ${queue} failed: ${/** @type {any} */ (error)?.stack ?? error}`);
+      if (!signal.aborted) this.#log(`job ${job} of ${queue} failed: ${traceOf(error)}`);
       end = { type: "failed", error: textOf(error), final: error instanceof UnrecoverableError };
     }
     if (signal.aborted) return;
@@ -212,14 +245,14 @@ export class Workers {
     const connections = this.#connections;
     for (;;) {
       try {
-        return void (await this.#connection.ask(frame, { repeats: true }));
+        return void (await this.#connection.ask(frame, IDEMPOTENT));
       } catch (error) {
-        const { message } = /** @type {Error} */ (error);
-        // Other errors come from data that JSON can't express, such as a BigInt.
+        const message = textOf(error);
+        // Other errors come from data that JSON can't express, such as an object that contains itself.
         const code = error instanceof ApoloError ? error.code : "malformed";
         if (code === "overloaded") {
           await sleep(BUSY_MS);
-        } else if (frame.type === "done" && (code === "malformed" || code === "tooLarge")) {
+        } else if (!("error" in frame) && (code === "malformed" || code === "tooLarge")) {
           frame = { type: "failed", job: frame.job, run: frame.run, error: message };
         } else {
           // A report that was repeated may find that the first one has counted.

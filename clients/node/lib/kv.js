@@ -2,6 +2,7 @@ import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ApoloError, ConflictError } from "./errors.js";
+import { millis, only } from "./options.js";
 
 /** @import * as Api from "../index.js" */
 /** @typedef {(ask: object, options?: { timeout?: number, repeats?: boolean }) => Promise<any>} Ask */
@@ -30,9 +31,15 @@ function decode(value) {
   return Buffer.from(text).equals(bytes) ? text : new Uint8Array(bytes);
 }
 
+/** A count or a score. One beyond 2^53 arrives as a string, to which `+` would append. @param {any} number */
+const whole = (number) => (typeof number === "string" ? BigInt(number) : number);
+
+/** @param {any} raw */
+const readScore = ({ member, score }) => ({ member, score: whole(score) });
+
 /** An entry or a change, with its value decoded and without empty fields. @param {any} raw */
-function read({ value, ...fields }) {
-  const known = Object.entries(fields).filter(([, field]) => field !== null);
+function read({ value, number = null, ...fields }) {
+  const known = Object.entries({ ...fields, number: whole(number) }).filter(([, field]) => field !== null);
   return { ...Object.fromEntries(known), ...(value && { value: decode(value) }) };
 }
 
@@ -41,9 +48,15 @@ function condition(expected) {
   return typeof expected === "object" && "value" in expected ? { value: encode(expected.value) } : expected;
 }
 
-/** @param {string} key @param {string | Uint8Array} value @param {Api.PutOptions} options */
-export function put(key, value, { ttl, expected } = {}) {
-  return { put: { key, value: encode(value), ttlMs: ttl, expected: condition(expected) } };
+/** @param {string} key @param {string | Uint8Array} value @param {Api.PutOptions} [options] */
+export function put(key, value, options) {
+  const { ttl, expected } = only(options, ["ttl", "expected"]);
+  return { put: { key, value: encode(value), ttlMs: millis("ttl", ttl), expected: condition(expected) } };
+}
+
+/** @param {string} key @param {number | bigint} by @param {{ ttl?: number }} [options] */
+export function increment(key, by, options) {
+  return { increment: { key, by, ttlMs: millis("ttl", only(options, ["ttl"]).ttl) } };
 }
 
 /** @implements {Api.Namespace} */
@@ -83,15 +96,16 @@ export class Namespace {
     return (await this.#ask(put(key, value, options))).data.revision;
   }
 
-  /** @param {string} key @param {{ expected?: Api.Expected }} options */
-  async delete(key, { expected } = {}) {
+  /** @param {string} key @param {{ expected?: Api.Expected }} [options] */
+  async delete(key, options) {
+    const { expected } = only(options, ["expected"]);
     const { data } = await this.#ask({ delete: { key, expected: condition(expected) } });
     return data.revision !== null;
   }
 
-  /** @param {string} key @param {number} by @param {{ ttl?: number }} options */
-  async increment(key, by = 1, { ttl } = {}) {
-    return (await this.#ask({ increment: { key, by, ttlMs: ttl } })).data.number;
+  /** @param {string} key @param {number | bigint} by @param {{ ttl?: number }} [options] */
+  async increment(key, by = 1, options) {
+    return whole((await this.#ask(increment(key, by, options))).data.number);
   }
 
   /** @param {string} prefix */
@@ -114,8 +128,9 @@ export class Namespace {
     return new Leaderboard(this.#ask, key);
   }
 
-  /** @param {string} key @param {{ ttl?: number }} options */
-  async lock(key, { ttl = LOCK_TTL_MS } = {}) {
+  /** @param {string} key @param {{ ttl?: number }} [options] */
+  async lock(key, options) {
+    const ttl = millis("ttl", only(options, ["ttl"]).ttl) ?? LOCK_TTL_MS;
     const holder = `${hostname()}-${randomBytes(8).toString("hex")}`;
     const asked = performance.now();
     const { data } = await this.#ask({ acquire: { key, holder, ttlMs: ttl } });
@@ -134,12 +149,12 @@ class Leaderboard {
     this.#key = key;
   }
 
-  /** @param {string} member @param {number} points */
+  /** @param {string} member @param {number | bigint} points */
   add(member, points) {
     return this.#change(member, { add: points });
   }
 
-  /** @param {string} member @param {number} score */
+  /** @param {string} member @param {number | bigint} score */
   async set(member, score) {
     await this.#change(member, { set: score });
   }
@@ -155,15 +170,15 @@ class Leaderboard {
     do {
       const top = { key: this.#key, most: Math.min(most - scores.length, 1_000), after };
       const { data, next } = await this.#ask({ top }, READ);
-      scores.push(...data);
-      after = next;
+      scores.push(...data.map(readScore));
+      after = next && readScore(next);
     } while (after !== undefined && scores.length < most);
     return scores;
   }
 
   /** @param {string} member @param {object | "remove"} change */
   async #change(member, change) {
-    return (await this.#ask({ score: { key: this.#key, member, change } })).data.number;
+    return whole((await this.#ask({ score: { key: this.#key, member, change } })).data.number);
   }
 }
 

@@ -8,6 +8,8 @@ import { after, before, test as testWithin } from "node:test";
 import { promisify } from "node:util";
 import { ConflictError, InDoubtError, UnrecoverableError, connect } from "apolo-client";
 import { WebSocketServer } from "ws";
+import { BlockWatch } from "../lib/blocked.js";
+import { parse } from "../lib/json.js";
 import { Node, freePort } from "./node.js";
 
 /** @param {string} name @param {() => Promise<void>} run */
@@ -57,6 +59,11 @@ class WayToNode {
     await new Promise((resolve) => way.#server.listen(own, "127.0.0.1", resolve));
     way.url = `ws://127.0.0.1:${own}${pathname}`;
     return way;
+  }
+
+  /** Lets nothing more through to the clients that are connected. */
+  dropAnswers() {
+    for (const socket of this.#sockets) if (socket.localPort !== this.#server.address().port) socket.unpipe();
   }
 
   cut() {
@@ -309,6 +316,145 @@ test("a job goes on while its client reconnects, and is given back when the clie
   const { name, attemptsMade } = await called;
   assert.deepEqual([name, attemptsMade, runs], ["hangs", 0, 2]);
   way.close();
+});
+
+/** Waits until a queue has so many failed jobs, and returns their errors by name. */
+async function failures(queue, count) {
+  for (;;) {
+    const rows = JSON.parse(await node.command("jobs", "list", "--json", "--state=failed", `--queue=${queue}`));
+    if (rows.length === count) return Object.fromEntries(rows.map(({ name, error }) => [name, error]));
+  }
+}
+
+test("whatever a handler throws or returns costs only its job", async () => {
+  const lines = [];
+  const worker = await connect({ ...node.options, log: (line) => lines.push(line) });
+  const thrown = { half: "ab😀".slice(0, 3), bare: Object.create(null), symbol: Symbol("no") };
+  const pauses = { nan: NaN, huge: 1e30, years: 1e12 };
+  await worker.work("bad", ({ name, againAfter }) => (name in pauses ? againAfter(pauses[name]) : Promise.reject(thrown[name])));
+
+  await apolo.jobs("bad").addBulk(Object.keys({ ...thrown, ...pauses }).map((name) => ({ name, opts: { attempts: 1 } })));
+
+  const errors = await failures("bad", 6);
+  assert.deepEqual([errors.half, errors.symbol], ["ab\ufffd", "Symbol(no)"]);
+  assert.match(errors.nan, /`delay` must be a number of milliseconds, not NaN/);
+  assert.match(errors.years, /longer than a year/);
+  assert.deepEqual(lines.filter((line) => line.startsWith("no connection")), []);
+  await worker.close();
+});
+
+test("an event whose handler throws half a character is acknowledged", async () => {
+  const lines = [];
+  const failing = await connect({ ...node.options, log: (line) => lines.push(line) });
+  const { call, called } = firstCall();
+  const seen = [];
+  const MESSAGE_CREATE = ({ id }) => {
+    if (seen.push(id) === 3) call(seen.slice());
+    throw "ab😀".slice(0, 3);
+  };
+
+  await failing.subscribe({ MESSAGE_CREATE }, { window: 1 });
+
+  assert.equal(new Set(await called).size, 3);
+  assert.deepEqual(lines.filter((line) => line.startsWith("no connection")), []);
+  await failing.close();
+});
+
+test("a computed delay is taken, and a wrong or unknown option is refused with its name", async () => {
+  const [queue, kv] = [apolo.jobs("options"), apolo.kv("options")];
+  for (const options of [{ delay: -5 }, { delay: 1500.5 }, { at: Date.now() + 0.5 }]) await queue.add("a", null, options);
+  await kv.put("a", "1", { ttl: 60_000.5 });
+
+  for (const [call, message] of [
+    [() => queue.add("a", null, { jobId: "1" }), /no option `jobId`: use `once`/],
+    [() => queue.add("a", null, { repeat: { every: 5 } }), /no option `repeat`: use `schedule/],
+    [() => queue.add("a", null, { dealy: 5 }), /no option `dealy`: The options are: delay, at/],
+    [() => queue.add("a", null, { at: new Date("tomorrow") }), /`at` must be a valid Date/],
+    [() => queue.add("a", null, { at: Date.now() * 1_000 }), /`at` must be in milliseconds/],
+    [() => queue.add("a", null, { delay: "5s" }), /`delay` must be a number/],
+    [() => queue.add("a", null, { priority: 1 }), /`priority` must be "high"/],
+    [() => queue.add("a", null, { attempts: 70_000 }), /attempts: invalid value/],
+    [() => queue.add("a", null, { oncePerEvent: true }), /only works in a handler of `subscribe`/],
+    [() => queue.addBulk([{ name: "a", delay: 5 }]), /no option `delay`/],
+    [() => queue.schedule("a", "0 9 * * *", null, { tz: "UTC" }), /no option `tz`: use `zone`/],
+    [() => apolo.work("options", () => {}, { concurrency: 4 }), /no option `concurrency`: use `atOnce`/],
+    [() => apolo.work("options", () => {}, { atOnce: 1.5 }), /`atOnce` must be a whole number/],
+    [() => apolo.request(0, "\ud83d"), /`event` must be a string of whole characters/],
+    [() => kv.put("a", "1", { ttl: NaN }), /`ttl` must be a number/],
+    [() => kv.put("a", "1", { EX: 5 }), /no option `EX`/],
+  ]) {
+    await assert.rejects(call, { code: "malformed", message });
+  }
+});
+
+test("whole numbers beyond 2^53 keep their digits, or are refused", async () => {
+  const [id, kv] = [1052630987654321987n, apolo.kv("digits")];
+  const { call, called } = firstCall();
+  await apolo.work("digits", call);
+  apolo.registerHandler("digits", (data) => [data, id]);
+
+  await node.command("jobs", "add", "digits", "a", `{"channel": ${id}, "text": ":${id}"}`);
+
+  assert.deepEqual((await called).data, { channel: `${id}`, text: `:${id}` });
+  assert.deepEqual(await apolo.request(0, "digits", -id), [`${-id}`, `${id}`]);
+  assert.deepEqual([await kv.increment("n", id), (await kv.entry("n")).number], [id, id]);
+  await kv.leaderboard("xp").set("ada", id);
+  assert.deepEqual(await kv.leaderboard("xp").top(), [{ member: "ada", score: id }]);
+  await assert.rejects(apolo.jobs("digits").add("a", { channel: Number(id) }), { message: /`channel` .* beyond 2\^53/ });
+  const others = String.raw`[9007199254740991,0.12345678901234567,12345678901234567.5,1e300,"\\","\",${id}"]`;
+  assert.deepEqual(parse(others), JSON.parse(others));
+});
+
+test("an add whose answer is lost is in doubt, and is not repeated", async () => {
+  const way = await WayToNode.open(node.options.url);
+  const cut = await connect({ ...node.options, url: way.url });
+  const { call, called } = firstCall();
+  await apolo.work("doubt", call);
+  way.dropAnswers();
+  const doubt = { name: "InDoubtError", message: /in doubt/ };
+  const added = assert.rejects(cut.jobs("doubt").add("a", null, { once: "a" }), doubt);
+  const scheduled = assert.rejects(cut.jobs("doubt").schedule("b", "0/10 4 1 3 *"), doubt);
+  await called;
+
+  cut.stopReconnecting();
+  way.close();
+
+  await Promise.all([added, scheduled]);
+});
+
+test("an event that comes again adds no second job, although the first is done", async () => {
+  const script = `import { connect } from "apolo-client";
+    const apolo = await connect(${JSON.stringify(node.options)});
+    const MESSAGE_CREATE = async ({ id }) => {
+      console.log(JSON.stringify([id, await apolo.jobs("events").add("a", null, { oncePerEvent: true })]));
+      await new Promise(() => {});
+    };
+    await apolo.subscribe({ MESSAGE_CREATE }, { window: 1 });`;
+  const child = spawn(process.execPath, ["--input-type=module", "--eval", script], { cwd: new URL(".", import.meta.url) });
+  const [line] = await once(createInterface({ input: child.stdout }), "line");
+  const [first, added] = JSON.parse(line);
+  await node.command("jobs", "remove", String(added.id));
+  const { call, called } = firstCall();
+  const MESSAGE_CREATE = async ({ id }) => id === first && call(await apolo.jobs("events").add("a", null, { oncePerEvent: true }));
+  await apolo.subscribe({ MESSAGE_CREATE });
+
+  child.kill("SIGKILL");
+
+  assert.deepEqual([added.isNew, await called], [true, { id: added.id, isNew: false }]);
+});
+
+test("a process that was blocked says so", () => {
+  const lines = [];
+  let now = 0;
+  const watch = new BlockWatch((line) => lines.push(line), () => now);
+  const after = (ms) => ((now += ms), watch.reason());
+
+  const reasons = [1_000, 55_000, 1_000, 10_000].map(after);
+
+  watch.stop();
+  const blocked = "this process was blocked for 55 s";
+  assert.deepEqual(reasons, [undefined, blocked, blocked, undefined]);
+  assert.match(lines.join("\n"), /^this process was blocked for 55 s, probably by a handler .*$/);
 });
 
 test("a node without a job queue is named, and keeps its connection", async () => {

@@ -1,10 +1,11 @@
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 
 const APOLO = process.env.APOLO ?? fileURLToPath(new URL("../../../target/debug/apolo", import.meta.url));
 
@@ -50,6 +51,11 @@ export class Node {
   async restart() {
     this.#process = spawn(APOLO, this.#arguments, { env: {}, stdio: ["ignore", "pipe", "ignore"] });
     await prints(this.#process, "ready ");
+  }
+
+  /** Runs a command of apolo against this node, and returns what it prints. */
+  async command(...words) {
+    return (await promisify(execFile)(APOLO, words, { env: { APOLO_DATA_DIR: this.#directory } })).stdout;
   }
 
   /** With `kill -9`. */

@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
@@ -9,10 +8,12 @@ from datetime import datetime, timezone
 from types import TracebackType
 from typing import Any, Literal, Union, overload
 
-from ._connection import Connection, Frame, Send, log
+from ._connection import Connection, Frame, Send, data_of
 from ._errors import ApoloError, ConflictError, error_from, text_of
-from ._jobs import AT_ONCE, JobHandler, Queue, Workers
+from ._handlers import log, result_of, start
+from ._jobs import AT_ONCE, JobHandler, Queue, Workers, handled_event
 from ._kv import Namespace
+from ._options import count, millis, text
 
 # Messages that are handled at once. A node sends at most 64 for each shard.
 CALLS_MAX = 1024
@@ -116,8 +117,8 @@ class Apolo:
         """Asks a handler elsewhere and returns its answer. The `timeout` is at most 300 s."""
         if isinstance(receiver, Mapping):
             receiver = {kind: which if kind == "shard" else str(which) for kind, which in receiver.items()}
-        request = {"type": "request", "receiver": receiver, "event": event, "data": data}
-        answer = await self._connection.ask({**request, "timeout": round(timeout * 1000)}, timeout)
+        request = {"type": "request", "receiver": receiver, "event": text("event", event), "data": data}
+        answer = await self._connection.ask({**request, "timeout": millis("timeout", timeout)}, timeout)
         if receiver not in ("all", "nodes"):
             return answer["data"]
         failed = {who: error_from(problem) for who, problem in answer["data"]["failed"].items()}
@@ -125,15 +126,18 @@ class Apolo:
 
     async def broadcast(self, receiver: Everyone, event: str, data: Any = None) -> None:
         """Sends a message to every shard or node, without answers."""
-        await self._connection.ask({"type": "broadcast", "receiver": receiver, "event": event, "data": data})
+        broadcast = {"type": "broadcast", "receiver": receiver, "event": text("event", event), "data": data}
+        await self._connection.ask(broadcast)
 
     def register_handler(self, event: str, handler: Handler, *, idempotent: bool = False) -> None:
         """Handles messages of this name. An `idempotent` handler may run twice for one message."""
+        idempotent = bool(idempotent)
         self._handlers[event] = handler, idempotent
         self._connection.tell({"type": "register", "events": [event], "idempotent": idempotent})
 
     def kv(self, namespace: str) -> Namespace:
         """Key-value data that all nodes share."""
+        text("namespace", namespace)
 
         def ask(ask: Frame, timeout: float = 30.0, repeats: bool = False) -> Awaitable[Frame]:
             return self._connection.ask({"type": "kv", "namespace": namespace, "ask": ask}, timeout, repeats)
@@ -175,7 +179,7 @@ class Apolo:
         share the events of their node; each handles at most `window` at once. `on_guilds` gets the ids of all guilds of
         a shard that this process has from now on, and `on_guild` each of them as in Discord's `GUILD_CREATE`.
         """
-        self._subscription = Subscription(handlers, group, window, on_guild, on_guilds)
+        self._subscription = Subscription(handlers, text("group", group), count("window", window), on_guild, on_guilds)
         await asyncio.shield(self._subscribe())
 
     def stop_reconnecting(self) -> None:
@@ -246,11 +250,11 @@ class Apolo:
         if kind in ("request", "broadcast"):
             self._start(self._calls, self._answer(frame, send))
         elif kind == "event" and wanted:
-            self._start(self._events, self._handle(wanted, frame, send))
+            self._start(self._events, self._handle(wanted, frame, send, self._connection.ended))
         elif kind == "guilds" and wanted and wanted.on_guilds:
             self._start(self._events, run(wanted.on_guilds, frame["shard"], frame["ids"]))
         elif kind == "guild" and wanted and wanted.on_guild:
-            self._start(self._events, run(wanted.on_guild, frame["shard"], frame["data"]))
+            self._start(self._events, run(pass_guild, wanted.on_guild, frame))
         elif kind == "job":
             self._workers.start(frame)
         elif kind == "cancelled" and "run" in frame:
@@ -274,6 +278,7 @@ class Apolo:
         try:
             if len(self._calls) > CALLS_MAX:
                 raise RuntimeError(f"{CALLS_MAX} messages are being handled, the maximum")
+            data = data_of(frame)
             message = Message(
                 event=frame["event"],
                 sender=Peer(**frame["sender"]),
@@ -282,17 +287,19 @@ class Apolo:
                 is_broadcast=frame["type"] == "broadcast",
             )
             handler, _ = self._handlers[frame["event"]]
-            send({"type": "response", "data": await run(handler, frame["data"], message), **answer})
+            send({"type": "response", "data": await run(handler, data, message), **answer})
         except Exception as error:
             send({"type": "error", "error": text_of(error), **answer})
             raise
 
-    async def _handle(self, subscription: Subscription, frame: Frame, send: Send) -> None:
+    async def _handle(self, subscription: Subscription, frame: Frame, send: Send, ended: int) -> None:
         ack = {"type": "ack", "delivery": frame["delivery"]}
         event = GatewayEvent(**{name: frame[name] for name in GatewayEvent.__dataclass_fields__})
+        origin = {name: frame[name] for name in ("shard", "session", "sequence", "epoch")}
+        handled_event.set((origin, lambda: self._connection.ended != ended))
         try:
             if handler := subscription.handlers.get(event.name):
-                await run(handler, frame["data"], event)
+                await run(handler, data_of(frame), event)
             send(ack)
         except Exception as error:
             send({**ack, "error": text_of(error)})
@@ -300,8 +307,11 @@ class Apolo:
 
 
 async def run(handler: Callable[..., Any], *arguments: Any) -> Any:
-    result = handler(*arguments)
-    return await result if inspect.isawaitable(result) else result
+    return await result_of(start(handler, *arguments))
+
+
+def pass_guild(handler: Callable[[int, Any], Any], frame: Frame) -> Any:
+    return handler(frame["shard"], data_of(frame))
 
 
 def log_failure(task: asyncio.Task[None]) -> None:

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import itertools
 import json
-import logging
 import os
 import random
 import time
@@ -16,7 +15,8 @@ from typing import Any, Optional
 from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import ConnectionClosed, InvalidHandshake, InvalidStatus
 
-from ._errors import ApoloError, InDoubtError, error_from
+from ._errors import ApoloError, HandlerError, InDoubtError, error_from
+from ._handlers import BlockWatch, log
 
 Frame = dict[str, Any]
 Send = Callable[[Frame], None]
@@ -45,7 +45,8 @@ REFUSED_FOR_GOOD = (401, 404, 426)
 # Frames that end the connection if the node is older than its `hello` with `jobs`.
 ABOUT_JOBS = ("work", "done", "failed", "jobs")
 
-log = logging.getLogger("apolo_client")
+# In a frame whose data Python can't read, the reason takes the place of the data.
+UNREADABLE = "unreadable"
 
 
 @dataclass
@@ -53,17 +54,48 @@ class Asked:
     kind: str
     text: str
     answer: asyncio.Future[Frame]
-    # It changes nothing, so it is sent again if the connection ends before the answer.
+    # It is sent again if the connection ends before the answer.
     repeats: bool
+    # It repeats although it changes something, so the first one may have counted.
+    changes: bool
     is_sent: bool = False
+    is_in_doubt: bool = False
+
+    def refusal(self, error: ApoloError) -> ApoloError:
+        """The error for a request that was not carried out, unless that happened on an earlier connection."""
+        why = "the connection ended before the answer came, and the request could not be repeated"
+        return in_doubt(error.code, why) if self.is_in_doubt else error
+
+
+def in_doubt(code: str, why: str) -> InDoubtError:
+    return InDoubtError(code, f"the outcome is in doubt: {why}")
+
+
+def decode(text: str) -> Frame:
+    """Python reads no JSON that is nested very deeply or has very long numbers. That must cost only this frame."""
+    try:
+        frame: Frame = json.loads(text)
+    except (ValueError, RecursionError) as error:
+        # A node writes the fields that identify a frame before its data.
+        frame = json.loads(text.partition(',"data":')[0] + "}")
+        frame[UNREADABLE] = f"the data can't be read in Python: {error}"
+    return frame
+
+
+def data_of(frame: Frame) -> Any:
+    if UNREADABLE in frame:
+        raise ApoloError("undecodable", frame[UNREADABLE])
+    return frame["data"]
 
 
 def encode(frame: Frame) -> str:
     text = json.dumps(frame, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-    size = len(text.encode())
+    # Half a surrogate pair, as JavaScript can put into data, has no UTF-8 but an escape.
+    encoded = text.encode(errors="backslashreplace")
+    size = len(encoded)
     if size > FRAME_BYTES_MAX:
         raise ApoloError("tooLarge", f"the message has {size} bytes as JSON; the maximum is {FRAME_BYTES_MAX}")
-    return text
+    return encoded.decode()
 
 
 class Connection:
@@ -98,6 +130,9 @@ class Connection:
         self._connected = asyncio.Event()
         self._stopping = asyncio.Event()
         self._is_over = False
+        self._watch = BlockWatch()
+        # How many connections have ended.
+        self.ended = 0
         self._running: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
@@ -114,7 +149,7 @@ class Connection:
         if self._running.done():
             self._running.result()
 
-    async def ask(self, frame: Frame, timeout: float = 30.0, repeats: bool = False) -> Frame:
+    async def ask(self, frame: Frame, timeout: float = 30.0, repeats: bool = False, changes: bool = False) -> Frame:
         """Sends a request and returns the frame that answers it. While there is no connection, the request waits."""
         if self._is_over:
             raise ApoloError("closed", "the client was closed")
@@ -123,7 +158,7 @@ class Connection:
             raise ApoloError("overloaded", message)
         id = next(self._ids)
         answer: asyncio.Future[Frame] = asyncio.get_running_loop().create_future()
-        asked = self._asked[id] = Asked(frame["type"], encode({**frame, "id": id}), answer, repeats)
+        asked = self._asked[id] = Asked(frame["type"], encode({**frame, "id": id}), answer, repeats, changes)
         try:
             self._send(asked)
             await asyncio.wait({answer}, timeout=timeout)
@@ -135,9 +170,9 @@ class Connection:
             return answer.result()
         if asked.is_sent:
             message = f"no answer came within {timeout:g} s; the request may have been handled"
-            raise InDoubtError("timedOut", message)
+            raise in_doubt("timedOut", message)
         message = f"there was no connection to {self._url} for {timeout:g} s; nothing was sent"
-        raise ApoloError("notConnected", message)
+        raise asked.refusal(ApoloError("notConnected", message))
 
     def tell(self, frame: Frame) -> None:
         """Sends a frame if there is a connection."""
@@ -159,6 +194,7 @@ class Connection:
 
     async def _run(self) -> None:
         failures = 0
+        watching = asyncio.create_task(self._watch.run())
         try:
             while not self._stopping.is_set():
                 began = time.monotonic()
@@ -173,9 +209,10 @@ class Connection:
                 with contextlib.suppress(asyncio.TimeoutError):
                     await asyncio.wait_for(self._stopping.wait(), wait)
         finally:
+            watching.cancel()
             self._is_over = True
             for asked in self._asked.values():
-                settle(asked, ApoloError("closed", "the client was closed before the request was sent"))
+                settle(asked, asked.refusal(ApoloError("closed", "the client was closed before the request was sent")))
 
     async def _connect(self) -> str:
         """One connection, from its beginning to its end, and why it has ended."""
@@ -216,7 +253,7 @@ class Connection:
         reason = "the client stopped"
         try:
             while True:
-                frame = json.loads(await socket.recv())
+                frame = decode(await socket.recv(decode=True))
                 if frame["type"] != "hello":
                     self._receive(frame, send)
                 elif self._stopping.is_set():
@@ -229,10 +266,11 @@ class Connection:
                         self._send(asked)
                     self._connected.set()
         except ConnectionClosed as closed:
-            reason = str(closed)
+            reason = self._watch.reason() or str(closed)
             return reason
         finally:
             self._outbox = None
+            self.ended += 1
             writing.cancel()
             self._lose_sent(reason)
 
@@ -243,7 +281,10 @@ class Connection:
         elif kind == "error" and "id" not in frame:
             log.warning("%s", frame["error"]["message"])
         elif kind == "error":
-            settle(asked, error_from(frame["error"]))
+            error = error_from(frame["error"])
+            settle(asked, asked.refusal(error) if asked and error.code == "unavailable" else error)
+        elif UNREADABLE in frame:
+            settle(asked, HandlerError("undecodable", frame[UNREADABLE]))
         else:
             settle(asked, frame)
 
@@ -258,11 +299,12 @@ class Connection:
 
     def _lose_sent(self, reason: str) -> None:
         for asked in self._asked.values():
+            asked.is_in_doubt |= asked.is_sent and asked.changes
             if asked.repeats:
                 asked.is_sent = False
             elif asked.is_sent:
                 message = f"the connection ended before the answer came, so the request may have been handled: {reason}"
-                settle(asked, InDoubtError("disconnected", message))
+                settle(asked, in_doubt("disconnected", message))
 
 
 async def write(socket: ClientConnection, outbox: Outbox) -> None:

@@ -34,7 +34,12 @@ class UnrecoverableError(Exception):
 
 
 def text_of(error: Exception) -> str:
-    return (str(error) or type(error).__name__)[:ERROR_LENGTH_MAX]
+    """What a handler has raised, as text that every node can read."""
+    try:
+        text = str(error)
+    except Exception:
+        text = ""
+    return (text or type(error).__name__)[:ERROR_LENGTH_MAX].encode(errors="replace").decode()
 
 
 def error_from(problem: dict[str, Any]) -> ApoloError:

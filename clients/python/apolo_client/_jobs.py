@@ -1,26 +1,42 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections.abc import Awaitable, Callable, Iterable
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Any, Literal
 
-from ._connection import Connection, Frame, log
-from ._errors import ApoloError, UnrecoverableError, text_of
-from ._kv import Bytes, Expected, millis, put_ask
+from ._connection import UNREADABLE, Connection, Frame
+from ._errors import ApoloError, ConflictError, UnrecoverableError, text_of
+from ._handlers import log, result_of, start
+from ._kv import Bytes, Expected, increment_ask, put_ask
+from ._options import count, millis, text, wrong
 
 AT_ONCE = 16
 BUSY = 0.1
 
 Priority = Literal["high", "normal", "low"]
 
+# The event whose handler runs, and whether its connection has ended.
+handled_event: ContextVar[tuple[Frame, Callable[[], bool]] | None] = ContextVar("handled_event", default=None)
+
+
+def event_origin() -> Frame:
+    event = handled_event.get()
+    if event is None:
+        raise ApoloError("malformed", "`once_per_event` only works in a handler of `subscribe`; elsewhere, use `once`")
+    origin, is_over = event
+    # Another process may have handled the event since. Then the cluster no longer knows the event's jobs.
+    if is_over():
+        raise ConflictError("conflict", "the connection that brought the event has ended, so it comes again")
+    return origin
+
 
 @dataclass(frozen=True)
 class AddedJob:
     id: int
-    # False if the queue had a job with this key already. Then this is that job's id.
+    # False if there was a job with this key, or for this event. Then this is that job's id.
     is_new: bool
 
 
@@ -31,7 +47,7 @@ class NewJob:
     name: str
     # Anything that JSON can express.
     data: Any = None
-    # It starts no earlier than after this time.
+    # It starts no earlier than after this time. A negative delay is none.
     delay: float = 0
     # It starts no earlier than at this time, in place of `delay`.
     at: datetime | None = None
@@ -41,11 +57,18 @@ class NewJob:
     attempts: int | None = None
     # A key. The job is only added if the queue has no other job with this key, except for failed ones.
     once: str | None = None
+    # Only in a handler of `subscribe`. If the event is delivered again, it adds no second job of this name to the
+    # queue, even if the first one is done.
+    once_per_event: bool = False
 
     def _frame(self, queue: str) -> Frame:
-        job = {"queue": queue, "name": self.name, "data": self.data, "delayMs": millis(self.delay)}
+        job = {"queue": queue, "name": self.name, "data": self.data, "delayMs": millis("delay", self.delay)}
         if self.at is not None:
-            job["at"] = int(self.at.timestamp() * 1000)
+            if not isinstance(self.at, datetime):
+                raise wrong("at", "a datetime", self.at)
+            job["at"] = millis("at", self.at.timestamp())
+        if self.once_per_event:
+            job["oncePerEvent"] = event_origin()
         return {**job, "priority": self.priority, "attempts": self.attempts, "once": self.once}
 
 
@@ -66,17 +89,16 @@ class Queue:
         priority: Priority = "normal",
         attempts: int | None = None,
         once: str | None = None,
+        once_per_event: bool = False,
     ) -> AddedJob:
         """Adds a job. `NewJob` describes the options."""
-        return (await self.add_bulk([NewJob(name, data, delay, at, priority, attempts, once)]))[0]
+        return (await self.add_bulk([NewJob(name, data, delay, at, priority, attempts, once, once_per_event)]))[0]
 
     async def add_bulk(self, jobs: Iterable[NewJob]) -> list[AddedJob]:
         """Adds all jobs or none: at most 256, and 96 KiB."""
-        jobs = list(jobs)
         add = {"jobs": [job._frame(self._name) for job in jobs]}
-        # With keys, the same jobs are not added twice.
-        repeats = all(job.once is not None for job in jobs)
-        answer = await self._connection.ask({"type": "jobs", "ask": {"add": add}}, repeats=repeats)
+        # Not repeated, even with a key: that no longer counts once its job has ended.
+        answer = await self._connection.ask({"type": "jobs", "ask": {"add": add}})
         return [AddedJob(added["id"], added["isNew"]) for added in answer["data"]]
 
     async def schedule(self, name: str, pattern: str, data: Any = None, *, zone: str = "UTC") -> None:
@@ -85,12 +107,12 @@ class Queue:
         A bot can set its schedules at each start.
         """
         schedule = {"queue": self._name, "name": name, "pattern": pattern, "zone": zone, "data": data}
-        await self._connection.ask({"type": "jobs", "ask": {"schedule": schedule}}, repeats=True)
+        await self._connection.ask({"type": "jobs", "ask": {"schedule": schedule}}, repeats=True, changes=True)
 
     async def unschedule(self, name: str) -> None:
         """Ends a schedule. Its last job stays."""
         unschedule = {"queue": self._name, "name": name}
-        await self._connection.ask({"type": "jobs", "ask": {"unschedule": unschedule}}, repeats=True)
+        await self._connection.ask({"type": "jobs", "ask": {"unschedule": unschedule}}, repeats=True, changes=True)
 
 
 class JobEnd:
@@ -107,8 +129,7 @@ class JobEnd:
         return self
 
     def increment(self, namespace: str, key: str, by: int = 1, *, ttl: float | None = None) -> JobEnd:
-        ask = {"increment": {"key": key, "by": by, "ttlMs": millis(ttl)}}
-        self._writes.append({"namespace": namespace, "ask": ask})
+        self._writes.append({"namespace": namespace, "ask": increment_ask(key, by, ttl)})
         return self
 
     def add(
@@ -164,7 +185,7 @@ JobHandler = Callable[[Job], Any]
 class Worker:
     handler: JobHandler
     slots: int
-    within: float | None
+    within_ms: int | None
 
 
 @dataclass
@@ -172,7 +193,7 @@ class Run:
     job: int
     queue: str
     # The handler, until it has returned.
-    handling: asyncio.Future[Any] | None = None
+    handling: asyncio.Task[Any] | None = None
     is_cancelled: bool = False
     work: asyncio.Task[None] | None = field(default=None, repr=False)
 
@@ -189,7 +210,7 @@ class Workers:
         self._connections = 0
 
     async def work(self, queue: str, handler: JobHandler, at_once: int, within: float | None) -> None:
-        self._workers[queue] = Worker(handler, at_once, within)
+        self._workers[text("queue", queue)] = Worker(handler, count("at_once", at_once), millis("within", within))
         try:
             await self._serve(queue)
         except ApoloError as error:
@@ -234,11 +255,14 @@ class Workers:
     def start(self, frame: Frame) -> None:
         run = frame["run"]
         it = self._runs[run] = Run(frame["job"], frame["queue"])
-        it.handling = asyncio.ensure_future(self._handle(frame))
+        it.handling = start(self._handle, frame)
         it.work = asyncio.create_task(self._run(frame, it))
         it.work.add_done_callback(lambda _: self._runs.pop(run))
 
-    async def _handle(self, frame: Frame) -> Any:
+    def _handle(self, frame: Frame) -> Any:
+        if UNREADABLE in frame:
+            # Another attempt would find the same data.
+            raise UnrecoverableError(frame[UNREADABLE])
         job = Job(
             id=frame["job"],
             run=frame["run"],
@@ -249,20 +273,17 @@ class Workers:
             added_at=datetime.fromtimestamp(frame["addedAt"] / 1000, timezone.utc),
             nonce=frame["nonce"],
         )
-        result = self._workers[job.queue_name].handler(job)
-        return await result if inspect.isawaitable(result) else result
+        return self._workers[job.queue_name].handler(job)
 
     async def _run(self, frame: Frame, it: Run) -> None:
         end: Frame = {"type": "done"}
         assert it.handling
         try:
-            returned = await it.handling
+            returned = await result_of(it.handling)
             if isinstance(returned, JobEnd):
                 end = {"type": "done", "writes": returned._writes, "jobs": returned._jobs}
             elif isinstance(returned, Again):
-                end = {"type": "failed", "afterMs": millis(max(0.0, returned.delay))}
-        except asyncio.CancelledError:
-            end = {"type": "failed", "error": "the handler was cancelled"}
+                end = {"type": "failed", "afterMs": millis("delay", returned.delay)}
         except Exception as error:
             if not it.is_cancelled:
                 log.exception("job %s of %s failed", it.job, it.queue)
@@ -276,13 +297,14 @@ class Workers:
         connections = self._connections
         while True:
             try:
-                await self._connection.ask(frame, repeats=True)
+                await self._connection.ask(frame, repeats=True, changes=True)
                 return
-            except (ApoloError, TypeError, ValueError) as error:
+            except Exception as error:
+                # Other errors come from data that JSON can't express.
                 code = error.code if isinstance(error, ApoloError) else "malformed"
                 if code == "overloaded":
                     await asyncio.sleep(BUSY)
-                elif frame["type"] == "done" and code in ("malformed", "tooLarge"):
+                elif "error" not in frame and code in ("malformed", "tooLarge"):
                     frame = {"type": "failed", "job": frame["job"], "run": frame["run"], "error": text_of(error)}
                 else:
                     # A report that was repeated may find that the first one has counted.
@@ -304,5 +326,5 @@ class Workers:
 
     async def _serve(self, queue: str, runs: list[Frame] | None = None) -> None:
         worker = self._workers[queue]
-        frame = {"type": "work", "queue": queue, "slots": worker.slots, "withinMs": millis(worker.within), "runs": runs}
+        frame = {"type": "work", "queue": queue, "slots": worker.slots, "withinMs": worker.within_ms, "runs": runs}
         await self._connection.ask(frame)

@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Any, Literal, Protocol, TypeVar, Union
 
 from ._errors import ApoloError, ConflictError
+from ._options import millis
 
 # What a key must hold before a change: "anything", "absent", {"revision": 7} or {"value": "1"}.
 Expected = Union[Literal["anything", "absent"], dict[str, Any]]
@@ -90,16 +91,16 @@ def read(row: type[Row], raw: dict[str, Any]) -> Row:
     return row(**known)
 
 
-def millis(seconds: float | None) -> int | None:
-    return None if seconds is None else round(seconds * 1000)
-
-
 def condition(expected: Expected) -> Expected:
     return {"value": encode(expected["value"])} if isinstance(expected, dict) and "value" in expected else expected
 
 
 def put_ask(key: str, value: Bytes, ttl: float | None, expected: Expected) -> dict[str, Any]:
-    return {"put": {"key": key, "value": encode(value), "ttlMs": millis(ttl), "expected": condition(expected)}}
+    return {"put": {"key": key, "value": encode(value), "ttlMs": millis("ttl", ttl), "expected": condition(expected)}}
+
+
+def increment_ask(key: str, by: int, ttl: float | None) -> dict[str, Any]:
+    return {"increment": {"key": key, "by": by, "ttlMs": millis("ttl", ttl)}}
 
 
 class Namespace:
@@ -143,7 +144,7 @@ class Namespace:
 
     async def increment(self, key: str, by: int = 1, *, ttl: float | None = None) -> int:
         """Adds to a counter and returns the new count. The `ttl` counts from the first increment."""
-        return int((await self._ask({"increment": {"key": key, "by": by, "ttlMs": millis(ttl)}}))["data"]["number"])
+        return int((await self._ask(increment_ask(key, by, ttl)))["data"]["number"])
 
     async def watch(self, prefix: str = "") -> AsyncIterator[Change]:
         """Changes of keys that begin with `prefix`, from now on."""
@@ -167,7 +168,7 @@ class Namespace:
         """Takes a lock, or raises a `ConflictError` if it is taken."""
         holder = f"{socket.gethostname()}-{os.urandom(8).hex()}"
         asked = time.monotonic()
-        answer = await self._ask({"acquire": {"key": key, "holder": holder, "ttlMs": millis(ttl)}})
+        answer = await self._ask({"acquire": {"key": key, "holder": holder, "ttlMs": millis("ttl", ttl)}})
         return Lock(self._ask, key, ttl, answer["data"]["token"], asked)
 
 
@@ -247,7 +248,7 @@ class Lock:
         while self.is_held:
             await asyncio.sleep(wait)
             asked = time.monotonic()
-            renew = {"key": self._key, "token": self.token, "ttlMs": millis(self._ttl)}
+            renew = {"key": self._key, "token": self.token, "ttlMs": millis("ttl", self._ttl)}
             try:
                 await self._ask({"renew": renew}, timeout=max(self._until - asked, 0), repeats=True)
                 self._until = self._end(asked)

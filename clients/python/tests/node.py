@@ -49,6 +49,14 @@ class Node:
                 return
         raise RuntimeError("apolo has ended")
 
+    async def command(self, *words: str) -> str:
+        """Runs a command of apolo against this node, and returns what it prints."""
+        env = {"APOLO_DATA_DIR": self._directory.name}
+        process = await asyncio.create_subprocess_exec(APOLO, *words, env=env, stdout=asyncio.subprocess.PIPE)
+        printed, _ = await process.communicate()
+        assert process.returncode == 0, words
+        return printed.decode()
+
     async def kill(self) -> None:
         """With `kill -9`."""
         self._process.kill()

@@ -24,8 +24,12 @@ from apolo_client import (
     UnrecoverableError,
     connect,
 )
+from apolo_client._connection import decode
+from apolo_client._handlers import BlockWatch
 
 PACKAGE = Path(__file__).parents[1]
+# Deeper than any version of Python reads.
+DEEP = "[" * 30_000 + "]" * 30_000
 
 
 def python(program: str, env: dict[str, str]):
@@ -33,6 +37,23 @@ def python(program: str, env: dict[str, str]):
     env = {"PYTHONPATH": str(PACKAGE), **env}
     pipe = asyncio.subprocess.PIPE
     return asyncio.create_subprocess_exec(sys.executable, "-c", program, env=env, stdout=pipe, stderr=pipe)
+
+
+class PartsTest(unittest.TestCase):
+    def test_a_process_that_was_blocked_says_so(self) -> None:
+        watch = BlockWatch(iter([0, 1, 56, 57, 67]).__next__)
+
+        with self.assertLogs("apolo_client") as logged:
+            reasons = [watch.reason() for _ in range(4)]
+
+        blocked = "this process was blocked for 55 s"
+        self.assertEqual(reasons, [None, blocked, blocked, None])
+        self.assertEqual([blocked in line for line in logged.output], [True])
+
+    def test_a_frame_with_unreadable_data_keeps_the_fields_before_it(self) -> None:
+        frame = decode(r'{"type":"request","event":"a,\"data\":","data":' + DEEP + ',"timestamp":1}')
+
+        self.assertEqual((frame["event"], "can't be read" in frame["unreadable"]), ('a,"data":', True))
 
 
 class ClientTest(unittest.IsolatedAsyncioTestCase):
@@ -287,6 +308,99 @@ asyncio.run(main())"""
             await self.apolo.work("mail", again.set_result)
 
         self.assertEqual((await asyncio.wait_for(again, 120)).attempts_made, 0)
+
+    async def failures(self, count: int) -> dict[str, str]:
+        """Waits until so many jobs have failed, and returns their errors by name."""
+        while len(rows := (await self.node.command("jobs", "list", "--state=failed")).splitlines()[1:]) < count:
+            pass
+        return {row.split()[2]: row.split(maxsplit=6)[6].strip() for row in rows}
+
+    async def test_bad_data_errors_and_options_cost_only_their_job(self) -> None:
+        async def handler(job):
+            if job.name == "cancelled":
+                raise asyncio.CancelledError
+            if job.name == "years":
+                return job.again_after(1e9)
+            raise ValueError(job.data)
+
+        jobs = self.apolo.jobs("bad")
+        await self.apolo.work("bad", handler)
+        await self.node.command("jobs", "add", "bad", "deep", DEEP)
+        await self.node.command("jobs", "add", "bad", "long", "9" * 5_000, "--attempts=1")
+        await jobs.add("half", "ab\ud83d", attempts=1, delay=-5)
+        await jobs.add_bulk([NewJob("cancelled", attempts=1, delay=0.0015), NewJob("years", attempts=1)])
+
+        errors = await asyncio.wait_for(self.failures(5), 120)
+        self.assertEqual((errors["half"], errors["cancelled"]), ("ab?", "the handler was cancelled"))
+        self.assertIn("can't be read in Python", errors["deep"])
+        self.assertIn("longer than a year", errors["years"])
+        for call, message in [
+            (jobs.add("a", delay=float("nan")), "`delay` must be a number of seconds"),
+            (jobs.add("a", at=1_798_131_600), "`at` must be a datetime"),
+            (jobs.add("a", attempts=-1), "attempts: invalid value"),
+            (jobs.add("a", once_per_event=True), "only works in a handler of `subscribe`"),
+            (self.apolo.work("bad", handler, at_once=1.5), "`at_once` must be a whole number"),
+            (self.apolo.request(0, "\ud83d"), "`event` must be a string of whole characters"),
+        ]:
+            await self.fails(call, ApoloError, "malformed", message)
+
+    async def test_events_and_messages_fail_with_whatever_their_handlers_raise(self) -> None:
+        errors = [asyncio.CancelledError(), ValueError("ab\ud83d"), BaseException()]
+        all_raised = asyncio.Event()
+
+        async def handler(data, _) -> None:
+            if errors:
+                raise errors.pop()
+            all_raised.set()
+
+        async def cancelled(data, _) -> None:
+            raise asyncio.CancelledError
+
+        self.apolo.register_handler("cancelled", cancelled)
+        await self.apolo.subscribe({"MESSAGE_CREATE": handler}, window=1)
+
+        await asyncio.wait_for(all_raised.wait(), 120)
+        await self.fails(self.apolo.request(0, "cancelled"), HandlerError, "handlerFailed", "was cancelled")
+
+    async def test_an_event_that_comes_again_after_its_program_has_ended_adds_no_second_job(self) -> None:
+        program = f"""
+import asyncio, apolo_client
+async def main():
+    apolo, added = await apolo_client.connect(**{self.node.options}), asyncio.Event()
+    async def handler(message, event):
+        job = await apolo.jobs("mail").add("a", once_per_event=True)
+        print(message["id"], job.id, flush=True)
+        added.set()
+        await asyncio.Event().wait()
+    await apolo.subscribe({{"MESSAGE_CREATE": handler}}, window=1)
+    await added.wait()
+asyncio.run(main())"""
+        printed, _ = await (await python(program, {})).communicate()
+        first, job = printed.decode().split()
+        await self.node.command("jobs", "remove", job)
+        again = asyncio.get_running_loop().create_future()
+
+        async def handler(message, event) -> None:
+            if message["id"] == first:
+                again.set_result(await self.apolo.jobs("mail").add("a", once_per_event=True))
+
+        await self.apolo.subscribe({"MESSAGE_CREATE": handler})
+
+        self.assertEqual(await asyncio.wait_for(again, 120), AddedJob(int(job), False))
+
+    async def test_a_change_whose_answer_is_lost_is_in_doubt(self) -> None:
+        async def loses_answers(socket) -> None:
+            await socket.send(json.dumps({"type": "hello", "jobs": True}))
+            await socket.recv()
+            await socket.recv()
+
+        host, port = free_address().split(":")
+        async with serve(loses_answers, host, int(port)), await connect(f"ws://{host}:{port}", token="any") as cut:
+            cut.stop_reconnecting()
+            await asyncio.gather(
+                self.fails(cut.jobs("mail").add("a", once="a"), InDoubtError, "disconnected", "in doubt"),
+                self.fails(cut.jobs("mail").schedule("b", "0 9 * * *"), InDoubtError, "closed", "in doubt"),
+            )
 
     async def test_a_node_without_a_job_queue_is_named_and_keeps_its_connection(self) -> None:
         frames = []
