@@ -81,8 +81,6 @@ pub struct LeaderLoop {
     membership: MembershipChanges,
     first_shards: FirstShards,
     handoffs: Handoffs,
-    /// A node whose loss must be proposed again. A leader without a quorum can't propose, but may keep its term.
-    unproposed_loss: Option<NodeId>,
     /// What the nodes say about their consumer groups.
     groups: watch::Sender<BTreeMap<NodeId, NodeGroups>>,
     /// The nodes as last seen in this term: boot epoch, number of losses, presence.
@@ -132,7 +130,6 @@ impl LeaderLoop {
             me: raft.id(),
             first_shards: FirstShards::default(),
             handoffs: Handoffs::new(lease.clock().now()),
-            unproposed_loss: None,
             groups: watch::Sender::default(),
             lease_server,
             permit_issuer: PermitIssuer::new(asks, options.spawn_delay),
@@ -337,9 +334,6 @@ impl LeaderLoop {
             found.map(|(id, node)| (id, node, leases.silence(now, id), leases.begin_loss(id)))
         };
         let Some((id, node, silence, is_new)) = silent else { return Ok(()) };
-        if self.unproposed_loss.take() != Some(id) && !is_new {
-            return Ok(());
-        }
         let moves = placement::on_loss(state, id);
         let reports = self.reports.of(state, id);
         let shards = state.owned_by(id).count();
@@ -348,11 +342,11 @@ impl LeaderLoop {
             info!(node = %node.name, shards, silent_ms, "the node is lost: its lease has expired");
         }
         let loss = NodeLoss { node: id, boot: node.boot, losses: node.losses };
+        // A leader without a quorum can't propose, but may keep its term. The next round then finds the node again.
         if proposer.insist(Command::LoseNode { loss, reports, moves }).await {
             debug!(node = %node.name, shards, "the loss is committed");
             Ok(())
         } else {
-            self.unproposed_loss = Some(id);
             Err(())
         }
     }

@@ -1,6 +1,6 @@
 //! Proposes commands within one term. A decision that was made in one term must not be proposed in another.
 
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::{error::ProposeError, handle::RaftHandle};
 use crate::state::{Command, Outcome};
@@ -39,7 +39,7 @@ impl Proposer {
                 Ok(outcome)
             }
             Err(error) => {
-                warn!(command = kind, %error, "a proposal failed");
+                log_failure(kind, &error);
                 Err(())
             }
         }
@@ -53,10 +53,18 @@ impl Proposer {
                 Ok(_) => return true,
                 Err(ProposeError::Unknown { .. } | ProposeError::Overloaded) => {}
                 Err(error) => {
-                    warn!(command = command.kind(), %error, "a proposal failed");
+                    log_failure(command.kind(), &error);
                     return false;
                 }
             }
         }
+    }
+}
+
+fn log_failure(command: &str, error: &ProposeError) {
+    match error {
+        // A leader without a quorum tries again ten times a second. The end of its lease is logged once.
+        ProposeError::NotLeader { .. } => debug!(command, %error, "a proposal failed"),
+        _ => warn!(command, %error, "a proposal failed"),
     }
 }
