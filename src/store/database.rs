@@ -1,11 +1,6 @@
 //! A thin layer over sled: trees, the barrier, and reading everything back. It makes no decisions.
 
-use std::{
-    cell::Cell,
-    fs::{File, OpenOptions},
-    io,
-    path::Path,
-};
+use std::{fs::File, io, path::Path};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sled::{Config, Db, IVec, Mode, Tree};
@@ -19,16 +14,6 @@ use super::{
 
 /// The size of sled's page cache, in bytes. It can be small, because the log is read only once, at the start.
 const CACHE_BYTES: u64 = 16 * 1024 * 1024;
-
-/// The most bytes of entries that are added between two barriers.
-///
-/// The header of each of sled's segments (512 KiB) says how much of its log is on the disk, without waiting for our
-/// barrier. If sled begins two segments between barriers, a power failure can leave a header that vouches for lost data,
-/// and the database is unreadable. sled rewrites whole pages, so it writes about six times what it is given.
-const BARRIER_BYTES: usize = 40 * 1024;
-
-/// The least that a change counts as, because a small one can also make sled rewrite a large page.
-const CHANGE_BYTES_MIN: usize = 512;
 
 /// The most chunks that are deleted at once, while commits wait.
 const DELETIONS_MAX: usize = 64;
@@ -117,11 +102,10 @@ impl From<DatabaseError> for io::Error {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Barrier {
-    /// sled's `flush`, then `fdatasync`.
+    /// sled's `flush`, which ends in `fdatasync`.
     #[default]
     Synced,
-    /// Only sled's `flush`, which a power failure undoes (sled#1452). This loses acknowledged writes. It exists to
-    /// prove that the power-failure tests would notice that.
+    /// An old name for the same.
     FlushOnly,
     /// Like `Synced`, but waits until a test allows it.
     #[cfg(test)]
@@ -134,12 +118,7 @@ pub(super) struct Database {
     db: Db,
     records: Tree,
     facts: Tree,
-    /// Our own descriptor of sled's file. It is needed for `fdatasync`, because sled's `flush` may leave data in the
-    /// page cache and in the drive's cache.
-    file: File,
     barrier: Barrier,
-    /// The bytes that were changed since the last barrier.
-    unsynced: Cell<usize>,
 }
 
 impl Database {
@@ -148,6 +127,13 @@ impl Database {
         path: &Path,
         barrier: Barrier,
     ) -> Result<(Self, DatabaseScan), DatabaseError> {
+        // A killed process may have left writes in the page cache. sled regards everything that it reads as durable.
+        match File::open(path.join("db")).and_then(|file| file.sync_data()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(sled::Error::Io(error).into());
+            }
+            _ => {}
+        }
         let db = Config::new()
             .path(path)
             .flush_every_ms(None)
@@ -156,12 +142,7 @@ impl Database {
             .open()?;
         let records = db.open_tree("records")?;
         let facts = db.open_tree("facts")?;
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open(path.join("db"))
-            .map_err(DatabaseError::Io)?;
-        let log = Self { db, records, facts, file, barrier, unsynced: Cell::new(0) };
+        let log = Self { db, records, facts, barrier };
         let scan = log.scan().map_err(DatabaseError::Damaged)?;
         Ok((log, scan))
     }
@@ -218,7 +199,6 @@ impl Database {
     /// One of sled's batches would prevent this, but costs two more writes to the disk for each commit.
     pub(super) fn append(&self, records: &[Linked]) -> Result<(), DatabaseError> {
         for (key, value) in records.iter().flat_map(frame::encode) {
-            self.make_room(value.len())?;
             self.records.insert(key, value)?;
         }
         Ok(())
@@ -228,54 +208,37 @@ impl Database {
     /// are left; they may be deleted after the next barrier. If this is interrupted, the log ends earlier, perhaps with
     /// an incomplete entry.
     pub(super) fn delete_from(&self, index: u64) -> Result<bool, DatabaseError> {
-        self.delete(self.records.range(frame::key(index, 0)..).rev())
+        self.delete(self.records.range(frame::key(index, 0)..).keys().rev())
     }
 
     /// Deletes the records up to `index`, oldest first, but only a limited number of chunks. Returns `true` if more are
     /// left; they may be deleted after the next barrier. If this is interrupted, the log may begin in the middle of an
     /// entry.
     pub(super) fn delete_to(&self, index: u64) -> Result<bool, DatabaseError> {
-        self.delete(self.records.range(..=frame::key(index, u16::MAX)))
+        self.delete(self.records.range(..=frame::key(index, u16::MAX)).keys())
     }
 
     fn delete(
         &self,
-        doomed: impl Iterator<Item = sled::Result<(IVec, IVec)>>,
+        doomed: impl Iterator<Item = sled::Result<IVec>>,
     ) -> Result<bool, DatabaseError> {
         let mut count = 0;
-        for chunk in doomed.take(DELETIONS_MAX) {
-            let (key, value) = chunk?;
-            // sled writes about half as much to delete a chunk as to add it.
-            self.make_room(value.len() / 2)?;
-            self.records.remove(key)?;
+        for key in doomed.take(DELETIONS_MAX) {
+            self.records.remove(key?)?;
             count += 1;
         }
         Ok(count == DELETIONS_MAX)
     }
 
-    /// Counts a change of this size. If it would exceed [`BARRIER_BYTES`], a barrier comes first.
-    fn make_room(&self, bytes: usize) -> Result<(), DatabaseError> {
-        let bytes = bytes.max(CHANGE_BYTES_MIN);
-        if self.unsynced.get() + bytes > BARRIER_BYTES {
-            self.barrier()?;
-        }
-        self.unsynced.update(|unsynced| unsynced + bytes);
-        Ok(())
-    }
-
     /// Returns once all earlier changes are on the disk.
     pub(super) fn barrier(&self) -> Result<(), DatabaseError> {
         self.db.flush()?;
-        self.unsynced.set(0);
         match self.barrier {
-            Barrier::Synced => self.file.sync_data().map_err(DatabaseError::Io),
-            Barrier::FlushOnly => Ok(()),
+            Barrier::Synced | Barrier::FlushOnly => {}
             #[cfg(test)]
-            Barrier::Held(hold) => {
-                hold.pass();
-                self.file.sync_data().map_err(DatabaseError::Io)
-            }
+            Barrier::Held(hold) => hold.pass(),
         }
+        Ok(())
     }
 }
 
@@ -292,44 +255,4 @@ pub(super) fn decode_fact<T: DeserializeOwned>(
 ) -> Result<T, Damage> {
     let bytes = frame::open_fact(name.as_bytes(), value).ok_or(Damage::Fact(name))?;
     postcard::from_bytes(bytes).map_err(|_| Damage::Fact(name))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::FileExt as _;
-
-    use super::{super::Record, *};
-
-    const SEGMENT_BYTES: u64 = 512 * 1024;
-
-    /// The number of the newest segment in sled's file. A header has a checksum, and then its inverted place in the log.
-    fn newest_segment(file: &File) -> u64 {
-        let places = (0..).map_while(|nth| {
-            let mut place = [0; 8];
-            file.read_exact_at(&mut place, nth * SEGMENT_BYTES + 4).ok()?;
-            Some(u64::from_le_bytes(place) ^ (u64::MAX >> 1))
-        });
-        places.filter(|place| place.is_multiple_of(SEGMENT_BYTES)).max().unwrap_or(0)
-            / SEGMENT_BYTES
-    }
-
-    #[test]
-    fn sled_begins_at_most_one_segment_between_barriers() {
-        let top = tempfile::tempdir().unwrap();
-        let (log, _) = Database::open(top.path(), Barrier::Synced).unwrap();
-        let mut synced = 0;
-
-        for index in 0..500 {
-            let before = log.unsynced.get();
-            let record = Record { position: LogPosition { term: 1, index }, bytes: vec![7; 4_000] };
-            log.append(&[Linked { record, chain: 0 }]).unwrap();
-
-            let newest = newest_segment(&log.file);
-            assert!(newest <= synced + 1, "segment {newest} follows {synced} without a barrier");
-            if log.unsynced.get() <= before {
-                synced = newest;
-            }
-        }
-        assert!(synced > 5, "only {synced} segments were written");
-    }
 }

@@ -2,8 +2,8 @@
 //! directory reports it.
 //!
 //! ```text
-//!   StoreWrite ──► queue ──► writer thread ──► sled ──► flush + fdatasync ──► identity file ──► WriteDone
-//!                             (one per node)              (the barrier)      (slot, fdatasync)
+//!   StoreWrite ──► queue ──► writer thread ──► sled ──► flush ──────────► identity file ──► WriteDone
+//!                             (one per node)            (the barrier)     (slot, fdatasync)
 //! ```
 //!
 //! It promises:
@@ -21,8 +21,7 @@
 //! The usual order of calls: [`open()`], then [`Backend::submit`] and [`Backend::save_snapshot`] on the [`DiskStore`].
 //! Dropping the store writes everything that is still queued, and unlocks the directory.
 //!
-//! sled's own `flush` does not make data durable (sled#1452). It calls `sync_file_range`, which neither writes the
-//! file's metadata nor flushes the drive's cache.
+//! On Linux, sled's `flush` is only durable because of `real_sync.rs`.
 
 mod check;
 mod database;
@@ -37,6 +36,7 @@ mod open;
 mod promise;
 mod pulse;
 mod quarantine;
+mod real_sync;
 mod reinstate;
 mod reserved_space;
 mod sealed;

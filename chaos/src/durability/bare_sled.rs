@@ -5,26 +5,25 @@ use std::{
     path::Path,
 };
 
-/// sled without apolo's store, optionally with the barrier.
+/// sled without apolo's store. Its `flush` is durable, because this program links apolo.
 ///
 /// Its entries are small. sled stores a value or a page above 128 KiB in a file under `blobs/`, which it never syncs.
 /// After a power loss, it panics because of this file.
 pub(super) struct BareSled {
     database: sled::Db,
     entries: sled::Tree,
-    barrier: Option<File>,
 }
 
 const VOTE: &[u8] = b"vote";
 
 impl BareSled {
-    pub(super) fn open(directory: &Path, barrier: bool) -> Result<Box<dyn Journal>, Found> {
-        Self::try_open(directory, barrier)
+    pub(super) fn open(directory: &Path) -> Result<Box<dyn Journal>, Found> {
+        Self::try_open(directory)
             .map(|journal| Box::new(journal) as Box<dyn Journal>)
             .map_err(|error| Found::Refused(error.to_string()))
     }
 
-    fn try_open(directory: &Path, barrier: bool) -> sled::Result<Self> {
+    fn try_open(directory: &Path) -> sled::Result<Self> {
         fs::create_dir_all(directory)?;
         // sled would use an unfinished snapshot as the newest one, and then refuse to open.
         for entry in fs::read_dir(directory)? {
@@ -37,24 +36,15 @@ impl BareSled {
         let entries = database.open_tree("entries")?;
         // Creating the tree is a log entry too. It must be durable before the first acknowledgement.
         database.flush()?;
-        let barrier = barrier.then(|| File::open(directory.join("db"))).transpose()?;
-        if let Some(file) = &barrier {
-            file.sync_data()?;
-            // sled never syncs its configuration file. If only half of it were stored, the database would refuse to
-            // open.
-            File::open(directory.join("conf"))?.sync_all()?;
-            File::open(directory)?.sync_all()?;
-            File::open(directory.parent().unwrap_or(directory))?.sync_all()?;
-        }
-        Ok(Self { database, entries, barrier })
+        // sled never syncs its configuration file. If only half of it were stored, the database would refuse to open.
+        File::open(directory.join("conf"))?.sync_all()?;
+        File::open(directory)?.sync_all()?;
+        File::open(directory.parent().unwrap_or(directory))?.sync_all()?;
+        Ok(Self { database, entries })
     }
 
     fn sync(&self) -> sled::Result<()> {
-        self.database.flush()?;
-        if let Some(file) = &self.barrier {
-            file.sync_data()?;
-        }
-        Ok(())
+        self.database.flush().map(drop)
     }
 
     fn try_append(&self, entries: &[(Mark, Vec<u8>)]) -> sled::Result<()> {

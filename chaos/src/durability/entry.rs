@@ -15,7 +15,7 @@ impl Mark {
     ///
     /// Entries usually have 64 to 1,600 bytes. With `large`, one in 31 has 100 KiB, which is close to the largest entry
     /// of a node. A third of the entries then come in rows with 60 kB each, as if a bot wrote large values at full
-    /// rate. Truncating or purging such a row needs several barriers.
+    /// rate.
     pub(super) fn payload(self, large: bool) -> Vec<u8> {
         let mut state = (self.serial ^ self.term << 40).wrapping_mul(GOLDEN) | 1;
         let length = if large && self.serial.is_multiple_of(LARGE_EVERY) {

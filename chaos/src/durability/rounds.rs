@@ -4,7 +4,7 @@ use super::{
     subject::Subject,
     verdict::{Acknowledged, Verdict, judge},
 };
-use crate::powerloss::{Loss, Sector, Volume, VolumeOptions};
+use crate::powerloss::{Loss, Sector, Volume};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::path::PathBuf;
 
@@ -37,7 +37,7 @@ enum Moment {
 ///
 /// An error of a child process. If it hangs or ends without a reason, this is also a problem of the subject.
 pub fn rounds(options: &RoundOptions, mut progress: impl FnMut(u64)) -> Result<Report, ChildError> {
-    let volume = Volume::mount(VolumeOptions::default())?;
+    let volume = options.subject.volume()?;
     let mut random = StdRng::seed_from_u64(options.seed);
     let mut report = Report::default();
     let mut acknowledged = Acknowledged::default();

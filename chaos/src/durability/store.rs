@@ -1,7 +1,7 @@
 use super::{entry::Mark, protocol::Found, subject::Journal};
 use apolo::store::{
-    self, Backend, Barrier, DiskStore, LogPosition, OpenError, OpenStore, Record, Recovered,
-    StoreOptions, StoreWrite, StoredSnapshot, StoredVote,
+    self, Backend, DiskStore, LogPosition, OpenError, OpenStore, Record, Recovered, StoreOptions,
+    StoreWrite, StoredSnapshot, StoredVote,
 };
 use std::{path::Path, sync::mpsc};
 
@@ -14,8 +14,8 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn open(directory: &Path, barrier: Barrier) -> Result<Box<dyn Journal>, Found> {
-        match store::open(directory, &StoreOptions { barrier, ..StoreOptions::default() }) {
+    pub(super) fn open(directory: &Path) -> Result<Box<dyn Journal>, Found> {
+        match store::open(directory, &StoreOptions::default()) {
             Ok(OpenStore { store, recovered, .. }) => {
                 let positions = recovered
                     .purged

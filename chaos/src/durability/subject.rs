@@ -1,17 +1,17 @@
 use super::{bare_sled::BareSled, entry::Mark, protocol::Found, store::Store};
-use apolo::store::Barrier;
-use std::path::Path;
+use crate::powerloss::{Volume, VolumeOptions};
+use std::{io, path::Path};
 
 /// What is put to the test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Subject {
     /// A node's store.
     Store,
-    /// The same without the fdatasync in its barrier. It loses what it acknowledged, and its gate must notice.
+    /// The same on a disk that ignores sled's syncs. It loses what it acknowledged, and its startup check must notice.
     StoreFlushOnly,
-    /// Bare sled with the barrier: `flush`, then `fdatasync` of its file.
+    /// Bare sled, with apolo's durable sync.
     Sled,
-    /// Bare sled trusting its own `flush`. It loses what it acknowledged: the proof that the volume forgets.
+    /// Bare sled on a disk that ignores its syncs. It loses what it acknowledged: the proof that the volume forgets.
     SledFlushOnly,
 }
 
@@ -48,13 +48,18 @@ impl Subject {
         }
     }
 
+    /// Mounts a volume for it.
+    pub(super) fn volume(self) -> io::Result<Volume> {
+        let is_ignored = matches!(self, Self::StoreFlushOnly | Self::SledFlushOnly);
+        let ignores_syncs_of = is_ignored.then_some("db");
+        Volume::mount(VolumeOptions { ignores_syncs_of, ..VolumeOptions::default() })
+    }
+
     /// Opens the subject in `directory`. If it finds damage, this is returned as the error.
     pub(super) fn open(self, directory: &Path) -> Result<Box<dyn Journal>, Found> {
         match self {
-            Self::Store => Store::open(directory, Barrier::Synced),
-            Self::StoreFlushOnly => Store::open(directory, Barrier::FlushOnly),
-            Self::Sled => BareSled::open(directory, true),
-            Self::SledFlushOnly => BareSled::open(directory, false),
+            Self::Store | Self::StoreFlushOnly => Store::open(directory),
+            Self::Sled | Self::SledFlushOnly => BareSled::open(directory),
         }
     }
 }

@@ -5,7 +5,6 @@ use super::{
     subject::Subject,
     verdict::{Acknowledged, judge},
 };
-use crate::powerloss::{Volume, VolumeOptions};
 use rand::{SeedableRng, rngs::StdRng};
 use std::{
     path::PathBuf,
@@ -74,7 +73,7 @@ impl Point {
     /// Runs the script, with a power loss after `operation` if it is set. Returns the report and the number of
     /// operations.
     fn run(options: &SweepOptions, operation: Option<u64>) -> Result<(Report, u64), ChildError> {
-        let volume = Volume::mount(VolumeOptions::default())?;
+        let volume = options.subject.volume()?;
         let directory = volume.path().join("data");
         let mut random = StdRng::seed_from_u64(options.seed ^ operation.unwrap_or(0));
         let loss = draw_loss(&mut random);

@@ -1,6 +1,7 @@
 use super::{
     content::{Content, Lost},
     loss::{Dice, Loss},
+    machine::VolumeOptions,
     names::{Edit, Entries, NameRule, Names},
 };
 use fuser::Errno;
@@ -18,6 +19,7 @@ pub(super) struct Disk {
     nodes: BTreeMap<u64, Node>,
     names: Names,
     name_rule: NameRule,
+    ignores_syncs_of: Option<&'static str>,
     capacity_bytes: u64,
     inode_last: u64,
 }
@@ -48,11 +50,13 @@ impl Node {
 }
 
 impl Disk {
-    pub(super) fn new(capacity_bytes: u64, name_rule: NameRule) -> Self {
+    pub(super) fn new(options: VolumeOptions) -> Self {
+        let VolumeOptions { capacity_bytes, name_rule, ignores_syncs_of } = options;
         let mut disk = Self {
             nodes: BTreeMap::new(),
             names: Names::default(),
             name_rule,
+            ignores_syncs_of,
             capacity_bytes,
             inode_last: ROOT,
         };
@@ -190,6 +194,9 @@ impl Disk {
 
     /// fsync and fdatasync of a file: stores its content and its size.
     pub(super) fn sync(&mut self, inode: u64) -> Result<(), Errno> {
+        if self.ignores_syncs_of.is_some_and(|name| self.names.is_named(inode, name)) {
+            return Ok(());
+        }
         self.content(inode)?.sync();
         if self.name_rule == NameRule::AnySync {
             self.names.sync_all();
@@ -286,7 +293,7 @@ mod tests {
     use super::*;
 
     fn disk() -> Disk {
-        Disk::new(1 << 20, NameRule::DirectorySync)
+        Disk::new(VolumeOptions::default())
     }
 
     fn create(disk: &mut Disk, directory: u64, name: &str) -> u64 {
@@ -316,7 +323,8 @@ mod tests {
 
     #[test]
     fn any_sync_keeps_the_name_under_the_gentle_rule() {
-        let mut disk = Disk::new(1 << 20, NameRule::AnySync);
+        let mut disk =
+            Disk::new(VolumeOptions { name_rule: NameRule::AnySync, ..VolumeOptions::default() });
         let file = create(&mut disk, ROOT, "db");
         disk.write(file, 0, b"synced").unwrap();
         disk.sync(file).unwrap();
@@ -408,7 +416,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_refuses_growth_and_allows_overwriting() {
-        let mut disk = Disk::new(8, NameRule::DirectorySync);
+        let mut disk = Disk::new(VolumeOptions { capacity_bytes: 8, ..VolumeOptions::default() });
         let file = create(&mut disk, ROOT, "db");
         disk.write(file, 0, b"12345678").unwrap();
 

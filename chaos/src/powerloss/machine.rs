@@ -13,11 +13,13 @@ pub struct VolumeOptions {
     pub capacity_bytes: u64,
     /// Which sync makes a name durable.
     pub name_rule: NameRule,
+    /// Syncs of files with this name succeed, but make nothing durable.
+    pub ignores_syncs_of: Option<&'static str>,
 }
 
 impl Default for VolumeOptions {
     fn default() -> Self {
-        Self { capacity_bytes: 256 << 20, name_rule: NameRule::default() }
+        Self { capacity_bytes: 256 << 20, name_rule: NameRule::default(), ignores_syncs_of: None }
     }
 }
 
@@ -70,7 +72,7 @@ const STALLED_MAX: usize = 64;
 impl Machine {
     pub(super) fn new(options: VolumeOptions) -> Self {
         let state = State {
-            disk: Disk::new(options.capacity_bytes, options.name_rule),
+            disk: Disk::new(options),
             faults: Faults::default(),
             stats: Stats::default(),
             powered: true,

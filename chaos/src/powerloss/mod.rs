@@ -12,7 +12,7 @@
 //! ```
 //!
 //! A real disk loses no more than this one: `sync_file_range`, `close`, time and memory pressure make nothing durable
-//! here. Read errors, bit rot, and drives that ignore a flush are not simulated. The volume needs root and `/dev/fuse`,
+//! here. Read errors and bit rot are not simulated. The volume needs root and `/dev/fuse`,
 //! but neither libfuse nor `fusermount`. [`available`] says what is missing.
 
 mod adapter;

@@ -1,6 +1,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ffi::OsString,
+    ffi::{OsStr, OsString},
 };
 
 /// Which sync makes a created, renamed or removed name durable.
@@ -36,6 +36,11 @@ pub(super) struct Edit {
 }
 
 impl Names {
+    /// Whether programs see `inode` under this name.
+    pub(super) fn is_named(&self, inode: u64, name: &str) -> bool {
+        self.live.values().any(|entries| entries.get(OsStr::new(name)) == Some(&inode))
+    }
+
     /// The names that programs see in `directory`.
     pub(super) fn entries(&self, directory: u64) -> Option<&Entries> {
         self.live.get(&directory)

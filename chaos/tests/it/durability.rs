@@ -1,9 +1,11 @@
 use crate::volume::skipped;
+use apolo::store::{self, Backend as _, LogPosition, Record, StoreOptions, StoreWrite};
 use apolo_chaos::durability::{
     Found, Met, Report, RoundOptions, Subject, SweepOptions, Trouble, TroubleOptions, Verdict,
     meet, rounds, sweep,
 };
-use std::path::PathBuf;
+use apolo_chaos::powerloss::{Volume, VolumeOptions};
+use std::{path::PathBuf, sync::mpsc};
 
 fn program() -> PathBuf {
     env!("CARGO_BIN_EXE_apolo-chaos").into()
@@ -44,7 +46,7 @@ fn acknowledged_writes_survive_power_loss_at_every_storage_operation() {
 }
 
 #[test]
-fn without_fdatasync_acknowledged_writes_are_lost() {
+fn writes_that_a_disk_loses_despite_their_sync_are_noticed() {
     if skipped() {
         return;
     }
@@ -70,7 +72,7 @@ fn sled_with_the_barrier_keeps_what_it_acknowledged() {
 }
 
 #[test]
-fn sled_that_only_flushes_loses_what_it_acknowledged() {
+fn sled_on_a_disk_that_ignores_syncs_loses_what_it_acknowledged() {
     if skipped() {
         return;
     }
@@ -92,6 +94,26 @@ fn sled_with_the_barrier_keeps_it_at_every_storage_operation() {
     let report = every_operation(Subject::Sled, 200, 100);
 
     assert!(report.is_safe() && report.cuts >= 50, "{report}");
+}
+
+#[test]
+fn a_small_commit_takes_two_syncs() {
+    if skipped() {
+        return;
+    }
+    let volume = Volume::mount(VolumeOptions::default()).unwrap();
+    let opened = store::open(&volume.path().join("data"), &StoreOptions::default()).unwrap();
+    let before = volume.stats().syncs;
+
+    for index in 0..50 {
+        let record = Record { position: LogPosition { term: 1, index }, bytes: vec![7; 200] };
+        let (done, is_done) = mpsc::channel();
+        let done = Box::new(move |result| done.send(result).unwrap());
+        opened.store.submit(StoreWrite::Append(vec![record]), done);
+        is_done.recv().unwrap().unwrap();
+    }
+
+    assert_eq!(volume.stats().syncs - before, 100);
 }
 
 fn trouble(trouble: Trouble, reopened: bool) -> Met {
