@@ -19,6 +19,11 @@ pub(super) fn broadcast(receivers: usize) {
     counter!("apolo_ipc_broadcast_receivers_total").increment(receivers as u64);
 }
 
+/// Counts receivers that did not confirm a broadcast.
+pub(super) fn broadcast_missed(receivers: usize) {
+    counter!("apolo_ipc_broadcast_missed_total").increment(receivers as u64);
+}
+
 /// Counts a message whose handler runs.
 pub(super) fn received() {
     counter!("apolo_ipc_handled_total").increment(1);

@@ -21,7 +21,7 @@ use super::{
 use crate::ipc::{
     error::IpcError,
     local::Local,
-    message::Receiver,
+    message::{MessageKind, Receiver},
     route::Location,
     wire::{Address, RECEIVERS_MAX},
 };
@@ -143,7 +143,8 @@ impl Delivery {
 
     /// Starts all attempts that can be made now, with one request frame for each node.
     fn send_what_waits(&mut self, report: &mpsc::Sender<(Receiver, Outcome)>) {
-        if self.is_without_quorum() {
+        // No caller waits for a broadcast, so it waits for a quorum until its deadline.
+        if self.header.kind != MessageKind::Broadcast && self.is_without_quorum() {
             self.progress.give_up_unreached();
         }
         let state = Arc::clone(&self.states.borrow());

@@ -15,7 +15,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
+use tracing::warn;
 
 use super::{
     error::IpcError,
@@ -40,7 +40,7 @@ mod slots;
 
 use attempt::Header;
 use delivery::Delivery;
-use progress::Outcome;
+use progress::{Outcome, Results};
 use slots::ReceiverSlots;
 
 /// How long a request waits for its answer by default.
@@ -332,11 +332,7 @@ impl Ipc {
         let event = event.to_owned();
         tokio::spawn(async move {
             let _room = room;
-            for (receiver, told) in delivery.run(receivers).await {
-                if let Err(error) = told {
-                    debug!(%receiver, event, %error, "a broadcast did not reach one of its receivers");
-                }
-            }
+            report_missed(&event, &delivery.run(receivers).await);
         });
         Ok(())
     }
@@ -410,6 +406,23 @@ impl Ipc {
 impl ClientState {
     fn transport(&self) -> MutexGuard<'_, Option<Transport>> {
         self.transport.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Logs and counts the receivers that a broadcast has not reached, because its sender is not told.
+fn report_missed(event: &str, results: &Results) {
+    // A receiver without a handler does not want the message, and a handler's failure is logged where it runs.
+    let is_missed = |error: &&IpcError| {
+        matches!(
+            error,
+            IpcError::TimedOut { .. } | IpcError::OwnerLost { .. } | IpcError::Overloaded
+        )
+    };
+    let mut missed = results.values().filter_map(|it| it.as_ref().err()).filter(is_missed);
+    if let Some(error) = missed.next() {
+        let receivers = 1 + missed.count();
+        traffic::broadcast_missed(receivers);
+        warn!(event, receivers, %error, "a broadcast may not have reached all of its receivers");
     }
 }
 

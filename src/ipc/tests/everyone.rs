@@ -64,3 +64,18 @@ async fn a_message_to_all_is_sent_once_to_each_node() {
     assert_eq!((all.answers.len(), ran.load(Ordering::SeqCst)), (4, 5));
     assert_eq!(served() - before, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_broadcast_reaches_a_moving_shard_after_the_quorum_was_lost_for_a_while() {
+    let mut world = World::of(2);
+    let ran = world.greeters();
+    world.take(ShardId(2));
+    world.quorum.store(false, Ordering::SeqCst);
+
+    world.ipc(1).broadcast("greet", &"hello").unwrap();
+    tokio::time::sleep(TIMEOUT / 2).await;
+    world.quorum.store(true, Ordering::SeqCst);
+    world.give(ShardId(2), NodeId(1));
+
+    until("all shards have it", || ran.load(Ordering::SeqCst) == 4).await;
+}
