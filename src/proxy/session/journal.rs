@@ -13,6 +13,10 @@ const PING_EVERY: Duration = Duration::from_millis(100);
 /// How long a process must stay alive after it has read an event. Most crashes happen sooner.
 const LIVES_FOR: Duration = Duration::from_secs(1);
 
+/// An event also counts as handled once the process has read this many more. Events stay in their backlog until they are
+/// handled, so without this a shard could carry only one backlog in [`LIVES_FOR`].
+const LIVES_THROUGH: u64 = 10_000;
+
 /// How often a ping is sent on an idle connection.
 const IDLE_PING_EVERY: Duration = Duration::from_secs(10);
 
@@ -157,6 +161,8 @@ impl<T> Journal<T> {
         let before = self.last_read();
         if (before + 1..=self.asked.0).contains(&position) {
             self.read.push_back((position, now));
+            self.handled = self.handled.max(position.saturating_sub(LIVES_THROUGH));
+            self.read.retain(|(read, _)| *read > self.handled);
         }
     }
 
@@ -282,6 +288,19 @@ mod tests {
         rig.ping(1_600);
         assert_eq!(rig.journal.handled(), [3]);
         assert!(rig.journal.is_empty());
+    }
+
+    #[test]
+    fn an_event_is_handled_sooner_if_the_process_has_read_very_many_more() {
+        let mut rig = Rig::new();
+        rig.send(1..=1);
+        rig.ping(100);
+        rig.send(2..=LIVES_THROUGH + 2);
+        assert!(rig.journal.handled().is_empty());
+
+        rig.ping(200);
+
+        assert_eq!(rig.journal.handled(), [1, 2]);
     }
 
     #[test]
