@@ -3,6 +3,7 @@
 mod absence;
 mod deploys;
 mod handshake;
+mod long_absence;
 mod moves;
 pub(crate) mod nodes;
 mod process;

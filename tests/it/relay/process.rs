@@ -11,7 +11,7 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 use tokio::{
     sync::{mpsc, watch},
-    time::{interval, timeout},
+    time::{Instant, interval, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 use tokio_websockets::{ClientBuilder, CloseCode, Message};
@@ -22,7 +22,7 @@ use super::nodes::{TOKEN, WITHIN};
 pub(super) const INTENTS: u64 = 1 | 1 << 7 | 1 << 9;
 
 /// What a process has got.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Got {
     pub(super) sequence: u64,
     pub(super) session: String,
@@ -31,6 +31,8 @@ pub(super) struct Got {
     /// Its cache: each guild with the ids of its roles, or `None` while it is unavailable.
     pub(super) guilds: BTreeMap<GuildId, Option<BTreeSet<String>>>,
     pub(super) messages: Vec<String>,
+    /// When each of them has arrived.
+    pub(super) arrivals: Vec<Instant>,
     /// How often it has got each event. `join`, `leave` and `outage` are what a library would report, `repeated role` is
     /// a change that its cache had already, and `op 9` ends a session.
     counts: BTreeMap<String, usize>,
@@ -83,22 +85,7 @@ impl Process {
 
     pub(super) async fn resume_with(mut self, address: SocketAddr, token: &str) -> Self {
         self.kill().await;
-        let got = {
-            let Got { sequence, session, named, guilds, messages, counts, order, .. } =
-                &*self.got();
-            let (session, named, guilds) = (session.clone(), named.clone(), guilds.clone());
-            let (messages, counts, order) = (messages.clone(), counts.clone(), order.clone());
-            Got {
-                sequence: *sequence,
-                session,
-                named,
-                guilds,
-                messages,
-                counts,
-                order,
-                closed: None,
-            }
-        };
+        let got = Got { closed: None, ..self.got().clone() };
         let resume = json!({ "token": token, "session_id": got.session, "seq": got.sequence });
         let answers = got.count("RESUMED") + got.count("op 9");
         let process = Self::connect(address, got).await;
@@ -252,7 +239,10 @@ impl Got {
                     self.note("repeated role");
                 }
             }
-            ("MESSAGE_CREATE", _) => self.messages.push(text(&data["id"])),
+            ("MESSAGE_CREATE", _) => {
+                self.messages.push(text(&data["id"]));
+                self.arrivals.push(Instant::now());
+            }
             _ => {}
         }
     }
