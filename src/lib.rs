@@ -42,6 +42,7 @@ pub mod codec;
 pub mod config;
 pub mod model;
 pub mod telemetry;
+mod vital;
 
 // Core: pure values and functions.
 #[doc(hidden)]

@@ -163,6 +163,13 @@ impl Metrics {
         Ok(metrics)
     }
 
+    /// Metrics that take in nothing, so that a test changes nothing for the whole process.
+    #[cfg(test)]
+    pub(crate) fn unconnected() -> Self {
+        let handle = PrometheusBuilder::new().build_recorder().handle();
+        Self { handle, process: metrics_process::Collector::default() }
+    }
+
     /// All metrics, as `/metrics` shows them.
     #[must_use]
     pub fn render(&self) -> String {

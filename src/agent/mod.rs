@@ -79,6 +79,7 @@ use crate::model::{BootEpoch, Epoch, NodeId, SessionNumber, ShardId, ShardTotal,
 use crate::raft::RaftHandle;
 use crate::state::{Shard, ShardReport, State};
 use crate::transport::Transport;
+use crate::vital::vital;
 
 use copies::Copies;
 use decide::{CurrentShards, ShardAction, decide};
@@ -238,7 +239,8 @@ impl Agent {
         early_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut begun = self.options.lease.begun();
         let kept = CancellationToken::new();
-        let lease_renewer = tokio::spawn(self.lease_renewer().run(kept.clone()));
+        let lease_renewer =
+            tokio::spawn(vital("the renewal of the lease", self.lease_renewer().run(kept.clone())));
         loop {
             // 1. Start and stop shards, so that the node runs what it owns.
             let state = Arc::clone(&states.borrow_and_update());

@@ -31,6 +31,7 @@ use crate::gateway::{
 use crate::lease::Fence;
 use crate::model::{Epoch, Session, ShardId, ShardStatus};
 use crate::state::ClusterConfig;
+use crate::vital::vital;
 
 /// How long handlers may run after a stop. Together with closing the connection and the last commit, this stays within
 /// the 10 s that an orderly exit may take.
@@ -95,14 +96,14 @@ pub(super) async fn run(
     let (shown, down) = (fence.clone(), fence);
     let connection = Stop::guarded(move || shown.is_down());
     let (shard, stopped) = (start.shared.shard, connection.clone());
-    let gateway = tokio::spawn(async move {
+    let gateway = tokio::spawn(vital("a shard's connection", async move {
         let exit = supervisor.run(stopped).await;
         if let Exit::Halted(code) = exit {
             // This fails if the agent is gone. Then the node is stopping, and no shard identifies.
             let _ = fatal.send((shard, code)).await;
         }
         exit
-    });
+    }));
     // 2. Deliver events until the stop, or until the node loses the right to run shards.
     let (log, shared) = (Arc::clone(&start.log), Arc::clone(&start.shared));
     let delivering = Deliverer::new(start).run(feed, stop, HANDLER_GRACE);

@@ -53,7 +53,7 @@ pub struct StatusView {
     /// The nodes of the cluster.
     #[serde(default)]
     pub nodes: Vec<NodeRow>,
-    /// Why the store no longer accepts writes.
+    /// Why the node no longer accepts writes: its store, Raft or one of its tasks has ended.
     pub store_failure: Option<String>,
     /// How long the current write to the disk has taken, in milliseconds.
     #[serde(default)]
@@ -410,14 +410,14 @@ pub struct HealthBody {
     pub draining: bool,
     /// Why shards may not identify.
     pub halted: Option<HaltView>,
-    /// What hangs, if the disk or the node hangs.
+    /// What is wrong, if the disk or the node hangs, or if a part of the node has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall: Option<String>,
 }
 
 impl From<StatusView> for HealthBody {
     fn from(view: StatusView) -> Self {
-        let stall = view.stall(STALL_MAX);
+        let stall = view.store_failure.clone().or_else(|| view.stall(STALL_MAX));
         let StatusView { health, node, draining, halted, .. } = view;
         Self { health, node, draining, halted, stall }
     }

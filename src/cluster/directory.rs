@@ -23,6 +23,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::vital::vital;
 use crate::{
     model::{ClusterId, NodeId},
     store::Promise,
@@ -111,7 +112,7 @@ impl Directory {
         shared.transport.register(Protocol::Join, answer(serve));
         let keeping = shared.clone();
         let task = tokio::spawn(async move {
-            stop.run_until_cancelled(keeping.keep()).await;
+            stop.run_until_cancelled(vital("the search for peers", keeping.keep())).await;
         });
         (Self { shared }, task)
     }

@@ -31,6 +31,7 @@ use crate::jobs::Jobs;
 use crate::listener::{ConnectionPlaces, accept_each, switch_to_websocket};
 use crate::model::Token;
 use crate::state::State;
+use crate::vital::vital;
 
 /// The maximum number of consumers. Further ones are refused, and should try again.
 const CONSUMERS_MAX: usize = 256;
@@ -100,7 +101,7 @@ impl ConsumerServer {
         tasks.spawn(async move {
             let serve = |stream, _| serve(stream, Arc::clone(&serving));
             let listening = accept_each(listener, places, connections, serve);
-            stopped.run_until_cancelled(listening).await;
+            stopped.run_until_cancelled(vital("the WebSocket API's port", listening)).await;
         });
         Self { shared, stop, tasks }
     }

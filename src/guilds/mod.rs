@@ -92,6 +92,7 @@ pub use reader::GuildReader;
 pub use table::changes_guilds;
 
 use crate::model::{Sequence, SessionId, ShardId};
+use crate::vital::vital_thread;
 use queue::WorkQueue;
 use writer::{CopyWriter, FreeBytes};
 
@@ -172,11 +173,12 @@ impl WriterHandle {
     fn new(folder: PathBuf, free_bytes: FreeBytes) -> io::Result<Self> {
         let queue = Arc::new(WorkQueue::default());
         let work = Arc::clone(&queue);
-        let thread = thread::Builder::new().name("guilds".to_owned()).spawn(move || {
+        let write = vital_thread("the thread that writes guilds", move || {
             // Closes the queue even after a panic, so that nothing waits for this thread.
             let _closing = Closing(&work);
             CopyWriter::new(folder, free_bytes).run(&work);
-        })?;
+        });
+        let thread = thread::Builder::new().name("guilds".to_owned()).spawn(write)?;
         Ok(Self { queue, thread: Some(thread) })
     }
 }

@@ -103,8 +103,8 @@ async fn bound_time(request: Request, next: Next) -> Response {
     }
 }
 
-/// Returns 503 only if the disk or the node hangs. An orchestrator then restarts the process, which may help in this
-/// case. A process that waits for its disk looks alive in every other way.
+/// Returns 503 only if the disk or the node hangs, or if a part of the node has ended. An orchestrator then restarts the
+/// process, which may help in these cases. A process that waits for its disk looks alive in every other way.
 async fn health(State(shared): State<Shared>) -> Response {
     let body = HealthBody::from(shared.source.view());
     let hangs = body.stall.is_some();

@@ -25,6 +25,7 @@ use crate::model::{Token, canonical};
 use super::{access::ConnectionKind, audit::ApiCaller, routes, socket::ApiSocket};
 use crate::api::Source;
 use crate::listener::{Busy, ConnectionPlaces};
+use crate::vital::vital;
 
 /// The maximum number of connections on the port, and also on the socket. A new connection then replaces an old one.
 const CONNECTIONS_MAX: usize = 512;
@@ -107,7 +108,7 @@ impl HttpServer {
     fn listen(&self, kind: ConnectionKind, listener: Listener) {
         let routes = self.routes.clone();
         let (stop, tasks) = (self.stop.clone(), self.tasks.clone());
-        self.tasks.spawn(async move {
+        self.tasks.spawn(vital("the HTTP port", async move {
             let evicted = || metrics::counter!("apolo_http_evicted_total").increment(1);
             let places = ConnectionPlaces::new(CONNECTIONS_MAX, evicted);
             loop {
@@ -130,7 +131,7 @@ impl HttpServer {
                     None => return,
                 }
             }
-        });
+        }));
     }
 }
 

@@ -12,6 +12,7 @@ use super::{AssignedJob, IntoJobEnd, JobEnd, JobError, JobRefusal, Jobs, JobsErr
 use crate::kv::Kv;
 use crate::model::{JobId, RunToken, panic_text};
 use crate::state::jobs::{JobRecord, RunEnd};
+use crate::vital::vital;
 
 /// The first pause after a failed attempt. It doubles with each one: 12 attempts take 68 minutes, since Discord can be
 /// away for an hour.
@@ -170,7 +171,7 @@ impl Workers {
         for (queue, worker, run) in &self.0 {
             let server = jobs.serve(queue.clone(), worker.at_once);
             let (jobs, kv, worker, run) = (jobs.clone(), kv.clone(), *worker, Arc::clone(run));
-            runtime.spawn(async move {
+            runtime.spawn(vital("a worker for jobs", async move {
                 let (mut server, mut running) = (server, JoinSet::new());
                 while let Some(assigned) = server.next().await {
                     while running.try_join_next().is_some() {}
@@ -183,7 +184,7 @@ impl Workers {
                     ));
                 }
                 running.detach_all();
-            });
+            }));
         }
     }
 }

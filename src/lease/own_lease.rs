@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use super::{Clock, Moment, Timing};
+use crate::vital::vital_thread;
 
 /// How often the thread checks the lease: the longest time that a socket stays open, unread, after the lease has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
@@ -56,8 +57,8 @@ impl OwnLease {
         let lease = Self::unwatched(clock, timing);
         if matches!(clock, Clock::Boottime) {
             let watched = Arc::downgrade(&lease.0);
-            let spawned =
-                thread::Builder::new().name("fence".into()).spawn(move || watch(&watched));
+            let work = vital_thread("the thread that watches the lease", move || watch(&watched));
+            let spawned = thread::Builder::new().name("fence".into()).spawn(work);
             spawned.expect("a node that can't start a thread can't run");
         }
         lease

@@ -59,6 +59,7 @@ use crate::raft::RaftHandle;
 use crate::relay::{Relay, RelayOptions};
 use crate::state::{Command, State};
 use crate::telemetry::Metrics;
+use crate::vital::vital;
 
 /// How often collected metric samples are summarised.
 const METRICS_FOLD_EVERY: Duration = Duration::from_secs(5);
@@ -144,9 +145,15 @@ impl Parts {
             endpoints: self.endpoints,
             agent: self.threads.spawn(agent.run(stop.agent.clone())),
             control,
-            discord: tokio::spawn(discord.watch(raft, stop.rest.clone())),
+            discord: tokio::spawn(vital(
+                "the task that asks Discord",
+                discord.watch(raft, stop.rest.clone()),
+            )),
             upkeep,
-            permits: self.threads.spawn(permits.run(stop.rest.clone())),
+            permits: self.threads.spawn(vital(
+                "the task that gets identify permits",
+                permits.run(stop.rest.clone()),
+            )),
             token,
             draining,
             admin: handles.admin,
@@ -239,6 +246,7 @@ impl Parts {
                 raft: member.raft.clone(),
                 ticks: member.ticks.clone(),
                 space: member.space.clone(),
+                vital: member.vital,
             },
             clocks: self.startup_status.clocks(),
             draining: CancellationToken::new(),
@@ -262,9 +270,11 @@ impl Parts {
         let telling =
             story::tell(raft.clone(), self.startup_status.told(), self.config.profile, stop());
         let over = target::watch(raft, member.me, self.config.shards_per_pod, stop());
-        let keeping = AbortOnDropHandle::new(self.threads.spawn(keeping));
+        let keeping = AbortOnDropHandle::new(
+            self.threads.spawn(vital("the task that commits keys and jobs", keeping)),
+        );
         let upkeep = upkeep(self.metrics.clone(), self.config.data_dir.clone(), stop());
-        tokio::spawn(join4(upkeep, over, keeping, telling).map(drop))
+        tokio::spawn(vital("the background task", join4(upkeep, over, keeping, telling).map(drop)))
     }
 
     /// Shows the node over HTTP and to the other nodes.
@@ -329,7 +339,7 @@ impl Parts {
             backlog_size: usize::try_from(self.config.backlog_size).unwrap_or(usize::MAX),
             stop: stop.clone(),
         });
-        tokio::spawn(relay.clone().run());
+        tokio::spawn(vital("the relay", relay.clone().run()));
         Some(relay)
     }
 

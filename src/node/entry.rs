@@ -36,6 +36,7 @@ use crate::transport::{
     CertificateIdentity, Credentials, LocalHello, StoredCertificate, Transport, TransportOptions,
     TransportStartError,
 };
+use crate::vital::{VitalTasks, vital};
 
 /// How long to wait until the UDP port is free. This process may have used it a moment ago.
 const PORT_WITHIN: Duration = Duration::from_secs(3);
@@ -55,6 +56,7 @@ pub(super) struct NodeEntry {
     pub(super) core: watch::Sender<Option<NodeCore>>,
     /// Collects the times that other nodes tell.
     pub(super) clocks: NodeClocks,
+    pub(super) vital: VitalTasks,
     pub(super) stop: CancellationToken,
 }
 
@@ -284,20 +286,40 @@ impl NodeEntry {
         let stop = CancellationToken::new();
         let (mut tasks, named) = self.keep_finding(&raft, &transport, promise.as_ref(), met, &stop);
         let ticks = Ticks::new();
-        tasks.push(tokio::spawn(ticks.clone().watch(raft.clone(), stop.clone())));
+        tasks.push(tokio::spawn(vital(
+            "the check of Raft's loop",
+            ticks.clone().watch(raft.clone(), stop.clone()),
+        )));
         let (seen, space) = watch::channel(None);
         let data_dir = self.config.data_dir.clone();
-        tasks.push(tokio::spawn(space::watch(data_dir.clone(), seen, stop.clone())));
-        let core = NodeCore { raft: raft.clone(), ticks: ticks.clone(), space: space.clone() };
+        tasks.push(tokio::spawn(vital(
+            "the check of the disk's space",
+            space::watch(data_dir.clone(), seen, stop.clone()),
+        )));
+        let core = NodeCore {
+            raft: raft.clone(),
+            ticks: ticks.clone(),
+            space: space.clone(),
+            vital: self.vital,
+        };
         self.core.send_replace(Some(core));
         let clocks = self.clocks.clone();
-        tasks.push(tokio::spawn(clocks.watch(raft.states(), transport.clone(), stop.clone())));
-        tasks.push(tokio::spawn(watch_lease(lease.clone(), raft.clone(), stop.clone())));
-        tasks.push(tokio::spawn(proof.look_after(
-            Arc::clone(&credentials),
-            transport.clone(),
-            data_dir.clone(),
-            stop.clone(),
+        tasks.push(tokio::spawn(vital(
+            "the comparison of clocks",
+            clocks.watch(raft.states(), transport.clone(), stop.clone()),
+        )));
+        tasks.push(tokio::spawn(vital(
+            "the task that observes the lease",
+            watch_lease(lease.clone(), raft.clone(), stop.clone()),
+        )));
+        tasks.push(tokio::spawn(vital(
+            "the renewal of the certificate",
+            proof.look_after(
+                Arc::clone(&credentials),
+                transport.clone(),
+                data_dir.clone(),
+                stop.clone(),
+            ),
         )));
         // Only Raft may hold the store now. Stopping the member waits until the store is closed.
         let held = store;
@@ -319,6 +341,7 @@ impl NodeEntry {
             stop,
             tasks,
             told,
+            vital: self.vital,
         };
         self.begin(member, founder && empty, promise, named, authority).await
     }
@@ -348,7 +371,10 @@ impl NodeEntry {
         for (node, address) in met {
             transport.peer(node, address);
         }
-        let naming = tokio::spawn(name_members(raft.clone(), members, stop.clone()));
+        let naming = tokio::spawn(vital(
+            "the search for peers",
+            name_members(raft.clone(), members, stop.clone()),
+        ));
         (vec![keeping, naming], named)
     }
 

@@ -132,7 +132,9 @@ pub enum NodeError {
     )]
     Farewell(std::io::Error),
     /// A task of the node ended that should run for ever.
-    #[error("{0} ended unexpectedly; this is a bug in apolo")]
+    #[error(
+        "{0} ended unexpectedly, and the log has the cause; unless the system refused memory or a thread, this is a bug in apolo"
+    )]
     Ended(&'static str),
 }
 

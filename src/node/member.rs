@@ -19,6 +19,7 @@ use crate::raft::{Leadership, RaftHandle, VoterReach};
 use crate::state::{Command, Outcome};
 use crate::store::{self, Promise, WriteError};
 use crate::transport::{Credentials, Transport};
+use crate::vital::VitalTasks;
 
 /// How long Raft's tasks may take to release the store after Raft has stopped.
 const RELEASE_WITHIN: Duration = Duration::from_secs(2);
@@ -47,6 +48,7 @@ pub(super) struct ClusterMember {
     pub(super) store: watch::Receiver<Option<WriteError>>,
     pub(super) stop: CancellationToken,
     pub(super) tasks: Vec<JoinHandle<()>>,
+    pub(super) vital: VitalTasks,
     /// Set when a leader reports that the data directory is an old copy.
     pub(super) told: watch::Receiver<Option<String>>,
 }
@@ -121,6 +123,7 @@ impl ClusterMember {
     pub(super) async fn ended(&self) -> NodeError {
         tokio::select! {
             failure = self.raft.fatal() => NodeError::Failed(failure),
+            task = self.vital.panic() => NodeError::Ended(task),
             () = self.raft.is_removed() => NodeError::Removed,
             reason = self.old_copy() => NodeError::OldCopy(reason),
         }

@@ -51,6 +51,8 @@ mod startup_status;
 mod stop;
 mod story;
 mod target;
+#[cfg(test)]
+mod tests;
 mod threads;
 mod ticks;
 mod tokens;
@@ -237,9 +239,17 @@ impl Node {
         let stop = CancellationToken::new();
         let _stopped_if_dropped = stop.clone().drop_guard();
         let threads = Threads::start().map_err(NodeError::Threads)?;
-        let told = waiting.clone();
-        let entry =
-            NodeEntry { config: config.clone(), candidates, waiting, opened, core, clocks, stop };
+        let (told, vital) = (waiting.clone(), threads.vital_tasks());
+        let entry = NodeEntry {
+            config: config.clone(),
+            candidates,
+            waiting,
+            opened,
+            core,
+            clocks,
+            vital,
+            stop,
+        };
         let entered = threads.run(Box::pin(async move { entry.enter().await }));
         let member = match tokio::try_join!(entered, socket) {
             Ok((member, ())) => member,

@@ -3,23 +3,26 @@
 
 use tokio::sync::watch;
 
-use super::{rows::millis, ticks::Ticks};
+use super::{NodeError, rows::millis, ticks::Ticks};
 use crate::api::StatusView;
 use crate::model::{DiskSpace, NodeId};
 use crate::raft::{Leadership, RaftHandle};
+use crate::vital::VitalTasks;
 
 #[derive(Clone, Debug)]
 pub(super) struct NodeCore {
     pub(super) raft: RaftHandle,
     pub(super) ticks: Ticks,
     pub(super) space: watch::Receiver<Option<DiskSpace>>,
+    pub(super) vital: VitalTasks,
 }
 
 impl NodeCore {
     /// The state of the disk and of the node's loops. The rest of the view is empty.
     pub(super) fn pulse(&self) -> StatusView {
+        let ended = || self.vital.panicked().map(|task| NodeError::Ended(task).to_string());
         StatusView {
-            store_failure: self.raft.failure().map(|failure| failure.to_string()),
+            store_failure: self.raft.failure().map(|failure| failure.to_string()).or_else(ended),
             write_under_way_ms: self.raft.write_under_way().map(millis),
             silent_ms: millis(self.ticks.silent()),
             disk: *self.space.borrow(),

@@ -2,9 +2,11 @@
 
 use std::io;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::vital::VitalTasks;
 
 /// The number of threads. The work is short but urgent, so a second thread should be free while the first encrypts.
 const COUNT: usize = 2;
@@ -27,11 +29,20 @@ impl Threads {
         Ok(Self(Some(runtime)))
     }
 
+    /// Begins to watch the vital tasks on these threads and on the caller's runtime.
+    pub(super) fn vital_tasks(&self) -> VitalTasks {
+        VitalTasks::on([self.runtime().handle().id(), Handle::current().id()])
+    }
+
+    fn runtime(&self) -> &Runtime {
+        self.0.as_ref().expect("it is there until it is dropped")
+    }
+
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        self.0.as_ref().expect("it is there until it is dropped").spawn(task)
+        self.runtime().spawn(task)
     }
 
     /// Runs a task on these threads, and aborts it if this future is dropped.

@@ -34,6 +34,7 @@ use super::{
 use crate::gateway::RefusedUrl;
 use crate::listener::{Busy, ConnectionPlaces, accept_each, accept_upgrade, switch_to_websocket};
 use crate::model::{BOT_SHARDS_MAX, Token};
+use crate::vital::vital;
 
 /// The maximum number of connections for HTTP requests. A new connection then replaces the oldest idle one.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -117,7 +118,7 @@ impl Server {
         tasks.spawn(async move {
             let serve = |stream, busy| serve(stream, Arc::clone(&serving), busy);
             let listening = accept_each(listener, places, connections, serve);
-            stopped.run_until_cancelled(listening).await;
+            stopped.run_until_cancelled(vital("the port for bots", listening)).await;
         });
         Ok(Self { shared, stop, tasks })
     }

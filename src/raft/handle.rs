@@ -17,6 +17,7 @@ use crate::{
 };
 
 use super::{
+    durable::Appends,
     error::ProposeError,
     leader_clock::LeaderClock,
     leadership::{Leadership, RaftFailure},
@@ -42,6 +43,7 @@ pub struct RaftHandle {
     pub(super) members: watch::Receiver<ClusterMembers>,
     pub(super) failure: watch::Receiver<Option<RaftFailure>>,
     pub(super) pulse: Pulse,
+    pub(super) appends: Appends,
     /// Nodes that a recovery has removed, including those of a recovery that is in the log but not applied yet.
     pub(super) forgotten: Arc<BTreeSet<NodeId>>,
 }

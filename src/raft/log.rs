@@ -25,6 +25,7 @@ use crate::{
 
 use super::{
     codec::{decode_entry, decode_vote, encode_entry, encode_vote},
+    durable::Appends,
     start::OnVote,
     types::{Entry, LogId, Types, Vote, log_id, position},
 };
@@ -38,6 +39,7 @@ pub(super) struct RaftLog {
     tail: Arc<Mutex<Tail>>,
     /// The bytes that were appended since this was last set to 0.
     appended: watch::Sender<u64>,
+    pub(super) appends: Appends,
 }
 
 impl Debug for RaftLog {
@@ -122,7 +124,8 @@ impl RaftLog {
             vote: recovered.vote.as_ref().map(decode_vote).transpose()?,
         };
         let appended = watch::Sender::new(behind);
-        Ok(Self { node, on_vote, store, tail: Arc::new(Mutex::new(tail)), appended })
+        let tail = Arc::new(Mutex::new(tail));
+        Ok(Self { node, on_vote, store, tail, appended, appends: Appends::default() })
     }
 
     /// A view of the log in memory that does not keep the store open.
@@ -247,9 +250,16 @@ impl RaftLogStorage<Types> for RaftLog {
         let counted = records.iter().map(|record| record.bytes.len().max(ENTRY_BYTES) as u64);
         let bytes: u64 = counted.sum();
         self.appended.send_modify(|appended| *appended += bytes);
+        let appends = self.appends.clone();
+        appends.note_submitted();
         self.store.submit(
             StoreWrite::Append(records),
-            Box::new(|result| flushed.io_completed(result.map_err(io::Error::from))),
+            Box::new(move |result| {
+                if result.is_ok() {
+                    appends.note_durable();
+                }
+                flushed.io_completed(result.map_err(io::Error::from));
+            }),
         );
         Ok(())
     }

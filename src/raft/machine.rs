@@ -12,6 +12,7 @@ use openraft::{
 };
 use tokio::{sync::watch, task::spawn_blocking};
 
+use crate::vital::vital;
 use crate::{
     model::LogIndex,
     state::{Outcome, State, decode_state, take_state, write_state},
@@ -22,6 +23,9 @@ use super::{
     codec::{decode_meta, encode_snapshot},
     types::{Entry, LogId, Membership, Snapshot, SnapshotMeta, Types},
 };
+
+/// The name of the tasks in which openraft calls this file. It would not notice their end.
+const NAME: &str = "Raft's state machine";
 
 /// Applies committed entries in order, and publishes the resulting states.
 #[derive(Debug)]
@@ -110,17 +114,21 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut outcomes, mut is_cluster) = (Vec::new(), false);
-        while let Some((entry, responder)) = entries.try_next().await? {
-            is_cluster |= !matches!(&entry.payload, EntryPayload::Normal(it) if it.0.is_bot_data());
-            let outcome = self.apply_entry(entry);
-            outcomes.extend(responder.map(|responder| (responder, outcome)));
-        }
-        self.publish(is_cluster);
-        for (responder, outcome) in outcomes {
-            responder.send(outcome);
-        }
-        Ok(())
+        vital(NAME, async {
+            let (mut outcomes, mut is_cluster) = (Vec::new(), false);
+            while let Some((entry, responder)) = entries.try_next().await? {
+                is_cluster |=
+                    !matches!(&entry.payload, EntryPayload::Normal(it) if it.0.is_bot_data());
+                let outcome = self.apply_entry(entry);
+                outcomes.extend(responder.map(|responder| (responder, outcome)));
+            }
+            self.publish(is_cluster);
+            for (responder, outcome) in outcomes {
+                responder.send(outcome);
+            }
+            Ok(())
+        })
+        .await
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotMaker {
@@ -239,7 +247,7 @@ impl SnapshotStore {
         + 'static,
     ) -> Result<Snapshot, io::Error> {
         let snapshots = self.clone();
-        let stored = spawn_blocking(move || {
+        let store = move || {
             let _alone = snapshots.writing.lock().unwrap_or_else(PoisonError::into_inner);
             let overtaken =
                 snapshots.last().as_ref().is_some_and(|last| last.last_log_id >= meta.last_log_id);
@@ -248,8 +256,8 @@ impl SnapshotStore {
                 *snapshots.last() = Some(meta.clone());
             }
             Ok(Snapshot { meta, snapshot: SnapshotState::Stored(snapshots.clone()) })
-        });
-        stored.await.map_err(io::Error::other)?
+        };
+        blocking(store).await?
     }
 
     fn get(&self) -> Option<Snapshot> {
@@ -259,14 +267,18 @@ impl SnapshotStore {
 
     async fn read(&self) -> Result<(SnapshotMeta, Vec<u8>), io::Error> {
         let snapshots = self.clone();
-        let read = spawn_blocking(move || snapshots.store.load_snapshot());
-        let Some(stored) = read.await.map_err(io::Error::other)?? else {
+        let Some(stored) = blocking(move || snapshots.store.load_snapshot()).await?? else {
             // openraft then makes a new snapshot.
             *self.last() = None;
             return Err(io::Error::other("the snapshot does not read"));
         };
         Ok((decode_meta(&stored)?, stored.state))
     }
+}
+
+/// Does blocking work on another thread.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    vital(NAME, async { spawn_blocking(work).await }).await.map_err(io::Error::other)
 }
 
 fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {

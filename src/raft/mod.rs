@@ -20,6 +20,7 @@
 
 mod codec;
 mod config;
+mod durable;
 mod error;
 mod forwarding;
 mod handle;

@@ -33,6 +33,7 @@ use crate::model::{NodeId, Profile};
 use crate::state::State;
 use crate::store::{Backend, Recovered};
 use crate::transport::Transport;
+use crate::vital::vital;
 
 /// How much is appended before a new snapshot is made, at least. The unit is that of [`RaftLog::appended`]. Each
 /// snapshot writes out the whole state, and a restart has to apply everything after the last one: usually up to 16,384
@@ -89,7 +90,7 @@ impl RaftHandle {
         let forgotten = Arc::new(forgotten(&recovered).map_err(io::Error::from)?);
         let log = RaftLog::new(store.clone(), recovered, node, on_vote).map_err(io::Error::from)?;
         let (appended, reading, kept) = (log.appended(), log.reading(), log.reading());
-        let (states, cluster) = (machine.states(), machine.cluster());
+        let (states, cluster, appends) = (machine.states(), machine.cluster(), log.appends.clone());
         // 2. Start openraft, and let the transport report this node's log position.
         let config = config(profile).map_err(|error| RaftStartError::Raft(error.to_string()))?;
         let network = PeerNetwork::new(transport.clone());
@@ -115,18 +116,20 @@ impl RaftHandle {
             members: members.subscribe(),
             failure: failure.subscribe(),
             pulse: store.pulse(),
+            appends,
             forgotten,
             raft,
         };
         // 3. Start the background tasks.
         let (raft, states) = (handle.raft.clone(), handle.states.clone());
-        tokio::spawn(bound_log(raft.clone(), appended, states, handle.failure.clone()));
-        tokio::spawn(bound_purged(raft, kept));
+        let snapshots = bound_log(raft.clone(), appended, states, handle.failure.clone());
+        tokio::spawn(vital("the task that triggers snapshots", snapshots));
+        tokio::spawn(vital("the task that purges the log", bound_purged(raft, kept)));
         // This task ends with Raft's core, because it watches the core's metrics.
         let metrics = handle.raft.metrics();
         tokio::spawn(observe(metrics, store.failure(), leadership, members, failure));
         if transport.is_some() {
-            tokio::spawn(ask_on(handle.clone()));
+            tokio::spawn(vital("the check of this node's membership", ask_on(handle.clone())));
         }
         // 4. Serve the peers, and take part in elections.
         let silent_for = if has_voted { profile.election() } else { Duration::ZERO };
@@ -180,7 +183,7 @@ impl RaftHandle {
         let members: BTreeMap<_, _> =
             voters.into_iter().map(|voter| (voter, EmptyNode::default())).collect();
         match self.raft.initialize(members).await {
-            Ok(()) => Ok(()),
+            Ok(()) => self.until_durable().await.map_err(|it| FormError::Stopped(it.to_string())),
             Err(RaftError::APIError(
                 InitializeError::NotAllowed(_) | InitializeError::NotInMembers(_),
             )) => Err(FormError::AlreadyFormed),

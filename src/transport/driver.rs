@@ -22,6 +22,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::Handle;
 
 use super::udp::PacketSocket;
+use crate::vital::vital;
 
 thread_local! {
     /// The drivers that this thread has woken within [`sending_here`]. `None` outside of it.
@@ -53,11 +54,14 @@ impl Runtime for DriverRuntime {
         let shared =
             Arc::new(DriverWaker { driver: Arc::downgrade(&driver), task: AtomicWaker::new() });
         let waker = Waker::from(Arc::clone(&shared));
-        self.0.spawn(poll_fn(move |context| {
-            shared.task.register(context.waker());
-            // A driver that has panicked is not polled again.
-            driver.lock().map_or(Poll::Ready(()), |mut driver| poll(&mut driver, &waker))
-        }));
+        self.0.spawn(vital(
+            "QUIC's driver",
+            poll_fn(move |context| {
+                shared.task.register(context.waker());
+                // A driver that has panicked is not polled again.
+                driver.lock().map_or(Poll::Ready(()), |mut driver| poll(&mut driver, &waker))
+            }),
+        ));
     }
 
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {

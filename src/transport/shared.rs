@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::model::{BootEpoch, NodeId, Profile, UnixMillis};
+use crate::vital::vital;
 
 use super::{
     CertificateIdentity, Clocks, CloseCode, ConnectionEnded, Credentials, Timings,
@@ -102,7 +103,7 @@ impl Shared {
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
-            stop.run_until_cancelled(task).await;
+            stop.run_until_cancelled(vital("the connection to a peer", task)).await;
         });
     }
 }

@@ -11,6 +11,7 @@ use std::{
 const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("codec", &[]),
+    ("vital", &[]),
     // For the names of a node's files in its data directory.
     ("config", &["model", "store"]),
     ("telemetry", &["model", "config"]),
@@ -18,10 +19,10 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("placement", &["model", "state"]),
     ("backup", &["model", "state"]),
     ("store", &["model", "codec"]),
-    ("transport", &["model"]),
-    ("cluster", &["model", "codec", "store", "transport"]),
-    ("lease", &["model", "codec", "state"]),
-    ("raft", &["model", "codec", "state", "store", "transport"]),
+    ("transport", &["model", "vital"]),
+    ("cluster", &["model", "vital", "codec", "store", "transport"]),
+    ("lease", &["model", "vital", "codec", "state"]),
+    ("raft", &["model", "vital", "codec", "state", "store", "transport"]),
     ("invite", &["model", "codec", "state", "raft", "transport", "cluster"]),
     ("ipc", &["model", "codec", "state", "transport"]),
     ("kubernetes", &[]),
@@ -29,9 +30,9 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("kv", &["model", "state", "raft", "lease", "batcher"]),
     ("gateway", &["model"]),
     ("identify", &["model", "codec", "state", "raft", "gateway", "transport"]),
-    ("guilds", &["model"]),
+    ("guilds", &["model", "vital"]),
     ("simulator", &["model"]),
-    ("jobs", &["model", "state", "raft", "lease", "batcher", "kv"]),
+    ("jobs", &["model", "vital", "state", "raft", "lease", "batcher", "kv"]),
     ("bot", &["model", "state", "gateway", "guilds", "ipc", "kv", "jobs", "lease"]),
     ("backlog", &["model", "state", "gateway", "guilds", "bot"]),
     (
@@ -42,6 +43,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         "agent",
         &[
             "model",
+            "vital",
             "codec",
             "state",
             "placement",
@@ -60,13 +62,13 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("timeline", &["model", "state"]),
     ("api", &["model", "state", "timeline"]),
     ("listener", &[]),
-    ("http", &["model", "state", "timeline", "api", "listener"]),
+    ("http", &["model", "vital", "state", "timeline", "api", "listener"]),
     ("groups", &["model", "gateway", "guilds", "lease", "bot", "api"]),
     (
         "consumer",
         &[
-            "model", "state", "gateway", "guilds", "lease", "ipc", "jobs", "bot", "agent", "api",
-            "listener", "groups",
+            "model", "vital", "state", "gateway", "guilds", "lease", "ipc", "jobs", "bot", "agent",
+            "api", "listener", "groups",
         ],
     ),
     (
@@ -88,14 +90,15 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         "proxy",
         // For the names of intents in messages to the operator.
         &[
-            "model", "config", "state", "gateway", "guilds", "bot", "agent", "listener", "groups",
-            "lease", "backlog", "relay",
+            "model", "vital", "config", "state", "gateway", "guilds", "bot", "agent", "listener",
+            "groups", "lease", "backlog", "relay",
         ],
     ),
     (
         "node",
         &[
             "model",
+            "vital",
             "config",
             "telemetry",
             "state",
@@ -238,6 +241,16 @@ fn config_alone_reads_the_environment() {
         let reads = ["env::var", "env::vars"].iter().any(|call| line.contains(call));
         (reads && !ENVIRONMENT_READERS.contains(&&*source.module))
             .then(|| "only `config` reads the environment".to_owned())
+    });
+
+    assert!(complaints.is_empty(), "{complaints}");
+}
+
+#[test]
+fn only_one_file_has_unsafe_code() {
+    let complaints = each_line(|source, line| {
+        (line.contains("unsafe_code") && !source.path.ends_with("store/real_sync.rs"))
+            .then(|| "only `store/real_sync.rs` may have unsafe code".to_owned())
     });
 
     assert!(complaints.is_empty(), "{complaints}");

@@ -40,6 +40,7 @@ use crate::guilds::{GuildReader, Guilds};
 use crate::model::{NodeId, SessionId, ShardId};
 use crate::state::{Drain, NodePresence, State};
 use crate::transport::Transport;
+use crate::vital::vital;
 
 use choose::standby;
 use fetch::CopyFetcher;
@@ -125,7 +126,9 @@ impl Copies {
         let (guilds, transport) = (self.guilds.clone(), self.transport.clone());
         let (complete, is_complete) = watch::channel(0);
         let copy_sender = CopySender { guilds, transport, to, wanted: shards, unserved, complete };
-        let sending = AbortOnDropHandle::new(self.bots.spawn(copy_sender.run()));
+        let sending = AbortOnDropHandle::new(
+            self.bots.spawn(vital("the task that sends copies of guilds", copy_sender.run())),
+        );
         Standby { wanted, unserved_until, complete: is_complete, _sending: sending }
     }
 

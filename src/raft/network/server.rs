@@ -16,7 +16,7 @@ use super::super::{
     handle::RaftHandle,
     leadership::Leadership,
     machine::{Machine, SnapshotState},
-    types::{Proposal, Snapshot, Types},
+    types::{Proposal, Types},
 };
 use super::wire::{self, Forwarded, RaftReply, RaftRequest, SnapshotHead};
 
@@ -188,9 +188,8 @@ impl RaftServer {
             return Err(StreamRefused::Failed);
         };
         // 4. Let openraft install it.
-        let snapshot =
-            Snapshot { meta: head.meta, snapshot: SnapshotState::Received(bytes, state.into()) };
-        let installed = self.raft.install_full_snapshot(head.vote, snapshot).await;
+        let snapshot = SnapshotState::Received(bytes, state.into());
+        let installed = self.handle.install_snapshot(head.vote, head.meta, snapshot).await;
         installed.map(|reply| wire::encode(&reply)).map_err(|error| {
             warn!(%node, %error, "could not install a snapshot");
             StreamRefused::Failed

@@ -1,6 +1,7 @@
 //! Tests of Raft on real files and in memory.
 
 pub(crate) mod cluster;
+mod durable;
 
 use std::{
     io,
