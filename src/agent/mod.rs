@@ -185,6 +185,7 @@ pub struct Agent {
     copies: Option<Copies>,
     /// Keep the shards' events for processes on the cluster's gateway.
     backlogs: Option<Backlogs>,
+    start: Option<CancellationToken>,
 }
 
 impl Agent {
@@ -213,6 +214,7 @@ impl Agent {
             silence: Silence::default(),
             token: TokenStanding::default(),
             backlogs: None,
+            start: None,
         }
     }
 
@@ -225,6 +227,11 @@ impl Agent {
     /// Gives each shard a backlog.
     pub(crate) fn with_backlogs(self, backlogs: Option<Backlogs>) -> Self {
         Self { backlogs, ..self }
+    }
+
+    /// Starts no shard until `start` is cancelled.
+    pub(crate) fn after(self, start: Option<CancellationToken>) -> Self {
+        Self { start, ..self }
     }
 
     /// Runs until `stop`. Then it lets handlers finish, commits their progress, and closes every connection in a way
@@ -304,7 +311,8 @@ impl Agent {
             running: self.running.iter().map(|(shard, held)| (*shard, held.epoch)).collect(),
             releasing: self.final_reports.epochs(),
             resting: self.resting.clone(),
-            may_run: self.options.lease.holds(),
+            may_run: self.options.lease.holds()
+                && self.start.as_ref().is_none_or(CancellationToken::is_cancelled),
         };
         for action in decide(state, self.options.me, &doing) {
             match action {

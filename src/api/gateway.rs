@@ -13,6 +13,9 @@ const BEHIND_FROM: Duration = Duration::from_secs(60);
 pub struct GatewayView {
     /// The URL that bots use at this node instead of Discord's API. `None` if the node has not opened the port.
     pub url: Option<String>,
+    /// When and why this node has refused a bot, if it has in the last ten minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
     /// The number of bot shards. `None` unless the bot uses the gateway.
     pub total: Option<u32>,
     /// How many of them have a connected process.

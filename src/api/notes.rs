@@ -80,7 +80,10 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
             gateway.backlog.dropped
         )
     });
-    [unconnected, bypassed, behind, dropped].into_iter().flatten().collect()
+    // Once the bot is complete, an earlier refusal is of no more interest.
+    let is_lacking = gateway.total.is_none() || gateway.unconnected() > 0;
+    let refusal = gateway.refusal.clone().filter(|_| is_lacking);
+    [refusal, unconnected, bypassed, behind, dropped].into_iter().flatten().collect()
 }
 
 /// Some members prevent the cluster from writing the newest data format.

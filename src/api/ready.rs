@@ -190,10 +190,16 @@ fn consumers(consumers: &ConsumersView, view: &StatusView) -> ReadinessCondition
             );
         }
         let url = gateway.and_then(|it| it.url.as_ref()).filter(|_| names.contains(&BOT_GROUP));
-        let first =
-            url.map(|url| format!("no bot is connected to {url}, and ")).unwrap_or_default();
+        if let Some(url) = url {
+            return format!(
+                "no bot is connected to {url}{since}, so events wait ({waiting} here): start yours with `apolo exec -- \
+                 node bot.js`, or set that URL in its library; consumers of group {} connect to {}",
+                names.join(", "),
+                consumers.url,
+            );
+        }
         format!(
-            "{first}no consumer of group {} is connected to {}{since}, so events wait ({waiting} here): start one, or \
+            "no consumer of group {} is connected to {}{since}, so events wait ({waiting} here): start one, or \
              set --wait-for none to let events pass",
             names.join(", "),
             consumers.url,

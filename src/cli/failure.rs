@@ -46,6 +46,16 @@ impl CommandFailure {
         Self::new(USAGE, &message.into())
     }
 
+    /// Another program has failed with this exit status, and has said why.
+    pub(super) const fn silent(status: u8) -> Self {
+        Self { status, reports: Vec::new(), again: Again::Same }
+    }
+
+    pub(super) const fn with_status(mut self, status: u8) -> Self {
+        self.status = status;
+        self
+    }
+
     /// Escapes the message, because it can contain text from other sources, such as keys, paths or a node's answer.
     fn new(status: u8, message: &str) -> Self {
         let report = MietteDiagnostic::new(escaped(message));

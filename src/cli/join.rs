@@ -63,7 +63,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         );
         warn_in_log(&config, &warning);
     }
-    Box::pin(node(config, new_sessions)).await
+    Box::pin(node(config, new_sessions, Vec::new())).await
 }
 
 /// Checks that the node can authenticate: with a certificate authority, with a certificate that it got earlier, or with

@@ -27,6 +27,7 @@ mod health;
 mod jobs;
 mod join;
 mod kv;
+mod launch;
 mod leave;
 mod man;
 mod output;
@@ -63,10 +64,12 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a single node with all of the bot's shards
+    /// Run a single node with all of the bot's shards, and optionally the bot
     Run(run::Arguments),
     /// Run a node that forms a cluster with others, or joins one
     Join(join::Arguments),
+    /// Run a Node.js or Python bot so that it reaches a node instead of Discord
+    Exec(launch::exec::Arguments),
     /// Try apolo against a simulated Discord, without a token
     Dev(dev::Arguments),
     /// Run only the Discord simulator, for bots in any library
@@ -133,6 +136,7 @@ const WIDTH_MAX: usize = 100;
 const EXAMPLES: &str = "\
 Examples:
   apolo dev                                     try apolo with a simulated Discord
+  apolo run -- node bot.js                      run a node and your bot, unchanged
   apolo run --config /etc/apolo.toml            run a single node; the token is in DISCORD_TOKEN
   apolo join node-1 node-2 node-3 --expect 3    run one of three nodes; the same line on each
   apolo simulate --port 9900                    simulate Discord for any bot
@@ -183,6 +187,7 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
     match command {
         Command::Run(arguments) => wait_for(run::run(arguments)),
         Command::Join(arguments) => wait_for(join::run(arguments)),
+        Command::Exec(arguments) => launch::exec::run(arguments),
         Command::Ca(arguments) => ca::run(&arguments),
         Command::Dev(arguments) => wait_for(dev::run(arguments)),
         Command::Simulate(arguments) => wait_for(simulate::run(arguments)),

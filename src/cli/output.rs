@@ -1,5 +1,6 @@
 //! Prints text, tables and JSON to stdout.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::{
     fmt,
     io::{self, Write},
@@ -167,6 +168,14 @@ pub(super) fn thousands(number: u64) -> String {
         text.push(digit);
     }
     text
+}
+
+/// The address at which this machine's browser and bots can connect.
+pub(super) fn reached(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        return SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()));
+    }
+    address
 }
 
 #[cfg(test)]

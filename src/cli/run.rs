@@ -1,10 +1,14 @@
 //! `apolo run`.
 
-use std::{io, sync::Arc};
+use std::{ffi::OsString, io, path::Path, sync::Arc};
 
 use tokio_util::sync::CancellationToken;
 
-use super::{CommandFailure, configure::configure};
+use super::{
+    CommandFailure,
+    configure::configure,
+    launch::{BotCommand, Supervisor, beside},
+};
 use crate::config::{Config, NodeFlags, Origin};
 use crate::consumer::{Consumers, Group};
 use crate::node::{Node, NodeError, Options, shutdown_requested};
@@ -18,10 +22,14 @@ pub(super) struct Arguments {
     new_sessions: bool,
     #[command(flatten)]
     flags: NodeFlags,
+    /// A Node.js or Python bot to run unchanged beside the node, after --
+    #[arg(value_name = "COMMAND", last = true)]
+    command: Vec<OsString>,
 }
 
 const EXAMPLES: &str = "\
 Examples:
+  apolo run -- node bot.js                        with your bot; the token may be in .env
   DISCORD_TOKEN=… apolo run                       run against Discord, with data in ./apolo-data
   DISCORD_TOKEN_FILE=/run/secrets/token apolo run --data-dir /var/lib/apolo
   apolo run --total-shards 32 --new-sessions      change the number of shards
@@ -34,14 +42,23 @@ Without --new-sessions, a changed number of shards or changed intents are
 refused, and the error says what the change costs.
 
 SIGTERM and SIGINT stop the node within 30 s. The next start resumes every
-session.";
+session. A bot is restarted after a crash, and deployed anew on SIGHUP.";
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    Box::pin(node(configure(arguments.flags)?, arguments.new_sessions)).await
+    let mut config = configure(arguments.flags)?;
+    if !arguments.command.is_empty() {
+        config.adapt_to_bot(Path::new(".env"))?;
+    }
+    Box::pin(node(config, arguments.new_sessions, arguments.command)).await
 }
 
-/// Runs a node that passes its events to consumers, until it is told to stop.
-pub(super) async fn node(config: Config, new_sessions: bool) -> Result<(), CommandFailure> {
+/// Runs a node that passes its events to consumers, until it is told to stop. `bot` is a command to run beside it, or
+/// empty.
+pub(super) async fn node(
+    config: Config,
+    new_sessions: bool,
+    bot: Vec<OsString>,
+) -> Result<(), CommandFailure> {
     config.require_token()?;
     telemetry::start_logs(&config, io::stderr)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;
@@ -61,7 +78,18 @@ pub(super) async fn node(config: Config, new_sessions: bool) -> Result<(), Comma
         () = stop.cancelled() => return Ok(()),
     };
     tracing::info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
-    node.run(stop).await?;
+    let supervisor = (!bot.is_empty()).then(|| {
+        Supervisor::new(BotCommand::local(bot, node.gateway_addr())?).with_deploys(node.states())
+    });
+    let supervisor = match supervisor.transpose() {
+        Ok(supervisor) => supervisor,
+        Err(failure) => {
+            Box::pin(node.shutdown()).await;
+            return Err(failure);
+        }
+    };
+    let running = async { Ok(node.run(stop.clone()).await?) };
+    beside(supervisor, &stop, Box::pin(running)).await?;
     tracing::info!("every session can be resumed");
     Ok(())
 }

@@ -27,6 +27,9 @@ pub const SECRETS: [&str; 3] = [secret::DISCORD_TOKEN, secret::API_TOKEN, secret
 /// The environment variable that names the settings file, like `--config`.
 const FILE_VARIABLE: &str = "APOLO_CONFIG";
 
+/// The environment variable that names the node for `apolo exec`, and for the scripts that it loads into a bot.
+pub(crate) const GATEWAY_URL_VARIABLE: &str = "APOLO_GATEWAY_URL";
+
 /// Reads and checks the whole configuration.
 ///
 /// # Errors
@@ -199,7 +202,7 @@ fn misspelt(environment: &Environment) -> Vec<String> {
         .iter()
         .flat_map(|setting| setting.env.iter().copied())
         .chain(secrets)
-        .chain([FILE_VARIABLE])
+        .chain([FILE_VARIABLE, GATEWAY_URL_VARIABLE])
         .collect();
     environment
         .names()

@@ -28,13 +28,18 @@ mod value;
 pub use error::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Invalid};
 pub use flags::{ClientFlags, Flags, NodeFlags};
 pub use intents::{INTENTS, Intents, NamedIntent};
-pub(crate) use load::host_name;
+pub(crate) use load::{GATEWAY_URL_VARIABLE, host_name};
 pub use load::{Loaded, SECRETS, load};
 pub use presence::{Activity, ActivityKind, OnlineStatus, Presence};
 pub use settings::{SETTINGS, Scope, Setting};
 pub use sources::{Environment, Origin, Sources};
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use url::Url;
 
@@ -115,6 +120,8 @@ pub struct Config {
     pub api_token: Option<Token>,
     /// Address of the node that a command asks, if not the one in the data directory.
     pub endpoint: Option<Url>,
+    /// Whether a new cluster gets the intents of its bot's first IDENTIFY, and an existing one keeps its own.
+    pub(crate) takes_bots_intents: bool,
     /// Where each setting and each secret came from, by its key or variable; without those that are the default.
     pub(crate) origins: BTreeMap<&'static str, Origin>,
 }
@@ -145,6 +152,15 @@ impl Config {
     #[must_use]
     pub fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
+    }
+
+    /// Takes the token from the bot's `.env` file, and the intents from its IDENTIFY, unless they are set.
+    pub(crate) fn adapt_to_bot(&mut self, dot_env: &Path) -> Result<(), ConfigError> {
+        self.takes_bots_intents = self.origin("intents") == Origin::Default;
+        if self.token.is_none() {
+            self.token = secret::in_dot_env(dot_env)?;
+        }
+        Ok(())
     }
 
     /// The bot's token, for commands that need one.
@@ -197,6 +213,7 @@ impl Default for Config {
             log_level: String::new(),
             api_token: None,
             endpoint: None,
+            takes_bots_intents: false,
             origins: BTreeMap::new(),
         };
         for setting in SETTINGS {

@@ -1,6 +1,12 @@
 //! The sources of settings.
 
-use std::{collections::BTreeMap, env, ffi::OsString, fmt, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    env,
+    ffi::{OsStr, OsString},
+    fmt,
+    path::PathBuf,
+};
 
 use crate::model::text::trimmed;
 
@@ -84,6 +90,11 @@ impl Environment {
             }
             None => Ok(None),
         }
+    }
+
+    /// The variable's value as it is. `None` if it is not set or empty.
+    pub(crate) fn raw(&self, name: &str) -> Option<&OsStr> {
+        self.variables.get(name).map(OsString::as_os_str).filter(|value| !value.is_empty())
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {

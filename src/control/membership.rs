@@ -70,13 +70,13 @@ impl MembershipChanges {
             allowed: &self.raft.allowed_formats(),
         };
         let Some(change) = self.autopilot.decide(self.lease.clock().now(), &sight) else { return };
+        log_change(&change, state);
         let (raft, proposer) = (self.raft.clone(), proposer.clone());
         if matches!(&change, MembershipChange::Voters(voters) if voters.len() > 1) {
             // A sole voter may run shards without a time limit. The limit must apply before there is a second voter.
             self.lease.lead_no_longer_alone();
         }
         self.changing = Some(tokio::spawn(async move {
-            info!(?change, "changing the cluster's members");
             let changed = match &change {
                 MembershipChange::Voters(voters) => {
                     raft.set_voters(&members, voters.clone(), true).await
@@ -101,5 +101,19 @@ impl MembershipChanges {
                 (Err(error), _) => warn!(%error, "the cluster's members were not changed"),
             }
         }));
+    }
+}
+
+fn log_change(change: &MembershipChange, state: &State) {
+    let name = |id: &_| state.nodes().get(id).map_or_else(|| format!("{id}"), |it| it.name.clone());
+    match change {
+        MembershipChange::Voters(voters) => {
+            let voters = voters.iter().map(name).collect::<Vec<_>>().join(", ");
+            info!(voters, "changing the cluster's voters");
+        }
+        MembershipChange::Forget(node) => {
+            info!(node = %name(node), "removing a node that will not return");
+        }
+        MembershipChange::Format(format) => info!(%format, "raising the cluster's data format"),
     }
 }

@@ -18,6 +18,7 @@ use super::{
     identify_gate::{IdentifyGate, PermitWait},
     link::{GatewayLink, SocketRead},
     options::Timers,
+    port::meaning,
     port::{ConnectionPhase, Permit, PermitError, Permits},
     reconnect::{Cause, ConnectionAttempt},
     stop::Stop,
@@ -430,7 +431,7 @@ pub(super) fn ended(cause: Cause, reason: impl Into<String>) -> PayloadOutcome {
 fn closed_reason(code: Option<u16>) -> String {
     match code {
         Some(1006) => "the connection broke, or no heartbeat was acknowledged".to_owned(),
-        Some(code) => format!("closed with {code}"),
+        Some(code) => format!("closed with {code}{}", meaning(code)),
         None => "closed without a code".to_owned(),
     }
 }

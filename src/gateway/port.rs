@@ -94,8 +94,30 @@ impl fmt::Display for LostReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InvalidSession => f.write_str("op 9: the session is no longer valid"),
-            Self::Closed(code) => write!(f, "close code {code}"),
+            Self::Closed(code) => write!(f, "close code {code}{}", meaning(*code)),
         }
+    }
+}
+
+/// The meaning of a close code, to be put behind it (Gateway docs, "Gateway Close Event Codes").
+pub(super) const fn meaning(code: u16) -> &'static str {
+    match code {
+        1001 => " (the server is going away)",
+        4000 => " (unknown error)",
+        4001 => " (unknown opcode)",
+        4002 => " (invalid payload)",
+        4003 => " (not authenticated)",
+        4004 => " (wrong token)",
+        4005 => " (already authenticated)",
+        4007 => " (invalid sequence)",
+        4008 => " (too many commands)",
+        4009 => " (the session timed out)",
+        4010 => " (invalid shard)",
+        4011 => " (more shards are required)",
+        4012 => " (invalid API version)",
+        4013 => " (invalid intents)",
+        4014 => " (intents are not allowed)",
+        _ => "",
     }
 }
 

@@ -2,7 +2,12 @@
 
 use std::fmt;
 
+use subtle::ConstantTimeEq as _;
+
 use super::text::trimmed;
+
+/// The end of a simulated bot's token. Discord accepts no such token, so a node with it has nothing to protect.
+const SIMULATED: &str = ".apolo.simulated";
 
 /// A Discord bot token without the `Bot ` prefix.
 ///
@@ -28,6 +33,16 @@ impl Token {
         };
         let printable = text.bytes().all(|byte| byte.is_ascii_graphic());
         (!text.is_empty() && printable).then(|| Self(text.into()))
+    }
+
+    /// The token of a simulated bot, in Discord's form. `id` is the bot's id in Base64.
+    pub(crate) fn simulated(id: &str) -> Self {
+        Self(format!("{id}{SIMULATED}").into())
+    }
+
+    /// Whether a node with this token admits a bot that shows the token `shown`. A simulated one admits all.
+    pub(crate) fn admits(&self, shown: &str) -> bool {
+        self.0.ends_with(SIMULATED) || shown.as_bytes().ct_eq(self.0.as_bytes()).into()
     }
 
     /// The token's text. Use it only for the `Authorization` header and the IDENTIFY payload.

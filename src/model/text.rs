@@ -135,7 +135,7 @@ pub(crate) fn secret<'a>(text: &'a str, names: &[&str]) -> Result<&'a str, Strin
 }
 
 /// The value of a line that assigns one to any of `names`.
-fn assigned<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
+pub(crate) fn assigned<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
     let (name, value) = line.split_once(['=', ':'])?;
     let name = name.trim_matches(is_blank);
     let name = ["export ", "set ", "ENV ", "- "]

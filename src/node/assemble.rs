@@ -25,6 +25,7 @@ use super::{
     consumers::{self, BotPort},
     discord::DiscordApi,
     endpoint::Endpoints,
+    first_intents,
     groups::{self, OwnGroups},
     jobs::JobsApi,
     kv,
@@ -99,16 +100,7 @@ impl Parts {
         let heard_groups = control.groups();
         // Must run before anything else, because a leader without this loop would grant and plan nothing.
         let control = self.threads.spawn(control.run(stop.rest.clone()));
-        let settled = tokio::select! {
-            settled = Box::pin(discord.settle(&raft, waiting)) => settled,
-            ended = member.ended() => Err(ended),
-        };
-        let settled = settled.and_then(|url| {
-            let gateway = connection(&self.config, &self.token, url)?;
-            let token = self.bot_port.as_ref().map(|_| consumers::token(&self.config));
-            Ok((gateway, token.transpose()?))
-        });
-        let (gateway, bot_token) = match settled {
+        let (gateway, bot_token) = match self.settle(&member, &mut discord, waiting).await {
             Ok(settled) => settled,
             Err(error) => {
                 return Err(Box::pin(self.give_up(member, raft, control, stop, error)).await);
@@ -124,16 +116,19 @@ impl Parts {
         let agent = self.agent(&member, gateway, permits.clone(), handles.reports, shards);
         let relay = self.relay(&member, &registry, &stop.rest);
         let backlogs = relay.as_ref().map(|it| it.backlogs().clone());
+        let first_intents = first_intents::begin(&self.config, &raft, &stop.rest);
         let agent = agent.with_token(token.clone()).with_backlogs(backlogs.clone());
+        let agent = agent.after(first_intents.as_ref().map(|first| first.committed.clone()));
         let (draining, leave) = (CancellationToken::new(), Arc::new(Notify::new()));
         let mut view = self.view(&member, (&registry, &kv, &jobs), handles.admin.clone());
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
         view.gateway.backlogs = backlogs;
         self.show(view, &member);
-        self.let_bots_in(&member, bot_token, (&registry, &ipc, &jobs), relay);
+        self.let_bots_in(&member, bot_token, (&registry, &ipc, &jobs), (relay, first_intents));
         let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
         let upkeep = self.background(&member, join(keeping, asking).map(drop), &stop.rest);
-        let pod = self.pod();
+        let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
+        let permits = permits.run(stop.rest.clone());
         Ok(Node {
             registry,
             ipc,
@@ -145,15 +140,9 @@ impl Parts {
             endpoints: self.endpoints,
             agent: self.threads.spawn(agent.run(stop.agent.clone())),
             control,
-            discord: tokio::spawn(vital(
-                "the task that asks Discord",
-                discord.watch(raft, stop.rest.clone()),
-            )),
+            discord: tokio::spawn(vital("the task that asks Discord", watching)),
             upkeep,
-            permits: self.threads.spawn(vital(
-                "the task that gets identify permits",
-                permits.run(stop.rest.clone()),
-            )),
+            permits: self.threads.spawn(vital("the task that gets identify permits", permits)),
             token,
             draining,
             admin: handles.admin,
@@ -163,6 +152,22 @@ impl Parts {
             member,
             _threads: self.threads,
         })
+    }
+
+    /// Waits until shards can start. Returns how they connect, and the token of consumers.
+    async fn settle(
+        &self,
+        member: &ClusterMember,
+        discord: &mut DiscordApi,
+        waiting: &watch::Sender<Option<Waiting>>,
+    ) -> Result<(gateway::GatewayOptions, Option<Token>), NodeError> {
+        let url = tokio::select! {
+            settled = Box::pin(discord.settle(&member.raft, waiting)) => settled?,
+            ended = member.ended() => return Err(ended),
+        };
+        let gateway = connection(&self.config, &self.token, url)?;
+        let token = self.bot_port.as_ref().map(|_| consumers::token(&self.config));
+        Ok((gateway, token.transpose()?))
     }
 
     /// Opens the key-value store and the job queue. The returned future must run until `stop`.
@@ -254,6 +259,7 @@ impl Parts {
             bot_port: self.bot_port.as_ref().map(BotPort::shown),
             gateway: OwnGateway {
                 address: self.endpoints.gateway.as_ref().map(|it| it.address),
+                last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),
                 backlogs: None,
             },
         }
@@ -299,7 +305,7 @@ impl Parts {
         member: &ClusterMember,
         token: Option<Token>,
         (registry, ipc, jobs): (&ShardRegistry, &Ipc, &Jobs),
-        relay: Option<Relay>,
+        (relay, first_intents): (Option<Relay>, Option<proxy::FirstIntents>),
     ) {
         let states = || member.raft.states();
         if let Some((port, token)) = self.bot_port.as_ref().zip(token) {
@@ -314,6 +320,7 @@ impl Parts {
             has_spares: self.config.spares,
             presence: presence.clone(),
             machine: host_name(),
+            first_intents,
         };
         let group = (consumers.all_groups().clone(), Group::new(GROUP_DEFAULT).expect("a name"));
         let states = (states(), member.raft.restored_state());

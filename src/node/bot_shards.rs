@@ -10,6 +10,7 @@ use crate::api::{
 };
 use crate::backlog::Backlogs;
 use crate::model::{BotShard, NodeId, ShardTotal};
+use crate::proxy::LastRefusal;
 use crate::state::State;
 use crate::state::claims::{BotProcess, Claim, ClaimStatus, Claims, Waiter, Wish};
 
@@ -18,6 +19,7 @@ use crate::state::claims::{BotProcess, Claim, ClaimStatus, Claims, Waiter, Wish}
 pub(super) struct OwnGateway {
     /// `None` if the port is closed.
     pub(super) address: Option<SocketAddr>,
+    pub(super) last_refusal: Option<LastRefusal>,
     /// `None` if the node handles its events itself.
     pub(super) backlogs: Option<Backlogs>,
 }
@@ -36,8 +38,9 @@ impl OwnGateway {
     pub(super) fn view(&self, state: &State, name: &str) -> Option<GatewayView> {
         let claims = state.claims();
         let url = self.address.map(|address| format!("http://{address}/api"));
+        let refusal = self.last_refusal.as_ref().and_then(LastRefusal::recent);
         let Some(total) = claims.total() else {
-            return url.is_some().then(|| GatewayView { url, ..GatewayView::default() });
+            return url.is_some().then(|| GatewayView { url, refusal, ..GatewayView::default() });
         };
         let row = |index| {
             let claim = claims.of(BotShard { total, index });
@@ -53,6 +56,7 @@ impl OwnGateway {
         let own = self.backlogs(total);
         let mut view = GatewayView {
             url,
+            refusal,
             total: Some(total.get()),
             connected,
             serving: own.is_serving,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::config::Intents;
+use crate::config::{Config, Intents};
 use crate::identify::limiter::ANSWERED_PERIOD;
 use crate::model::{
     ApplicationId, NodeId, ShardTotal, UnixMillis, recommended_total, shard_multiple,
@@ -21,8 +21,22 @@ pub(super) struct WantedConfig {
     pub(super) guilds_per_shard: u64,
     /// `--intents`.
     pub(super) intents: u64,
+    /// Whether committed intents stay as they are, because they came from the bot.
+    pub(super) keeps_intents: bool,
     /// `--new-sessions`: the operator confirms a change and its cost.
     pub(super) reshard: bool,
+}
+
+impl WantedConfig {
+    pub(super) const fn of(config: &Config, reshard: bool) -> Self {
+        Self {
+            total: config.total_shards,
+            guilds_per_shard: config.guilds_per_shard,
+            intents: config.intents.bits(),
+            keeps_intents: config.takes_bots_intents,
+            reshard,
+        }
+    }
 }
 
 /// What Discord's API says about the token's application.
@@ -147,7 +161,8 @@ pub(super) fn change(
     limits: Option<IdentifyLimits>,
 ) -> Result<Option<ClusterConfig>, ClusterConfigError> {
     let total = wanted.total.unwrap_or(fixed.total);
-    let cluster_config = ClusterConfig { total, intents: wanted.intents, ..fixed };
+    let intents = if wanted.keeps_intents { fixed.intents } else { wanted.intents };
+    let cluster_config = ClusterConfig { total, intents, ..fixed };
     if cluster_config == fixed {
         return Ok(None);
     }
@@ -242,8 +257,13 @@ mod tests {
         recommended: ShardTotal::ONE,
         buckets: 1,
     };
-    const WANTED: WantedConfig =
-        WantedConfig { total: None, guilds_per_shard: 100_000, intents: 1, reshard: false };
+    const WANTED: WantedConfig = WantedConfig {
+        total: None,
+        guilds_per_shard: 100_000,
+        intents: 1,
+        keeps_intents: false,
+        reshard: false,
+    };
 
     fn total(shards: u32) -> ShardTotal {
         ShardTotal::new(shards).unwrap()

@@ -74,16 +74,10 @@ const COUNTS_MAX: usize = 5;
 
 impl DiscordApi {
     pub(super) fn new(rest: DiscordRest, config: &Config, reshard: bool) -> Self {
-        let wanted = WantedConfig {
-            total: config.total_shards,
-            guilds_per_shard: config.guilds_per_shard,
-            intents: config.intents.bits(),
-            reshard,
-        };
         Self {
             rest,
             hosts: Hosts::of_api(&config.discord_api),
-            wanted,
+            wanted: WantedConfig::of(config, reshard),
             change: None,
             answered: false,
             failures: 0,

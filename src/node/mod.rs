@@ -29,6 +29,7 @@ mod endpoint;
 mod enrol;
 mod entry;
 mod error;
+mod first_intents;
 mod gauges;
 mod groups;
 mod guilds;
@@ -42,6 +43,7 @@ mod member;
 mod node_core;
 mod peer_status;
 mod presence;
+mod preview;
 mod recover;
 mod respawn;
 mod rows;
@@ -61,8 +63,10 @@ mod view;
 #[doc(hidden)]
 pub use cluster_config::ClusterConfigError as FactsError;
 pub use cluster_config::{ClusterConfigError, identify_time};
+pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
 pub use identity::has_proof;
+pub(crate) use preview::refusal;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
 pub use signals::shutdown_requested;
 
@@ -347,6 +351,11 @@ impl Node {
     #[must_use]
     pub fn state(&self) -> Arc<State> {
         Arc::clone(&self.member.raft.states().borrow())
+    }
+
+    /// The replicated state without key-value data and jobs, as it changes.
+    pub(crate) fn states(&self) -> watch::Receiver<Arc<State>> {
+        self.member.raft.cluster_states()
     }
 
     /// The health of all shards, once their number is known.

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
+use super::FirstIntents;
 use crate::lease::OwnLease;
 use crate::model::{Format, ShardTotal, Token};
 use crate::relay::Relay;
@@ -22,6 +23,8 @@ pub(crate) struct Gateway {
     pub(crate) presence: Option<Value>,
     /// The name of this machine or pod.
     pub(crate) machine: String,
+    /// Set if the cluster gets the intents of the first IDENTIFY.
+    pub(crate) first_intents: Option<FirstIntents>,
 }
 
 impl Gateway {

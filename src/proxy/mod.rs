@@ -18,8 +18,10 @@
 //! encrypted, and by default only this machine can reach them.
 
 mod connection;
+mod first_intents;
 mod gateway;
 mod guilds;
+mod last_refusal;
 mod per_node;
 mod rest;
 mod server;
@@ -27,4 +29,6 @@ mod session;
 mod traffic;
 
 pub use server::Server;
-pub(crate) use {gateway::Gateway, per_node::Hub};
+pub(crate) use {
+    first_intents::FirstIntents, gateway::Gateway, last_refusal::LastRefusal, per_node::Hub,
+};

@@ -21,14 +21,14 @@ use tracing::warn;
 use url::Url;
 
 use super::{
-    Gateway,
+    Gateway, LastRefusal,
     connection::{
         compression::Compression,
         line,
         serve::{Accepted, GatewayConnection},
     },
     per_node::{Connection, Hub},
-    rest::{NOT_READY, Rest, gateway_url, refuse},
+    rest::{NO_HOST, NOT_READY, Rest, gateway_url, refuse},
     traffic,
 };
 use crate::gateway::RefusedUrl;
@@ -142,6 +142,11 @@ impl Server {
         }));
     }
 
+    /// Why this port has last refused a bot.
+    pub(crate) fn last_refusal(&self) -> LastRefusal {
+        self.shared.rest.last_refusal.clone()
+    }
+
     /// Closes all connections with a code that lets bots reconnect.
     pub async fn stop(self) {
         self.stop.cancel();
@@ -195,6 +200,7 @@ impl EndpointState {
             Err(why) => {
                 // Few libraries show the body of a refused handshake.
                 warn!("a bot was refused: {why}");
+                self.rest.last_refusal.note(why);
                 traffic::refused("an unsupported request");
                 return refuse(StatusCode::BAD_REQUEST, why);
             }
@@ -209,8 +215,8 @@ impl EndpointState {
         let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
         self.tasks.spawn(async move {
             if let Ok(upgraded) = upgrade.await {
-                let accepted =
-                    Accepted { compression, url, from, busy: &place.busy, stop: &shared.stop };
+                let (busy, stop, refusals) = (&place.busy, &shared.stop, &shared.rest.last_refusal);
+                let accepted = Accepted { compression, url, from, busy, stop, refusals };
                 let served = shared.serve(line::socket(TokioIo::new(upgraded)), accepted);
                 place.must_go.run_until_cancelled(served).await;
             }
@@ -251,5 +257,5 @@ fn asked<B>(request: &Request<B>) -> Result<(Compression, String), &'static str>
     }
     let compression = Compression::asked(query)
         .ok_or("this gateway has compress=zlib-stream, compress=zstd-stream, or none")?;
-    Ok((compression, gateway_url(request.headers()).ok_or("the request has no valid Host header")?))
+    Ok((compression, gateway_url(request.headers()).ok_or(NO_HOST)?))
 }

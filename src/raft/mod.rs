@@ -48,6 +48,7 @@ pub use leadership::{Leadership, RaftFailure};
 pub use members::{ChangeError, ClusterMembers};
 pub(crate) use proposer::Proposer;
 pub use reach::VoterReach;
+pub(crate) use recover::stored_state;
 pub use recover::{RecoverError, Recovery};
 pub use standing::LogStandings;
 pub use start::{OnVote, RaftOptions};

@@ -67,14 +67,7 @@ impl Recovery {
     ///
     /// [`RecoverError`].
     pub fn of(node: NodeId, recovered: &Recovered) -> Result<Self, RecoverError> {
-        let (mut state, mut membership, mut last) = snapshot(recovered)?;
-        for record in &recovered.records {
-            let entry = decode_entry(record).map_err(io::Error::from)?;
-            last = last.max(Some(record.position));
-            if record.position.index > state.applied().0 || state == State::default() {
-                apply(&mut state, &mut membership, entry);
-            }
-        }
+        let (state, membership, last) = replay(recovered)?;
         let last = last.ok_or(RecoverError::Nothing)?;
         if membership.membership().voter_ids().eq([node]) {
             return Err(RecoverError::Alone);
@@ -130,9 +123,24 @@ pub(super) fn forgotten(recovered: &Recovered) -> Result<BTreeSet<NodeId>, Codec
     Ok(all)
 }
 
-fn snapshot(
-    recovered: &Recovered,
-) -> Result<(State, Membership, Option<LogPosition>), RecoverError> {
+/// The state after all entries in a store, whether they are committed or not.
+pub(crate) fn stored_state(recovered: &Recovered) -> io::Result<State> {
+    replay(recovered).map(|(state, ..)| state)
+}
+
+fn replay(recovered: &Recovered) -> io::Result<(State, Membership, Option<LogPosition>)> {
+    let (mut state, mut membership, mut last) = snapshot(recovered)?;
+    for record in &recovered.records {
+        let entry = decode_entry(record).map_err(io::Error::from)?;
+        last = last.max(Some(record.position));
+        if record.position.index > state.applied().0 || state == State::default() {
+            apply(&mut state, &mut membership, entry);
+        }
+    }
+    Ok((state, membership, last))
+}
+
+fn snapshot(recovered: &Recovered) -> io::Result<(State, Membership, Option<LogPosition>)> {
     let Some(snapshot) = &recovered.snapshot else {
         return Ok((State::default(), Membership::default(), recovered.purged));
     };

@@ -213,3 +213,9 @@ impl Drop for Simulator {
 
 /// How long [`Simulator::stop`] waits for connections to end.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A token for the bot of this seed. Some libraries read the bot's id from it.
+pub(crate) fn token(seed: u64) -> crate::model::Token {
+    use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
+    crate::model::Token::simulated(&STANDARD_NO_PAD.encode(world::bot_id(seed).to_string()))
+}

@@ -12,6 +12,7 @@ mod examples;
 mod gateway;
 mod intents;
 mod invite;
+mod launch;
 mod libraries;
 mod metrics;
 mod model;

@@ -171,7 +171,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("rcgen", &["transport"]),
     ("x509_parser", &["transport"]),
     ("socket2", &["transport"]),
-    ("base64", &["transport", "listener"]),
+    ("base64", &["transport", "listener", "simulator"]),
     // Only benchmarks use these, for comparison.
     ("redis", &[]),
     ("async_nats", &[]),

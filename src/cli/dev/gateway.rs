@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use super::{TOKEN, reached};
 use crate::api::BacklogView;
 use crate::cli::{
     CommandFailure,
-    output::{say, thousands},
+    output::{reached, say, thousands},
 };
 use crate::config::{Config, Origin};
+use crate::model::Token;
 
 /// Whether the user has set the gateway's address. It is then an error if the port is in use.
 pub(super) fn is_given(config: &Config) -> bool {
@@ -22,11 +22,12 @@ pub(super) fn wanted(config: &Config) -> Option<SocketAddr> {
 }
 
 /// Prints the gateway's address, and the lines to put into a bot.
-pub(super) fn introduce(address: SocketAddr) -> Result<(), CommandFailure> {
-    let address = reached(address);
+pub(super) fn introduce(address: SocketAddr, token: &Token) -> Result<(), CommandFailure> {
+    let (address, token) = (reached(address), token.expose());
     say(format_args!(
         "\
-gateway    http://{address}/api (for a bot in any library, with DISCORD_TOKEN={TOKEN})
+gateway    http://{address}/api (for a bot in any library, with any token)
+           such as DISCORD_TOKEN={token}
            discord.js: new Client({{ intents, rest: {{ api: \"http://{address}/api\" }} }})
            discord.py: discord.http.Route.BASE = \"http://{address}/api/v10\"
                        discord.gateway.DiscordWebSocket.DEFAULT_GATEWAY = yarl.URL(\"ws://{address}\")"

@@ -20,18 +20,18 @@ const DRAW_EVERY: Duration = Duration::from_millis(500);
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
 /// The lines that are not rows of the table: its heading, the summary, the prompt, and what was printed before.
-const OTHER_LINES: usize = 13;
+const OTHER_LINES: usize = 14;
 
 /// Shows the progress of the start and then the table, until `stop` or until the time limit.
 pub(super) async fn watch(
     run: &DevRun,
-    screen: &Term,
+    screen: Option<Term>,
     max_concurrency: u32,
     stop: &CancellationToken,
     limit: Option<Instant>,
 ) {
-    let bar = start_bar(run, screen, max_concurrency);
-    let every = if screen.is_term() { DRAW_EVERY } else { TELL_EVERY };
+    let bar = start_bar(run, screen.as_ref(), max_concurrency);
+    let every = if screen.is_some() { DRAW_EVERY } else { TELL_EVERY };
     let mut ticks = interval(Duration::from_millis(100));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut view = Live::new(screen.clone());
@@ -53,7 +53,7 @@ pub(super) async fn watch(
                     // If the terminal is gone, the process gets a signal, which ends the run.
                     let _ = say(format_args!("ready      {ready} shards in {took:.1} s"));
                 }
-                if now >= next_draw && (bar.is_finished() || !screen.is_term()) {
+                if now >= next_draw && (bar.is_finished() || screen.is_none()) {
                     next_draw = now + every;
                     view.draw(run, &shards, now);
                 }
@@ -64,14 +64,11 @@ pub(super) async fn watch(
     view.picture.clear();
 }
 
-fn start_bar(run: &DevRun, screen: &Term, max_concurrency: u32) -> ProgressBar {
+fn start_bar(run: &DevRun, screen: Option<&Term>, max_concurrency: u32) -> ProgressBar {
     let total =
         run.node.state().cluster_config().map_or(0, |cluster_config| cluster_config.total.get());
-    let target = if screen.is_term() {
-        ProgressDrawTarget::term(screen.clone(), 10)
-    } else {
-        ProgressDrawTarget::hidden()
-    };
+    let target = screen
+        .map_or_else(ProgressDrawTarget::hidden, |it| ProgressDrawTarget::term(it.clone(), 10));
     let bar = ProgressBar::with_draw_target(Some(total.into()), target);
     let style = ProgressStyle::with_template("shards     {bar:40} {pos}/{len}  {msg}")
         .expect("a constant template");
@@ -95,7 +92,7 @@ struct Live {
 }
 
 impl Live {
-    const fn new(screen: Term) -> Self {
+    const fn new(screen: Option<Term>) -> Self {
         Self { picture: DrawnLines::new(screen), last: BTreeMap::new(), last_at: None }
     }
 

@@ -9,15 +9,9 @@ mod picture;
 mod recorder;
 mod verdict;
 
-use std::{
-    fs::File,
-    io,
-    net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
-    sync::Arc,
-    time::Duration,
-};
+use std::{ffi::OsString, fs::File, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use clap::builder::ArgPredicate::IsPresent;
 use console::Term;
 use tempfile::TempDir;
 use tokio::{
@@ -30,10 +24,11 @@ use super::{
     CommandFailure,
     client::ApiClient,
     configure::configure,
-    output::{say, thousands},
+    launch::{BotCommand, Supervisor, beside},
+    output::{reached, say, thousands},
     run::consumers,
 };
-use crate::config::{Config, NodeFlags};
+use crate::config::{Config, Intents, NodeFlags, Origin};
 use crate::consumer::PATH;
 use crate::http::{self, Port};
 use crate::model::{ShardTotal, Token};
@@ -45,8 +40,7 @@ use bot::DevBot;
 use recorder::{RecordedCounts, Recorder};
 use verdict::{DeliveryVerdict, judge};
 
-/// The bot's token for the simulator, which accepts any. A real token is never sent to it. Consumers use the same token
-/// by default.
+/// The token of consumers, unless the user sets another one.
 const TOKEN: &str = "simulated";
 
 /// How long the last events may take to reach a handler, after the simulator has stopped sending new ones.
@@ -64,14 +58,24 @@ pub(super) struct Arguments {
     /// Number of nodes; several run as separate processes
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = nodes)]
     nodes: usize,
-    /// Number of shards
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    /// Number of shards; with a bot's command, 2 by default
+    #[arg(long, value_name = "N", default_value_t = 16, default_value_if("command", IsPresent, "2"), value_parser = clap::value_parser!(u32).range(1..=4096))]
     shards: u32,
-    /// Number of guilds, at most 2,500 for each shard
-    #[arg(long, value_name = "N", default_value_t = 4_000)]
+    /// Number of guilds, at most 2,500 for each shard; with a bot's command, 20 by default
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 4_000,
+        default_value_if("command", IsPresent, "20")
+    )]
     guilds: u64,
-    /// Events a second over all shards
-    #[arg(long, value_name = "N", default_value_t = 500.0)]
+    /// Events a second over all shards; with a bot's command, 5 by default
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 500.0,
+        default_value_if("command", IsPresent, "5")
+    )]
     event_rate: f64,
     /// Number of shards that may identify at once
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1024))]
@@ -84,17 +88,42 @@ pub(super) struct Arguments {
     run_for: Option<Duration>,
     #[command(flatten)]
     flags: NodeFlags,
+    /// A Node.js or Python bot to run unchanged, after --
+    #[arg(value_name = "COMMAND", last = true)]
+    command: Vec<OsString>,
+}
+
+impl Arguments {
+    /// The token of the simulated bot. A node with it admits a bot with any token.
+    fn token(&self) -> Token {
+        simulator::token(self.seed)
+    }
+
+    /// The supervisor of the user's bot, if there is one.
+    fn bot(&self, gateway: Option<SocketAddr>) -> Result<Option<Supervisor>, CommandFailure> {
+        if self.command.is_empty() {
+            return Ok(None);
+        }
+        let command = BotCommand::local(self.command.clone(), gateway)?;
+        Ok(Some(Supervisor::new(command.with_variable("DISCORD_TOKEN", self.token().expose()))))
+    }
+
+    /// The terminal, unless the user's bot writes to it. A table would overwrite its output.
+    fn screen(&self) -> Option<Term> {
+        Some(Term::stderr()).filter(|screen| screen.is_term() && self.command.is_empty())
+    }
 }
 
 const EXAMPLES: &str = "\
 Examples:
   apolo dev                                    16 shards, 500 events a second, until Ctrl-C
+  apolo dev -- node bot.js                     with your own bot, unchanged
   apolo dev --for 30s                          for 30 s; the exit status is 0 if no event was lost
   apolo dev --shards 64 --event-rate 5000      with more shards and events
   apolo dev --nodes 3                          a cluster: kill -9 a node and watch
   apolo dev --data-dir ./dev-data              keep the node's data after the run
 
-This needs neither a token nor Discord. Nothing leaves this machine.";
+This needs neither a token nor Discord. It accepts any token and all intents.";
 
 /// Settings that `apolo dev` controls, and what to use instead.
 const REFUSED: &[(&str, &str)] = &[
@@ -141,14 +170,6 @@ async fn listen(
     Ok(listener.map_err(NodeError::Http)?)
 }
 
-/// The address at which this machine's browser and bots can connect.
-fn reached(address: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() {
-        return SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()));
-    }
-    address
-}
-
 /// The state of a run.
 struct DevRun {
     simulator: Simulator,
@@ -168,33 +189,14 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     if arguments.nodes > 1 {
         return cluster::run(&arguments, simulator).await;
     }
-    let screen = Term::stderr();
+    let screen = arguments.screen();
     let temporary = TempDir::with_prefix("apolo-dev-").map_err(|error| {
         CommandFailure::failed(format!("can't make a temporary directory: {error}"))
     })?;
-    let kept = arguments.flags.has("data-dir");
-    let listens = arguments.flags.has("quic-addr");
-    let waits = arguments.flags.has("wait-for");
     let ports = ["http-addr", "bot-addr", "discord-addr"].map(|key| arguments.flags.has(key));
-    let mut config = configure(arguments.flags.or("log-level", "warn"))?;
-    if !kept {
-        config.data_dir = temporary.path().join("data");
-    }
-    if !listens {
-        // No other node connects to this port, and several runs may be active at once.
-        config.quic_addr = ([127, 0, 0, 1], 0).into();
-    }
-    config.discord_api = simulator.api_url().parse().expect("the simulator's URL parses");
-    config.token = Token::parse(TOKEN);
-    config.bot_token = config.bot_token.or_else(|| Token::parse(TOKEN));
-    if !waits {
-        config.wait_for = Vec::new();
-    }
+    let mut config = single_config(&arguments, &simulator, &temporary)?;
     config.total_shards = Some(total);
-    // Variables that are set for a real node must not make this one wait for other nodes.
-    (config.expect, config.peers, config.discover) = (1, Vec::new(), None);
-    config.join_token_file = None;
-    let log = logs(&config, &screen, &temporary)?;
+    let log = logs(&config, screen.is_some(), &temporary)?;
     let metrics =
         telemetry::Metrics::start().map_err(|error| CommandFailure::failed(error.to_string()))?;
     let listener = listen(Port::Http, config.http_addr, ports[0]).await?;
@@ -218,14 +220,50 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         discord_listener,
         metrics: Some(metrics),
         listener: Some(listener),
+        // A kept directory may have other intents, and this simulator knows none of its sessions.
+        reshard: true,
         ..Options::new(config.clone(), Arc::new(both))
     };
     let node = Node::start(options).await?;
     let run = DevRun { simulator, node, bot, started: Instant::now() };
+    let own_bot = arguments.bot(run.node.gateway_addr())?;
     introduce(&run, &config, log)?;
     let limit = arguments.run_for.map(|span| run.started + span);
-    live::watch(&run, &screen, arguments.max_concurrency, &stop, limit).await;
-    finish(run, config).await
+    let watched = async {
+        live::watch(&run, screen, arguments.max_concurrency, &stop, limit).await;
+        finish(run, config).await
+    };
+    beside(own_bot, &stop, Box::pin(watched)).await
+}
+
+/// The configuration of a single node.
+fn single_config(
+    arguments: &Arguments,
+    simulator: &Simulator,
+    temporary: &TempDir,
+) -> Result<Config, CommandFailure> {
+    let flags = &arguments.flags;
+    let mut config = configure(flags.clone().or("log-level", "warn"))?;
+    if !flags.has("data-dir") {
+        config.data_dir = temporary.path().join("data");
+    }
+    if !flags.has("quic-addr") {
+        // No other node connects to this port, and several runs may be active at once.
+        config.quic_addr = ([127, 0, 0, 1], 0).into();
+    }
+    if !flags.has("wait-for") {
+        config.wait_for = Vec::new();
+    }
+    if config.origin("intents") == Origin::Default {
+        config.intents = Intents::ALL;
+    }
+    config.discord_api = simulator.api_url().parse().expect("the simulator's URL parses");
+    config.token = Some(arguments.token());
+    config.bot_token = config.bot_token.or_else(|| Token::parse(TOKEN));
+    // Variables that are set for a real node must not make this one wait for other nodes.
+    (config.expect, config.peers, config.discover) = (1, Vec::new(), None);
+    config.join_token_file = None;
+    Ok(config)
 }
 
 /// Moves the gateway to a free port, if the user has not set its address and the usual port is in use.
@@ -278,11 +316,11 @@ fn simulated(arguments: &Arguments, total: ShardTotal) -> simulator::Options {
 /// Starts the log. It goes to stderr, or to a file if a table is drawn.
 fn logs(
     config: &Config,
-    screen: &Term,
+    draws: bool,
     temporary: &TempDir,
 ) -> Result<Option<PathBuf>, CommandFailure> {
     let failed = |error: telemetry::AlreadyStarted| CommandFailure::failed(error.to_string());
-    if !screen.is_term() {
+    if !draws {
         telemetry::start_logs(config, io::stderr).map_err(failed)?;
         return Ok(None);
     }
@@ -299,7 +337,7 @@ fn introduce(run: &DevRun, config: &Config, log: Option<PathBuf>) -> Result<(), 
     say(format_args!("dashboard  http://{http}/ (also /health /ready /metrics /api/v1/shards)"))?;
     say(format_args!("simulator  {}", run.simulator.api_url()))?;
     if let Some(address) = run.node.gateway_addr() {
-        gateway::introduce(address)?;
+        gateway::introduce(address, config.require_token()?)?;
     }
     if let Some(address) = run.node.bot_addr() {
         say(format_args!("bots       ws://{}{PATH} ({})", reached(address), bot_token(config)))?;

@@ -8,7 +8,8 @@ use super::Finding;
 use crate::config::Config;
 use crate::gateway::{ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits};
 use crate::model::{
-    Ahead, CLOCK_OFF_MIN, ShardTotal, UnixMillis, WrongClock, recommended_total, shard_multiple,
+    Ahead, ApplicationId, CLOCK_OFF_MIN, ShardTotal, UnixMillis, WrongClock, recommended_total,
+    shard_multiple,
 };
 
 /// The time limit of a request.
@@ -22,16 +23,17 @@ const PRIVILEGED: [(&str, u64); 3] = [
     ("MESSAGE_CONTENT", 1 << 18 | 1 << 19),
 ];
 
-pub(super) async fn checks(config: &Config) -> Vec<Finding> {
+/// Returns the token's application, if Discord names it, and the findings.
+pub(super) async fn checks(config: &Config) -> (Option<ApplicationId>, Vec<Finding>) {
     let clock = clock(config).await;
     let Ok(token) = config.require_token() else {
         let fix = "set DISCORD_TOKEN, or set DISCORD_TOKEN_FILE to a file that holds the token";
-        return vec![clock, Finding::failure("token", "no bot token is set", fix)];
+        return (None, vec![clock, Finding::failure("token", "no bot token is set", fix)]);
     };
     let limits = RestLimits { attempts: 1, deadline: WITHIN, ..RestLimits::default() };
     let rest = match DiscordRest::new(&config.discord_api, token.clone(), limits) {
         Ok(rest) => rest,
-        Err(error) => return vec![clock, no_answer("token", &error)],
+        Err(error) => return (None, vec![clock, no_answer("token", &error)]),
     };
     let (application, gateway) = tokio::join!(rest.application(), rest.gateway());
     let mut findings = vec![clock];
@@ -51,7 +53,7 @@ pub(super) async fn checks(config: &Config) -> Vec<Finding> {
         Err(RestError::Unauthorized) => {}
         Err(error) => findings.push(no_answer("identifies", error)),
     }
-    findings
+    (application.ok().map(|application| application.id), findings)
 }
 
 fn no_answer(check: &'static str, error: &RestError) -> Finding {
@@ -196,7 +198,6 @@ mod tests {
     use crate::cli::doctor::CheckVerdict;
     use crate::config::{Environment, Sources, load};
     use crate::gateway::SessionStartLimit;
-    use crate::model::ApplicationId;
 
     fn config(variables: &[(&'static str, &'static str)]) -> Config {
         let environment: Environment = variables.iter().copied().collect();

@@ -9,7 +9,8 @@ mod network;
 use serde::Serialize;
 
 use crate::config::{Config, NodeFlags};
-use crate::model::escaped;
+use crate::model::{ApplicationId, escaped};
+use crate::node::{self, NodeError};
 
 use super::{
     CommandFailure,
@@ -93,7 +94,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     tell(vec![machine::udp_buffers(), machine::descriptors()])?;
     tell(network::ports(&config).await)?;
     tell(network::names(&config).await)?;
-    tell(discord::checks(&config).await)?;
+    let (application, found) = discord::checks(&config).await;
+    tell(found)?;
+    tell(vec![start(&config, application).await])?;
     if arguments.json {
         say_json(&findings)?;
     }
@@ -102,6 +105,26 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         0 => Ok(()),
         1 => Err(CommandFailure::failed("1 check failed")),
         count => Err(CommandFailure::failed(format!("{count} checks failed"))),
+    }
+}
+
+/// Checks whether a node with these settings and this bot would accept its data directory.
+async fn start(config: &Config, application: Option<ApplicationId>) -> Finding {
+    if running(config).await {
+        return Finding::skipped("start", "a node runs on the data directory");
+    }
+    let config = config.clone();
+    match tokio::task::spawn_blocking(move || node::refusal(&config, application)).await {
+        Ok(None) => Finding::ok("start", "the data directory fits these settings"),
+        Ok(Some(error @ NodeError::Facts(_))) => {
+            Finding::new("start", CheckVerdict::Failure, error.to_string())
+        }
+        Ok(Some(error)) => Finding::failure(
+            "start",
+            format!("a temporary copy of the data directory does not open: {error}"),
+            "the data directory itself is unchanged; save a copy of it before you start the node",
+        ),
+        Err(error) => Finding::skipped("start", error.to_string()),
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
-use super::{Finding, running};
-use crate::config::Config;
+use super::{CheckVerdict, Finding, running};
+use crate::config::{Config, Origin};
 use crate::http::{self, Port};
 use crate::node;
 
@@ -15,6 +15,19 @@ pub(super) async fn ports(config: &Config) -> Vec<Finding> {
     let mut findings = vec![tcp("http port", Port::Http, config.http_addr).await];
     if let Some(address) = config.bot_addr {
         findings.push(tcp("bot port", Port::Bot, address).await);
+    }
+    let for_bots = [
+        ("gateway port", Port::Gateway, "gateway-addr", node::gateway_address(config)),
+        ("discord port", Port::Discord, "discord-addr", config.discord_addr),
+    ];
+    for (check, port, key, address) in for_bots {
+        let Some(address) = address else { continue };
+        let mut finding = tcp(check, port, address).await;
+        // A node starts without a port that was not asked for, if it is taken.
+        if finding.verdict == CheckVerdict::Failure && config.origin(key) == Origin::Default {
+            finding.verdict = CheckVerdict::Warning;
+        }
+        findings.push(finding);
     }
     let address = config.quic_addr;
     findings.push(match UdpSocket::bind(address) {

@@ -1,10 +1,12 @@
 //! Checks whether a bot may begin a session. Pure.
 
-use subtle::ConstantTimeEq as _;
-
 use super::bot_payload::Identify;
 use crate::config::INTENTS;
 use crate::model::{BOT_SHARDS_MAX, BotShard, ShardShare, ShardTotal, Token};
+
+/// The advice for a bot with a wrong token.
+pub(in crate::proxy) const OTHER_TOKEN: &str =
+    "the bot has another token than this node: give both the same DISCORD_TOKEN";
 
 /// Why a bot is turned away.
 #[derive(Debug, Eq, PartialEq)]
@@ -82,15 +84,13 @@ fn share(shard: Option<[u64; 2]>, total: ShardTotal) -> Result<ShardShare, Refus
 
 /// Compares the token of an IDENTIFY or a RESUME with the node's.
 pub(in crate::proxy) fn check_token(shown: &str, token: &Token) -> Result<(), Refusal> {
-    let shown = shown.strip_prefix("Bot ").unwrap_or(shown).as_bytes();
-    if shown.ct_eq(token.expose().as_bytes()).into() {
+    if token.admits(shown.strip_prefix("Bot ").unwrap_or(shown)) {
         return Ok(());
     }
     Err(Refusal {
         code: 4004,
         reason: "this is not the token of apolo's bot",
-        advice: "the bot has another token than this node: give both the same DISCORD_TOKEN"
-            .to_owned(),
+        advice: OTHER_TOKEN.to_owned(),
     })
 }
 

@@ -18,7 +18,7 @@ use super::{
 use crate::listener::Busy;
 use crate::model::{BotShard, SessionId};
 use crate::proxy::{
-    Gateway,
+    Gateway, LastRefusal,
     session::{LEASE_MISSED_MAX, Session, SessionEnd},
     traffic,
 };
@@ -62,6 +62,7 @@ pub(in crate::proxy) struct Accepted<'a> {
     /// Keeps the connection from being closed in favour of a new one.
     pub(in crate::proxy) busy: &'a Busy,
     pub(in crate::proxy) stop: &'a CancellationToken,
+    pub(in crate::proxy) refusals: &'a LastRefusal,
 }
 
 /// A connection, from its handshake to its end.
@@ -120,7 +121,7 @@ impl<'a> GatewayConnection<'a> {
                 Opening::Identify(identify) => &identify.token,
                 Opening::Resume(resume) => &resume.token,
             };
-            admission::check_token(token, &self.gateway.token).map_err(refused)?;
+            admission::check_token(token, &self.gateway.token).map_err(|it| self.refused(it))?;
             working.get_or_insert_with(|| self.accepted.busy.begin());
             let resumed_at = match first {
                 Opening::Identify(identify) => {
@@ -173,8 +174,11 @@ impl<'a> GatewayConnection<'a> {
         identify: Identify,
     ) -> Result<(), BotDisconnect> {
         let gateway = self.gateway;
-        let bot_shard =
-            admission::check_bot_shard(&identify, gateway.intents()).map_err(refused)?;
+        if let Some(first) = &gateway.first_intents {
+            self.meanwhile(first.offer(identify.intents)).await?;
+        }
+        let bot_shard = admission::check_bot_shard(&identify, gateway.intents())
+            .map_err(|it| self.refused(it))?;
         let library = identify.properties["browser"].as_str().unwrap_or("unknown");
         let process = BotProcess {
             bot_shard,
@@ -263,6 +267,13 @@ impl<'a> GatewayConnection<'a> {
         self.meanwhile(granted).await?
     }
 
+    /// Logs and remembers why a bot was refused, because its library may not show the reason.
+    fn refused(&self, Refusal { code, reason, advice }: Refusal) -> BotDisconnect {
+        warn!(code, "a bot was refused: {advice}");
+        self.accepted.refusals.note(&advice);
+        BotDisconnect::Refused(code, reason)
+    }
+
     /// Waits for `work`, and answers heartbeats in the meantime.
     async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Result<T, BotDisconnect> {
         tokio::pin!(work);
@@ -304,10 +315,4 @@ fn knows_guilds(gateway: &Gateway, bot_shard: BotShard) -> bool {
     let state = gateway.relay.state();
     let Some(config) = state.cluster_config() else { return false };
     bot_shard.shards(config.total).all(|shard| state.guild_counts().contains_key(&shard))
-}
-
-/// Logs why a bot was refused, because its library may not show the reason.
-fn refused(Refusal { code, reason, advice }: Refusal) -> BotDisconnect {
-    warn!(code, "a bot was refused: {advice}");
-    BotDisconnect::Refused(code, reason)
 }

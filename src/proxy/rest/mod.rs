@@ -12,7 +12,6 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::A
 use hyper::body::Incoming;
 use reqwest::Body;
 use serde_json::{Value, json};
-use subtle::ConstantTimeEq as _;
 use tokio::{
     sync::{broadcast, watch},
     time::timeout,
@@ -20,6 +19,7 @@ use tokio::{
 use tracing::warn;
 use url::Url;
 
+use super::{LastRefusal, connection::admission::OTHER_TOKEN};
 use crate::{gateway::RefusedUrl, model::Token};
 use {
     forward::{Forward, ForwardError},
@@ -44,6 +44,12 @@ const ANSWERED_MAX: usize = 1_024;
 /// Why a bot can't connect yet.
 pub(super) const NOT_READY: &str = "this apolo node is not in a cluster yet, or the cluster has older nodes or a lower --format-max; `apolo status` says which";
 
+/// Why a bot gets no URL of the gateway.
+pub(super) const NO_HOST: &str =
+    "the request has no valid Host header: it must name this node, and not Discord";
+
+const DISCORDS_DOMAINS: [&str; 3] = [".discord.com", ".discordapp.com", ".discord.gg"];
+
 /// Returns the number of shards that a bot should use.
 struct Recommendation(Box<dyn Fn() -> u32 + Send + Sync>);
 
@@ -61,6 +67,7 @@ pub(super) struct Rest {
     is_member: watch::Receiver<bool>,
     answered: broadcast::Sender<u64>,
     shards: Recommendation,
+    pub(super) last_refusal: LastRefusal,
 }
 
 impl Rest {
@@ -77,7 +84,8 @@ impl Rest {
     ) -> Result<Self, RefusedUrl> {
         let (answered, _) = broadcast::channel(ANSWERED_MAX);
         let shards = Recommendation(Box::new(|| 1));
-        Ok(Self { forward: Forward::new(api)?, token, is_member, answered, shards })
+        let last_refusal = LastRefusal::default();
+        Ok(Self { forward: Forward::new(api)?, token, is_member, answered, shards, last_refusal })
     }
 
     /// Recommends this number of shards to bots, instead of one.
@@ -97,11 +105,11 @@ impl Rest {
         let headers = request.headers();
         match Route::of(&request) {
             Route::Gateway => self.gateway(headers, |url| json!({ "url": url })).await,
-            Route::GatewayBot if !self.is_bot(headers) => unauthorized(),
+            Route::GatewayBot if !self.is_bot(headers) => self.unauthorized(),
             Route::GatewayBot => {
                 self.gateway(headers, |url| gateway_bot(url, self.shards.0())).await
             }
-            Route::Discord if self.is_another_bot(headers) => unauthorized(),
+            Route::Discord if self.is_another_bot(headers) => self.unauthorized(),
             Route::Discord => self.forward(request).await,
             Route::Unknown => unknown(headers),
             Route::Ambiguous => refuse(
@@ -113,7 +121,7 @@ impl Rest {
 
     async fn gateway(&self, headers: &HeaderMap, body: impl Fn(String) -> Value) -> Response<Body> {
         let Some(url) = gateway_url(headers) else {
-            return refuse(StatusCode::BAD_REQUEST, "the request has no valid Host header");
+            return refuse(StatusCode::BAD_REQUEST, NO_HOST);
         };
         let mut is_member = self.is_member.clone();
         let joined = timeout(MEMBER_WAIT_MAX, is_member.wait_for(|is_member| *is_member)).await;
@@ -146,6 +154,14 @@ impl Rest {
         }
     }
 
+    fn unauthorized(&self) -> Response<Body> {
+        self.last_refusal.note(OTHER_TOKEN);
+        refuse(
+            StatusCode::UNAUTHORIZED,
+            "this apolo node accepts only the token of its own bot, the one in DISCORD_TOKEN",
+        )
+    }
+
     /// Whether the request has the bot's token, and no other one.
     fn is_bot(&self, headers: &HeaderMap) -> bool {
         let mut shown = headers.get_all(header::AUTHORIZATION).iter().peekable();
@@ -161,9 +177,7 @@ impl Rest {
 
     fn is_own_token(&self, value: &HeaderValue) -> bool {
         let token = value.to_str().ok().and_then(Token::parse);
-        token.is_some_and(|token| {
-            token.expose().as_bytes().ct_eq(self.token.expose().as_bytes()).into()
-        })
+        token.is_some_and(|token| self.token.admits(token.expose()))
     }
 }
 
@@ -188,10 +202,15 @@ fn gateway_bot(url: String, shards: u32) -> Value {
 }
 
 /// The gateway's URL for the bot: the address that the bot has used for this request. It uses TLS if a proxy in front
-/// of the node does.
+/// of the node does. There is none for Discord's own names without TLS, because the bot would send its token there.
 pub(super) fn gateway_url(headers: &HeaderMap) -> Option<String> {
-    let scheme = if is_behind_tls(headers) { "wss" } else { "ws" };
-    Some(format!("{scheme}://{}", host(headers)?))
+    let host = host(headers)?;
+    if is_behind_tls(headers) {
+        return Some(format!("wss://{host}"));
+    }
+    let name = format!(".{}", host.host().trim_end_matches('.').to_ascii_lowercase());
+    let is_discords = DISCORDS_DOMAINS.iter().any(|domain| name.ends_with(domain));
+    (!is_discords).then(|| format!("ws://{host}"))
 }
 
 /// The node's address from the `Host` header.
@@ -205,13 +224,6 @@ fn is_behind_tls(headers: &HeaderMap) -> bool {
     // With several proxies, the first value is from the one that is closest to the bot.
     let scheme = scheme.and_then(|schemes| schemes.split(',').next());
     scheme.is_some_and(|scheme| matches!(scheme.trim(), "https" | "wss"))
-}
-
-fn unauthorized() -> Response<Body> {
-    refuse(
-        StatusCode::UNAUTHORIZED,
-        "this apolo node accepts only the token of its own bot, the one in DISCORD_TOKEN",
-    )
 }
 
 fn unknown(headers: &HeaderMap) -> Response<Body> {

@@ -368,3 +368,15 @@ async fn a_bot_that_goes_away_ends_its_request() {
     let end = timeout(SOON, discord.read(&mut [0; 16])).await.expect("the request ends");
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
 }
+
+#[test]
+fn the_gateways_url_never_leads_to_discord_without_tls() {
+    let url = |host: &str| {
+        super::gateway_url(&[(http::header::HOST, host.parse().unwrap())].into_iter().collect())
+    };
+
+    for host in ["discord.com", "Discord.com.:443", "gateway.discord.gg"] {
+        assert_eq!(url(host), None, "{host}");
+    }
+    assert_eq!(url("my-discord.com:7420").unwrap(), "ws://my-discord.com:7420");
+}

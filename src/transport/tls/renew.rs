@@ -72,7 +72,10 @@ fn look(
         let certificate = found.mint(credentials.identity(), renewal.lifetime, now)?;
         credentials.install(certificate)?;
         metrics::counter!("apolo_transport_renewals_total").increment(1);
-        info!(identity = %credentials.identity(), authority_changed = changed, "renewed the node certificate");
+        // The first look can't tell whether the files have changed since the start, and renews in any case.
+        if used.is_some() {
+            info!(identity = %credentials.identity(), authority_changed = changed, "renewed the node certificate");
+        }
     }
     *used = Some(found);
     Ok(())

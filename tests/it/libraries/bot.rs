@@ -37,13 +37,13 @@ pub(super) async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
 }
 
 /// A file in `tests/libraries`.
-pub(super) fn place(file: &str) -> PathBuf {
+pub(crate) fn place(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries").join(file)
 }
 
 /// A bot in `tests/libraries`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Script(pub(super) &'static str);
+pub(crate) struct Script(pub(crate) &'static str);
 
 impl Script {
     pub(super) fn is_python(self) -> bool {
@@ -52,7 +52,7 @@ impl Script {
 
     /// Whether the libraries for this bot are installed. If not, prints that the test is skipped, even if the output of
     /// passing tests is hidden.
-    pub(super) fn can_run(self) -> bool {
+    pub(crate) fn can_run(self) -> bool {
         let is_there = place(if self.is_python() { ".venv" } else { "node_modules/eris" }).exists();
         if !is_there {
             let skipped =

@@ -2,7 +2,7 @@
 //!
 //! `.ci/run` installs the libraries. Without them, these tests skip themselves.
 
-mod bot;
+pub(crate) mod bot;
 mod cluster;
 mod crashes;
 mod guilds;

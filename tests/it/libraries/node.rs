@@ -180,7 +180,9 @@ pub(super) fn command(
     data_dir: &Path,
     [endpoint, bots, http, quic]: &[String; 4],
 ) -> Command {
-    let mut node = Command::new(env!("CARGO_BIN_EXE_apolo"));
+    // `TRIAL_FROM` names an earlier version for a node's first start, so that each later start is an upgrade.
+    let earlier = std::env::var_os("TRIAL_FROM").filter(|_| !data_dir.exists());
+    let mut node = Command::new(earlier.unwrap_or_else(|| env!("CARGO_BIN_EXE_apolo").into()));
     node.args(command)
         .env_clear()
         .env("DISCORD_API", discord.api_url())

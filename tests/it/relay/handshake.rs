@@ -41,6 +41,17 @@ async fn the_gateway_recommends_the_clusters_shards_and_refuses_wrong_requests_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_status_says_why_a_bot_was_refused() {
+    let nodes = Nodes::start(1, &[]).await;
+
+    let process = Process::identify_with(nodes.gateway(0), &json!({ "intents": 1 << 15 })).await;
+
+    assert_eq!(process.closed().await, 4014);
+    let refusal = nodes.view(0).await.and_then(|view| view.gateway?.refusal).expect("a reason");
+    assert!(refusal.contains("add MESSAGE_CONTENT to --intents"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ninety_six_bot_shards_are_all_connected_at_once() {
     let nodes = Nodes::start(1, &[]).await;
 

@@ -46,7 +46,8 @@ pub(super) struct Child {
     pub(super) gateway: Option<SocketAddr>,
     dir: PathBuf,
     words: Vec<String>,
-    bot_token: Option<Token>,
+    /// The variables with its tokens.
+    tokens: Vec<(&'static str, Token)>,
     process: Option<process::Child>,
 }
 
@@ -67,7 +68,7 @@ impl Child {
             format!("--bot-addr={bots}"),
             format!("--data-dir={}", dir.join(DATA_DIR).display()),
         ]);
-        Self { name, addr, bots, gateway: None, dir, words, bot_token: None, process: None }
+        Self { name, addr, bots, gateway: None, dir, words, tokens: Vec::new(), process: None }
     }
 
     /// Sets the address of the node's gateway, or closes it.
@@ -78,15 +79,16 @@ impl Child {
         self
     }
 
-    /// Sets the token that bots must use.
-    pub(super) fn with_bot_token(mut self, token: &str) -> Self {
-        self.bot_token = Token::parse(token);
+    /// Sets the bot's token, and the one that consumers must use.
+    pub(super) fn with_tokens(mut self, discord: Token, consumers: &str) -> Self {
+        self.tokens.push(("DISCORD_TOKEN", discord));
+        self.tokens.extend(Token::parse(consumers).map(|token| ("APOLO_BOT_TOKEN", token)));
         self
     }
 
     /// Starts the process and returns its id. The process does not get the terminal's signals, because `apolo dev`
     /// decides when it ends.
-    pub(super) fn start(&mut self, token: &str) -> Result<u32, CommandFailure> {
+    pub(super) fn start(&mut self) -> Result<u32, CommandFailure> {
         let failed = |error: io::Error| {
             CommandFailure::failed(format!(
                 "can't start {} in {}: {error}",
@@ -104,10 +106,9 @@ impl Child {
             .arg("join")
             .arg(format!("--end-with={}", process::id()))
             .args(&self.words)
-            .env("DISCORD_TOKEN", token)
             .env_remove("DISCORD_TOKEN_FILE")
             .env_remove("APOLO_BOT_TOKEN_FILE")
-            .envs(self.bot_token.iter().map(|token| ("APOLO_BOT_TOKEN", token.expose())))
+            .envs(self.tokens.iter().map(|(name, token)| (name, token.expose())))
             // Variables that are set for a real node must not make this one look for other nodes.
             .env_remove("APOLO_DISCOVER")
             .env_remove("APOLO_JOIN_TOKEN_FILE")

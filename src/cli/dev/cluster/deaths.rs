@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, process::ExitStatus, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{TOKEN, child::Child, table::held, verdict::connected};
+use super::{child::Child, table::held, verdict::connected};
 use crate::api::StatusView;
 use crate::cli::CommandFailure;
 use crate::simulator::Truth;
@@ -54,7 +54,7 @@ impl Deaths {
         for child in children {
             if self.again.get(&child.name).is_some_and(|at| *at <= now) {
                 self.again.remove(&child.name);
-                let pid = child.start(TOKEN)?;
+                let pid = child.start()?;
                 lines.push(format!("{} was restarted as pid {pid}  kill -9 {pid}", child.name));
             }
         }

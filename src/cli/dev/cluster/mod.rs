@@ -15,9 +15,8 @@ mod poll;
 mod table;
 mod verdict;
 
-use std::{path::Path, time::Duration};
+use std::{net::SocketAddr, path::Path, time::Duration};
 
-use console::Term;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tempfile::TempDir;
 use tokio::{
@@ -28,8 +27,14 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{Arguments, TOKEN, bot_token, gateway, listen, logs, picture::DrawnLines};
-use crate::cli::{CommandFailure, ca, client::ApiClient, configure::configure, output::say};
-use crate::config::Config;
+use crate::cli::{
+    CommandFailure, ca,
+    client::ApiClient,
+    configure::configure,
+    launch::{Supervisor, beside},
+    output::say,
+};
+use crate::config::{Config, Origin};
 use crate::consumer::PATH;
 use crate::http::Port;
 use crate::model::{Sequence, Token};
@@ -73,9 +78,9 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
     let temporary = TempDir::with_prefix("apolo-dev-").map_err(|error| {
         CommandFailure::failed(format!("can't make a temporary directory: {error}"))
     })?;
-    let screen = Term::stderr();
+    let screen = arguments.screen();
     let config = configure(arguments.flags.clone().or("log-level", "warn"))?;
-    let log = logs(&config, &screen, &temporary)?;
+    let log = logs(&config, screen.is_some(), &temporary)?;
     let kept = arguments.flags.has("data-dir");
     let root = if kept { config.data_dir.as_path() } else { temporary.path() };
     let (stop, at_once) = (CancellationToken::new(), CancellationToken::new());
@@ -89,14 +94,15 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
         clients.push(ApiClient::new(&config)?);
     }
     let (sender, seen) = watch::channel(PolledNodes::default());
-    let _balancer = open_gateway(&config, &children, seen.clone()).await?;
+    let balancer = open_gateway(&config, &children, seen.clone(), &arguments.token()).await?;
+    let own_bot = arguments.bot(balancer.as_ref().map(|(address, _)| *address))?;
     say(format_args!("simulator  {}", simulator.api_url()))?;
     say(format_args!("data       {}", root.display()))?;
     if let Some(log) = log {
         say(format_args!("log        {}", log.display()))?;
     }
     for child in &mut children {
-        let pid = child.start(TOKEN)?;
+        let pid = child.start()?;
         say(format_args!("{:<10} http://{}  pid {pid}  kill -9 {pid}", child.name, child.addr))?;
     }
     let bots: Vec<_> = children.iter().map(|child| format!("ws://{}{PATH}", child.bots)).collect();
@@ -118,7 +124,7 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
     };
     // The nodes are dropped with this future, which ends their processes.
     tokio::select! {
-        result = live(run, arguments, &stop) => result,
+        result = live(run, arguments, own_bot, &stop) => result,
         () = at_once.cancelled() => Err(CommandFailure::failed("a second signal stopped the run at once")),
     }
 }
@@ -128,23 +134,30 @@ async fn open_gateway(
     config: &Config,
     children: &[Child],
     seen: watch::Receiver<PolledNodes>,
-) -> Result<Option<AbortOnDropHandle<()>>, CommandFailure> {
+    token: &Token,
+) -> Result<Option<(SocketAddr, AbortOnDropHandle<()>)>, CommandFailure> {
     let Some(address) = gateway::wanted(config) else { return Ok(None) };
     let listener = listen(Port::Gateway, address, gateway::is_given(config)).await?;
-    gateway::introduce(listener.local_addr().map_err(NodeError::Socket)?)?;
+    let address = listener.local_addr().map_err(NodeError::Socket)?;
+    gateway::introduce(address, token)?;
     let gateways = children.iter().filter_map(|child| child.gateway).collect();
-    Ok(Some(AbortOnDropHandle::new(tokio::spawn(balancer::balance(listener, gateways, seen)))))
+    let balancing = tokio::spawn(balancer::balance(listener, gateways, seen));
+    Ok(Some((address, AbortOnDropHandle::new(balancing))))
 }
 
 async fn live(
     mut run: ClusterRun,
     arguments: &Arguments,
+    own_bot: Option<Supervisor>,
     stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
     run.come_up(arguments, stop).await?;
     let limit = arguments.run_for.map(|span| Instant::now() + span);
-    run.watch(stop, limit).await?;
-    finish::finish(run).await
+    let watched = async {
+        run.watch(stop, limit).await?;
+        finish::finish(run).await
+    };
+    beside(own_bot, stop, Box::pin(watched)).await
 }
 
 /// The nodes with their addresses. Creates the certificate authority if needed.
@@ -183,12 +196,17 @@ fn plan(
             words.push(format!("--{key}={text}"));
         }
     }
+    if config.origin("intents") == Origin::Default {
+        words.extend(["--intents=ALL", "--new-sessions"].map(str::to_owned));
+    }
     let bot_token = config.bot_token.as_ref().map_or(TOKEN, Token::expose);
     let child = |(nth, (addr, bots)): (usize, _)| {
         let name = format!("node-{}", nth + 1);
         let dir = root.join(&name);
         let gateway = gateway::wanted(config).map(|_| gateways[nth]);
-        Child::new(name, (addr, bots), dir, &words).with_gateway(gateway).with_bot_token(bot_token)
+        Child::new(name, (addr, bots), dir, &words)
+            .with_gateway(gateway)
+            .with_tokens(arguments.token(), bot_token)
     };
     Ok(addresses.into_iter().zip(bots).enumerate().map(child).collect())
 }

@@ -1,0 +1,202 @@
+//! Tests `apolo exec`, and `apolo run` and `apolo dev` with a bot's command. `tests/frameworks` tests the redirection.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+};
+
+use apolo::simulator::{Simulator, world::EventKind};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::operate::support::free_address;
+use crate::relay::{
+    happen,
+    nodes::{TOKEN, quiet_discord, until},
+};
+
+/// A command of apolo that runs in a folder, with its output in a file there.
+struct Launched {
+    process: Child,
+    output: PathBuf,
+}
+
+impl Launched {
+    fn start(folder: &Path, words: &[&str], variables: &[(&str, &str)]) -> Self {
+        let output = folder.join("output");
+        let file = File::create(&output).expect("a file");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
+        command.args(words).current_dir(folder).env_clear().envs(variables.iter().copied());
+        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path))).env("TMPDIR", folder);
+        command.stdin(Stdio::null()).stdout(file.try_clone().expect("a file")).stderr(file);
+        Self { process: command.spawn().expect("the binary was built for this test"), output }
+    }
+
+    /// `apolo run` or `apolo dev` with free ports, and with these further words.
+    fn node(folder: &Path, command: &str, more: &[&str], variables: &[(&str, &str)]) -> Self {
+        let port = |key| format!("--{key}-addr={}", free_address());
+        let ports = ["http", "quic", "gateway", "bot", "discord"].map(port);
+        let words = [command].into_iter().chain(ports.iter().map(String::as_str));
+        Self::start(folder, &words.chain(more.iter().copied()).collect::<Vec<_>>(), variables)
+    }
+
+    fn said(&self) -> String {
+        fs::read_to_string(&self.output).expect("a file")
+    }
+
+    /// The rest of each line that begins with this word.
+    fn reported(&self, word: &str) -> Vec<String> {
+        let start = format!("{word} ");
+        self.said().lines().filter_map(|it| it.strip_prefix(&start)).map(str::to_owned).collect()
+    }
+
+    /// Waits for the nth report of a process id, counted from 0.
+    async fn pid(&self, word: &str, nth: usize) -> Pid {
+        let pids = || self.reported(word).into_iter().filter_map(|pid| pid.parse().ok());
+        until(word, async || pids().count() > nth).await;
+        pids().nth(nth).and_then(Pid::from_raw).expect("a process id")
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process), signal).expect("it runs");
+    }
+
+    async fn status(&mut self) -> Option<i32> {
+        has_ended(Pid::from_child(&self.process)).await;
+        self.process.wait().expect("it is a child").code()
+    }
+}
+
+impl Drop for Launched {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        if std::thread::panicking() {
+            let _ = std::io::Write::write_all(&mut std::io::stderr(), self.said().as_bytes());
+        }
+    }
+}
+
+async fn has_ended(pid: Pid) {
+    let status = || fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid()));
+    until("the process ends", async || !status().is_ok_and(|it| !it.contains("State:\tZ"))).await;
+}
+
+/// The path of the bot, if its library is installed.
+fn bot() -> Option<String> {
+    let script = crate::libraries::bot::Script("launched.mjs");
+    script.can_run().then(|| crate::libraries::bot::place(script.0).display().to_string())
+}
+
+#[tokio::test]
+async fn exec_passes_on_a_signal_and_the_exit_status() {
+    let folder = TempDir::new().unwrap();
+    let script = "trap 'exit 7' TERM; echo pid $$; while :; do sleep 0.05; done";
+    let mut exec = Launched::start(folder.path(), &["exec", "--", "sh", "-c", script], &[]);
+    exec.pid("pid", 0).await;
+
+    exec.signal(Signal::TERM);
+
+    assert_eq!(exec.status().await, Some(7));
+}
+
+#[tokio::test]
+async fn a_bot_does_not_outlive_a_killed_exec() {
+    let folder = TempDir::new().unwrap();
+    let words = ["exec", "--", "sh", "-c", "echo pid $$; exec sleep 600"];
+    let exec = Launched::start(folder.path(), &words, &[]);
+    let bot = exec.pid("pid", 0).await;
+
+    exec.signal(Signal::KILL);
+
+    has_ended(bot).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_does_not_exist_is_named_and_not_tried_again() {
+    let (folder, discord) = (TempDir::new().unwrap(), Simulator::start(quiet_discord()).await);
+    let discord = discord.unwrap();
+    let variables = [("DISCORD_API", &*discord.api_url()), ("DISCORD_TOKEN", TOKEN)];
+
+    let mut run = Launched::node(folder.path(), "run", &["--", "no-such-bot"], &variables);
+
+    assert_eq!(run.status().await, Some(127));
+    assert!(run.said().contains("can't run no-such-bot"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn run_takes_token_and_intents_from_the_bot_and_keeps_it_running_without_a_lost_event() {
+    let Some(bot) = bot() else { return };
+    let (folder, options) = (TempDir::new().unwrap(), quiet_discord());
+    let total = options.recommended_shards;
+    let discord = Simulator::start(options).await.unwrap();
+    fs::write(folder.path().join(".env"), format!("PREFIX=!\r\nDISCORD_TOKEN=\"{TOKEN}\"\r\n"))
+        .unwrap();
+    let variables = [("DISCORD_API", &*discord.api_url()), ("BOTS_OWN_TOKEN", TOKEN)];
+    let start = || Launched::node(folder.path(), "run", &["--", "node", &bot], &variables);
+    let guilds: Vec<_> = total.shards().flat_map(|it| discord.guild_ids(it, total)).collect();
+    let gets_messages = async |run: &Launched| {
+        let send = |guild: &_| happen(&discord, *guild, EventKind::MessageCreate);
+        let sent: BTreeSet<_> = guilds.iter().map(send).collect();
+        let got = || run.reported("message").into_iter().filter(|id| sent.contains(id));
+        until("the messages", async || got().collect::<BTreeSet<_>>() == sent).await;
+    };
+    let mut run = start();
+    let first = run.pid("ready", 0).await;
+
+    kill_process(first, Signal::KILL).unwrap();
+    gets_messages(&run).await;
+    let second = run.pid("ready", 1).await;
+    fs::write(folder.path().join("broken"), "").unwrap();
+    run.signal(Signal::HUP);
+    until("the failure", async || run.said().contains("the old process goes on")).await;
+    fs::remove_file(folder.path().join("broken")).unwrap();
+    run.signal(Signal::HUP);
+    let third = run.pid("ready", 2).await;
+    has_ended(second).await;
+    gets_messages(&run).await;
+    run.signal(Signal::TERM);
+
+    assert_eq!((run.status().await, run.reported("ready").len()), (Some(0), 3));
+    has_ended(third).await;
+    let again = start();
+    again.pid("ready", 0).await;
+    gets_messages(&again).await;
+    assert_eq!(discord.truth().identifies_accepted, u64::from(total.get()));
+}
+
+#[tokio::test]
+async fn dev_serves_a_bot_with_any_token_and_privileged_intents() {
+    let Some(bot) = bot() else { return };
+    let folder = TempDir::new().unwrap();
+    let variables = [("BOTS_OWN_TOKEN", "a.token.of-its-own")];
+
+    let mut dev = Launched::node(folder.path(), "dev", &["--", "node", &bot], &variables);
+
+    let bot = dev.pid("ready", 0).await;
+    until("a message", async || !dev.reported("message").is_empty()).await;
+    dev.signal(Signal::INT);
+    assert_eq!(dev.status().await, Some(0));
+    has_ended(bot).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_predicts_that_a_start_refuses_changed_intents() {
+    let (folder, discord) = (TempDir::new().unwrap(), Simulator::start(quiet_discord()).await);
+    let discord = discord.unwrap();
+    let variables = [("DISCORD_API", &*discord.api_url()), ("DISCORD_TOKEN", TOKEN)];
+    let mut run = Launched::node(folder.path(), "run", &["--wait-for=none"], &variables);
+    until("a session", async || run.said().contains("a new session has started")).await;
+    run.signal(Signal::TERM);
+    assert_eq!(run.status().await, Some(0));
+
+    let mut same = Launched::node(folder.path(), "doctor", &[], &variables);
+    same.status().await;
+    assert!(same.said().contains("ok    start"));
+    let mut changed = Launched::node(folder.path(), "doctor", &["--intents=GUILDS"], &variables);
+
+    assert_eq!(changed.status().await, Some(1));
+    assert!(changed.said().contains("FAIL  start        --intents asks for GUILDS"));
+}
