@@ -75,6 +75,33 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} is full"
           action: "Make room or enlarge the volume: the first write that fails ends the node. `apolo status` says how much is left."
+      - alert: ApoloDiskLow
+        expr: apolo_store_free_bytes < 512 * 1024 * 1024
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B left"
+          action: "Make room or enlarge the volume. Below 256 MiB, the node no longer keeps its copies of guilds up to date."
+      - alert: ApoloGuildCopiesSuspended
+        expr: apolo_guild_copies_given_up == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} does not keep its copies of guilds up to date, so a bot that starts gets outdated guilds"
+          action: "Its disk is nearly full or can't be written; its log says which. Make room or enlarge the volume."
+      - alert: ApoloGuildCopiesIncomplete
+        expr: apolo_guild_copies_lacking > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} shards on {{ $labels.instance }} have no complete copy of their guilds, so a bot that starts misses some"
+          action: "Run `apolo status` to see which shards. They wait for a survey, which needs more than half of the day's identifies to be left."
+      - alert: ApoloGuildFilesDamaged
+        expr: sum by (job, namespace, instance) (increase(apolo_guild_files_damaged_total[1h])) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged files of guilds"
+          action: "The node repairs them by itself. Unless its machine has lost power, check the disk, which also holds the node's other data."
       - alert: ApoloDiskSlow
         expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(apolo_store_commit_seconds_bucket[5m]))) > 0.1 or max by (job, namespace, instance) (apolo_store_write_under_way_seconds) > 5
         for: 1m

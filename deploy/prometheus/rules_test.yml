@@ -301,6 +301,66 @@ tests:
               summary: "the disk of a is full"
               action: "Make room or enlarge the volume: the first write that fails ends the node. `apolo status` says how much is left."
 
+  - name: ApoloDiskLow
+    interval: 1m
+    input_series:
+      - { series: 'apolo_store_free_bytes{instance="a"}', values: "419430400x60" }
+      - { series: 'apolo_store_free_bytes{instance="b"}', values: "2147483648x60" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: ApoloDiskLow, exp_alerts: [] }
+      - eval_time: 11m
+        alertname: ApoloDiskLow
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: a }
+            exp_annotations:
+              summary: "the disk of a has only 400MiB left"
+              action: "Make room or enlarge the volume. Below 256 MiB, the node no longer keeps its copies of guilds up to date."
+
+  - name: ApoloGuildCopiesSuspended
+    interval: 1m
+    input_series:
+      - { series: 'apolo_guild_copies_given_up{instance="a"}', values: "0 1x60" }
+      - { series: 'apolo_guild_copies_given_up{instance="b"}', values: "0 1 0x60" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: ApoloGuildCopiesSuspended, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: ApoloGuildCopiesSuspended
+        exp_alerts:
+          - exp_labels: { severity: page, instance: a }
+            exp_annotations:
+              summary: "a does not keep its copies of guilds up to date, so a bot that starts gets outdated guilds"
+              action: "Its disk is nearly full or can't be written; its log says which. Make room or enlarge the volume."
+
+  - name: ApoloGuildCopiesIncomplete
+    interval: 1m
+    input_series:
+      - { series: 'apolo_guild_copies_lacking{instance="a"}', values: "2x60" }
+      - { series: 'apolo_guild_copies_lacking{instance="b"}', values: "2x10 0x50" }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: ApoloGuildCopiesIncomplete, exp_alerts: [] }
+      - eval_time: 31m
+        alertname: ApoloGuildCopiesIncomplete
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: a }
+            exp_annotations:
+              summary: "2 shards on a have no complete copy of their guilds, so a bot that starts misses some"
+              action: "Run `apolo status` to see which shards. They wait for a survey, which needs more than half of the day's identifies to be left."
+
+  - name: ApoloGuildFilesDamaged
+    interval: 1m
+    input_series:
+      - { series: 'apolo_guild_files_damaged_total{instance="a",file="guilds"}', values: "0x5 1x55" }
+      - { series: 'apolo_guild_files_damaged_total{instance="b",file="guilds"}', values: "3x60" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: ApoloGuildFilesDamaged, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: ApoloGuildFilesDamaged
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: a }
+            exp_annotations:
+              summary: "a has found damaged files of guilds"
+              action: "The node repairs them by itself. Unless its machine has lost power, check the disk, which also holds the node's other data."
+
   - name: ApoloDiskSlow
     interval: 10s
     input_series:

@@ -50,6 +50,8 @@ pub struct ShardNow {
     pub connects_of_late: Option<usize>,
     /// Whether the node's copy of its guilds is incomplete.
     pub lacks_guilds: bool,
+    /// Whether that copy is not kept up to date, because of the node's disk.
+    pub guilds_suspended: bool,
 }
 
 impl ShardRegistry {
@@ -67,6 +69,7 @@ impl ShardRegistry {
                 received: entry.received.sequence(),
                 connects_of_late: entry.connects_of_late,
                 lacks_guilds: entry.guilds.is_lacking(),
+                guilds_suspended: entry.guilds.is_suspended(),
             })
             .collect()
     }

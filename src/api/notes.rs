@@ -1,6 +1,6 @@
 //! Warnings about a node that is ready nevertheless. They are derived from its [`StatusView`].
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     BotShardRow, GatewayView, NodeRow, StatusView,
@@ -49,6 +49,7 @@ pub(super) fn notes(view: &StatusView) -> Vec<String> {
         .chain(old)
         .chain(missed)
         .chain(flapping(view))
+        .chain(suspended_copies(view))
         .chain(without_guilds(view))
         .chain(held_back(view))
         .collect()
@@ -119,6 +120,17 @@ fn flapping(view: &StatusView) -> Option<String> {
     let shards = list(found())?;
     Some(format!(
         "shards that reconnected repeatedly in the last 10 minutes: {shards}; why the first did: {why}"
+    ))
+}
+
+/// Shards whose guilds are not kept up to date. The condition `disk` still holds then, because events are not affected.
+fn suspended_copies(view: &StatusView) -> Option<String> {
+    let found = || view.shards.iter().filter(|row| row.guilds_suspended);
+    let nodes: BTreeSet<_> = found().filter_map(|row| row.node.as_deref()).collect();
+    let (shards, nodes) = (list(found())?, Vec::from_iter(nodes).join(", "));
+    Some(format!(
+        "the disk of {nodes} is nearly full or can't be written, so a bot that starts gets outdated guilds of these \
+         shards: {shards}; make room or enlarge the volume"
     ))
 }
 

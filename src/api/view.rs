@@ -293,6 +293,10 @@ pub struct ShardRow {
     /// Whether the copy of its guilds is incomplete. A bot that starts now misses some guilds.
     #[serde(default)]
     pub lacks_guilds: bool,
+    /// Whether that copy is not kept up to date, because its node's disk is nearly full or can't be written. A bot that
+    /// starts now gets outdated guilds.
+    #[serde(default)]
+    pub guilds_suspended: bool,
     /// When it will try to connect again.
     #[serde(default)]
     pub waits_until_ms: Option<UnixMillis>,
@@ -321,6 +325,7 @@ impl ShardRow {
             connects: 0,
             connects_of_late: None,
             lacks_guilds: false,
+            guilds_suspended: false,
             waits_until_ms: None,
             last_disconnect: None,
         }

@@ -1,7 +1,7 @@
 //! Tracks which guilds the bot in this process knows. Other guilds are introduced to it before their first event.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -18,10 +18,13 @@ const WHOLE: &str = "GUILD_CREATE";
 /// epochs another node may have run the shard and got its events.
 #[derive(Debug)]
 pub(crate) struct KnownGuilds {
-    shards: Mutex<HashMap<ShardId, (Epoch, HashSet<GuildId>)>>,
+    shards: Mutex<HashMap<ShardId, (Epoch, ShardGuilds)>>,
     /// Never changes, because a bot in this process needs each guild only once.
     rounds: watch::Sender<u64>,
 }
+
+/// The guilds of one shard, and whether the bot has got each from a copy that was outdated.
+type ShardGuilds = HashMap<GuildId, bool>;
 
 impl Default for KnownGuilds {
     fn default() -> Self {
@@ -44,13 +47,14 @@ impl KnownGuilds {
     ) -> Option<Event> {
         let guild = event.guild()?;
         if event.name() == WHOLE {
-            self.learn(context, guild);
+            self.with_guilds(context, |guilds| guilds.insert(guild, false));
             return None;
         }
         self.missing(context, guild, context.sequence(), typed).await
     }
 
-    /// A guild as it was before the event `before`, if the bot does not know it yet.
+    /// A guild as it was before the event `before`, if the bot does not know it yet, or has got it from a copy that has
+    /// been brought up to date since.
     pub(crate) async fn missing(
         &self,
         context: &Context,
@@ -63,9 +67,12 @@ impl KnownGuilds {
         }
         let Some(data) = context.guilds().guild(guild, before).await else {
             // There is no copy yet. One may still come from another node or from a survey.
-            self.forget(context, guild);
+            self.change(context, |guilds| guilds.remove(&guild));
             return None;
         };
+        if context.guilds().is_outdated() {
+            self.change(context, |guilds| guilds.insert(guild, true));
+        }
         let sequence = context.sequence();
         let raw = format!(r#"{{"t":"{WHOLE}","s":{sequence},"op":0,"d":{data}}}"#);
         let (name, raw) = (EventName::new(WHOLE), Arc::new(raw));
@@ -77,22 +84,35 @@ impl KnownGuilds {
 
     /// Notes that the bot knows a guild. Returns false if it was already known.
     fn learn(&self, context: &Context, guild: GuildId) -> bool {
+        self.with_guilds(context, |guilds| {
+            let is_new = |is_outdated: &bool| *is_outdated && !context.guilds().is_outdated();
+            let is_new = guilds.get(&guild).is_none_or(is_new);
+            if is_new {
+                guilds.insert(guild, false);
+            }
+            is_new
+        })
+    }
+
+    /// Uses the guilds of the context's epoch. Those of another epoch are forgotten.
+    fn with_guilds<T>(&self, context: &Context, using: impl FnOnce(&mut ShardGuilds) -> T) -> T {
         let epoch = context.epoch();
         let mut shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
         let (known_under, guilds) =
-            shards.entry(context.shard()).or_insert_with(|| (epoch, HashSet::new()));
+            shards.entry(context.shard()).or_insert_with(|| (epoch, HashMap::new()));
         if *known_under != epoch {
-            (*known_under, *guilds) = (epoch, HashSet::new());
+            (*known_under, *guilds) = (epoch, HashMap::new());
         }
-        guilds.insert(guild)
+        using(guilds)
     }
 
-    fn forget(&self, context: &Context, guild: GuildId) {
+    /// Changes the guilds, unless another epoch has begun.
+    fn change<T>(&self, context: &Context, change: impl FnOnce(&mut ShardGuilds) -> T) {
         let mut shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((epoch, guilds)) = shards.get_mut(&context.shard())
             && *epoch == context.epoch()
         {
-            guilds.remove(&guild);
+            change(guilds);
         }
     }
 }

@@ -79,10 +79,10 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     let _ = writeln!(text, "{} ({}), apolo {}, up {up}", node.name, node.id, node.version);
     match view.health {
         Some(health) => {
+            let is_degraded = gateway.is_some_and(GatewayView::is_degraded)
+                || view.shards.iter().any(|row| row.guilds_suspended);
             let verdict = match health.status {
-                HealthStatus::Healthy if gateway.is_some_and(GatewayView::is_degraded) => {
-                    "degraded"
-                }
+                HealthStatus::Healthy if is_degraded => "degraded",
                 HealthStatus::Healthy => "healthy",
                 HealthStatus::Degraded => "degraded",
                 HealthStatus::Critical => "critical",
@@ -189,9 +189,28 @@ fn nodes(nodes: &[NodeRow]) -> comfy_table::Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{ExcessShards, NodeStatus, ShardTarget};
-    use crate::model::SystemHealth;
+    use crate::api::{ExcessShards, NodeStatus, ShardRow, ShardTarget};
+    use crate::model::{ShardId, SystemHealth};
     use crate::state::IdentifyLimits;
+
+    #[test]
+    fn a_node_whose_copies_are_suspended_is_not_called_healthy() {
+        let health = SystemHealth {
+            status: HealthStatus::Healthy,
+            total_shards: 1,
+            ready_shards: 1,
+            total_guilds: 60,
+            total_members: 600,
+        };
+        let node = Some("apolo-1".to_owned());
+        let shards = vec![ShardRow { node, guilds_suspended: true, ..ShardRow::new(ShardId(0)) }];
+        let view = StatusView { health: Some(health), shards, ..StatusView::default() };
+
+        let text = describe(&view, UnixMillis(0));
+
+        assert!(text.contains("degraded: 1 of 1 shards ready"), "{text}");
+        assert!(text.contains("warning: the disk of apolo-1 is nearly full"), "{text}");
+    }
 
     #[test]
     fn the_picture_of_a_node_that_is_not_ready_says_why() {

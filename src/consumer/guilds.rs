@@ -44,8 +44,23 @@ pub(super) struct Holding {
 #[derive(Debug)]
 pub(super) struct SentGuilds {
     wanted: AtomicBool,
-    shards: Mutex<BTreeMap<ShardId, (Holding, HashSet<GuildId>)>>,
+    shards: Mutex<BTreeMap<ShardId, SentShard>>,
     places: Arc<Semaphore>,
+}
+
+/// The guilds of one shard that were sent.
+#[derive(Debug)]
+struct SentShard {
+    holding: Holding,
+    guilds: HashSet<GuildId>,
+    /// Whether the copy was outdated. All guilds are sent again when it no longer is.
+    is_outdated: bool,
+}
+
+impl SentShard {
+    fn counts(&self, holding: Holding, copy: &GuildReader) -> bool {
+        self.holding == holding && (!self.is_outdated || copy.is_outdated())
+    }
 }
 
 /// What the consumer does not have yet.
@@ -63,6 +78,7 @@ pub(super) struct Introduction {
     holding: Holding,
     guild: GuildId,
     guilds: GuildReader,
+    is_outdated: bool,
     /// Released when the guild is written.
     pub(super) place: OwnedSemaphorePermit,
 }
@@ -90,38 +106,47 @@ impl SentGuilds {
         self.wanted.load(Relaxed)
     }
 
-    fn knows(&self, holding: Holding, guild: GuildId) -> bool {
+    fn knows(&self, holding: Holding, guild: GuildId, copy: &GuildReader) -> bool {
         let shards = self.shards();
-        let known = shards.get(&holding.shard).filter(|(known, _)| *known == holding);
-        known.is_some_and(|(_, guilds)| guilds.contains(&guild))
+        let known = shards.get(&holding.shard).filter(|sent| sent.counts(holding, copy));
+        known.is_some_and(|sent| sent.guilds.contains(&guild))
     }
 
     /// Records that a guild is about to be sent. Returns what is new about it.
-    fn learn(&self, holding: Holding, guild: GuildId) -> GuildNews {
+    fn learn(&self, holding: Holding, guild: GuildId, copy: &GuildReader) -> GuildNews {
         let mut shards = self.shards();
         match shards.get_mut(&holding.shard) {
-            Some((known, guilds)) if *known == holding => {
-                if guilds.insert(guild) {
+            Some(sent) if sent.counts(holding, copy) => {
+                if sent.guilds.insert(guild) {
                     GuildNews::Guild
                 } else {
                     GuildNews::None
                 }
             }
             _ => {
-                shards.insert(holding.shard, (holding, HashSet::from([guild])));
+                let guilds = HashSet::from([guild]);
+                shards.insert(holding.shard, SentShard { holding, guilds, is_outdated: false });
                 GuildNews::Shard
             }
         }
     }
 
+    fn outdate(&self, shard: ShardId) {
+        self.shards().entry(shard).and_modify(|sent| sent.is_outdated = true);
+    }
+
     /// Decides whether a guild from the outbox is still sent. `None` if the consumer has it by now. Before the first
     /// guild of a shard, the returned list of the shard's guilds must be sent.
     pub(super) async fn accept(&self, introduction: &Introduction) -> Option<Option<String>> {
-        let Introduction { holding, guild, guilds, .. } = introduction;
+        let Introduction { holding, guild, guilds, is_outdated, .. } = introduction;
         if !self.is_wanted() {
             return None;
         }
-        match self.learn(*holding, *guild) {
+        let news = self.learn(*holding, *guild, guilds);
+        if *is_outdated {
+            self.outdate(holding.shard);
+        }
+        match news {
             GuildNews::None => None,
             GuildNews::Guild => Some(None),
             GuildNews::Shard => Some(list(holding.shard, guilds).await),
@@ -134,7 +159,7 @@ impl SentGuilds {
             &handed.offer.deliverable;
         let Some(guild) = event.guild().filter(|_| self.is_wanted()) else { return Vec::new() };
         let holding = Holding { shard: *shard, epoch: *epoch, turn: handed.turn };
-        let news = self.learn(holding, guild);
+        let news = self.learn(holding, guild, guilds);
         let mut frames = Vec::new();
         if news == GuildNews::Shard {
             frames.extend(list(*shard, guilds).await);
@@ -144,10 +169,16 @@ impl SentGuilds {
             let data = read(guilds, guild, *sequence).await;
             frames.extend(data.map(|data| outgoing::guild(*shard, &data)));
         }
+        // Only after a read, because the copy may not have taken the session's READY before.
+        let has_read =
+            news == GuildNews::Shard || news == GuildNews::Guild && event.name() != "GUILD_CREATE";
+        if has_read && guilds.is_outdated() {
+            self.outdate(*shard);
+        }
         frames
     }
 
-    fn shards(&self) -> MutexGuard<'_, BTreeMap<ShardId, (Holding, HashSet<GuildId>)>> {
+    fn shards(&self) -> MutexGuard<'_, BTreeMap<ShardId, SentShard>> {
         self.shards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -182,14 +213,14 @@ impl Consumers {
         (guilds, before): (&GuildReader, Sequence),
     ) {
         let Some(line) = self.line(id) else { return };
-        if !line.known.is_wanted() || line.known.knows(holding, guild) {
+        if !line.known.is_wanted() || line.known.knows(holding, guild, guilds) {
             return;
         }
         let Ok(place) = Arc::clone(&line.known.places).acquire_owned().await else { return };
         let Some(data) = read(guilds, guild, before).await else { return };
         let text = outgoing::guild(holding.shard, &data);
-        let guilds = guilds.clone();
-        let introduction = Some(Introduction { holding, guild, guilds, place });
+        let (guilds, is_outdated) = (guilds.clone(), guilds.is_outdated());
+        let introduction = Some(Introduction { holding, guild, guilds, is_outdated, place });
         let _ = line.outbox.send(OutgoingFrame { introduction, ..OutgoingFrame::from(text) }).await;
     }
 }

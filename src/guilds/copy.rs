@@ -18,6 +18,8 @@ use crate::model::{Sequence, SessionId, ShardId};
 pub struct GuildCopy {
     /// `None` if the node keeps no copies.
     open: Option<OpenSession>,
+    /// Whether the node is meant to keep copies.
+    is_wanted: bool,
 }
 
 #[derive(Debug)]
@@ -36,7 +38,12 @@ struct OpenSession {
 impl GuildCopy {
     /// An empty copy, for a node that keeps none.
     pub(crate) const fn none() -> Self {
-        Self { open: None }
+        Self { open: None, is_wanted: false }
+    }
+
+    /// An empty copy, for a node that can't use the folder of its copies.
+    pub(super) const fn unusable() -> Self {
+        Self { open: None, is_wanted: true }
     }
 
     pub(super) fn new(
@@ -65,7 +72,7 @@ impl GuildCopy {
         );
         let (sessions, committed, is_over) = (0, checkpoint, false);
         let open = OpenSession { writer, id, sessions, committed, written, standing, is_over };
-        Self { open: Some(open) }
+        Self { open: Some(open), is_wanted: true }
     }
 
     /// Call this when Discord has started a new session, whose sequences start with 1. Its READY follows as an event.
@@ -169,6 +176,7 @@ impl GuildCopy {
         let open = self.open.as_ref();
         GuildReader::new(
             open.map(|open| (Arc::clone(&open.writer.queue), open.id, open.standing.clone())),
+            self.is_wanted,
         )
     }
 }

@@ -1,9 +1,10 @@
 //! The file of a shard. Records are appended, and read by their position.
 
 use std::{
-    fs::{File, OpenOptions},
-    io::{self, BufReader},
-    os::unix::fs::{FileExt as _, OpenOptionsExt as _},
+    fs::{self, File, OpenOptions},
+    io::{self, BufReader, Seek as _, SeekFrom},
+    ops::Range,
+    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -19,6 +20,9 @@ const BUFFER_MAX: usize = 1024 * 1024;
 
 /// How many bytes of the buffer stay allocated between two writes.
 const BUFFER_KEPT: usize = 16 * 1024;
+
+/// How many bytes a check reads at a time.
+const CHECK_BUFFER: usize = 64 * 1024;
 
 /// A write within one page is either complete or missing, even if the process is killed during it.
 const PAGE: u64 = 4096;
@@ -49,6 +53,10 @@ pub(super) struct RecordFile {
     buffer: Vec<u8>,
     /// Whether the last record is a [`RecordKind::Position`], which the next one may overwrite.
     ends_with_position: bool,
+    /// The records that the current check has not read yet.
+    unchecked: Range<u64>,
+    /// Why the file was cut off when it was opened, unless it only ended in the middle of an event.
+    pub(super) found_damage: Option<io::Error>,
 }
 
 /// Reads written records, even after another file has replaced this one.
@@ -62,7 +70,6 @@ impl RecordReader {
         let mut body = vec![0; place.body as usize];
         self.0.read_exact_at(&mut head, place.at)?;
         self.0.read_exact_at(&mut body, place.at + HEAD as u64)?;
-        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "a record is damaged");
         record::decode(&head, &body).ok_or_else(damaged)?;
         Ok(body)
     }
@@ -86,23 +93,38 @@ impl RecordFile {
         let mut reader = BufReader::with_capacity(BUFFER_MAX, &file);
         let (mut at, mut end, mut ends_with_position) = (0, 0, false);
         let (mut dispatch, mut body) = (Vec::new(), Vec::new());
-        while let Some((head, place)) = next(&mut reader, at, length, &mut body) {
+        let found_damage = loop {
+            let (head, place) = match next(&mut reader, at, length, &mut body) {
+                Ok(Some(record)) => record,
+                end => break end.err(),
+            };
             at += place.bytes();
             dispatch.push((head, place, body[..body.len().min(shown(head.kind))].to_vec()));
             if !head.is_last {
                 continue;
             }
             if !dispatch.drain(..).all(|(head, place, body)| see(head, place, &body)) {
-                break;
+                break None;
             }
             end = at;
             ends_with_position = head.kind == RecordKind::Position;
-        }
+        };
         if end < length {
             file.set_len(end)?;
         }
-        let (path, file) = (path.to_owned(), RecordReader(Arc::new(file)));
-        Ok(Self { path, file, end, buffer: Vec::new(), ends_with_position })
+        Ok(Self { end, ends_with_position, found_damage, ..Self::empty(path.to_owned(), file) })
+    }
+
+    fn empty(path: PathBuf, file: File) -> Self {
+        Self {
+            path,
+            file: RecordReader(Arc::new(file)),
+            end: 0,
+            buffer: Vec::new(),
+            ends_with_position: false,
+            unchecked: 0..0,
+            found_damage: None,
+        }
     }
 
     /// The length of the file, including the buffer.
@@ -155,39 +177,75 @@ impl RecordFile {
         self.file.clone()
     }
 
+    /// Lets [`RecordFile::check`] read everything that is written so far.
+    pub(super) const fn begin_check(&mut self) {
+        self.unchecked = 0..self.end;
+    }
+
+    /// Checks that the file is still in its place with its whole length. Then reads the next records, until the budget is
+    /// used up. An error means that the file is damaged.
+    pub(super) fn check(&mut self, budget_bytes: &mut u64) -> io::Result<()> {
+        let (open, named) = (self.file.0.metadata()?, fs::metadata(&self.path)?);
+        if open.ino() != named.ino() {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the file was replaced"));
+        }
+        if open.len() < self.end {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the file was cut off"));
+        }
+        if *budget_bytes == 0 || self.unchecked.is_empty() {
+            return Ok(());
+        }
+        let (mut reader, mut body) =
+            (BufReader::with_capacity(CHECK_BUFFER, &*self.file.0), Vec::new());
+        reader.seek(SeekFrom::Start(self.unchecked.start))?;
+        while *budget_bytes > 0 && !self.unchecked.is_empty() {
+            let Range { start, end } = self.unchecked;
+            let (_, place) = next(&mut reader, start, end, &mut body)?.ok_or_else(damaged)?;
+            self.unchecked.start += place.bytes();
+            *budget_bytes = budget_bytes.saturating_sub(place.bytes());
+        }
+        Ok(())
+    }
+
     /// Creates a new file next to this one. [`RecordFile::replace`] then puts it in this one's place.
     pub(super) fn beside(&self) -> io::Result<Self> {
         let path = self.path.with_extension("new");
         let mut options = OpenOptions::new();
         let file =
             options.read(true).write(true).create(true).truncate(true).mode(MODE).open(&path)?;
-        let file = RecordReader(Arc::new(file));
-        Ok(Self { path, file, end: 0, buffer: Vec::new(), ends_with_position: false })
+        Ok(Self::empty(path, file))
     }
 
     /// Replaces the file `old`. Nothing is synced: if a power failure damages the file, a new copy is made.
     pub(super) fn replace(mut self, old: &mut Self) -> io::Result<()> {
         self.flush()?;
-        std::fs::rename(&self.path, &old.path)?;
+        fs::rename(&self.path, &old.path)?;
         self.path.clone_from(&old.path);
         *old = self;
         Ok(())
     }
 }
 
-/// Reads the next record of a file of this length, if it is complete. Its body is left in `body`.
+/// Reads the next record of a file of this length, and leaves its body in `body`. Returns `None` if the file ends first.
 fn next(
     reader: &mut impl io::Read,
     at: u64,
     length: u64,
     body: &mut Vec<u8>,
-) -> Option<(RecordHead, RecordPlace)> {
+) -> io::Result<Option<(RecordHead, RecordPlace)>> {
     let mut head = [0; HEAD];
-    let rest = length.checked_sub(at + HEAD as u64)?;
-    reader.read_exact(&mut head).ok()?;
-    let bytes = record::body_length(&head).filter(|bytes| *bytes as u64 <= rest)?;
+    let Some(rest) = length.checked_sub(at + HEAD as u64) else { return Ok(None) };
+    reader.read_exact(&mut head)?;
+    let bytes = record::body_length(&head).ok_or_else(damaged)?;
+    if bytes as u64 > rest {
+        return Ok(None);
+    }
     body.resize(bytes, 0);
-    reader.read_exact(body).ok()?;
-    let head = record::decode(&head, body)?;
-    Some((head, RecordPlace { at, body: bytes as u32, kind: head.kind }))
+    reader.read_exact(body)?;
+    let head = record::decode(&head, body).ok_or_else(damaged)?;
+    Ok(Some((head, RecordPlace { at, body: bytes as u32, kind: head.kind })))
+}
+
+fn damaged() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "a record is damaged")
 }

@@ -100,9 +100,11 @@ impl ShardCopy {
         };
         self.file.flush()?;
         let mut joined = 0;
-        for entry in self.index.after(guild, up_to) {
+        let after = self.index.after(guild, up_to).to_vec();
+        for entry in after {
             if entry.place.kind == RecordKind::Change {
-                joined += match decode_change(self.file.read(entry.place)?) {
+                let body = self.file.read(entry.place).inspect_err(|error| self.lose(guild, error));
+                joined += match body.ok().and_then(decode_change) {
                     Some((Change::MemberAdd, data)) if !is_listed(&data) => 1,
                     Some((Change::MemberRemove, _)) => -1,
                     _ => 0,
@@ -158,7 +160,10 @@ impl ShardCopy {
         self.session.complete = true;
         self.index.forget_waiting(Sequence(u64::MAX));
         self.rewrite()?;
-        self.window = None;
-        Ok(true)
+        // The rewrite may have found a guild that can't be read.
+        if self.session.complete {
+            self.window = None;
+        }
+        Ok(self.session.complete)
     }
 }

@@ -105,7 +105,7 @@ impl Guilds {
         self.lend(shard, |answer| Lend::Snapshot { have, feed, answer }).await?
     }
 
-    /// The current records of one guild.
+    /// The current records of one guild. Returns `None` if the bot is not in it, or if the copy is no longer complete.
     pub async fn records(&self, shard: ShardId, guild: GuildId) -> Option<GuildRecords> {
         self.lend(shard, |answer| Lend::Records(guild, answer)).await?
     }
@@ -114,7 +114,7 @@ impl Guilds {
     /// shard runs on this node after all, its file stays as it is, and the returned copy is closed.
     #[must_use]
     pub fn keep(&self, shard: ShardId, session: &SessionId, position: Sequence) -> GuildCopy {
-        let Some(writer) = &self.writer else { return GuildCopy::none() };
+        let Some(writer) = &self.writer else { return GuildCopy::unusable() };
         GuildCopy::new(Arc::clone(writer), shard, Some(session), position, true)
     }
 
@@ -164,10 +164,13 @@ impl ShardCopy {
     pub(super) fn records(&mut self, guild: GuildId) -> io::Result<Option<GuildRecords>> {
         self.file.flush()?;
         let mut bytes = Vec::new();
-        for entry in self.index.before(guild, Sequence(u64::MAX)) {
+        let entries = self.index.before(guild, Sequence(u64::MAX)).to_vec();
+        for entry in entries {
             let (kind, sequence) = (entry.place.kind, entry.sequence);
             let head = RecordHead { kind, is_last: false, sequence, guild };
-            record::encode(&mut bytes, head, &[&self.file.read(entry.place)?]);
+            let body = self.file.read(entry.place).inspect_err(|error| self.lose(guild, error));
+            let Ok(body) = body else { return Ok(None) };
+            record::encode(&mut bytes, head, &[&body]);
         }
         Ok((!bytes.is_empty()).then(|| GuildRecords { up_to: self.position(), bytes }))
     }

@@ -25,6 +25,8 @@
 //! - **After a process is killed, its copies are complete**, at least up to the committed checkpoint. Nothing is
 //!   synced, so a power failure can damage a copy. A copy that lacks events or belongs to another session is still
 //!   shown until its guilds arrive again.
+//! - **Damage is found and repaired.** Each record has a checksum, and the files are read again and again. A copy that
+//!   has lost guilds says that it is incomplete (`damage`).
 //! - **Repeated events change nothing**, and missing sequence numbers do not matter.
 //! - **Unknown fields survive.** JSON is only parsed where something changes. The rest stays as it came.
 //! - **No async task waits for the disk**, and no shard waits for a broken copy. If the disk is nearly full or can't be
@@ -46,6 +48,7 @@ mod apply;
 mod availability;
 mod cleanup;
 mod copy;
+mod damage;
 mod file;
 mod fill;
 mod filler;
@@ -78,6 +81,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
+use metrics::gauge;
 use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
@@ -89,6 +93,7 @@ pub use lend::{Feed, Followed, GuildRecords, Held, Snapshot};
 pub use members::MemberList;
 pub(crate) use members::MemberRequest;
 pub use reader::GuildReader;
+pub(crate) use reader::Revision;
 pub use table::changes_guilds;
 
 use crate::model::{Sequence, SessionId, ShardId};
@@ -135,6 +140,7 @@ impl Guilds {
         let writer = folder(data_dir).and_then(|folder| WriterHandle::new(folder, free_bytes));
         let writer = writer.inspect_err(|error| {
             warn!(%error, "this node keeps no copies of its guilds, because it can't use their folder");
+            gauge!("apolo_guild_copies_given_up").set(1.0);
         });
         Self { writer: writer.ok().map(Arc::new) }
     }
@@ -164,7 +170,7 @@ impl Guilds {
         session: Option<&SessionId>,
         checkpoint: Sequence,
     ) -> GuildCopy {
-        let Some(writer) = &self.writer else { return GuildCopy::none() };
+        let Some(writer) = &self.writer else { return GuildCopy::unusable() };
         GuildCopy::new(Arc::clone(writer), shard, session, checkpoint, false)
     }
 }
@@ -198,6 +204,9 @@ struct Closing<'q>(&'q WorkQueue);
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
         self.0.abandon();
+        if thread::panicking() {
+            gauge!("apolo_guild_copies_given_up").set(1.0);
+        }
     }
 }
 

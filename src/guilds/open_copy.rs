@@ -76,7 +76,13 @@ impl OpenCopy {
         }
     }
 
-    pub(super) fn open(&mut self, folder: &Path, is_given_up: bool) -> io::Result<()> {
+    /// Takes the shard's file of guilds, and opens that of its members.
+    pub(super) fn open(
+        &mut self,
+        folder: &Path,
+        file: io::Result<ShardCopy>,
+        is_given_up: bool,
+    ) -> io::Result<()> {
         if !self.is_standby {
             let (path, session) = (members::path(folder, self.shard), self.session.clone());
             let mut members = MemberLists::open(self.shard, path, session, self.taken);
@@ -85,7 +91,7 @@ impl OpenCopy {
             }
             self.members = Some(members);
         }
-        let copy = self.copy.insert(ShardCopy::open(&path(folder, self.shard), self.shard)?);
+        let copy = self.copy.insert(file?);
         self.has_gap = !copy.fits(self.session.as_ref(), self.taken);
         if is_given_up {
             give_up(&self.written, &self.standing);
@@ -109,6 +115,7 @@ impl OpenCopy {
             Some(copy) => copy,
             none => none.insert(ShardCopy::open(&path(folder, self.shard), self.shard)?),
         };
+        copy.mend()?;
         if self.has_gap {
             copy.begin(self.session.as_ref(), self.taken)?;
             self.has_gap = false;
@@ -126,7 +133,18 @@ impl OpenCopy {
         }
         self.discount_repeated_join(&mut work);
         self.pass_on(&work);
-        self.work_on_file(work, is_given_up)
+        self.work_on_file(work, is_given_up)?;
+        if !is_given_up {
+            // At once, because a reader that gets an answer may check the condition next.
+            self.show_condition();
+        }
+        Ok(())
+    }
+
+    fn show_condition(&self) {
+        let Some(copy) = &self.copy else { return };
+        let whole = CopyCondition::Whole { fills: self.fills };
+        stand(&self.standing, if copy.is_lacking() { CopyCondition::Lacking } else { whole });
     }
 
     fn work_on_file(&mut self, work: CopyWork, is_given_up: bool) -> io::Result<()> {
@@ -320,6 +338,7 @@ impl OpenCopy {
             self.flushing.clear();
             return Ok(());
         };
+        copy.mend()?;
         let mut sequence = copy.flush()?;
         let (now, committed) = (Instant::now(), copy.checkpoint());
         if let Some(follower) = &mut self.follower {
@@ -330,8 +349,7 @@ impl OpenCopy {
             }
         }
         let written = WriteProgress::UpTo { sessions: self.sessions, sequence };
-        let whole = CopyCondition::Whole { fills: self.fills };
-        stand(&self.standing, if copy.is_lacking() { CopyCondition::Lacking } else { whole });
+        self.show_condition();
         self.written.send_if_modified(|before| std::mem::replace(before, written) != written);
         if !self.awaits_standby() {
             for done in self.flushing.drain(..) {

@@ -303,6 +303,11 @@ impl WorkQueue {
         waiting.work.clear();
     }
 
+    /// Whether the thread has ended, or is about to.
+    pub(super) fn is_closed(&self) -> bool {
+        self.lock().is_closed
+    }
+
     fn lock(&self) -> MutexGuard<'_, QueuedWork> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }

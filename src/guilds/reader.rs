@@ -21,7 +21,13 @@ use crate::model::{GuildId, Sequence};
 pub struct GuildReader {
     /// `None` if the node keeps no copies.
     copy: Option<Source>,
+    /// Whether the node is meant to keep copies.
+    is_wanted: bool,
 }
+
+/// Identifies a period in which a copy was complete and up to date.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Revision(u32);
 
 #[derive(Clone, Debug)]
 struct Source {
@@ -35,8 +41,10 @@ struct Source {
 impl GuildReader {
     pub(super) fn new(
         copy: Option<(Arc<WorkQueue>, CopyId, watch::Receiver<CopyCondition>)>,
+        is_wanted: bool,
     ) -> Self {
-        Self { copy: copy.map(|(queue, id, standing)| Source { queue, id, standing, fills: 0 }) }
+        let copy = copy.map(|(queue, id, standing)| Source { queue, id, standing, fills: 0 });
+        Self { copy, is_wanted }
     }
 
     /// Returns the `d` of a guild's GUILD_CREATE, as the guild was before the event `before`. That event must be above
@@ -91,6 +99,40 @@ impl GuildReader {
             matches!(standing, CopyCondition::Whole { .. } | CopyCondition::GivenUp)
         };
         self.copy.as_ref().is_some_and(|copy| is_whole(&copy.standing.borrow()))
+    }
+
+    /// Whether the copy is not kept up to date, because the disk is nearly full or can't be written.
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.copy.as_ref().map_or(self.is_wanted, |copy| {
+            copy.queue.is_closed() || *copy.standing.borrow() == CopyCondition::GivenUp
+        })
+    }
+
+    /// Whether a guild that was just read may be outdated, or missing although the bot is in it.
+    pub(crate) fn is_outdated(&self) -> bool {
+        let is_outdated =
+            |standing| matches!(standing, CopyCondition::Lacking | CopyCondition::GivenUp);
+        self.copy.as_ref().is_some_and(|copy| is_outdated(*copy.standing.borrow()))
+    }
+
+    /// Returns `None` while guilds may be missing or outdated. Guilds that were read between two equal revisions are
+    /// right. All others must be read again once there is a revision.
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        match *self.copy.as_ref()?.standing.borrow() {
+            CopyCondition::Whole { fills } => Some(Revision(fills)),
+            _ => None,
+        }
+    }
+
+    /// Waits until the copy has a [`revision`](Self::revision). Cancel safe.
+    pub(crate) async fn up_to_date(&self) {
+        let Some(copy) = &self.copy else { return pending().await };
+        let mut standing = copy.standing.clone();
+        if standing.wait_for(|now| matches!(now, CopyCondition::Whole { .. })).await.is_err() {
+            // The copy is closed.
+            pending().await
+        }
     }
 
     /// Waits until missing guilds have been added. Each time is reported once. Cancel safe.

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, io, path::Path, time::Duration};
 
 use metrics::counter;
 use tokio::time::Instant;
-use tracing::warn;
 
 use super::{
+    damage::FileKind,
     file::RecordFile,
     fold::{fold, show, trim, without_guilds},
     index::{Index, IndexEntry},
@@ -30,8 +30,10 @@ const GONE_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 /// A shard's copy. An error means that its file can't be written, and has to be opened again.
 #[derive(Debug)]
 pub(super) struct ShardCopy {
-    shard: ShardId,
+    pub(super) shard: ShardId,
     pub(super) file: RecordFile,
+    /// Whether the file has to be replaced.
+    pub(super) is_damaged: bool,
     pub(super) index: Index,
     pub(super) session: SessionRecord,
     /// All events up to this one were taken.
@@ -71,11 +73,15 @@ impl ShardCopy {
             }
             true
         })?;
+        if let Some(error) = &file.found_damage {
+            FileKind::Guilds.report_damage(shard, error);
+        }
         let purge_at = index.has_gone().then(Instant::now);
         let (committed, ripe) = (Sequence::default(), BTreeSet::new());
         Ok(Self {
             shard,
             file,
+            is_damaged: false,
             index,
             session,
             position,
@@ -358,14 +364,7 @@ impl ShardCopy {
             });
             Ok(fold(text, &changes.collect::<io::Result<Vec<_>>>()?, self.session.own))
         };
-        match read() {
-            Ok(text) => Ok(Some(text)),
-            Err(error) => {
-                warn!(shard = self.shard.0, %guild, %error, "the copy of a guild can't be read; its next GUILD_CREATE replaces it");
-                self.index.forget(guild);
-                Ok(None)
-            }
-        }
+        Ok(read().inspect_err(|error| self.lose(guild, error)).ok())
     }
 
     /// Whether a third of the file is obsolete, or it still has a guild that the bot left long ago.
@@ -384,10 +383,13 @@ impl ShardCopy {
         let sequence = Sequence::default();
         let head = RecordHead { kind: RecordKind::Session, is_last: false, sequence, guild: READY };
         file.add(head, &[&self.session.encode()])?;
+        let mut unreadable = Vec::new();
         for (guild, entries) in self.index.histories() {
             let bodies = entries.iter().map(|entry| self.file.read(entry.place));
-            // Guilds that can't be read are left out.
-            let Ok(bodies) = bodies.collect::<io::Result<Vec<_>>>() else { continue };
+            let bodies = bodies.collect::<io::Result<Vec<_>>>();
+            let Ok(bodies) = bodies.map_err(|error| unreadable.push((guild, error))) else {
+                continue;
+            };
             for (entry, body) in entries.iter().zip(bodies) {
                 let (kind, sequence) = (entry.place.kind, entry.sequence);
                 let place =
@@ -395,9 +397,16 @@ impl ShardCopy {
                 index.add(guild, IndexEntry { sequence, place });
             }
         }
+        for (guild, error) in &unreadable {
+            self.lose(*guild, error);
+        }
+        if !unreadable.is_empty() {
+            // The first record may say that the file is complete.
+            file.add(head, &[&self.session.encode()])?;
+        }
         file.note_position(self.position)?;
         file.replace(&mut self.file)?;
-        self.index = index;
+        (self.index, self.is_damaged) = (index, false);
         self.purge_at = self.index.has_gone().then(|| Instant::now() + GONE_KEPT);
         self.commit(self.committed);
         Ok(())

@@ -118,6 +118,7 @@ pub(super) fn row(
         connects: seen.status.connects,
         connects_of_late: seen.connects_of_late,
         lacks_guilds: seen.lacks_guilds,
+        guilds_suspended: seen.guilds_suspended,
         waits_until_ms: waits_until(seen.status.phase, now, UnixMillis::now()),
         last_disconnect: seen.status.last_disconnect.clone(),
         ..committed

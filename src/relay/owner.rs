@@ -92,12 +92,13 @@ impl Owner {
                 return None;
             }
         };
-        let mut is_whole = true;
+        let (mut is_whole, mut listed) = (true, None);
         if let Some(ready) = ready {
-            is_whole = reader.is_whole();
+            listed = reader.revision();
             let held = reader.ids_before(opening.taken.sequence.next()).await;
             // A copy that has been closed meanwhile has no guilds, which must not look like a list.
             reader.ready().await?;
+            is_whole = listed.is_some() && listed == reader.revision();
             let guilds = opening.list(held, self.unavailable(shard, is_whole).into_iter());
             replies.send(ToEntry::Listed(Listing {
                 ready,
@@ -112,15 +113,17 @@ impl Owner {
         loop {
             let message = tokio::select! {
                 message = next(&mut inbox) => message?,
-                () = sleep(WHOLE_EVERY), if !is_whole => {
-                    is_whole = reader.is_whole();
-                    if is_whole {
-                        replies.send(ToEntry::Outdated);
-                    }
+                () = reader.up_to_date(), if !is_whole => {
+                    is_whole = true;
+                    replies.send(ToEntry::Outdated);
                     continue;
                 }
             };
             match message {
+                // The copy has lost guilds while the process got them.
+                ToOwner::Start if listed.is_some() && listed != reader.revision() => {
+                    replies.send(ToEntry::Outdated);
+                }
                 ToOwner::Start => subscription.start(),
                 ToOwner::Acknowledge(acknowledgement) => subscription.acknowledge(&acknowledgement),
                 ToOwner::Release { has_crashed } => {

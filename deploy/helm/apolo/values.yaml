@@ -86,6 +86,8 @@ resources:
   limits: { memory: 1Gi }
 
 storage:
+  # Enough for 100,000 guilds. Add 5 GiB for each million more. To change it later, follow "Resize the volumes" in
+  # deploy/kubernetes/README.md.
   size: 4Gi
   # By default, the cluster's default storage class.
   className: ""

@@ -141,7 +141,6 @@ spec:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
-        # The replicated state takes up to 64 MiB of key-value data and a few MiB more. The log, snapshots and quarantined
-        # data need the rest.
+        # Enough for 100,000 guilds. Add 5 GiB for each million more: see "Disk size" in deploy/README.md.
         resources:
           requests: { storage: 4Gi }

@@ -22,7 +22,7 @@ use tracing::{debug, info};
 use super::{
     keep::QUIET_MAX,
     message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
-    sending::{Frame, PART_MAX, Sending},
+    sending::{Frame, PART_MAX, SendProgress, Sending},
 };
 use crate::guilds::{Feed, Followed, Guilds};
 use crate::model::{NodeId, ShardId};
@@ -37,8 +37,11 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The longest wait before a node that keeps no copies is asked again. It may have been updated in the meantime.
 const UNSERVED_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// How long a copy is not offered again after the standby has refused it, for example because its disk is full.
-const REFUSED_FOR: Duration = Duration::from_secs(60);
+/// The longest wait before a copy is offered again that the standby has refused, for example because its disk is full.
+const REFUSED_MAX: Duration = Duration::from_secs(60);
+
+/// An empty frame is sent after this time, because the standby reports a damaged copy only in an answer.
+const SILENT_MAX: Duration = Duration::from_secs(2);
 
 /// How many changes of a shard may wait while its guilds are sent, or while the standby is slow. If there are more, its
 /// copy starts again from the beginning.
@@ -82,6 +85,8 @@ struct StandbyStream {
     kept: BTreeSet<ShardId>,
     /// Shards that can't be sent at the moment, and when to try again.
     later: BTreeMap<ShardId, Instant>,
+    /// The last wait of each shard whose copy the standby has refused since it last had it.
+    refused_for: BTreeMap<ShardId, Duration>,
     bell: Arc<Notify>,
     /// When the next guilds may be sent.
     paced: Instant,
@@ -121,6 +126,7 @@ impl CopySender {
             copies: BTreeMap::new(),
             kept: BTreeSet::new(),
             later: BTreeMap::new(),
+            refused_for: BTreeMap::new(),
             bell: Arc::default(),
             paced: now,
             spoke: now,
@@ -134,7 +140,7 @@ impl CopySender {
             }
             // 2. Collect changes and guilds. If there are none, wait.
             standby.fill(&self.guilds, &mut frame).await;
-            if frame.items.is_empty() && standby.spoke.elapsed() < QUIET_MAX / 3 {
+            if frame.items.is_empty() && standby.spoke.elapsed() < SILENT_MAX {
                 self.count(&standby);
                 tokio::select! {
                     () = standby.bell.notified() => {}
@@ -210,7 +216,7 @@ impl CopySender {
     }
 }
 
-/// How long to leave a node alone that keeps no copies, after the previous wait `before`.
+/// How long to leave a node alone that has refused, after the previous wait `before`.
 fn longer(before: Duration) -> Duration {
     (before * 2).clamp(RETRY, UNSERVED_MAX)
 }
@@ -251,16 +257,22 @@ impl StandbyStream {
         if now < self.paced || frame.is_full() {
             return;
         }
-        let Some((shard, copy)) = self.copies.iter_mut().find(|(_, it)| it.sending.is_some())
+        let Some((&shard, copy)) = self.copies.iter_mut().find(|(_, it)| it.sending.is_some())
         else {
             return;
         };
+        let Some(sending) = &mut copy.sending else { return };
         let before = frame.bytes;
-        if let Some(sending) = &mut copy.sending
-            && sending.fill(guilds, frame).await
-        {
-            copy.sending = None;
-            info!(shard = shard.0, "another node has a copy of the shard's guilds");
+        match sending.fill(guilds, frame).await {
+            SendProgress::Partial => {}
+            SendProgress::Complete => {
+                copy.sending = None;
+                info!(shard = shard.0, "another node has a copy of the shard's guilds");
+            }
+            SendProgress::Failed => {
+                self.copies.remove(&shard);
+                self.later.insert(shard, now + RETRY);
+            }
         }
         let sent = (frame.bytes - before) as f64;
         self.paced = now + Duration::from_secs_f64(sent / BYTES_A_SECOND);
@@ -298,12 +310,17 @@ impl StandbyStream {
         for (shard, position) in taken {
             let Some(copy) = self.copies.get(&shard) else { continue };
             match position {
-                Some(position) if copy.sending.is_none() => guilds.acknowledged(shard, position),
+                Some(position) if copy.sending.is_none() => {
+                    self.refused_for.remove(&shard);
+                    guilds.acknowledged(shard, position);
+                }
                 Some(_) => {}
                 None => {
                     self.copies.remove(&shard);
                     self.kept.remove(&shard);
-                    self.later.insert(shard, Instant::now() + REFUSED_FOR);
+                    let wait = self.refused_for.entry(shard).or_default();
+                    *wait = longer(*wait).min(REFUSED_MAX);
+                    self.later.insert(shard, Instant::now() + *wait);
                 }
             }
         }

@@ -8,7 +8,7 @@ use tracing::{debug, info};
 use super::{
     intake::CopyAssembler,
     message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
-    sending::{Frame, Sending},
+    sending::{Frame, SendProgress, Sending},
 };
 use crate::guilds::{GuildCopy, Guilds};
 use crate::model::{NodeId, Sequence, ShardId};
@@ -37,6 +37,15 @@ struct KeptCopy {
     copy: GuildCopy,
     intake: CopyAssembler,
     position: Sequence,
+    /// Whether all guilds have arrived.
+    is_complete: bool,
+}
+
+impl KeptCopy {
+    /// Whether the owner has to send the copy again, because it was suspended or has lost guilds.
+    fn is_broken(&self) -> bool {
+        self.copy.is_closed() || self.is_complete && self.copy.reader().is_lacking()
+    }
 }
 
 /// Starts to serve the protocol.
@@ -90,11 +99,14 @@ impl CopyServer {
         let mut sending = Sending::new(shard, snapshot);
         loop {
             let mut frame = Frame::default();
-            let is_last = sending.fill(&self.guilds, &mut frame).await;
+            let progress = sending.fill(&self.guilds, &mut frame).await;
+            if progress == SendProgress::Failed {
+                return stream.refuse(StreamRefused::Failed);
+            }
             if stream.send(&encode(&frame.items), FRAME_WITHIN).await.is_err() {
                 return;
             }
-            if is_last {
+            if progress == SendProgress::Complete {
                 break;
             }
         }
@@ -105,7 +117,7 @@ impl CopyServer {
     }
 
     async fn keep(&self, mut stream: Stream) {
-        let mut kept = BTreeMap::new();
+        let mut kept = BTreeMap::<ShardId, KeptCopy>::new();
         while let Ok(Some(frame)) = stream.receive(QUIET_MAX).await {
             let Some(items) = decode::<Vec<Item>>(&frame) else {
                 return stream.refuse(StreamRefused::Failed);
@@ -115,6 +127,8 @@ impl CopyServer {
                 let shard = item.shard();
                 taken.insert(shard, self.take(&mut kept, item).await);
             }
+            let broken = kept.extract_if(.., |_, it| it.is_broken());
+            taken.extend(broken.map(|(shard, _)| (shard, None)));
             let taken: ReceivedPositions = taken.into_iter().collect();
             if stream.send(&encode(&taken), FRAME_WITHIN).await.is_err() {
                 return;
@@ -133,13 +147,17 @@ impl CopyServer {
             }
             let copy = self.guilds.keep(shard, &reach.session, reach.position);
             let intake = CopyAssembler::new(copy.reader().filler()?);
-            kept.insert(shard, KeptCopy { copy, intake, position: reach.position });
+            kept.insert(
+                shard,
+                KeptCopy { copy, intake, position: reach.position, is_complete: false },
+            );
         }
         let it = kept.get_mut(&shard)?;
         match item {
             Item::Begin { .. } | Item::Records { .. } => it.intake.take(item),
             Item::End(_) => {
-                if !it.intake.finish().await {
+                it.is_complete = it.intake.finish().await;
+                if !it.is_complete {
                     kept.remove(&shard);
                     return None;
                 }
@@ -157,12 +175,7 @@ impl CopyServer {
                 return None;
             }
         }
-        let position = it.position;
-        if it.copy.is_closed() {
-            kept.remove(&shard);
-            return None;
-        }
-        Some(position)
+        Some(it.position)
     }
 
     fn owns(&self, shard: ShardId) -> bool {

@@ -1,6 +1,6 @@
 //! Sends a whole copy to another node, guild by guild, so that only one guild is in memory at a time.
 
-use crate::guilds::{Guilds, Snapshot};
+use crate::guilds::{GuildRecords, Guilds, Snapshot};
 use crate::model::{GuildId, Sequence, ShardId};
 
 use super::message::Item;
@@ -46,6 +46,15 @@ pub(super) struct Sending {
     rest: Option<UnsentRecords>,
 }
 
+/// How far a copy has been sent.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum SendProgress {
+    Partial,
+    Complete,
+    /// This node's copy has lost guilds, or was suspended. The other node must not take what it has got for all of them.
+    Failed,
+}
+
 /// The part of a guild's records that has not been sent yet.
 #[derive(Debug)]
 struct UnsentRecords {
@@ -61,8 +70,8 @@ impl Sending {
         Self { shard, begin: Some(begin), guilds: changed.into_iter(), rest: None }
     }
 
-    /// Adds items until the frame is full. Returns whether the copy is complete.
-    pub(super) async fn fill(&mut self, guilds: &Guilds, frame: &mut Frame) -> bool {
+    /// Adds items until the frame is full.
+    pub(super) async fn fill(&mut self, guilds: &Guilds, frame: &mut Frame) -> SendProgress {
         if let Some(begin) = self.begin.take() {
             frame.add(begin);
         }
@@ -73,15 +82,18 @@ impl Sending {
             }
             let Some(guild) = self.guilds.next() else {
                 frame.add(Item::End(self.shard));
-                return true;
+                return SendProgress::Complete;
             };
-            // There are no records if the bot has left the guild in the meantime.
-            if let Some(records) = guilds.records(self.shard, guild).await {
-                self.rest =
-                    Some(UnsentRecords { guild, up_to: records.up_to, bytes: records.bytes });
+            match guilds.records(self.shard, guild).await {
+                Some(GuildRecords { up_to, bytes }) => {
+                    self.rest = Some(UnsentRecords { guild, up_to, bytes });
+                }
+                // The bot has left the guild in the meantime.
+                None if guilds.held(self.shard).await.is_some() => {}
+                None => return SendProgress::Failed,
             }
         }
-        false
+        SendProgress::Partial
     }
 
     fn part(&mut self, UnsentRecords { guild, up_to, mut bytes }: UnsentRecords) -> Item {
@@ -96,7 +108,25 @@ impl Sending {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, sync::Arc};
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_copy_that_loses_a_guild_while_it_is_sent_does_not_end_as_complete() {
+        let (folder, shard) = (tempfile::TempDir::new().unwrap(), ShardId(0));
+        fs::write(folder.path().join("identity"), "").unwrap();
+        let guilds = Guilds::open(folder.path());
+        let mut copy = guilds.shard(shard, None, Sequence(0));
+        copy.take("READY", Sequence(1), &Arc::new(r#"{"d":{"guilds":[]}}"#.to_owned()));
+        copy.take("GUILD_CREATE", Sequence(2), &Arc::new(r#"{"d":{"id":"5"}}"#.to_owned()));
+        copy.flush().await;
+        let mut sending = Sending::new(shard, guilds.snapshot(shard, None, None).await.unwrap());
+
+        fs::write(folder.path().join("guilds/0"), "").unwrap();
+
+        assert_eq!(sending.fill(&guilds, &mut Frame::default()).await, SendProgress::Failed);
+    }
 
     #[test]
     fn a_large_record_goes_in_parts() {

@@ -30,7 +30,11 @@ impl GuildReader {
             Some(guild) if self.has_presences() => {
                 self.ask(|answer| CopyWork::Presences { id, guild, answer }).await
             }
-            whole => Some(whole.unwrap_or(alone)),
+            Some(guild) => Some(guild),
+            None => {
+                self.forget_members(id);
+                Some(alone)
+            }
         }
     }
 
@@ -64,22 +68,12 @@ impl GuildReader {
             let Some(list) = list else { return false };
             let (asked, chunks) = (request.clone(), chunks.clone());
             let answered = spawn_blocking(move || {
-                let mut has_begun = false;
-                let answered = asked.answer(&list, |chunk| {
-                    has_begun = true;
-                    chunks.blocking_send(wrap(chunk)).is_ok()
-                });
-                (answered, has_begun)
+                asked.answer(&list, |chunk| chunks.blocking_send(wrap(chunk)).is_ok())
             });
             match answered.await {
-                Ok((Err(_), has_begun)) => {
-                    // The file is damaged. The list is forgotten, so that the next request goes to Discord.
-                    self.forget_members(request.guild);
-                    if has_begun {
-                        return true;
-                    }
-                }
-                Ok((Ok(()), _)) | Err(_) => return true,
+                // The file is damaged, so Discord has to answer. Even after some chunks, because the bot waits for the last.
+                Ok(Err(_)) => self.forget_members(request.guild),
+                Ok(Ok(())) | Err(_) => return true,
             }
         }
     }

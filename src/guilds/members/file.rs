@@ -54,7 +54,7 @@ type BlockId = (GuildId, u32);
 /// The member lists of one shard. An error means that the file can't be used any more.
 #[derive(Debug)]
 pub(super) struct MemberFile {
-    file: RecordFile,
+    pub(super) file: RecordFile,
     index: Index<BlockId>,
     lists: BTreeMap<GuildId, ListState>,
     session: SessionId,
@@ -95,6 +95,9 @@ impl MemberFile {
             return Ok(None);
         }
         let mut found = Self::read(path)?;
+        if let Some(error) = found.file.found_damage.take() {
+            return Err(error);
+        }
         let lists = found.lists.iter();
         let broken: Vec<_> =
             lists.filter(|(_, list)| list.complete.is_none()).map(|(guild, _)| *guild).collect();

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     guilds::{
+        damage::FileKind,
         json::field,
         queue::CopyWork,
         shard::id,
@@ -206,7 +207,13 @@ impl MemberLists {
     /// Handles a request. Without `has_room`, no new list is started.
     pub(in crate::guilds) fn work(&mut self, work: MemberWork, has_room: bool) {
         let done = match work {
-            MemberWork::Forget(guild) => self.forget(guild),
+            MemberWork::Forget(guild) => {
+                // Other lists may be damaged too.
+                let mut unlimited = u64::MAX;
+                self.begin_check();
+                self.check(&mut unlimited);
+                self.forget(guild)
+            }
             MemberWork::Ask { guild, before, nonce, answer } => {
                 let list = self.file.as_mut().map_or(Ok(None), |file| file.list(guild, before));
                 let list = self.checked(list).flatten();
@@ -279,6 +286,19 @@ impl MemberLists {
         self.checked(rewritten);
     }
 
+    /// Lets [`MemberLists::check`] start from the beginning.
+    pub(in crate::guilds) fn begin_check(&mut self) {
+        self.file.iter_mut().for_each(|lists| lists.file.begin_check());
+    }
+
+    /// Checks the next part of the file. Drops all lists if it is damaged.
+    pub(in crate::guilds) fn check(&mut self, budget_bytes: &mut u64) {
+        if let Some(Err(error)) = self.file.as_mut().map(|lists| lists.file.check(budget_bytes)) {
+            FileKind::Members.report_damage(self.shard, &error);
+            self.clear();
+        }
+    }
+
     /// The size of all lists.
     pub(in crate::guilds) fn bytes(&self) -> u64 {
         self.file.as_ref().map_or(0, MemberFile::bytes)
@@ -294,10 +314,13 @@ impl MemberLists {
     /// Drops all lists after an error with their file. Discord is then asked for them again.
     fn checked<T>(&mut self, done: io::Result<T>) -> Option<T> {
         done.inspect_err(|error| {
-            let shard = self.shard.0;
-            warn!(shard, %error, "the lists of a shard's members are lost, so Discord is asked for them again");
-            (self.file, self.gathers) = (None, BTreeMap::new());
-            let _ = fs::remove_file(&self.path);
+            if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) {
+                FileKind::Members.report_damage(self.shard, error);
+            } else {
+                let shard = self.shard.0;
+                warn!(shard, %error, "the lists of a shard's members are lost, so Discord is asked for them again");
+            }
+            self.clear();
         })
         .ok()
     }

@@ -361,6 +361,24 @@ fn damage_anywhere_costs_lists_and_shows_no_wrong_one() {
 }
 
 #[test]
+fn a_check_finds_a_damaged_file_before_its_lists_are_needed() {
+    let mut scene = large(100);
+    let check = |scene: &mut Scene| {
+        let mut unlimited = u64::MAX;
+        scene.lists.begin_check();
+        scene.lists.check(&mut unlimited);
+        scene.ask(5, NEWEST, None).is_some()
+    };
+    assert!(check(&mut scene));
+
+    let mut damaged = fs::read(scene.path()).unwrap();
+    damaged[100] ^= 1;
+    fs::write(scene.path(), damaged).unwrap();
+
+    assert!(!check(&mut scene));
+}
+
+#[test]
 fn the_members_come_into_their_guild_and_are_counted() {
     let mut scene = large(30);
     let own = r#"{"user":{"id":"1","renamed":true}}"#;

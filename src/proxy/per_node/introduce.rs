@@ -14,7 +14,6 @@ use super::{
     session::Session,
     succession::Predecessor,
 };
-use crate::bot::DeliveryPoint;
 use crate::groups::{Subscription, TakenEvent};
 use crate::model::{GuildId, ShardId, ShardShare};
 use crate::proxy::{
@@ -38,7 +37,7 @@ impl Connection<'_> {
         (subscription, predecessor): (Subscription, Option<Predecessor>),
         (share, opening): (ShardShare, Opening),
     ) -> Result<Session, BotDisconnect> {
-        let Opening { ready, guilds, points, mut known, waiting } = opening;
+        let Opening { ready, guilds, copies, mut known, waiting } = opening;
         known.library = library;
         let id = Uuid::new_v4().simple().to_string();
         let places = waiting.iter().map(TakenEvent::place);
@@ -71,7 +70,9 @@ impl Connection<'_> {
             self.line.feed(session.guild(guild, data.as_deref())).await?;
             self.hear_all(Some(&mut session)).await?;
         }
-        note_stopped(&mut session, points.values()).await;
+        for copy in copies {
+            copy.review(&mut session.known).await;
+        }
         if library.keeps_guilds() {
             // The process may still have guilds of shards that were on this node earlier. They are marked as
             // unavailable. This comes last, because Eris is not ready while it knows of unavailable guilds.
@@ -166,7 +167,7 @@ impl Connection<'_> {
     ) -> Result<(), BotDisconnect> {
         let hub = Arc::clone(self.hub);
         let unsent = session.take_unsent(shards);
-        let Arrival { guilds, points, waiting, others } =
+        let Arrival { guilds, points, copies, waiting, others } =
             hub.sources(session.share()).arrive(shards, unsent, &session.subscription).await;
         session.send_first(others);
         // The session keeps them, because the connection may break before all guilds are sent.
@@ -203,22 +204,14 @@ impl Connection<'_> {
         for point in points.values() {
             session.known.add_shard(point.shard, point.epoch, (point.session, point.taken));
         }
-        note_stopped(session, points.values()).await;
+        for copy in copies {
+            copy.review(&mut session.known).await;
+        }
         let shown: Vec<_> = points.into_keys().collect();
         session.keep_only(&shown, &guilds.iter().map(|shown| shown.guild).collect());
         let unsent = session.take_unsent(shards);
         session.send_first(unsent);
         Ok(())
-    }
-}
-
-/// Notes the shards that have stopped while their guilds were read, because a closed copy shows none. The process gets
-/// them when the shard runs again.
-async fn note_stopped(session: &mut Session, points: impl Iterator<Item = &DeliveryPoint>) {
-    for point in points {
-        if point.guilds.ready().await.is_none() {
-            session.known.miss_guilds(point.shard);
-        }
     }
 }
 

@@ -41,8 +41,16 @@ struct KnownShard {
     /// The process has all events up to this one.
     upto: Sequence,
     sent: BTreeSet<Sequence>,
-    /// Whether the process has got the shard's guilds.
-    has_guilds: bool,
+    guilds: GuildsSent,
+}
+
+/// What the process has of a shard's guilds.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum GuildsSent {
+    All,
+    /// Those of a copy that was incomplete or suspended.
+    Outdated,
+    Missing,
 }
 
 /// The parts of an event that matter here.
@@ -62,11 +70,6 @@ impl EventSummary<'_> {
     pub(super) fn is_join(&self) -> bool {
         let is_return = matches!(self.guild, Some((_, Availability::Available)));
         self.name == "GUILD_CREATE" && !self.is_named && !is_return
-    }
-
-    /// Whether the bot leaves a guild.
-    pub(super) fn is_leave(&self) -> bool {
-        self.name == "GUILD_DELETE" && !matches!(self.guild, Some((_, Availability::Unavailable)))
     }
 
     /// Whether this is the GUILD_CREATE of a guild that the bot is in already.
@@ -113,8 +116,8 @@ impl Known {
         epoch: Epoch,
         (session, upto): (SessionNumber, Sequence),
     ) {
-        let (sent, has_guilds) = (BTreeSet::new(), true);
-        self.shards.insert(shard, KnownShard { epoch, session, upto, sent, has_guilds });
+        let (sent, guilds) = (BTreeSet::new(), GuildsSent::All);
+        self.shards.insert(shard, KnownShard { epoch, session, upto, sent, guilds });
     }
 
     /// Records that the process gets a shard's events although the node does not have its guilds yet. The guilds follow
@@ -131,7 +134,18 @@ impl Known {
 
     /// Records that the process has not got all guilds of a shard. They follow later.
     pub(super) fn miss_guilds(&mut self, shard: ShardId) {
-        self.shards.entry(shard).and_modify(|known| known.has_guilds = false);
+        self.shards.entry(shard).and_modify(|known| known.guilds = GuildsSent::Missing);
+    }
+
+    /// Records that the process has got what there was of a shard's guilds. It gets them anew when the copy is up to date.
+    pub(super) fn outdate_guilds(&mut self, shard: ShardId) {
+        self.shards.entry(shard).and_modify(|known| known.guilds = GuildsSent::Outdated);
+    }
+
+    /// Whether only a copy that is up to date has anything new for the process.
+    pub(super) fn has_outdated_guilds(&self, shard: ShardId, epoch: Epoch) -> bool {
+        let known = self.shards.get(&shard);
+        known.is_some_and(|known| known.epoch == epoch && known.guilds == GuildsSent::Outdated)
     }
 
     /// Records that the process gets a guild.
@@ -191,7 +205,8 @@ impl Known {
     ) -> Moves {
         let mut come = Vec::new();
         for run in runs {
-            let known = self.shards.get_mut(&run.shard).filter(|known| known.has_guilds);
+            let known =
+                self.shards.get_mut(&run.shard).filter(|known| known.guilds == GuildsSent::All);
             let (session, checkpoint) = run.checkpoint;
             match known {
                 Some(known) if known.epoch == run.epoch => {}
@@ -232,7 +247,9 @@ impl Known {
 
     /// Whether the process still needs this shard's guilds.
     pub(super) fn lacks_guilds(&self, shard: ShardId, epoch: Epoch) -> bool {
-        self.shards.get(&shard).is_none_or(|known| known.epoch != epoch || !known.has_guilds)
+        self.shards
+            .get(&shard)
+            .is_none_or(|known| known.epoch != epoch || known.guilds != GuildsSent::All)
     }
 
     /// Decides what to do with an event.

@@ -20,7 +20,6 @@
 //!    `named` tells joins from the guilds of a new Discord session.
 //! 5. When shards move, `introduce` sends the bot their guilds, in the way that its `library` needs.
 
-mod channels;
 mod commands;
 mod connection;
 mod hub;

@@ -23,7 +23,7 @@ use super::{
 use crate::agent::ShardRegistry;
 use crate::bot::{DeliveryPoint, EventIdentity};
 use crate::groups::{Subscription, TakenEvent};
-use crate::guilds::GuildReader;
+use crate::guilds::{GuildReader, Revision};
 use crate::model::{Checkpoint, Epoch, GuildId, NodeId, Sequence, ShardId, ShardShare};
 use crate::proxy::{guilds::ready::Availability, traffic};
 use crate::state::{Shard, State};
@@ -64,7 +64,7 @@ pub(super) struct Opening {
     /// Discord's READY, without the guilds.
     pub(super) ready: String,
     pub(super) guilds: Vec<GuildAtSequence>,
-    pub(super) points: BTreeMap<ShardId, DeliveryPoint>,
+    pub(super) copies: Vec<ListedCopy>,
     pub(super) known: Known,
     /// Events that no process has handled, in order.
     pub(super) waiting: VecDeque<TakenEvent>,
@@ -75,6 +75,7 @@ pub(super) struct Opening {
 pub(super) struct Arrival {
     pub(super) guilds: Vec<GuildAtSequence>,
     pub(super) points: BTreeMap<ShardId, DeliveryPoint>,
+    pub(super) copies: Vec<ListedCopy>,
     /// Events that no process has handled, in order.
     pub(super) waiting: VecDeque<TakenEvent>,
     /// Events of other shards.
@@ -87,6 +88,40 @@ pub(super) struct GuildAtSequence {
     pub(super) guild: GuildId,
     pub(super) before: Sequence,
     pub(super) reader: GuildReader,
+}
+
+/// A shard's copy, and its revision when its guilds were listed.
+#[derive(Debug)]
+pub(super) struct ListedCopy {
+    shard: ShardId,
+    reader: GuildReader,
+    revision: Option<Revision>,
+}
+
+impl ListedCopy {
+    async fn of(points: &BTreeMap<ShardId, DeliveryPoint>) -> Vec<Self> {
+        let mut copies = Vec::new();
+        for DeliveryPoint { shard, guilds, .. } in points.values() {
+            // With the answer, the copy has taken all events up to the point.
+            guilds.ready().await;
+            copies.push(Self {
+                shard: *shard,
+                reader: guilds.clone(),
+                revision: guilds.revision(),
+            });
+        }
+        copies
+    }
+
+    /// Call this after the guilds were sent. If they may be wrong, the process gets them again later.
+    pub(super) async fn review(&self, known: &mut Known) {
+        if self.reader.ready().await.is_none() {
+            // The shard has stopped, and a closed copy shows no guilds.
+            known.miss_guilds(self.shard);
+        } else if self.revision.is_none() || self.revision != self.reader.revision() {
+            known.outdate_guilds(self.shard);
+        }
+    }
 }
 
 /// The events that arrived while the shards were starting.
@@ -106,29 +141,25 @@ impl Sources<'_> {
     /// Waits until the node has the guilds of its shards, and collects the guilds and the unhandled events.
     pub(super) async fn open(&self, subscription: &Subscription) -> Opening {
         let (mut gathered, mut began) = (self.gathered(), Instant::now());
-        let (ready, whole, points) = loop {
-            let (ready, whole) = self.whole(subscription, &mut gathered, &mut began).await;
+        let (ready, points) = loop {
+            let ready = self.whole(subscription, &mut gathered, &mut began).await;
             let shards: Vec<_> = self.shards().into_iter().map(|(shard, _)| shard).collect();
             let points = subscription.points(&shards, POINTS_WITHIN).await;
             // The copy gets a READY before the subscription does. So it may only show now that guilds are on their way.
             gathered.take_from(subscription);
             let has_all = points.len() == shards.len() && gathered.has_all_guilds();
             if has_all || began.elapsed() >= SHARDS_WITHIN {
-                break (ready, whole, points);
+                break (ready, points);
             }
         };
         let mut known = Known::default();
         for point in points.values() {
-            let taken = (point.session, point.taken);
-            if whole.contains(&point.shard) {
-                known.add_shard(point.shard, point.epoch, taken);
-            } else {
-                known.add_shard_without_guilds(point.shard, point.epoch, taken);
-            }
+            known.add_shard(point.shard, point.epoch, (point.session, point.taken));
         }
+        let copies = ListedCopy::of(&points).await;
         let guilds = gathered.guilds(&points).await;
         let waiting = self.sort_out(subscription, gathered.waiting);
-        Opening { ready, guilds, points, known, waiting }
+        Opening { ready, guilds, copies, known, waiting }
     }
 
     /// Collects the guilds and the unhandled events of these shards. `unsent` has those of their events that were taken
@@ -146,8 +177,9 @@ impl Sources<'_> {
         let (theirs, others): (Vec<_>, Vec<_>) =
             taken.partition(|taken| shards.contains(&taken.place().0));
         gathered.sort(theirs, subscription);
+        let copies = ListedCopy::of(&points).await;
         let guilds = gathered.guilds(&points).await;
-        Arrival { guilds, points, waiting: gathered.waiting, others }
+        Arrival { guilds, points, copies, waiting: gathered.waiting, others }
     }
 
     fn gathered(&self) -> Gathered {
@@ -174,7 +206,10 @@ impl Sources<'_> {
             owned.filter_map(run).collect()
         };
         for run in running.iter_mut().filter(|run| known.lacks_guilds(run.shard, run.epoch)) {
-            run.is_shown = self.ready(run.shard).await.is_some_and(|(_, is_whole)| is_whole);
+            let has_news = !known.has_outdated_guilds(run.shard, run.epoch)
+                || self.registry.guilds(run.shard).is_some_and(|it| it.revision().is_some());
+            run.is_shown =
+                has_news && self.ready(run.shard).await.is_some_and(|(_, is_whole)| is_whole);
         }
         running
     }
@@ -216,13 +251,13 @@ impl Sources<'_> {
     }
 
     /// Waits until every shard has its READY and its guilds. After [`SHARDS_WITHIN`], a single READY is enough, even if
-    /// its shard belongs to another process. Returns the READY, and the shards that have their guilds.
+    /// its shard belongs to another process. Returns the READY.
     async fn whole(
         &self,
         subscription: &Subscription,
         gathered: &mut Gathered,
         began: &mut Instant,
-    ) -> (String, BTreeSet<ShardId>) {
+    ) -> String {
         let (mut ready, mut whole) = (None, BTreeSet::new());
         loop {
             gathered.take_from(subscription);
@@ -243,10 +278,10 @@ impl Sources<'_> {
             if (has_all && gathered.has_all_guilds() || is_late)
                 && let Some(ready) = ready.take()
             {
-                return (ready, whole);
+                return ready;
             }
             if is_late && let Some(ready) = self.anothers_ready().await {
-                return (ready, whole);
+                return ready;
             }
             tokio::select! {
                 () = subscription.woken() => {}

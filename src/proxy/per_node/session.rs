@@ -9,7 +9,6 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::{
-    channels::CachedChannels,
     commands::Outgoing,
     known::{Known, Verdict},
     members::MemberAnswers,
@@ -24,7 +23,8 @@ use crate::model::{
 };
 use crate::proxy::{
     connection::answers::dispatch,
-    guilds::library::{Library, Prelude},
+    guilds::channels::CachedChannels,
+    guilds::library::Prelude,
     guilds::ready::{Ready, introduction, unavailable},
     session::journal::Journal,
 };
@@ -94,7 +94,7 @@ impl Session {
             ready,
             subscription,
             journal: Journal::new(now),
-            channels: (known.library == Library::Python).then(CachedChannels::default),
+            channels: CachedChannels::of(known.library),
             known,
             members: MemberAnswers::default(),
             named,
@@ -304,7 +304,6 @@ impl Session {
         let payload = dispatch(name, self.journal.next_sequence(), data.unwrap_or("null"));
         match guild.zip(data) {
             Some((guild, _)) if name == "VOICE_SERVER_UPDATE" => drop(self.joining.remove(&guild)),
-            Some((guild, _)) if summary.is_leave() => self.forget_channels(guild),
             Some((guild, data)) => self.follow_channels(name, guild, data),
             None => {}
         }

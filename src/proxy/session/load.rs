@@ -183,7 +183,10 @@ impl Session<'_, '_> {
                 if has_outage || data.is_none() && self.phase == Phase::Loading {
                     self.write_own("GUILD_DELETE", &unavailable(guild).to_string());
                 }
-                data.into_iter().for_each(|data| self.write_own("GUILD_CREATE", &data));
+                if let Some(data) = data {
+                    self.write_own("GUILD_CREATE", &data);
+                    self.follow_channels("GUILD_CREATE", guild, &data);
+                }
             }
             return true;
         }
@@ -234,6 +237,7 @@ impl Session<'_, '_> {
         let left =
             self.known.keep(&present.collect(), |guild| shard_for_guild(guild, shards) == shard);
         for guild in left {
+            self.channels.iter_mut().for_each(|channels| channels.forget(guild));
             if self.intents.gets_guilds() {
                 self.write_own("GUILD_DELETE", &format!(r#"{{"id":"{guild}"}}"#));
             }

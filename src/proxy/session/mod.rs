@@ -39,7 +39,7 @@ use super::{
     connection::{
         answers, bot_payload::Command, line::BotDisconnect, serve::GatewayConnection, wire::Heard,
     },
-    guilds::{known::KnownGuilds, library::Library},
+    guilds::{channels::CachedChannels, known::KnownGuilds, library::Library},
     traffic,
 };
 use crate::backlog::{Needs, WaitingEvent};
@@ -152,6 +152,7 @@ pub(super) struct Session<'a, 'c> {
     library: Library,
     intents: IntentFilter,
     known: KnownGuilds,
+    channels: Option<CachedChannels>,
     calls: Calls,
     commands: CommandQueues,
     members: MemberAnswers,
@@ -210,6 +211,7 @@ impl<'a, 'c> Session<'a, 'c> {
             library: Library::of(&claim.process.library),
             intents: IntentFilter::new(claim.process.intents, gateway.intents()),
             known: KnownGuilds::default(),
+            channels: CachedChannels::of(Library::of(&claim.process.library)),
             calls: Calls::new(&claim),
             members: MemberAnswers::new(commands.clone(), shards),
             commands,

@@ -158,6 +158,17 @@ impl Session<'_, '_> {
         {
             self.write_own("GUILD_UPDATE", &guild);
         }
+        if let Some(guild) = waiting.guild {
+            self.follow_channels(name, guild, data);
+        }
+    }
+
+    /// Follows a dispatch with a CHANNEL_DELETE for each channel that the library would wrongly keep.
+    pub(super) fn follow_channels(&mut self, name: &str, guild: GuildId, data: &str) {
+        let deleted = self.channels.as_mut().map(|channels| channels.follow(name, guild, data));
+        for channel in deleted.into_iter().flatten() {
+            self.write_own("CHANNEL_DELETE", &channel);
+        }
     }
 
     /// Decides whether and how the process gets an event, and writes what must come before it.

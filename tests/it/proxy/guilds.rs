@@ -1,13 +1,26 @@
 //! Tests how a bot is told of its guilds: after READY, in a new session of Discord, and when it joins one.
 
+use std::time::Duration;
+
 use apolo::{ShardId, config::Config};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::{
-    client::Process,
+    TOKEN,
+    client::{Process, identify},
     scripted::{Scripted, guild},
     until,
 };
+
+/// The intents `GUILDS` and `DIRECT_MESSAGE_TYPING`.
+const GUILDS_AND_TYPING: u64 = 1 | 1 << 14;
+
+/// Longer than the node waits for its shards.
+const SLOW_START: Duration = Duration::from_secs(11);
+
+/// Longer than the node takes to ask a bot to identify again.
+const RENEWED_WITHIN: Duration = Duration::from_secs(3);
 
 /// The dispatches up to the next TYPING_START, each as its name, its id and its field `unavailable`.
 async fn story(discord: &Scripted, bot: &mut Process) -> Vec<String> {
@@ -82,6 +95,22 @@ async fn a_guild_that_is_late_is_unavailable_until_it_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bot_that_has_waited_long_for_discords_ready_keeps_its_session() {
+    let mut discord = Scripted::start().await;
+    let beside = discord.node(Config::default()).await;
+    let mut bot = beside.connect().await;
+    bot.identify().await;
+    assert!(timeout(SLOW_START, bot.hear()).await.is_err(), "there is no READY yet");
+
+    discord.ready(&[7]).await;
+    discord.introduce(7, &[]);
+
+    bot.ready().await;
+    let invalid = timeout(RENEWED_WITHIN, bot.until("op 9", |heard| heard["op"] == 9)).await;
+    assert_eq!((bot.guilds.len(), invalid.ok()), (1, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_guild_that_ready_has_named_is_no_join_until_the_bot_has_left_it() {
     let mut discord = Scripted::start().await;
     let beside = discord.node(Config::default()).await;
@@ -114,14 +143,21 @@ async fn a_join_of_an_unavailable_guild_is_passed_on() {
     assert_eq!(story(&discord, &mut bot).await, ["GUILD_CREATE 8 true", "GUILD_CREATE 8 false"]);
 }
 
-async fn story_of_a_new_session(library: &str) -> Vec<String> {
+async fn story_of_a_new_session(library: &str, is_on_gateway: bool) -> Vec<String> {
     let mut discord = Scripted::start().await;
-    let beside = discord.node(Config::default()).await;
+    let mut config = Config::default();
+    config.gateway_addr = is_on_gateway.then_some(([127, 0, 0, 1], 0).into());
+    let beside = discord.node(config).await;
     discord.ready(&[7, 8]).await;
     discord.introduce(7, &[70, 71]);
     discord.introduce(8, &[]);
-    let mut bot = beside.connect().await;
-    bot.identify_with(library, Value::Null).await;
+    let mut bot = match beside.node.gateway_addr() {
+        Some(gateway) => Process::connect_with(gateway, "", 10_000).await,
+        None => beside.connect().await,
+    };
+    let mut identify = identify(TOKEN, GUILDS_AND_TYPING);
+    identify["d"]["properties"]["browser"] = library.into();
+    bot.say(&identify).await;
     bot.ready().await;
 
     // Between the sessions, the bot leaves a guild, and a channel is deleted.
@@ -134,9 +170,18 @@ async fn story_of_a_new_session(library: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_session_of_discord_is_an_outage_for_every_library() {
-    let (python, unknown) =
-        tokio::join!(story_of_a_new_session("discord.py"), story_of_a_new_session("JDA"));
+    let (python, unknown) = tokio::join!(
+        story_of_a_new_session("discord.py", false),
+        story_of_a_new_session("JDA", false)
+    );
 
     assert_eq!(unknown, ["GUILD_DELETE 8 null", "GUILD_DELETE 7 true", "GUILD_CREATE 7 false"]);
     assert_eq!(python, [unknown, vec!["CHANNEL_DELETE 71 null".to_owned()]].concat());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_the_gateway_discord_py_learns_of_a_channel_that_was_deleted_during_an_outage() {
+    let story = story_of_a_new_session("discord.py", true).await;
+
+    assert_eq!(story[story.len() - 2..], ["GUILD_CREATE 7 false", "CHANNEL_DELETE 71 null"]);
 }

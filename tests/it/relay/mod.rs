@@ -1,6 +1,7 @@
 //! Tests of the cluster's gateway: nodes in their own processes, and a client that records what a bot's process gets.
 
 mod absence;
+pub(crate) mod damage;
 mod deploys;
 mod handshake;
 mod long_absence;

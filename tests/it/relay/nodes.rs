@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     net::SocketAddr,
+    path::PathBuf,
     process::{Child, Command, Stdio},
     sync::Arc,
     time::Duration,
@@ -224,6 +225,12 @@ impl Nodes {
                 values.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok()).sum::<f64>();
         }
         sum
+    }
+
+    /// The file in which a node keeps a shard's guilds.
+    pub(crate) fn guild_file(&self, nth: usize, shard: ShardId) -> PathBuf {
+        let directory = self.directory.as_ref().expect("it is there until the end").path();
+        directory.join(name(nth)).join("guilds").join(shard.0.to_string())
     }
 
     /// Everything that a node has logged.

@@ -12,8 +12,8 @@ use apolo::{GuildId, ShardId, ShardTotal, simulator::Simulator};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{Beside, Consumer, DEADLINE, ack, discord, is_event, survive::Process};
-use crate::operate::support::free_address;
+use super::{Beside, Consumer, DEADLINE, ack, discord, is_event, survive::Process, until};
+use crate::{operate::support::free_address, relay::damage::cut_in_half};
 
 const SHARDS: u32 = 2;
 
@@ -164,6 +164,30 @@ async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_b
     }
     let truth = discord.truth();
     assert_eq!(truth.identifies_accepted, u64::from(SHARDS), "{:?}", truth.resumes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_that_got_a_damaged_copy_gets_all_guilds_and_their_list_after_the_repair() {
+    let discord = discord(1, 0.0).await;
+    let beside = Beside::start(&discord, &[]).await;
+    let all = discord.guild_ids(ShardId(0), ShardTotal::ONE).len();
+    let shard = || beside.node.registry().shards().pop();
+    let written = || shard().and_then(|it| it.progress.written).map(|it| it.0 as usize);
+    until("the guilds are written", || written() > Some(all)).await;
+    cut_in_half(&beside.directory.path().join("data/guilds/0"));
+    until("the damage is noticed", || shard().is_some_and(|it| it.lacks_guilds)).await;
+
+    let mut consumer = Consumer::connect(beside.address).await;
+    consumer.say(&json!({ "type": "subscribe", "guilds": true })).await;
+
+    let (mut listed, mut came) = (0, 0);
+    while (listed, came) != (all, all) {
+        let frame = consumer.hear().await.expect("it goes on");
+        if frame["type"] == "guilds" {
+            (listed, came) = (frame["ids"].as_array().expect("a list").len(), 0);
+        }
+        came += usize::from(frame["type"] == "guild");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

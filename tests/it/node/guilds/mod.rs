@@ -87,3 +87,27 @@ async fn a_bot_gets_the_guilds_whose_files_were_lost_although_their_events_came_
     assert!(all.len() > 2, "{all:?}");
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guild_from_an_outdated_copy_comes_again_after_the_repair() {
+    let discord = discord(1).await;
+    let directory = TempDir::new().expect("a directory");
+    let node = start(&discord, directory.path(), Arc::new(Cache::default()).bot()).await;
+    let node = node.expect("it starts");
+    let checkpoint = || node.state().shards().get(&ShardId(0)).map(|it| it.checkpoint().sequence.0);
+    until("the guilds are committed", || checkpoint() > Some(11)).await;
+    node.shutdown().await;
+    crate::relay::damage::cut_in_half(&directory.path().join("guilds/0"));
+
+    let (came, again) = (Mutex::new(BTreeSet::new()), Arc::new(AtomicU64::new(0)));
+    let counted = Arc::clone(&again);
+    let bot = ClosureBot::default().on_guild(move |_, guild| {
+        let is_new = came.lock().expect("no panic").insert(guild.guild());
+        counted.fetch_add((!is_new).into(), Ordering::Relaxed);
+        async {}
+    });
+    let node = start(&discord, directory.path(), bot).await.expect("it starts");
+
+    until("a guild comes again", || again.load(Ordering::Relaxed) > 0).await;
+    node.shutdown().await;
+}

@@ -6,11 +6,15 @@ use std::collections::HashMap;
 
 use serde::Deserialize;
 
+use super::{
+    library::Library,
+    ready::{Availability, availability},
+};
 use crate::model::GuildId;
 
 /// The ids of the channels that a process has in each guild.
 #[derive(Debug, Default)]
-pub(super) struct CachedChannels(HashMap<GuildId, Vec<u64>>);
+pub(in crate::proxy) struct CachedChannels(HashMap<GuildId, Vec<u64>>);
 
 #[derive(Deserialize)]
 struct Guild<'a> {
@@ -24,8 +28,18 @@ struct Channel<'a> {
 }
 
 impl CachedChannels {
+    /// Returns `None` for a library that removes such channels by itself.
+    pub(in crate::proxy) fn of(library: Library) -> Option<Self> {
+        (library == Library::Python).then(Self::default)
+    }
+
     /// Notes a dispatch that the process gets. Returns the data of each CHANNEL_DELETE that must follow it.
-    pub(super) fn follow(&mut self, name: &str, guild: GuildId, data: &str) -> Vec<String> {
+    pub(in crate::proxy) fn follow(
+        &mut self,
+        name: &str,
+        guild: GuildId,
+        data: &str,
+    ) -> Vec<String> {
         let id = |channel: Channel<'_>| channel.id.parse::<u64>().ok();
         let channel = || serde_json::from_str(data).ok().and_then(id);
         match (name, self.0.get_mut(&guild)) {
@@ -40,6 +54,9 @@ impl CachedChannels {
                 self.0.insert(guild, now);
                 return deleted;
             }
+            ("GUILD_DELETE", _) if availability(data) != Availability::Unavailable => {
+                self.forget(guild)
+            }
             ("CHANNEL_CREATE", Some(cached)) => cached.extend(channel()),
             ("CHANNEL_DELETE", Some(cached)) => {
                 let deleted = channel();
@@ -51,7 +68,7 @@ impl CachedChannels {
     }
 
     /// Notes that the bot has left a guild.
-    pub(super) fn forget(&mut self, guild: GuildId) {
+    pub(in crate::proxy) fn forget(&mut self, guild: GuildId) {
         self.0.remove(&guild);
     }
 }

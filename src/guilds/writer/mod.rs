@@ -1,4 +1,10 @@
 //! The thread that owns all files of a node's copies.
+//!
+//! It suspends the copies while the disk is nearly full or can't be written, and `check` looks for damaged files.
+
+mod check;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -14,8 +20,9 @@ use tracing::{info, warn};
 
 use super::{
     cleanup::CleanupSchedule,
+    damage::FileKind,
     json::field,
-    lend::Lend,
+    lend::{Held, Lend},
     members::{self, MemberLists},
     open_copy::OpenCopy,
     queue::{CopyId, CopyWork, GATHERED_FOR, GATHERED_ITEMS_MAX, WorkQueue},
@@ -23,6 +30,7 @@ use super::{
     volatile,
 };
 use crate::model::ShardId;
+use check::CHECK_EVERY;
 
 /// With fewer free bytes than this, the copies are suspended, because the node's own data is on the same disk.
 pub(super) const FREE_MIN: u64 = 256 * 1024 * 1024;
@@ -32,9 +40,6 @@ const FREE_AGAIN: u64 = FREE_MIN + 128 * 1024 * 1024;
 
 /// How often to check the disk while the copies are suspended.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-
-/// How often the thread looks for unused files when there is nothing else to do.
-const IDLE: Duration = Duration::from_secs(60);
 
 /// When a shard runs elsewhere, its file is kept for this long. The shard may come back soon after a restart.
 const UNUSED_KEPT: Duration = Duration::from_secs(60 * 60);
@@ -54,6 +59,9 @@ pub(super) struct CopyWriter {
     unused: BTreeMap<ShardId, Instant>,
     /// Files without an open copy that another node is reading.
     lent: BTreeMap<ShardId, ShardCopy>,
+    /// How far each copy reached when another node asked. A new owner then sends only the guilds that have changed since.
+    promised: BTreeMap<ShardId, Held>,
+    next_check: Instant,
     /// While the copies are suspended: when to check the disk again.
     given_up: Option<Instant>,
     /// The size of all member lists.
@@ -75,6 +83,8 @@ impl CopyWriter {
             copies: BTreeMap::new(),
             unused: BTreeMap::new(),
             lent: BTreeMap::new(),
+            promised: BTreeMap::new(),
+            next_check: Instant::now() + CHECK_EVERY,
             given_up: None,
             member_bytes: 0,
             unknown: BTreeSet::new(),
@@ -85,15 +95,12 @@ impl CopyWriter {
     /// Works until the queue is closed.
     pub(super) fn run(mut self, queue: &WorkQueue) {
         self.find_files();
+        FileKind::start_counters();
         gauge!("apolo_guild_copies_given_up").set(0.0);
         let (mut tidied, mut is_tidy) = (Instant::now(), true);
         loop {
-            let patience = match self.given_up {
-                _ if self.copies.values().any(OpenCopy::awaits_standby) => GATHERED_FOR,
-                _ if !is_tidy => GATHERED_FOR,
-                Some(_) => LOOK_EVERY,
-                None => IDLE,
-            };
+            let is_idle = is_tidy && !self.copies.values().any(OpenCopy::awaits_standby);
+            let patience = if is_idle { CHECK_EVERY } else { GATHERED_FOR };
             let cleanup = self.cleanup.due_in(Instant::now());
             let work = queue.next(cleanup.map_or(patience, |due| due.min(patience)));
             let is_over = work.is_none();
@@ -107,6 +114,7 @@ impl CopyWriter {
                 || is_much
                 || tidied.elapsed() >= GATHERED_FOR;
             if is_tidy {
+                self.check_files(Instant::now());
                 self.look_at_disk();
                 self.tidy();
                 tidied = Instant::now();
@@ -160,8 +168,17 @@ impl CopyWriter {
             self.close(before);
         }
         self.lent.remove(&shard);
+        let file = ShardCopy::open(&path(&self.folder, shard), shard);
+        let promised = self.promised.remove(&shard).filter(|_| kept.is_standby);
+        if let (Ok(file), Some(held)) = (&file, promised)
+            && !file.fits(Some(&held.session), held.position)
+        {
+            // The file has lost guilds that the owner will not send. It asks again when this copy is refused.
+            self.unused.insert(shard, Instant::now() + UNUSED_KEPT);
+            return;
+        }
         self.unused.remove(&shard);
-        let opened = kept.open(&self.folder, self.given_up.is_some());
+        let opened = kept.open(&self.folder, file, self.given_up.is_some());
         self.copies.insert(id, kept);
         if let Err(error) = opened {
             self.fail(id, &error);
@@ -170,8 +187,11 @@ impl CopyWriter {
 
     /// Answers another node, from the open copy or from a file that is still there.
     fn lend(&mut self, shard: ShardId, lend: Lend) {
+        let is_promise = matches!(lend, Lend::Held(_));
         if let Some((id, kept)) = self.copies.iter_mut().find(|(_, kept)| kept.shard == shard) {
             let id = *id;
+            let held = kept.copy.as_ref().filter(|_| is_promise).and_then(ShardCopy::held);
+            self.promised.extend(held.map(|held| (shard, held)));
             if self.given_up.is_none()
                 && let Err(error) = kept.lend(lend)
             {
@@ -189,6 +209,7 @@ impl CopyWriter {
                 Err(_) => return,
             },
         };
+        self.promised.extend(copy.held().filter(|_| is_promise).map(|held| (shard, held)));
         if copy.lend(lend).is_err() {
             self.lent.remove(&shard);
         }
@@ -348,6 +369,7 @@ impl CopyWriter {
             let is_kept = *until > now;
             if !is_kept {
                 self.lent.remove(shard);
+                self.promised.remove(shard);
                 let _ = fs::remove_file(path(folder, *shard));
                 let _ = fs::remove_file(members::path(folder, *shard));
             }
@@ -359,222 +381,4 @@ impl CopyWriter {
 /// The path of a shard's file.
 pub(super) fn path(folder: &Path, shard: ShardId) -> PathBuf {
     folder.join(shard.0.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::{
-        os::unix::fs::symlink,
-        sync::{
-            Arc,
-            atomic::{AtomicU64, Ordering::SeqCst},
-        },
-    };
-
-    use tempfile::TempDir;
-    use tokio::sync::watch;
-
-    use super::{
-        super::{
-            queue::{CopyCondition, WriteProgress},
-            table::effect,
-        },
-        *,
-    };
-    use crate::model::{GuildId, Sequence, SessionId};
-
-    const SHARD: ShardId = ShardId(3);
-    const GUILD: GuildId = GuildId(5);
-
-    /// A writer with one copy, without its thread.
-    struct Scene {
-        folder: TempDir,
-        free: Arc<AtomicU64>,
-        writer: CopyWriter,
-        queue: WorkQueue,
-        id: CopyId,
-        written: watch::Receiver<WriteProgress>,
-    }
-
-    impl Scene {
-        fn new() -> Self {
-            let (folder, queue) = (TempDir::new().unwrap(), WorkQueue::default());
-            let free = Arc::new(AtomicU64::new(u64::MAX));
-            let shown = Arc::clone(&free);
-            let writer = CopyWriter::new(
-                folder.path().to_owned(),
-                Box::new(move |_| Ok(shown.load(SeqCst))),
-            );
-            let written = watch::Sender::new(WriteProgress::GivenUp).subscribe();
-            let id = queue.new_copy();
-            Self { folder, free, writer, queue, id, written }
-        }
-
-        fn path(&self) -> PathBuf {
-            path(self.folder.path(), SHARD)
-        }
-
-        fn open(&mut self) {
-            let sender = watch::Sender::new(WriteProgress::GivenUp);
-            self.written = sender.subscribe();
-            self.id = self.queue.new_copy();
-            let session = Some(SessionId("a".to_owned()));
-            let open = CopyWork::Open {
-                shard: SHARD,
-                session,
-                checkpoint: Sequence::default(),
-                written: sender,
-                standing: watch::Sender::new(CopyCondition::Opening),
-                is_standby: false,
-            };
-            self.writer.work(self.id, open);
-        }
-
-        fn take(&mut self, name: &str, sequence: u64, data: &str) {
-            let payload = Arc::new(format!(r#"{{"d":{data}}}"#));
-            let sequence = Sequence(sequence);
-            self.writer.work(self.id, CopyWork::Take { effect: effect(name), sequence, payload });
-        }
-
-        fn begin(&mut self) {
-            self.take("READY", 1, r#"{"user":{"id":"1"},"guilds":[{"id":"5"}]}"#);
-            self.take("GUILD_CREATE", 2, r#"{"id":"5","name":"a"}"#);
-            self.writer.tidy();
-        }
-
-        /// Sets the free space on the disk, and makes the writer check it.
-        fn look(&mut self, free: u64) {
-            self.free.store(free, SeqCst);
-            if let Some(next) = &mut self.writer.given_up {
-                *next = Instant::now();
-            }
-            self.writer.look_at_disk();
-            self.writer.tidy();
-        }
-
-        fn fits(&mut self, checkpoint: u64) -> bool {
-            self.writer.close(self.id);
-            let copy = ShardCopy::open(&self.path(), SHARD).unwrap();
-            copy.fits(Some(&SessionId("a".to_owned())), Sequence(checkpoint))
-        }
-
-        fn name(&mut self) -> Option<String> {
-            let copy = self.writer.copies.get_mut(&self.id)?.copy.as_mut()?;
-            let guild = copy.guild(GUILD, Sequence(u64::MAX)).unwrap()?;
-            field(&guild, "name").map(str::to_owned)
-        }
-    }
-
-    const fn up_to(sequence: u64) -> WriteProgress {
-        WriteProgress::UpTo { sessions: 0, sequence: Sequence(sequence) }
-    }
-
-    #[test]
-    fn copies_are_given_up_on_a_nearly_full_disk_and_go_on_once_there_is_room() {
-        let mut scene = Scene::new();
-        scene.open();
-        scene.begin();
-        assert_eq!(*scene.written.borrow(), up_to(2));
-
-        scene.look(FREE_MIN - 1);
-        assert_eq!(*scene.written.borrow(), WriteProgress::GivenUp);
-        let bytes = scene.path().metadata().unwrap().len();
-        scene.take("GUILD_UPDATE", 3, r#"{"id":"5","name":"b"}"#);
-        scene.look(FREE_MIN);
-        assert_eq!(*scene.written.borrow(), WriteProgress::GivenUp, "there is hardly more room");
-        assert_eq!(scene.path().metadata().unwrap().len(), bytes);
-        assert_eq!(scene.name().as_deref(), Some(r#""a""#), "what there is is shown");
-
-        scene.look(FREE_AGAIN);
-        scene.take("GUILD_UPDATE", 4, r#"{"id":"5","name":"c"}"#);
-        scene.writer.tidy();
-        assert_eq!(*scene.written.borrow(), up_to(4));
-        assert_eq!(scene.name().as_deref(), Some(r#""c""#));
-        assert!(!scene.fits(4), "a change was lost");
-    }
-
-    #[test]
-    fn a_pause_in_which_no_guild_changed_costs_nothing() {
-        let mut scene = Scene::new();
-        scene.open();
-        scene.begin();
-
-        scene.look(0);
-        scene.writer.work(scene.id, CopyWork::Pass(Sequence(7)));
-        scene.look(u64::MAX);
-
-        assert_eq!(*scene.written.borrow(), up_to(7));
-        assert!(scene.fits(7));
-    }
-
-    #[test]
-    fn a_write_that_fails_gives_the_copies_up_until_one_works() {
-        let mut scene = Scene::new();
-        symlink("/dev/full", scene.path()).unwrap();
-        scene.open();
-        scene.begin();
-        assert_eq!(*scene.written.borrow(), WriteProgress::GivenUp);
-
-        fs::remove_file(scene.path()).unwrap();
-        scene.writer.copies.get_mut(&scene.id).unwrap().copy = None;
-        scene.look(u64::MAX);
-        scene.take("GUILD_CREATE", 3, r#"{"id":"5","name":"b"}"#);
-        scene.writer.tidy();
-
-        assert_eq!(*scene.written.borrow(), up_to(3));
-        assert_eq!(scene.name().as_deref(), Some(r#""b""#));
-    }
-
-    #[test]
-    fn the_file_of_a_shard_that_has_moved_is_deleted_after_a_while() {
-        let mut scene = Scene::new();
-        scene.open();
-        scene.begin();
-        scene.writer.close(scene.id);
-        scene.writer.tidy();
-        assert!(scene.path().exists(), "the shard may come back");
-
-        scene.writer.unused.insert(SHARD, Instant::now());
-        scene.writer.tidy();
-
-        assert!(!scene.path().exists());
-    }
-
-    #[test]
-    fn a_shard_that_is_opened_twice_has_one_writer() {
-        let mut scene = Scene::new();
-        scene.open();
-        scene.begin();
-        let first = scene.id;
-
-        scene.open();
-        scene.take("GUILD_UPDATE", 3, r#"{"id":"5","name":"b"}"#);
-
-        assert_eq!(scene.name().as_deref(), Some(r#""b""#));
-        assert!(!scene.writer.copies.contains_key(&first));
-    }
-
-    #[test]
-    fn a_copy_that_lost_a_dispatch_says_so_after_a_restart() {
-        let mut scene = Scene::new();
-        scene.open();
-        scene.begin();
-
-        scene.writer.work(scene.id, CopyWork::Miss(Sequence(3)));
-
-        assert!(!scene.fits(3));
-    }
-
-    #[test]
-    fn dispatches_of_guilds_that_the_table_does_not_know_are_counted_by_a_bounded_number_of_names()
-    {
-        let mut scene = Scene::new();
-        for nth in 0..2 * UNKNOWN_NAMES_MAX {
-            scene.writer.count_unknown(format!("NEW_{nth}").into(), r#"{"d":{"guild_id":"5"}}"#);
-            scene.writer.count_unknown(format!("OTHER_{nth}").into(), r#"{"d":{"user_id":"5"}}"#);
-        }
-
-        assert_eq!(scene.writer.unknown.len(), UNKNOWN_NAMES_MAX);
-        assert!(scene.writer.unknown.iter().all(|name| name.starts_with("NEW_")));
-    }
 }

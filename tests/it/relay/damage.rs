@@ -1,0 +1,122 @@
+//! Tests that a bot gets all of its guilds although their files are damaged, or can't be written for a while.
+
+use std::{
+    fs::{self, File},
+    net::SocketAddr,
+    os::unix::fs::FileExt as _,
+    path::Path,
+};
+
+use apolo::{ShardId, simulator::world::EventKind};
+use serde_json::json;
+
+use super::{
+    happen,
+    nodes::{Addresses, Nodes, PATIENT, until},
+    process::Process,
+};
+
+const DAMAGED: &str = r#"apolo_guild_files_damaged_total{file="guilds""#;
+
+/// Chooses the port that the bot connects to.
+type Port = fn(&Addresses) -> SocketAddr;
+
+const GATEWAY: Port = |node| node.gateway;
+const PER_NODE: Port = |node| node.per_node;
+
+/// Starts a process of a library that takes guilds without identifying again.
+async fn start(nodes: &Nodes, port: Port, shard: [u32; 2]) -> Process {
+    let fields = json!({ "shard": shard, "properties": { "browser": "Eris" } });
+    Process::identify_with(port(&nodes.addresses[0]), &fields).await
+}
+
+/// Waits until the nodes have written all guilds.
+async fn has_all_guilds(nodes: &Nodes, port: Port) {
+    let process = start(nodes, port, [0, 1]).await;
+    nodes.is_known_to(&process, [0, 1]).await;
+    process.close().await;
+}
+
+fn flip_a_bit(path: &Path) {
+    let file = File::options().read(true).write(true).open(path).expect("it exists");
+    let (middle, mut byte) = (file.metadata().expect("it is open").len() / 2, [0]);
+    file.read_exact_at(&mut byte, middle).expect("it has content");
+    file.write_all_at(&[byte[0] ^ 1], middle).expect("it can be written");
+}
+
+pub(crate) fn cut_in_half(path: &Path) {
+    let file = File::options().write(true).open(path).expect("it exists");
+    file.set_len(file.metadata().expect("it is open").len() / 2).expect("it can be written");
+}
+
+async fn survey_repairs(port: Port) {
+    let nodes = Nodes::start(1, &[PATIENT]).await;
+    has_all_guilds(&nodes, port).await;
+
+    flip_a_bit(&nodes.guild_file(0, ShardId(0)));
+    cut_in_half(&nodes.guild_file(0, ShardId(1)));
+    fs::remove_file(nodes.guild_file(0, ShardId(2))).expect("it exists");
+    let process = start(&nodes, port, [0, 1]).await;
+
+    nodes.is_known_to(&process, [0, 1]).await;
+    until("the damage is counted", async || nodes.metric(DAMAGED).await == 3.0).await;
+    assert_eq!(nodes.identifies_spent(), 2, "a deleted file can still be read");
+    assert_eq!(process.count("leave"), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survey_brings_the_guilds_of_damaged_files_to_a_bot_on_either_port() {
+    tokio::join!(Box::pin(survey_repairs(GATEWAY)), Box::pin(survey_repairs(PER_NODE)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn owner_and_standby_repair_each_others_files_without_an_identify() {
+    let nodes = Nodes::start(3, &[PATIENT]).await;
+    has_all_guilds(&nodes, GATEWAY).await;
+    let (owner, spent) = (nodes.owner(ShardId(0)).await, nodes.identifies_spent());
+    let file = |nth| nodes.guild_file(nth, ShardId(0));
+    let sent = || (0..3).map(|nth| nodes.log(nth).matches("another node has a copy").count());
+    let before: usize = sent().sum();
+
+    let others = (0..3).filter(|nth| *nth != owner).map(file);
+    others.filter(|path| path.exists()).for_each(|path| flip_a_bit(&path));
+    until("the standby gets its copy again", async || sent().sum::<usize>() > before).await;
+    nodes.are_whole().await;
+    cut_in_half(&file(owner));
+    let process = start(&nodes, GATEWAY, [0, 1]).await;
+
+    nodes.is_known_to(&process, [0, 1]).await;
+    assert_eq!(nodes.identifies_spent(), spent);
+}
+
+async fn suspension_ends(port: Port) {
+    let (nodes, odd) = (Nodes::start(1, &[PATIENT]).await, [1, 2]);
+    let is_noted = async || {
+        let status = nodes.view(0).await.expect("it answers");
+        status.shards.iter().all(|row| row.guilds_suspended)
+    };
+    let first = start(&nodes, port, odd).await;
+    nodes.is_known_to(&first, odd).await;
+    // A folder in the place of a file fails every write, like a full disk.
+    let blocked = nodes.guild_file(0, ShardId(0));
+    while fs::create_dir(&blocked).is_err() {
+        fs::remove_file(&blocked).expect("the node has written it");
+    }
+    until("the status says so", is_noted).await;
+    let guild = nodes.discord.guild_ids(ShardId(1), nodes.shards)[0];
+    happen(&nodes.discord, guild, EventKind::RoleCreate);
+    nodes.is_known_to(&first, odd).await;
+    first.close().await;
+    let second = start(&nodes, port, odd).await;
+    second.ready().await;
+
+    fs::remove_dir(&blocked).expect("it is empty");
+
+    nodes.is_known_to(&second, odd).await;
+    until("the status is clear", async || !is_noted().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_that_started_while_the_copies_were_suspended_is_brought_up_to_date() {
+    tokio::join!(Box::pin(suspension_ends(GATEWAY)), Box::pin(suspension_ends(PER_NODE)));
+}
