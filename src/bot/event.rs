@@ -101,7 +101,9 @@ impl Event {
 fn data_of<'a>(name: &str, raw: &'a str) -> Option<&'a str> {
     let rest = raw.strip_prefix(r#"{"t":""#)?.strip_prefix(name)?.strip_prefix(r#"","s":"#)?;
     let rest = rest.get(rest.bytes().take_while(u8::is_ascii_digit).count()..)?;
-    rest.strip_prefix(r#","op":0,"d":"#)?.strip_suffix('}')
+    let data = rest.strip_prefix(r#","op":0,"d":"#)?.strip_suffix('}')?;
+    // Otherwise, another field may follow the data. If that is an object too, only a scan would notice it.
+    data.ends_with('}').then_some(data)
 }
 
 /// Decodes the events for which twilight 0.18 has types, but which it does not find by their names.
@@ -194,6 +196,13 @@ mod tests {
         assert_eq!(data_of("TYPING_START", &other), None);
         assert_eq!(typed(&discords), typed(&other));
         assert_eq!(typed(&discords), typed(&more));
+    }
+
+    #[test]
+    fn a_field_after_the_data_is_not_a_part_of_it() {
+        let raw = r#"{"t":"NEW_THING","s":7,"op":0,"d":{"a":1},"_trace":["x"]}"#;
+
+        assert_eq!(decoded("NEW_THING", raw).unwrap().data(), Some(r#"{"a":1}"#));
     }
 
     #[test]
