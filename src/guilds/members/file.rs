@@ -36,6 +36,9 @@ const BLOCK_MEMBERS: usize = 500;
 /// If a block grows beyond this, the list is dropped. It is requested again later, and then gets more blocks.
 const BLOCK_MEMBERS_MAX: usize = 4 * BLOCK_MEMBERS;
 
+/// The most blocks of a list: enough for the largest answer that is kept. A list with more, or with none, is damaged.
+const BLOCKS_MAX: u32 = 32 * 1024;
+
 /// When a block's changes are folded. The limits are higher than for guilds, because a block is much larger.
 const FOLDED: FoldLimits = FoldLimits { changes: 64, bytes: 16 * 1024 };
 
@@ -123,11 +126,11 @@ impl MemberFile {
                     }
                     _ => return false,
                 },
-                RecordKind::Guild => {
+                RecordKind::Guild if (1..=BLOCKS_MAX).contains(&number) => {
                     let complete = (body.get(4) == Some(&1)).then_some(head.sequence);
                     lists.insert(head.guild, ListState { blocks: number, complete });
                 }
-                RecordKind::Gone => {
+                RecordKind::Guild | RecordKind::Gone => {
                     forget(&mut index, &mut lists, head.guild);
                     has_gone = true;
                 }
@@ -406,4 +409,25 @@ fn add_list(
     let head = RecordHead { kind: RecordKind::Guild, is_last: false, sequence, guild };
     let is_complete = u8::from(list.complete.is_some());
     file.add(head, &[&list.blocks.to_le_bytes(), &[is_complete]]).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_with_an_impossible_number_of_blocks_is_dropped() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, session) = (folder.path().join("0-members"), SessionId("s".to_owned()));
+        let mut file = MemberFile::create(&path, &session).unwrap();
+        for (guild, blocks) in [(1, 0), (2, 1), (3, u32::MAX)] {
+            let list = ListState { blocks, complete: Some(Sequence(1)) };
+            file.note(GuildId(guild), list, Sequence(1)).unwrap();
+        }
+        file.flush(Sequence(1)).unwrap();
+
+        let opened = MemberFile::open(&path, &session, Sequence(1)).unwrap().unwrap();
+
+        assert_eq!(opened.guilds(), [GuildId(2)]);
+    }
 }
