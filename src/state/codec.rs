@@ -100,6 +100,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
         [] => read_all(rest),
         missing => read_all(&[rest, missing].concat()),
     }
+    .and_then(writable)
 }
 
 /// The state that `bytes` hold, which are let go of as they are read: both may be large.
@@ -115,8 +116,17 @@ pub fn take_state(bytes: Vec<u8>) -> Result<State, CodecError> {
     pieces.skip(1);
     let (state, (pieces, _)) = postcard::from_io((pieces, &mut longest[..]))?;
     match pieces.len() {
-        0 => Ok(state),
+        0 => writable(state),
         trailing => Err(CodecError::Trailing(trailing)),
+    }
+}
+
+/// Refuses a state with a format that does not exist, because it could not be written again.
+fn writable(state: State) -> Result<State, CodecError> {
+    match state.format() {
+        format if format > Format::MAX => Err(CodecError::Newer(format.0)),
+        format if format < Format::MIN => Err(postcard::Error::DeserializeBadEncoding.into()),
+        _ => Ok(state),
     }
 }
 

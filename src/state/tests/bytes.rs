@@ -36,6 +36,17 @@ fn a_format_that_is_not_read_stops_a_node_at_its_entry_and_so_does_a_state_writt
 }
 
 #[test]
+fn a_state_with_a_format_that_does_not_exist_is_refused() {
+    for format in [0, Format::MIN.0 - 1, Format::MAX.0 + 1] {
+        let state = State { format: Format(format), ..State::default() };
+        let bytes = crate::codec::encode(Format::MAX.0, &state);
+
+        assert!(decode_state(&bytes).is_err(), "{format}");
+        assert!(take_state(bytes).is_err(), "{format}");
+    }
+}
+
+#[test]
 fn what_an_older_apolo_cannot_read_is_not_written_before_the_format_is_raised() {
     let mut log = Log::formed(1);
     assert_eq!(log.state.format(), Format(5));
