@@ -108,7 +108,8 @@ impl Assembly {
         let index = index_of(key).unwrap_or(u64::MAX);
         let broken = BrokenRecord { index };
         let body = open(key, value).ok_or(broken)?;
-        let chunk = u16::from_be_bytes([key[8], key[9]]);
+        let [.., high, low] = ChunkKey::try_from(key).map_err(|_| broken)?;
+        let chunk = u16::from_be_bytes([high, low]);
         let pending = self.linked.as_ref().map(|linked| linked.record.position.index);
         if chunk == 0 {
             if let Some(index) = pending {
@@ -217,6 +218,15 @@ mod tests {
             chunks[chunk].1[byte] ^= 1_u8 << bit;
 
             prop_assert_eq!(assemble(&chunks), Err(BrokenRecord { index: 5 }));
+        }
+    }
+
+    #[test]
+    fn a_key_of_another_length_is_damage_even_with_a_right_checksum() {
+        for key in [&b""[..], b"vote", &[0; 11]] {
+            let added = Assembly::default().add(key, &seal_fact(key, &[0; FIRST]));
+
+            assert_eq!(added, Err(BrokenRecord { index: u64::MAX }));
         }
     }
 
