@@ -107,6 +107,15 @@ pub(crate) fn recorded<T: Serialize + DeserializeOwned>(
     format!("{name} {hex}\n")
 }
 
+/// Decodes any bytes. A message that has been read can be written, and is then read as the same.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
+    if let Ok(message) = decode::<T>(u8::MAX, bytes) {
+        let written = encode(1, &message);
+        assert_eq!(decode::<T>(1, &written).map(|again| encode(1, &again)), Ok(written));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde::Deserialize;

@@ -106,7 +106,9 @@ mod relay;
 #[doc(hidden)]
 pub mod timeline;
 
-// Beside the layers: a simulated Discord.
+// Beside the layers: the fuzz targets, and a simulated Discord.
+#[cfg(any(test, fuzzing))]
+pub mod fuzz;
 pub mod simulator;
 
 pub use apolo::Apolo;

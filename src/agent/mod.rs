@@ -45,6 +45,9 @@ mod token;
 mod tracker;
 mod uncommitted_guild_counts;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use copies::fuzz;
+
 pub use lease_renewer::LocalReports;
 pub use live_guild_counts::ShardGuildTotals;
 pub use outcome::OutcomeTotals;

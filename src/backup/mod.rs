@@ -22,6 +22,8 @@
 //!  frame = kind u8 · length u32 · crc32 of the payload · crc32 of those three · payload        (little-endian)
 //! ```
 
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod jobs;
 mod read;
 #[cfg(test)]

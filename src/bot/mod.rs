@@ -9,6 +9,8 @@
 mod closure;
 mod context;
 mod event;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod known;
 mod notice;
 mod one_pass;

@@ -55,7 +55,7 @@ fn is_environment(text: &str) -> bool {
     })
 }
 
-fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Texts {
+pub(super) fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Texts {
     let mut texts = Texts::new();
     let text = &as_typed(text);
     let table = match DeTable::parse(text) {

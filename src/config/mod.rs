@@ -15,6 +15,8 @@
 mod error;
 mod file;
 mod flags;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod intents;
 mod load;
 mod presence;

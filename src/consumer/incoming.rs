@@ -486,6 +486,21 @@ impl<'de> Deserialize<'de> for MessageTarget {
     }
 }
 
+/// Reads any text as a frame, and checks the jobs and writes in it as a node does.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(text: &str) {
+    match ConsumerCall::read(text).and_then(|call| call.ask) {
+        Ok(ConsumerRequest::Kv { namespace, ask, .. }) => {
+            let _ = KvOperation::try_from(KvRequest { namespace, ask }).map(|it| it.check());
+        }
+        Ok(ConsumerRequest::Jobs { request: JobsRequest::Add { jobs, .. }, .. }) => {
+            let jobs = jobs.into_iter().filter_map(|job| NewJob::try_from(job).ok()).collect();
+            let _ = JobStep::Add { jobs, writes: Vec::new() }.check();
+        }
+        _ => {}
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -39,6 +39,9 @@ mod token;
 mod traffic;
 mod workers;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use incoming::fuzz;
+
 pub use crate::groups::{GROUP_DEFAULT, Group, GroupError};
 pub use bot::Consumers;
 pub use server::{ConsumerServer, PATH};

@@ -141,6 +141,12 @@ impl AdminResult {
     }
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let _ = (AdminRequest::decode(bytes), AdminResult::decode(bytes));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

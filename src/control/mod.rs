@@ -27,6 +27,9 @@ mod removal;
 mod reports;
 mod transfer;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use admin_request::fuzz;
+
 pub use admin_request::{AdminRefusal, AdminRequest, AdminResponse};
 pub use admin_server::{AdminError, AdminServer};
 pub use autopilot::VOTERS_MAX;

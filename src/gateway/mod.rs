@@ -34,6 +34,8 @@ mod between_connections;
 mod connection;
 mod control;
 mod feed;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod hosts;
 mod identify_gate;
 mod intake;

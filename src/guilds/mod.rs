@@ -53,6 +53,8 @@ mod file;
 mod fill;
 mod filler;
 mod fold;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod index;
 mod joins;
 mod json;

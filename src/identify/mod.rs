@@ -24,6 +24,9 @@ mod local;
 mod server;
 mod wire;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use wire::fuzz;
+
 pub use client::ClusterPermits;
 pub(crate) use issuer::{PermitIssuer, PermitNews};
 pub use local::LocalPermits;

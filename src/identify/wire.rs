@@ -51,6 +51,13 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
     codec::decode(VERSION, bytes)
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<PermitRequest>(bytes);
+    codec::fuzz::<PermitAnswer>(bytes);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

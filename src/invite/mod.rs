@@ -24,6 +24,9 @@ mod renewing;
 mod signer;
 mod wire;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use wire::fuzz;
+
 pub use admission::Admission;
 pub use enrol::{Enrol, EnrolError, Enrolled};
 pub use renewing::CertificateRenewer;

@@ -81,6 +81,15 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
     codec::decode(VERSION, bytes)
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<JoinRequest>(bytes);
+    codec::fuzz::<JoinResponse>(bytes);
+    codec::fuzz::<RenewalRequest>(bytes);
+    codec::fuzz::<RenewalReply>(bytes);
+}
+
 #[cfg(test)]
 mod tests {
     use std::fmt::Write as _;

@@ -37,6 +37,9 @@ mod tests;
 mod traffic;
 mod wire;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use wire::fuzz;
+
 pub use client::{Answers, Ipc, Options, RequestOptions, TIMEOUT, TIMEOUT_MAX};
 pub use error::IpcError;
 pub(crate) use handlers::Answer;

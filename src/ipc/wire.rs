@@ -155,6 +155,13 @@ impl<'a> RequestFrame<'a> {
     }
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let _ = (RequestFrame::read(bytes), decode::<ReplyFrame<'_>>(bytes));
+    super::shared_stream::fuzz(bytes);
+}
+
 #[cfg(test)]
 mod tests {
     use std::fmt::Write as _;

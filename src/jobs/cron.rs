@@ -66,6 +66,17 @@ fn millis(at: &ZonedDateTime) -> Option<UnixMillis> {
     u64::try_from(at.timestamp().as_millisecond()).ok().map(UnixMillis)
 }
 
+/// Takes three lines: a pattern, a zone, and a time. The next time is after it, and the latest one is not.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(lines: &str) {
+    let mut lines = lines.split('\n');
+    let (pattern, zone) = (lines.next().unwrap_or_default(), lines.next().unwrap_or("UTC"));
+    let now = UnixMillis(lines.next().and_then(|now| now.parse().ok()).unwrap_or(1 << 40));
+    let Ok(schedule) = CronSchedule::parse(pattern, zone) else { return };
+    assert!(schedule.next(now).is_none_or(|next| next > now));
+    assert!(schedule.latest(now).is_none_or(|latest| latest <= now));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

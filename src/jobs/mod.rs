@@ -30,6 +30,9 @@ mod tests;
 mod traffic;
 mod worker;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use cron::fuzz;
+
 pub use assigned::{AssignedJob, JobServer};
 pub use calendar::ClusterClock;
 pub(crate) use calendar::next_time;

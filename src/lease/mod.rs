@@ -25,6 +25,9 @@ mod own_lease;
 mod timing;
 mod wire;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use wire::fuzz;
+
 pub use clock::{Clock, Moment, Translation};
 pub use leader_term::{KnownNode, LeaderTerm, NoGrant, Quorum};
 pub use own_lease::{Fence, OwnLease};

@@ -64,6 +64,13 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     codec::decode(VERSION, bytes)
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<LeaseRenewal>(bytes);
+    codec::fuzz::<LeaseAnswer>(bytes);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

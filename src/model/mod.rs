@@ -11,6 +11,8 @@ mod disk;
 mod epoch;
 mod escape;
 mod format;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod health;
 mod id;
 mod panic;

@@ -60,6 +60,9 @@ mod ticks;
 mod tokens;
 mod view;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use peer_status::fuzz;
+
 #[doc(hidden)]
 pub use cluster_config::ClusterConfigError as FactsError;
 pub use cluster_config::{ClusterConfigError, identify_time};

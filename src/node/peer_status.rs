@@ -286,6 +286,13 @@ fn page(look: OwnStatus, from: ShardId) -> StatusPage {
     }
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let _ = serde_json::from_slice::<StatusRequest>(bytes);
+    let _ = serde_json::from_slice::<StatusAnswer>(bytes);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

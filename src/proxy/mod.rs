@@ -19,6 +19,8 @@
 
 mod connection;
 mod first_intents;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod gateway;
 mod guilds;
 mod last_refusal;

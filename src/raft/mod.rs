@@ -42,6 +42,9 @@ mod start;
 pub(crate) mod tests;
 mod types;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use network::fuzz;
+
 pub use error::{FormError, ProposeError, RaftStartError};
 pub use handle::{AcknowledgedRound, RaftHandle};
 pub use leadership::{Leadership, RaftFailure};

@@ -212,6 +212,14 @@ fn split<T: DeserializeOwned>(
     Ok(taken)
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<Tagged<ToOwner>>(bytes);
+    codec::fuzz::<Tagged<ToEntry>>(bytes);
+    let _ = split::<Tagged<ToOwner>>(&mut bytes.to_vec(), drop);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -24,6 +24,9 @@ mod tickets;
 mod timers;
 mod upkeep;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use link::fuzz;
+
 pub(crate) use {
     channel::{Inbox, Outlet, Tagged},
     message::{Listing, Request, ToEntry, ToOwner},

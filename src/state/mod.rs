@@ -20,6 +20,8 @@ pub mod claims;
 mod cluster_config;
 mod codec;
 mod command;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod guild_counts;
 mod identify_ledger;
 pub mod jobs;

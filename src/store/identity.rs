@@ -207,7 +207,7 @@ pub(super) fn decode_slot(slot: Option<&[u8]>) -> FoundIdentity {
     }
 }
 
-fn checksum(slot: &[u8; SLOT_BYTES], length: usize) -> u32 {
+pub(super) fn checksum(slot: &[u8; SLOT_BYTES], length: usize) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&slot[..12]);
     hasher.update(&slot[HEAD..HEAD + length]);

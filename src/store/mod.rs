@@ -30,6 +30,8 @@ mod directory;
 mod disk;
 mod error;
 mod frame;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod identity;
 mod memory;
 mod open;

@@ -13,7 +13,7 @@ pub const PROTOCOL_MIN: u16 = 1;
 /// The newest protocol that this version speaks.
 pub const PROTOCOL_MAX: u16 = 1;
 
-const MAGIC: [u8; 4] = *b"apol";
+pub(super) const MAGIC: [u8; 4] = *b"apol";
 
 /// A node's position in the Raft log. The transport only carries these numbers. A leader that remembers a higher
 /// position of a node can tell that the node's data directory was restored from an old copy.

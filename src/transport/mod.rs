@@ -30,6 +30,8 @@ mod driver;
 mod endpoint;
 mod error;
 mod frame;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod greet;
 mod guard;
 mod hello;

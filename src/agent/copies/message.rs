@@ -85,6 +85,15 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     codec::decode(VERSION, bytes).ok()
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<CopyRequest>(bytes);
+    codec::fuzz::<Reaches>(bytes);
+    codec::fuzz::<Item>(bytes);
+    codec::fuzz::<ReceivedPositions>(bytes);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -23,6 +23,9 @@ mod keep;
 mod message;
 mod sending;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use message::fuzz;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

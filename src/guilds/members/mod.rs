@@ -21,6 +21,8 @@
 mod answer;
 mod block;
 mod file;
+#[cfg(any(test, fuzzing))]
+pub(super) mod fuzz;
 mod gather;
 mod list;
 mod lists;

@@ -2,6 +2,7 @@
 
 mod cost;
 mod fill;
+mod folding;
 mod fresh;
 mod interface;
 mod model;

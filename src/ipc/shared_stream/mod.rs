@@ -17,6 +17,9 @@ mod client;
 mod server;
 mod wire;
 
+#[cfg(any(test, fuzzing))]
+pub(super) use wire::fuzz;
+
 pub(super) use client::{Reply, SharedStreams};
 pub(super) use server::serve;
 pub(super) use wire::SharedRequest;

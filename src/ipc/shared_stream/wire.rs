@@ -62,6 +62,12 @@ pub(super) fn decode<'a, T: Deserialize<'a>>(frame: &'a [u8]) -> Result<T, Codec
     codec::decode(VERSION, frame)
 }
 
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(in crate::ipc) fn fuzz(bytes: &[u8]) {
+    let _ = (decode::<CallerFrame<'_>>(bytes), decode::<ReceiverFrame<'_>>(bytes));
+}
+
 #[cfg(test)]
 mod tests {
     use std::fmt::Write as _;

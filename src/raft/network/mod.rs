@@ -6,6 +6,9 @@ mod golden;
 mod server;
 mod wire;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use wire::fuzz;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,

@@ -96,3 +96,14 @@ pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     codec::decode(VERSION, bytes)
 }
+
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<RaftRequest>(bytes);
+    codec::fuzz::<RaftReply>(bytes);
+    codec::fuzz::<SnapshotHead>(bytes);
+    codec::fuzz::<SnapshotReply>(bytes);
+    codec::fuzz::<Forwarded>(bytes);
+    codec::fuzz::<super::super::types::Entry>(bytes);
+}

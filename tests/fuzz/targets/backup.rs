@@ -1,0 +1,5 @@
+#![no_main]
+
+use apolo::fuzz::BACKUP as TARGET;
+
+libfuzzer_sys::fuzz_target!(init: TARGET.write_seeds(), |bytes: &[u8]| (TARGET.run)(bytes));
