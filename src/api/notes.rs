@@ -138,7 +138,7 @@ fn suspended_copies(view: &StatusView) -> Option<String> {
 fn without_guilds(view: &StatusView) -> Option<String> {
     let shards = list(view.shards.iter().filter(|row| row.lacks_guilds))?;
     Some(format!(
-        "shards without a complete copy of their guilds: {shards}; apolo fetches the guilds itself, as soon as the day's \
+        "the copy of the guilds is incomplete for shard {shards}; apolo fetches the guilds itself, as soon as the day's \
          identifies allow it"
     ))
 }
@@ -177,7 +177,7 @@ mod tests {
         view.shards[1].lacks_guilds = true;
 
         let text = without_guilds(&view).unwrap();
-        assert!(text.starts_with("shards without a complete copy of their guilds: 1;"), "{text}");
+        assert!(text.starts_with("the copy of the guilds is incomplete for shard 1;"), "{text}");
     }
 
     #[test]

@@ -48,7 +48,7 @@ impl CommandFailure {
 
     /// Another program has failed with this exit status, and has said why.
     pub(super) const fn silent(status: u8) -> Self {
-        Self { status, reports: Vec::new(), again: Again::Same }
+        Self { status, reports: Vec::new(), again: Again::Same, is_unanswered: false }
     }
 
     pub(super) const fn with_status(mut self, status: u8) -> Self {

@@ -9,7 +9,11 @@ use apolo::simulator::world::EventKind;
 use futures_util::future::join_all;
 use tokio::time::{Instant, interval};
 
-use super::{Nodes, Process, happen, nodes::until, repeated};
+use super::{
+    Nodes, Process, happen,
+    nodes::{PATIENT, until},
+    repeated,
+};
 
 /// How long the other processes may have to wait for a message.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -54,7 +58,7 @@ impl Events {
 async fn trial(is_frozen: bool) {
     let minutes = std::env::var("TRIAL_MINUTES").map_or(1, |it| it.parse().expect("a number"));
     let lasts = Duration::from_mins(minutes);
-    let nodes = Nodes::start(3, &["--backlog-size=4MiB"]).await;
+    let nodes = Nodes::start(3, &[PATIENT, "--backlog-size=4MiB"]).await;
     let start = |index: u32| Process::start(nodes.gateway(index as usize % 3), [index, 5]);
     let mut others = join_all((0..5).map(start)).await;
     let mut absent = others.remove(0);
