@@ -285,42 +285,12 @@ impl NodeEntry {
         let authority = proof.directory();
         let stop = CancellationToken::new();
         let (mut tasks, named) = self.keep_finding(&raft, &transport, promise.as_ref(), met, &stop);
-        let ticks = Ticks::new();
-        tasks.push(tokio::spawn(vital(
-            "the check of Raft's loop",
-            ticks.clone().watch(raft.clone(), stop.clone()),
-        )));
-        let (seen, space) = watch::channel(None);
+        let NodeCore { ticks, space, .. } =
+            self.observe((&raft, &transport, &lease), &mut tasks, &stop);
         let data_dir = self.config.data_dir.clone();
-        tasks.push(tokio::spawn(vital(
-            "the check of the disk's space",
-            space::watch(data_dir.clone(), seen, stop.clone()),
-        )));
-        let core = NodeCore {
-            raft: raft.clone(),
-            ticks: ticks.clone(),
-            space: space.clone(),
-            vital: self.vital,
-        };
-        self.core.send_replace(Some(core));
-        let clocks = self.clocks.clone();
-        tasks.push(tokio::spawn(vital(
-            "the comparison of clocks",
-            clocks.watch(raft.states(), transport.clone(), stop.clone()),
-        )));
-        tasks.push(tokio::spawn(vital(
-            "the task that observes the lease",
-            watch_lease(lease.clone(), raft.clone(), stop.clone()),
-        )));
-        tasks.push(tokio::spawn(vital(
-            "the renewal of the certificate",
-            proof.look_after(
-                Arc::clone(&credentials),
-                transport.clone(),
-                data_dir.clone(),
-                stop.clone(),
-            ),
-        )));
+        let (own, peers) = (Arc::clone(&credentials), transport.clone());
+        let renewal = proof.look_after(own, peers, data_dir.clone(), stop.clone());
+        tasks.push(tokio::spawn(vital("the renewal of the certificate", renewal)));
         // Only Raft may hold the store now. Stopping the member waits until the store is closed.
         let held = store;
         let store = held.failure();
@@ -344,6 +314,29 @@ impl NodeEntry {
             vital: self.vital,
         };
         self.begin(member, founder && empty, promise, named, authority).await
+    }
+
+    /// Starts the tasks that observe Raft's loop, the disk, the clocks and the lease, and publishes what they see.
+    fn observe(
+        &self,
+        (raft, transport, lease): (&RaftHandle, &Transport, &OwnLease),
+        tasks: &mut Vec<JoinHandle<()>>,
+        stop: &CancellationToken,
+    ) -> NodeCore {
+        let (ticks, (seen, space)) = (Ticks::new(), watch::channel(None));
+        let turns = ticks.clone().watch(raft.clone(), stop.clone());
+        let disk = space::watch(self.config.data_dir.clone(), seen, stop.clone());
+        let clocks = self.clocks.clone().watch(raft.states(), transport.clone(), stop.clone());
+        let lease = watch_lease(lease.clone(), raft.clone(), stop.clone());
+        tasks.extend([
+            tokio::spawn(vital("the check of Raft's loop", turns)),
+            tokio::spawn(vital("the check of the disk's space", disk)),
+            tokio::spawn(vital("the comparison of clocks", clocks)),
+            tokio::spawn(vital("the task that observes the lease", lease)),
+        ]);
+        let core = NodeCore { raft: raft.clone(), ticks, space, vital: self.vital };
+        self.core.send_replace(Some(core.clone()));
+        core
     }
 
     /// Keeps finding the addresses of the other members for as long as the node runs.

@@ -218,10 +218,7 @@ impl Node {
             None => Endpoints::default(),
         };
         let bot_port = consumers::listen(consumers.clone(), options.bot_listener, &config).await?;
-        // Only one attempt for each call, so that its result can be shown before the next one.
-        let limits = RestLimits { attempts: 1, ..RestLimits::default() };
-        let rest = DiscordRest::new(&config.discord_api, token.clone(), limits)?;
-        let discord = DiscordApi::new(rest, &config, reshard);
+        let discord = DiscordApi::new(rest_client(&config)?, &config, reshard);
         let waiting = watch::Sender::new(Some(Waiting::Opening));
         let core = watch::Sender::new(None);
         let (name, waits) = (config.name.clone(), waiting.subscribe());
@@ -246,17 +243,9 @@ impl Node {
         let stop = CancellationToken::new();
         let _stopped_if_dropped = stop.clone().drop_guard();
         let threads = Threads::start().map_err(NodeError::Threads)?;
-        let (told, vital) = (waiting.clone(), threads.vital_tasks());
-        let entry = NodeEntry {
-            config: config.clone(),
-            candidates,
-            waiting,
-            opened,
-            core,
-            clocks,
-            vital,
-            stop,
-        };
+        let (told, vital, own) = (waiting.clone(), threads.vital_tasks(), config.clone());
+        let entry =
+            NodeEntry { config: own, candidates, waiting, opened, core, clocks, vital, stop };
         let entered = threads.run(Box::pin(async move { entry.enter().await }));
         let member = match tokio::try_join!(entered, socket) {
             Ok((member, ())) => member,
@@ -421,6 +410,12 @@ enum NodeEvent {
     WrongToken,
     Leave,
     Failed(NodeError),
+}
+
+/// The client for Discord's API. It tries each call once, so that the result can be shown before the next attempt.
+fn rest_client(config: &Config) -> Result<DiscordRest, NodeError> {
+    let limits = RestLimits { attempts: 1, ..RestLimits::default() };
+    Ok(DiscordRest::new(&config.discord_api, config.require_token()?.clone(), limits)?)
 }
 
 /// Where other nodes may be, according to the configuration.

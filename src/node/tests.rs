@@ -21,12 +21,14 @@ fn a_node_that_loses_a_task_to_a_refused_thread_is_not_healthy_and_ends() {
         let directory = tempfile::tempdir().unwrap();
         let discord = simulator::Options { guilds: 1, event_rate: 0.0, ..Default::default() };
         let discord = Simulator::start(discord).await.unwrap();
-        let mut config = Config::default();
-        config.data_dir = directory.path().to_owned();
-        (config.http_addr, config.quic_addr) =
-            (([127, 0, 0, 1], 0).into(), ([127, 0, 0, 1], 0).into());
-        config.discord_api = discord.api_url().parse().unwrap();
-        config.token = Token::parse("any");
+        let config = Config {
+            data_dir: directory.path().to_owned(),
+            http_addr: ([127, 0, 0, 1], 0).into(),
+            quic_addr: ([127, 0, 0, 1], 0).into(),
+            discord_api: discord.api_url().parse().unwrap(),
+            token: Token::parse("any"),
+            ..Config::default()
+        };
         let options = Options::new(config, Arc::new(crate::bot::ClosureBot::default()));
         let options = Options { metrics: Some(Metrics::unconnected()), ..options };
         let node = Box::pin(Node::start(options)).await.unwrap();
