@@ -8,7 +8,8 @@ from report import TOKEN, URL, guild, ready, say
 discord.http.Route.BASE = f"{URL}/api/v10"
 discord.gateway.DiscordWebSocket.DEFAULT_GATEWAY = yarl.URL(URL.replace("http", "ws", 1))
 
-client = discord.Client(intents=discord.Intents.all(), guild_ready_timeout=0.5)
+# An unoptimised node on a busy machine needs seconds to put the members into a large guild.
+client = discord.Client(intents=discord.Intents.all(), guild_ready_timeout=8)
 
 
 def guilds():
