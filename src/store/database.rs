@@ -10,6 +10,7 @@ use crate::model::{BootEpoch, ClusterId, NodeId};
 use super::{
     Damage, LogPosition, StoredVote,
     frame::{self, Assembly, BrokenRecord, Linked},
+    real_sync,
 };
 
 /// The size of sled's page cache, in bytes. It can be small, because the log is read only once, at the start.
@@ -232,7 +233,10 @@ impl Database {
 
     /// Returns once all earlier changes are on the disk.
     pub(super) fn barrier(&self) -> Result<(), DatabaseError> {
-        self.db.flush()?;
+        // sled neither writes nor syncs if no value has changed, as when an interrupted start is repeated.
+        if self.db.flush()? > 0 {
+            real_sync::check().map_err(DatabaseError::Io)?;
+        }
         match self.barrier {
             Barrier::Synced | Barrier::FlushOnly => {}
             #[cfg(test)]

@@ -22,7 +22,6 @@ use super::{
     identity::{self, FORMAT, FoundIdentity, IdentityFile},
     promise,
     quarantine::{self, quarantine},
-    real_sync,
     reinstate::reinstate,
     reserved_space, snapshot,
     startup_check::StartupVerdict,
@@ -295,7 +294,6 @@ fn settle(
     identity.truncated = None;
     log.note("owner", &owner(identity))?;
     log.barrier()?;
-    real_sync::check().map_err(DatabaseError::Io)?;
     let sled = path.join(SLED);
     File::open(sled.join("conf"))
         .and_then(|conf| conf.sync_all())
