@@ -182,6 +182,21 @@ async fn dev_serves_a_bot_with_any_token_and_privileged_intents() {
     has_ended(bot).await;
 }
 
+#[tokio::test]
+async fn a_bot_behind_a_wrapper_has_time_to_end_in_an_orderly_way() {
+    let folder = TempDir::new().unwrap();
+    let bot =
+        "trap 'sleep 0.5; echo saved all; exit' TERM; echo pid $$; while :; do sleep 0.05; done";
+    let wrapper = format!("({bot}) & wait");
+    let mut dev = Launched::node(folder.path(), "dev", &["--", "sh", "-c", &wrapper], &[]);
+    dev.pid("pid", 0).await;
+
+    dev.signal(Signal::INT);
+
+    dev.status().await;
+    assert_eq!(dev.reported("saved"), ["all"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_predicts_that_a_start_refuses_changed_intents() {
     let (folder, discord) = (TempDir::new().unwrap(), Simulator::start(quiet_discord()).await);

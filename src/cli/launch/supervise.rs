@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::{
     process::Child,
     signal::unix::{self, SignalKind},
@@ -39,6 +39,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 /// How long a process may take to end after SIGTERM, as in Docker.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
+
+/// How often to check whether its child processes have ended too.
+const ENDED_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a new process may take to get all guilds. Libraries start a shard every five seconds.
 const DEPLOYS_WITHIN: Duration = Duration::from_mins(15);
@@ -226,7 +229,14 @@ impl BotProcess {
     async fn stop(mut self) {
         // This fails only if all of them have ended.
         let _ = kill_process_group(self.group, Signal::TERM);
-        if timeout(ENDS_WITHIN, self.child.wait()).await.is_err() {
+        let all_ended = async {
+            let _ = self.child.wait().await;
+            // A wrapper, such as `npm start`, ends before the bot that it has started.
+            while test_kill_process_group(self.group).is_ok() {
+                sleep(ENDED_EVERY).await;
+            }
+        };
+        if timeout(ENDS_WITHIN, all_ended).await.is_err() {
             warn!(
                 "the bot is still running {} s after SIGTERM, and is killed",
                 ENDS_WITHIN.as_secs()
