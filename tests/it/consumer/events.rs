@@ -32,7 +32,12 @@ async fn events_wait_for_a_consumer_and_count_once_it_acknowledges_them() {
     let missing = ready(&node).await;
     assert_eq!((&missing["ready"], &condition(&missing)["holds"]), (&false.into(), &false.into()));
     let detail = condition(&missing)["detail"].as_str().expect("a text");
-    assert!(detail.contains("--wait-for none") && detail.contains("ws://127.0.0.1:"), "{detail}");
+    let gateway = node.node.gateway_addr().expect("it listens");
+    assert!(
+        detail.starts_with(&format!("no bot is connected to http://{gateway}/api")),
+        "{detail}"
+    );
+    assert!(detail.contains(&format!("ws://{}", node.address)), "{detail}");
 
     let mut consumer = Consumer::connect(node.address).await;
     let subscribed = consumer.ask(json!({ "type": "subscribe" })).await;

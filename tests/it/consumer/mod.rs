@@ -52,6 +52,7 @@ impl Beside {
         config.http_addr = ([127, 0, 0, 1], 0).into();
         config.quic_addr = ([127, 0, 0, 1], 0).into();
         config.bot_addr = Some(([127, 0, 0, 1], 0).into());
+        config.gateway_addr = Some(([127, 0, 0, 1], 0).into());
         config.bot_token = Token::parse(TOKEN);
         config.discord_api = discord.api_url().parse().expect("a URL");
         config.token = Token::parse("any");
