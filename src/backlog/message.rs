@@ -58,6 +58,8 @@ pub(crate) enum Delivery {
     Overrun,
     /// The shard has stopped here, or another subscription has replaced this one.
     Ended,
+    /// The backlog begins after this event, so earlier ones that the process has not handled can't be sent again.
+    BeginsAfter(Checkpoint),
 }
 
 /// An event on its way to a process.

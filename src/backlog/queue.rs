@@ -143,7 +143,7 @@ impl EventQueue {
     /// Takes the subscription from a process that reads nothing. Its events may be dropped from now on.
     pub(super) fn overrun(&mut self) {
         self.gap = self.gap.max(self.entries.back().map(|newest| newest.position));
-        self.end_reader(Delivery::Overrun);
+        self.lose_reader(Delivery::Overrun);
     }
 
     /// Closes an entry that no process has got, and counts it.

@@ -231,6 +231,12 @@ impl EventQueue {
         }
     }
 
+    /// Ends the subscription of a process that may never handle the events that were written to it.
+    pub(super) fn lose_reader(&mut self, why: Delivery) {
+        self.written = Checkpoint::default();
+        self.end_reader(why);
+    }
+
     /// Takes back the events that the predecessor has not acknowledged.
     pub(super) fn end_predecessor(&mut self, now: Instant) {
         let Some(Predecessor { reader, .. }) = self.predecessor.take() else { return };

@@ -57,6 +57,8 @@ pub(super) struct ShardBacklog {
     /// The latest claim that is known. Only a later one can change the total.
     newest_claim: Epoch,
     pub(super) queues: BTreeMap<u32, EventQueue>,
+    /// The event before the first one that this backlog has got.
+    start: Checkpoint,
     taken: Checkpoint,
     /// The sequences of the last events of the session, beginning with the one before the last [`REPLAYED_MAX`].
     recent: VecDeque<Sequence>,
@@ -83,6 +85,7 @@ impl ShardBacklog {
             total,
             newest_claim: Epoch::default(),
             queues: queues(total, shard, now),
+            start,
             taken: start,
             recent: VecDeque::from([start.sequence]),
             awaited: BTreeSet::new(),
@@ -155,7 +158,8 @@ impl ShardBacklog {
 
     /// The shard has handled its events up to here in another way, before the backlog began to serve.
     pub(super) fn skip_to(&mut self, position: Checkpoint) {
-        (self.taken, self.recent) = (position, VecDeque::from([position.sequence]));
+        (self.start, self.taken) = (position, position);
+        self.recent = VecDeque::from([position.sequence]);
     }
 
     fn kind_of(&mut self, event: &Event, guild: Option<GuildId>) -> EntryKind {
@@ -227,6 +231,9 @@ impl ShardBacklog {
         self.readers += 1;
         let id = ReaderId(self.readers);
         let queue = self.queues.get_mut(&bot_shard.index).ok_or(SubscribeRefusal::NotNow)?;
+        if subscribe.handled < self.start.min(subscribe.written) {
+            sink(Delivery::BeginsAfter(self.start));
+        }
         let mut opening =
             queue.subscribe(subscribe, (id, sink), (self.shard.0, self.taken), now)?;
         opening.awaited.clone_from(&self.awaited);
@@ -254,7 +261,7 @@ impl ShardBacklog {
                     || claim.epoch == queue.last_claim && claim.status == ClaimStatus::Lost
             });
             if is_over {
-                queue.end_reader(Delivery::Ended);
+                queue.lose_reader(Delivery::Ended);
             }
         }
     }

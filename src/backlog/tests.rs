@@ -200,6 +200,31 @@ fn the_checkpoint_passes_a_waiting_event_only_once_the_cluster_knows_and_the_nex
 }
 
 #[test]
+fn the_next_owner_tells_a_process_which_of_its_unhandled_events_it_does_not_have() {
+    let mut next = Rig::after(100, None);
+
+    let hung = next.subscribe((0, 5), Needs::Nothing, 300).unwrap();
+    let new = next.start(1, 6);
+
+    let told = hung.deliveries.try_recv();
+    assert!(matches!(told, Ok(Delivery::BeginsAfter(start)) if start == at(100)), "{told:?}");
+    assert!(new.deliveries.try_recv().is_err());
+}
+
+#[test]
+fn events_that_were_written_to_a_process_that_lost_its_place_count_as_lost_in_a_move() {
+    let mut rig = Rig::new();
+    let process = rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[0], REPLAYED_MAX + 100);
+    rig.acknowledge(&process, rig.taken, 0);
+
+    rig.backlog.queue(process.bot_shard).unwrap().overrun();
+
+    let next = Rig::after(100, rig.backlog.note(Sequence(100)).as_ref());
+    assert_eq!(next.dropped(), [(DropReason::Moved, 100)]);
+}
+
+#[test]
 fn a_shard_that_starts_again_with_its_epoch_keeps_its_backlog_and_repeats_nothing() {
     let mut rig = Rig::new();
     let process = rig.start(0, 5);

@@ -129,6 +129,7 @@ mod tests {
             Delivery::Relieved,
             Delivery::Overrun,
             Delivery::Ended,
+            Delivery::BeginsAfter(Checkpoint::default()),
         ];
         let guilds = vec![ListedGuild { guild, before: Some(Sequence(4)) }];
         let to_entry = deliveries.map(ToEntry::Delivery).into_iter().chain([

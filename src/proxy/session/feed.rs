@@ -24,6 +24,8 @@ pub(super) struct Feed {
     /// All events up to this one have been written to the process, or passed over.
     pub(super) written: Checkpoint,
     pub(super) handled: Checkpoint,
+    /// No owner has the events up to this one any more, because the shard has moved.
+    pub(super) gone: Checkpoint,
     /// Later events that have overtaken the others. Another owner sends them again.
     pub(super) early: BTreeSet<Checkpoint>,
     /// Those of them that are handled, and that the owner has not been told of.
@@ -64,7 +66,7 @@ pub(super) enum FeedStage {
 
 impl Feed {
     pub(super) fn new(needs: Needs) -> Self {
-        let (written, handled) = Default::default();
+        let (written, handled, gone) = Default::default();
         let (early, singles) = Default::default();
         Self {
             channel: None,
@@ -72,6 +74,7 @@ impl Feed {
             stage: FeedStage::Asked,
             written,
             handled,
+            gone,
             early,
             singles,
             hurries: false,

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 
-use super::{Interruption, Phase, Session, SessionEnd, feed::FeedStage};
-use crate::backlog::Needs;
+use super::{Interruption, Phase, Session, SessionEnd, feed::FeedStage, write::Written};
+use crate::backlog::{DropReason, Needs};
 use crate::model::Checkpoint;
 use crate::proxy::connection::{line::BotDisconnect, wire::Heard};
 use crate::relay::ToOwner;
@@ -86,8 +86,10 @@ impl Session<'_, '_> {
         while !self.gateway.lease.holds()
             && stop.run_until_cancelled(leases.changed()).await.is_some()
         {}
-        let is_resumable = self.has_all_guilds() && (is_read || self.journal.has_read_own());
         self.count_read_as_handled();
+        let is_resumable = self.has_all_guilds()
+            && (is_read || self.journal.has_read_own())
+            && self.count_gone(self.journal.unhandled()) == 0;
         self.confirm(Farewell::Release).await;
         self.commit(ClaimChange::Release { is_resumable }).await;
     }
@@ -132,6 +134,9 @@ impl Session<'_, '_> {
         let read = self.journal.read_through(sequence).filter(|_| self.has_all_guilds());
         let Some(read) = read else { return self.end_claim(Farewell::Release).await };
         self.handle(read);
+        if self.count_gone(self.journal.unhandled()) > 0 {
+            return self.end_claim(Farewell::Release).await;
+        }
         self.journal.shown(|_| true);
         self.feeds.values_mut().for_each(|feed| feed.written = feed.handled);
         self.confirm(Farewell::Release).await;
@@ -223,8 +228,17 @@ impl Session<'_, '_> {
         self.handle(read);
     }
 
+    /// How many of these events can't be sent again, because their shard has moved since they were written.
+    fn count_gone<'e>(&self, events: impl Iterator<Item = &'e Written>) -> u64 {
+        let is_gone = |it: &&Written| {
+            !it.is_early && self.feeds.get(&it.shard).is_some_and(|feed| it.position <= feed.gone)
+        };
+        events.filter(is_gone).count() as u64
+    }
+
     /// Gives each owner the last acknowledgement, and waits until it has confirmed that.
     async fn confirm(&mut self, farewell: Farewell) {
+        let unhandled: Vec<_> = self.journal.unhandled().copied().collect();
         // Interactions that have overtaken other events may be answered by now.
         let early = self.journal.shown(|_| true).into_iter().filter(|it| it.is_early);
         self.handle(early.collect());
@@ -243,6 +257,11 @@ impl Session<'_, '_> {
             .filter(|it| !matches!(it.stage, FeedStage::Released | FeedStage::Relieved(_)))
         {
             (feed.channel, feed.stage) = (None, FeedStage::Released);
+        }
+        let gone = self.count_gone(unhandled.iter());
+        if gone > 0 {
+            let backlogs = self.gateway.relay.backlogs();
+            backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Moved, gone);
         }
     }
 

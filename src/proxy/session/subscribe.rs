@@ -87,6 +87,7 @@ impl Session<'_, '_> {
             Some(ToEntry::Done | ToEntry::Outdated) if is_releasing => {
                 feed.stage = FeedStage::Released
             }
+            Some(ToEntry::Delivery(Delivery::BeginsAfter(start))) => feed.gone = start,
             Some(_) if is_releasing => {}
             Some(ToEntry::Delivery(Delivery::Event(event))) => {
                 let queue = if event.is_early { &mut self.early_events } else { &mut self.events };

@@ -109,9 +109,10 @@ impl Process {
             let code = loop {
                 tokio::select! {
                     biased;
-                    Some(order) = ordered.recv() => match order {
-                        Order::Send(message) => drop(socket.send(message).await),
-                        Order::Reads(is_reading) => reads = is_reading,
+                    order = ordered.recv() => match order {
+                        Some(Order::Send(message)) => drop(socket.send(message).await),
+                        Some(Order::Reads(is_reading)) => reads = is_reading,
+                        None => break 1006,
                     },
                     _ = heartbeats.tick(), if reads => drop(socket.send(Message::text(r#"{"op":1,"d":null}"#)).await),
                     message = socket.next(), if reads => {
