@@ -7,14 +7,11 @@ use crate::model::UnixMillis;
 use crate::state::{
     Command, Outcome,
     jobs::{
-        JOB_BATCH_BYTES_MAX, JOB_STEPS_MAX, JobBatch, JobOutcome, JobRefusal, JobStart, JobStep,
-        RunEnd,
+        DATE_MS_MAX, JOB_BATCH_BYTES_MAX, JOB_STEPS_MAX, JobBatch, JobOutcome, JobRefusal,
+        JobStart, JobStep, RunEnd,
     },
     kv::BatchSender,
 };
-
-/// The last date, in milliseconds: the end of the year 9999. Today's date in microseconds is far above it.
-const DATE_MS_MAX: u64 = 253_402_300_799_999;
 
 /// The years 2001 to 2286 in seconds. In milliseconds, these are days in early 1970, which no caller means.
 const DATES_IN_SECONDS: Range<u64> = 1_000_000_000..10_000_000_000;
@@ -25,13 +22,9 @@ pub(super) fn check(step: &JobStep) -> Result<(), JobRefusal> {
     let (JobStep::Add { jobs, .. } | JobStep::End { jobs, .. }) = step else { return Ok(()) };
     for job in jobs {
         let JobStart::At(UnixMillis(at)) = job.start else { continue };
-        let unit = match at {
-            _ if at > DATE_MS_MAX => "microseconds or nanoseconds",
-            _ if DATES_IN_SECONDS.contains(&at) => "seconds",
-            _ => continue,
-        };
-        let why = format!("`at` must be in milliseconds since 1970, but {at} looks like {unit}");
-        return Err(JobRefusal::Invalid(why));
+        if at > DATE_MS_MAX || DATES_IN_SECONDS.contains(&at) {
+            return Err(JobRefusal::Delay(at));
+        }
     }
     Ok(())
 }

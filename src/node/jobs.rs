@@ -381,10 +381,7 @@ fn problem(error: JobsError) -> KvProblem {
     let why = error.to_string();
     match error {
         JobsError::Refused(
-            JobRefusal::Length { .. }
-            | JobRefusal::Delay(_)
-            | JobRefusal::Long { .. }
-            | JobRefusal::Invalid(_),
+            JobRefusal::Length { .. } | JobRefusal::Delay(_) | JobRefusal::Long { .. },
         )
         | JobsError::Data(_)
         | JobsError::Schedule(_) => KvProblem::Malformed(why),

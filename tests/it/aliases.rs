@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use apolo::{
+    Node, kv, node,
     state::{Command, kv::KvBatch},
     transport::{JoinHandler, SimulatedNetwork, Transport, Weather},
 };
@@ -25,6 +26,8 @@ fn released_names_are_still_available() {
     network.set_weather_everywhere(Weather::default());
     network.set_weather(address, address, Weather { loss: 0.5, ..Weather::default() });
     let _compiles = |transport: &Transport| transport.open_door(Echo);
+    let _compiles = |node: &Node, _: kv::UserRefusal, _: kv::UserChange, _: kv::Kind| node.board();
+    let _compiles = |error: node::FactsError| -> node::ClusterConfigError { error };
 
     assert!(Command::Kv(KvBatch::default()).is_user());
     assert!(!Command::Unhalt.is_user());

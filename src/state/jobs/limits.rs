@@ -49,6 +49,9 @@ pub const MOVED_MAX: usize = JOB_STEPS_MAX;
 /// The longest delay, in milliseconds: a year. What lies further ahead belongs in a database.
 pub const DELAY_MS_MAX: u64 = 365 * 24 * 60 * 60 * 1_000;
 
+/// The last date, in milliseconds: the end of the year 9999. Today's date in microseconds is far above it.
+pub const DATE_MS_MAX: u64 = 253_402_300_799_999;
+
 /// How far a queue with a rate may start jobs ahead, in microseconds: the leader looks every 50 ms, and a rate of
 /// 1,000 a second must not become one of 20.
 pub(super) const BURST_US: u64 = 100_000;

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::{
     JOB_BATCH_BYTES_MAX, JOB_BYTES_MAX, JOB_NAME_BYTES_MAX, JOB_STEPS_MAX, JobSpec, JobStart,
     NewJob, ONCE_BYTES_MAX, PATTERN_BYTES_MAX, QUEUES_MAX, QueueLimits, SCHEDULES_MAX, SavedItem,
-    limits::{DELAY_MS_MAX, RESTORED_ID_MAX},
+    limits::{DATE_MS_MAX, DELAY_MS_MAX, RESTORED_ID_MAX},
 };
 use crate::{
     model::{JobId, RunToken, UnixMillis},
@@ -206,8 +206,8 @@ pub enum JobRefusal {
         /// How long it may be.
         most: usize,
     },
-    /// A delay is too long.
-    #[error("a delay of {0} ms is longer than a year; keep such jobs in a database")]
+    /// A delay is too long, or a date is not in milliseconds.
+    #[error("{}", wrong_time(*.0))]
     Delay(u64),
     /// A step carries too much.
     #[error(
@@ -244,9 +244,19 @@ pub enum JobRefusal {
     /// There are too many schedules.
     #[error("there are already {SCHEDULES_MAX} schedules, which is the maximum")]
     SchedulesMany,
-    /// A value can't be meant as it is.
-    #[error("{0}")]
-    Invalid(String),
+}
+
+/// Says what is wrong with a delay or a date. A number that would be a valid delay was refused as a date.
+fn wrong_time(ms: u64) -> String {
+    match ms {
+        ..=DELAY_MS_MAX => {
+            format!("`at` must be in milliseconds since 1970, but {ms} looks like seconds")
+        }
+        _ if ms > DATE_MS_MAX => format!(
+            "`at` and `delay` must be in milliseconds, but {ms} looks like microseconds or nanoseconds"
+        ),
+        _ => format!("a delay of {ms} ms is longer than a year; keep such jobs in a database"),
+    }
 }
 
 impl JobStep {
@@ -328,9 +338,8 @@ impl JobStep {
                 check_schedule(spec, pattern, zone)?;
             }
             Self::Reserve(last) if last.0 > RESTORED_ID_MAX => {
-                return Err(JobRefusal::Invalid(format!(
-                    "no cluster has a job with the id {last}"
-                )));
+                let most = RESTORED_ID_MAX.ilog10() as usize;
+                length("id of a restored job", last.to_string().len(), 1, most)?;
             }
             Self::Restore { items, .. } => items.iter().try_for_each(SavedItem::check)?,
             Self::Retry(_)
