@@ -71,6 +71,7 @@ pub use error::NodeError;
 pub use identity::has_proof;
 pub(crate) use preview::refusal;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
+pub(crate) use signals::SAME_SIGNAL_WITHIN;
 pub use signals::shutdown_requested;
 
 pub use crate::store::{Quarantine, has_left, quarantines};

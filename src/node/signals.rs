@@ -1,11 +1,20 @@
 //! Handles the operating system's signals to stop.
 
-use tokio::signal::unix::{SignalKind, signal};
+use std::time::Duration;
+
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 /// The exit status that shells report for a process that SIGINT has ended.
 const EXIT_INTERRUPTED: i32 = 130;
+
+/// Signals within this time count as one. A wrapper such as `npx` passes on a Ctrl-C that the terminal has sent to this
+/// process too.
+pub(crate) const SAME_SIGNAL_WITHIN: Duration = Duration::from_millis(300);
 
 /// Cancels `stop` on the first SIGTERM or SIGINT, and exits on the second.
 ///
@@ -17,16 +26,16 @@ pub async fn shutdown_requested(stop: CancellationToken) {
         warn!("signals can't be caught; only SIGKILL will end this process");
         return;
     };
-    for asked in 1.. {
+    let mut next = async || {
         tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+            _ = terminate.recv() => Instant::now(),
+            _ = interrupt.recv() => Instant::now(),
         }
-        if asked > 1 {
-            warn!("received a second signal: ending at once");
-            std::process::exit(EXIT_INTERRUPTED);
-        }
-        info!("received a signal to stop");
-        stop.cancel();
-    }
+    };
+    let first = next().await;
+    info!("received a signal to stop");
+    stop.cancel();
+    while next().await < first + SAME_SIGNAL_WITHIN {}
+    warn!("received a second signal: ending at once");
+    std::process::exit(EXIT_INTERRUPTED);
 }

@@ -38,6 +38,7 @@ use crate::config::{Config, Origin};
 use crate::consumer::PATH;
 use crate::http::Port;
 use crate::model::{Sequence, Token};
+use crate::node::SAME_SIGNAL_WITHIN;
 use crate::node::{NodeError, identify_time};
 use crate::simulator::Simulator;
 use crate::transport::CertificateAuthority;
@@ -218,14 +219,17 @@ async fn interrupted(stop: CancellationToken, at_once: CancellationToken) {
         tracing::warn!("signals can't be caught");
         return;
     };
-    for ask in [stop, at_once] {
+    let mut next = async || {
         tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
+            _ = interrupt.recv() => Instant::now(),
+            _ = terminate.recv() => Instant::now(),
+            _ = hangup.recv() => Instant::now(),
         }
-        ask.cancel();
-    }
+    };
+    let first = next().await;
+    stop.cancel();
+    while next().await < first + SAME_SIGNAL_WITHIN {}
+    at_once.cancel();
 }
 
 impl ClusterRun {
