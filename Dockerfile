@@ -17,8 +17,8 @@ RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock -delete && \
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /src
-# A stripped binary's backtraces name functions, and lose the lines within.
-ENV CARGO_TARGET_DIR=/target CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_DEBUG=0 CARGO_PROFILE_RELEASE_STRIP=debuginfo
+# The image keeps the symbols, so that its backtraces name functions.
+ENV CARGO_TARGET_DIR=/target CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_STRIP=debuginfo
 COPY --from=manifests /src .
 # Before BOT_DIR is known, so that apolo's image and every bot's share it.
 RUN if [ -f Cargo.toml ]; then cargo build --release --locked; fi

@@ -33,14 +33,23 @@
 //! - [`simulator`] is a Discord gateway for tests, which enforces Discord's rules and causes faults on request.
 //! - [`Node`] is a running node, for programs that start and stop it themselves.
 //!
+//! The default features `cli` and `simulator` add the modules of these names. A bot that needs neither builds faster with
+//! `default-features = false`.
+//!
 //! Events are delivered at least once, in order within a guild. After a crash some arrive again, and
 //! [`Context::redelivered`] says so.
+
+#![cfg_attr(
+    not(all(feature = "cli", feature = "simulator")),
+    expect(dead_code, unused_imports, reason = "some internal items serve only the commands")
+)]
 
 // Words: ids, encoding, settings, logs and metrics.
 #[doc(hidden)]
 pub mod codec;
 pub mod config;
 pub mod model;
+mod system;
 pub mod telemetry;
 mod vital;
 
@@ -92,6 +101,7 @@ pub mod control;
 #[doc(hidden)]
 pub mod api;
 mod apolo;
+#[cfg(feature = "cli")]
 pub mod cli;
 #[doc(hidden)]
 pub mod consumer;
@@ -109,6 +119,7 @@ pub mod timeline;
 // Beside the layers: the fuzz targets, and a simulated Discord.
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+#[cfg(any(test, feature = "simulator"))]
 pub mod simulator;
 
 pub use apolo::Apolo;

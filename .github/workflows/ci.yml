@@ -35,8 +35,6 @@ jobs:
   # The Rust tests depend on chaos/, which needs Linux. This job runs the binary and its packages.
   macos:
     runs-on: macos-15
-    # apolo still uses calls that only Linux has.
-    continue-on-error: true
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

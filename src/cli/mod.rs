@@ -9,6 +9,7 @@
 //! Only this folder prints to the terminal.
 
 mod backup;
+#[cfg(feature = "simulator")]
 mod bench;
 mod bot_shards;
 mod ca;
@@ -17,7 +18,9 @@ mod client;
 mod completions;
 mod config;
 mod configure;
+#[cfg(feature = "simulator")]
 mod dev;
+#[cfg(feature = "simulator")]
 mod distribution;
 mod doctor;
 mod events;
@@ -34,6 +37,7 @@ mod output;
 mod recover;
 mod run;
 mod shards;
+#[cfg(feature = "simulator")]
 mod simulate;
 mod status;
 mod tether;
@@ -71,8 +75,10 @@ enum Command {
     /// Run a Node.js or Python bot so that it reaches a node instead of Discord
     Exec(launch::exec::Arguments),
     /// Try apolo against a simulated Discord, without a token
+    #[cfg(feature = "simulator")]
     Dev(dev::Arguments),
     /// Run only the Discord simulator, for bots in any library
+    #[cfg(feature = "simulator")]
     Simulate(simulate::Arguments),
     /// Show the state of a node and its cluster
     Status(status::Arguments),
@@ -121,6 +127,7 @@ enum Command {
     /// Check whether a node is alive or ready, for container health checks
     Health(health::Arguments),
     /// Run a benchmark
+    #[cfg(feature = "simulator")]
     Bench(bench::Arguments),
     /// Print a completion script for a shell
     Completions(completions::Arguments),
@@ -189,7 +196,9 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         Command::Join(arguments) => wait_for(join::run(arguments)),
         Command::Exec(arguments) => launch::exec::run(arguments),
         Command::Ca(arguments) => ca::run(&arguments),
+        #[cfg(feature = "simulator")]
         Command::Dev(arguments) => wait_for(dev::run(arguments)),
+        #[cfg(feature = "simulator")]
         Command::Simulate(arguments) => wait_for(simulate::run(arguments)),
         Command::Status(arguments) => wait_for(status::run(arguments)),
         Command::Shards(arguments) => wait_for(shards::run(arguments)),
@@ -213,6 +222,7 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         Command::Backup(arguments) => wait_for(backup::run(arguments)),
         Command::Restore(arguments) => wait_for(backup::restore(arguments)),
         Command::Unhalt(arguments) => wait_for(unhalt::run(arguments)),
+        #[cfg(feature = "simulator")]
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Completions(arguments) => completions::run(&arguments),
         Command::Version(arguments) => version::run(&arguments),

@@ -1,29 +1,25 @@
 //! The Unix socket in the data directory.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, Permissions},
     io,
-    os::{
-        fd::AsRawFd,
-        unix::fs::{MetadataExt, PermissionsExt},
-    },
+    os::unix::fs::{MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
 use tokio::net::UnixListener;
 
+use crate::system::{DirectoryAlias, SOCKET_PATH_BYTES_MAX};
+
 /// The socket's name in the data directory.
 pub const SOCKET_FILE: &str = "apolo.sock";
-
-/// The maximum length of a socket's path, in bytes (`sun_path` without its last zero).
-const PATH_BYTES_MAX: usize = 107;
 
 /// A path to the socket that is short enough to bind or connect to, even if the data directory's own path is too long.
 #[derive(Debug)]
 pub struct SocketPath {
     path: PathBuf,
-    /// Keeps `/proc/self/fd/N` valid as long as the path is used.
-    _dir: Option<File>,
+    /// Keeps a shortened path valid as long as it is used.
+    _alias: Option<DirectoryAlias>,
 }
 
 impl SocketPath {
@@ -38,12 +34,11 @@ impl SocketPath {
 
     fn named(dir: &Path, name: &str) -> io::Result<Self> {
         let path = dir.join(name);
-        if path.as_os_str().len() <= PATH_BYTES_MAX {
-            return Ok(Self { path, _dir: None });
+        if path.as_os_str().len() <= SOCKET_PATH_BYTES_MAX {
+            return Ok(Self { path, _alias: None });
         }
-        let dir = File::open(dir)?;
-        let path = PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd())).join(name);
-        Ok(Self { path, _dir: Some(dir) })
+        let alias = DirectoryAlias::of(dir)?;
+        Ok(Self { path: alias.path().join(name), _alias: Some(alias) })
     }
 
     /// The path.

@@ -1,6 +1,6 @@
 //! The clock that measures leases.
 //!
-//! It uses `CLOCK_BOOTTIME`, because `Instant` in std and tokio stops while the machine is suspended. With such a
+//! It uses the machine's uptime, because `Instant` in std and tokio stops while the machine is suspended. With such a
 //! clock, a node would use its lease for longer than the leader allows.
 
 use std::{
@@ -8,8 +8,9 @@ use std::{
     time::Duration,
 };
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
+
+use crate::system;
 
 /// A point in time on one machine, counted from when the machine was started.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -74,12 +75,7 @@ impl Clock {
     #[must_use]
     pub fn now(self) -> Moment {
         match self {
-            Self::Boottime => {
-                let now = clock_gettime(ClockId::Boottime);
-                let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
-                let nanos = u64::try_from(now.tv_nsec).unwrap_or(0);
-                Moment(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
-            }
+            Self::Boottime => Moment(nanos(system::uptime())),
             Self::Simulated(base) => Moment(nanos(SIMULATION_BEGINS + base.elapsed())),
         }
     }

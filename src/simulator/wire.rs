@@ -12,7 +12,6 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -90,8 +89,7 @@ impl Valve {
     /// Whether the TCP connection has ended. The kernel knows this before the stream is read to its end.
     pub(super) fn has_ended(&self) -> bool {
         let Some(stream) = self.stream.upgrade() else { return true };
-        let stream = lock(&stream);
-        poll(&mut [PollFd::new(&*stream, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+        crate::system::has_ended(&*lock(&stream))
     }
 }
 

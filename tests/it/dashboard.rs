@@ -5,15 +5,10 @@ use std::{path::Path, process::Command};
 /// The folder with the scripts that drive the browser.
 const SCRIPTS: &str = "tests/dashboard";
 
-fn has(program: &str) -> bool {
-    Command::new(program).arg("--version").output().is_ok_and(|output| output.status.success())
-}
-
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 fn run(script: &str) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(SCRIPTS);
-    if !has("node") || !directory.join("node_modules").exists() {
-        return eprintln!("skipped: no node, or `npm ci --prefix {SCRIPTS}` was not run");
+    if !skips::installs("npm", SCRIPTS) {
+        return;
     }
     let output = Command::new("node")
         .args(["--test", script])
@@ -25,7 +20,7 @@ fn run(script: &str) {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     // Without Chromium, the script skips itself and says so.
-    eprintln!("{said}");
+    said.lines().filter_map(|line| line.split_once("skipped: ")).for_each(|it| skips::skip(it.1));
 }
 
 #[test]

@@ -57,12 +57,11 @@ fn says(command: &mut Command, wanted: &str) {
 }
 
 /// The command for an example that the tests' build has made, with its own environment. `None` if it was not built.
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 fn built(name: &str, discord: &Simulator, directory: &Path) -> Option<Command> {
     let apolo = Path::new(env!("CARGO_BIN_EXE_apolo"));
     let example = apolo.with_file_name("examples").join(name);
     if !example.exists() {
-        eprintln!("skipped: `cargo test` alone builds the examples");
+        skips::skip("`cargo test` alone builds the examples");
         return None;
     }
     let mut command = Command::new(&example);
@@ -144,35 +143,29 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn has_node_js() -> bool {
-    Command::new("node").arg("--version").output().is_ok_and(|output| output.status.success())
-}
-
 /// A Python that has the packages which the examples need, with the repository's own client package on its path. `None`
 /// if there is none.
 fn python() -> Option<Command> {
     let python = root().join("examples/python/.venv/bin/python");
     let mut command = Command::new(&python);
     command.env("PYTHONPATH", root().join("clients/python"));
-    python.exists().then_some(command)
+    skips::installs("pip", "examples/python").then_some(command)
 }
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_js_process_does_the_same_over_the_websocket() {
     let directory = root().join("examples/node");
-    if !has_node_js() || !directory.join("node_modules/apolo-client").exists() {
-        return eprintln!("skipped: no node, or `npm ci --prefix examples/node` was not run");
+    if !skips::installs("npm", "clients/node") || !skips::installs("npm", "examples/node") {
+        return;
     }
     beside_a_node(Command::new("node").arg(directory.join("per_shard.mjs")), GUILDS).await;
     beside_a_node(Command::new("node").arg(directory.join("discordjs.mjs")), "answered /").await;
 }
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_python_process_counts_the_guilds_of_all_shards() {
     let Some(mut python) = python() else {
-        return eprintln!("skipped: there is no examples/python/.venv");
+        return;
     };
     beside_a_node(python.arg(root().join("examples/python/guild_counts.py")), GUILDS).await;
 }
@@ -185,21 +178,19 @@ fn passes(tests: &mut Command) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
 }
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[test]
 fn the_node_js_package_passes_its_tests() {
     let directory = root().join("clients/node");
-    if !has_node_js() || !directory.join("node_modules/ws").exists() {
-        return eprintln!("skipped: no node, or `npm ci --prefix clients/node` was not run");
+    if !skips::installs("npm", "clients/node") {
+        return;
     }
     passes(Command::new("node").args(["--test", "test/client.test.js"]).current_dir(directory));
 }
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[test]
 fn the_python_package_passes_its_tests() {
     let Some(mut python) = python() else {
-        return eprintln!("skipped: there is no examples/python/.venv");
+        return;
     };
     let tests = root().join("clients/python/tests");
     passes(python.args(["-m", "unittest", "discover", "--start-directory"]).arg(tests));

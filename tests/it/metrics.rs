@@ -120,7 +120,6 @@ fn dashboards_draw_only_metrics_that_the_page_explains() {
     assert!(drawn.len() >= 30, "{}", drawn.len());
 }
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[test]
 fn alerts_come_when_they_should_and_not_otherwise() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/prometheus");
@@ -129,7 +128,7 @@ fn alerts_come_when_they_should_and_not_otherwise() {
         .current_dir(directory)
         .output();
     let Ok(output) = tested else {
-        return eprintln!("skipped: there is no promtool (Debian's `prometheus`)");
+        return skips::skip("there is no promtool (Debian's `prometheus`)");
     };
 
     let said = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -12,6 +12,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("codec", &[]),
     ("vital", &[]),
+    ("system", &[]),
     // For the names of a node's files in its data directory.
     ("config", &["model", "store"]),
     ("telemetry", &["model", "config"]),
@@ -21,7 +22,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("store", &["model", "codec"]),
     ("transport", &["model", "vital"]),
     ("cluster", &["model", "vital", "codec", "store", "transport"]),
-    ("lease", &["model", "vital", "codec", "state"]),
+    ("lease", &["model", "system", "vital", "codec", "state"]),
     ("raft", &["model", "vital", "codec", "state", "store", "transport"]),
     ("invite", &["model", "codec", "state", "raft", "transport", "cluster"]),
     ("ipc", &["model", "codec", "state", "transport"]),
@@ -31,7 +32,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("gateway", &["model"]),
     ("identify", &["model", "codec", "state", "raft", "gateway", "transport"]),
     ("guilds", &["model", "vital"]),
-    ("simulator", &["model"]),
+    ("simulator", &["model", "system"]),
     ("jobs", &["model", "vital", "state", "raft", "lease", "batcher", "kv"]),
     ("bot", &["model", "state", "gateway", "guilds", "ipc", "kv", "jobs", "lease"]),
     ("backlog", &["model", "state", "gateway", "guilds", "bot"]),
@@ -62,7 +63,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("timeline", &["model", "state"]),
     ("api", &["model", "state", "timeline"]),
     ("listener", &[]),
-    ("http", &["model", "vital", "state", "timeline", "api", "listener"]),
+    ("http", &["model", "system", "vital", "state", "timeline", "api", "listener"]),
     ("groups", &["model", "gateway", "guilds", "lease", "bot", "api"]),
     (
         "consumer",
@@ -164,6 +165,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         "cli",
         &[
             "model",
+            "system",
             "config",
             "telemetry",
             "state",
@@ -279,6 +281,16 @@ fn only_one_file_has_unsafe_code() {
     let complaints = each_line(|source, line| {
         (line.contains("unsafe_code") && !source.path.ends_with("store/real_sync.rs"))
             .then(|| "only `store/real_sync.rs` may have unsafe code".to_owned())
+    });
+
+    assert!(complaints.is_empty(), "{complaints}");
+}
+
+#[test]
+fn code_for_one_operating_system_stays_in_one_folder() {
+    let complaints = each_line(|source, line| {
+        let is_home = source.module == "system" || source.path.ends_with("store/real_sync.rs");
+        (line.contains("target_os") && !is_home).then(|| "move this to `system`".to_owned())
     });
 
     assert!(complaints.is_empty(), "{complaints}");

@@ -128,11 +128,10 @@ async fn partitions_of_five_nodes_lose_nothing_and_heal_by_themselves() {
     partitioned(5, &Shape::OF_FIVE).await;
 }
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 async fn partitioned(nodes: usize, shapes: &[Shape]) {
     let _alone = crate::MACHINE.lock().await;
     if let Err(reason) = can_partition() {
-        return eprintln!("skipped: {reason}");
+        return skips::skip(reason);
     }
 
     let report = partition(&options(nodes), shapes, LONGER_THAN_A_LEASE, |_| ()).await.unwrap();
@@ -203,13 +202,12 @@ async fn what_a_cluster_acknowledged_survives_the_loss_of_power_everywhere() {
     assert!(report.account.holds(), "{report}");
 }
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/fault-tests.md"]
 async fn a_storm_of_requests_from_half_a_processor_costs_no_lease_and_no_election() {
     let _alone = crate::MACHINE.lock().await;
     if let Err(reason) = can_cap() {
-        return eprintln!("skipped: {reason}");
+        return skips::skip(reason);
     }
 
     let report = storm(&options(3), LONGER_THAN_A_LEASE).await.unwrap();

@@ -18,7 +18,6 @@ fn options() -> LinearOptions {
 }
 
 /// Kills, freezes and, where packets can be dropped, partitions. `apolo-chaos cluster linear` runs more of them.
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/fault-tests.md"]
 async fn what_clients_are_told_over_faults_is_linearizable() {
@@ -27,7 +26,7 @@ async fn what_clients_are_told_over_faults_is_linearizable() {
     let report = linear(&options(), |_| ()).await.unwrap();
 
     if let Some(reason) = &report.without_cuts {
-        eprintln!("kills and freezes alone: {reason}");
+        skips::skip(format_args!("partitions, because {reason}"));
     }
     assert!(report.holds(), "{report}");
     assert!(report.is_hard(), "{report}");

@@ -14,9 +14,8 @@ use std::{
 use tokio::time::Instant;
 
 /// Whether volumes can't be mounted on this machine. Prints a note if so.
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 pub(crate) fn skipped() -> bool {
-    available().inspect_err(|reason| eprintln!("skipped: {reason}")).is_err()
+    available().inspect_err(|reason| skips::skip(reason)).is_err()
 }
 
 /// A volume. `None` if it can't be mounted.

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::Write as _,
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
@@ -50,16 +49,9 @@ impl Script {
         self.0.ends_with(".py")
     }
 
-    /// Whether the libraries for this bot are installed. If not, prints that the test is skipped, even if the output of
-    /// passing tests is hidden.
+    /// Installs the libraries for this bot. If that fails, the test is skipped.
     pub(crate) fn can_run(self) -> bool {
-        let is_there = place(if self.is_python() { ".venv" } else { "node_modules/eris" }).exists();
-        if !is_there {
-            let skipped =
-                format!("skipped {}: its library is missing; .ci/run installs it\n", self.0);
-            let _ = std::io::stderr().write_all(skipped.as_bytes());
-        }
-        is_there
+        skips::installs(if self.is_python() { "pip" } else { "npm" }, "tests/libraries")
     }
 
     /// Starts the bot as its users would, with only Discord's address changed.

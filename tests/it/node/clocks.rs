@@ -20,11 +20,10 @@ const LIBRARIES: [&str; 4] = [
     "/usr/lib/faketime/libfaketimeMT.so.1",
 ];
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 fn library() -> Option<&'static str> {
     let found = LIBRARIES.into_iter().find(|path| Path::new(path).exists());
     if found.is_none() {
-        eprintln!("skipped: libfaketime is not installed");
+        skips::skip("libfaketime is not installed");
     }
     found
 }

@@ -23,7 +23,6 @@ const SIZE_MIB: u64 = 96;
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    #[expect(clippy::print_stderr, reason = "a test that skips says so")]
     fn mount() -> Option<Self> {
         let place = TempDir::new().expect("a directory");
         let options = format!("size={SIZE_MIB}m,mode=0700");
@@ -31,7 +30,7 @@ impl SmallDisk {
         mount.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(place.path());
         let mounted = mount.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
         if !mounted {
-            eprintln!("skipped: this process may not mount a file system");
+            skips::skip("this process may not mount a file system");
         }
         mounted.then(|| Self(place))
     }

@@ -25,11 +25,10 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Coins by member.
 type Coins = BTreeMap<u64, i64>;
 
-#[expect(clippy::print_stderr, reason = "a test that skips says so")]
 #[tokio::test(flavor = "multi_thread")]
 async fn each_message_earns_one_coin_although_processes_are_killed() {
     let Some(postgres) = Postgres::start() else {
-        return eprintln!("skipped: Debian's package `postgresql` is not installed");
+        return skips::skip("Debian's package `postgresql` is not installed");
     };
     let directory = TempDir::new().expect("a directory");
     let mut chat = Chat::begin().await;

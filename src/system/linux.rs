@@ -1,0 +1,50 @@
+//! The calls of Linux.
+
+use std::{
+    fs::File,
+    io,
+    os::fd::AsRawFd as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use rustix::time::ClockId;
+
+/// The maximum length of a socket's path, in bytes (`sun_path` without its last zero).
+pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 107;
+
+/// The time since the machine was started, including suspends. This needs no system call.
+pub(crate) fn uptime() -> Duration {
+    super::read_clock(ClockId::Boottime)
+}
+
+/// A short path to a directory, which is valid until this is dropped.
+#[derive(Debug)]
+pub(crate) struct DirectoryAlias(File);
+
+impl DirectoryAlias {
+    pub(crate) fn of(directory: &Path) -> io::Result<Self> {
+        File::open(directory).map(Self)
+    }
+
+    pub(crate) fn path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
+    }
+}
+
+/// Lets this process be killed as soon as its parent has ended. Linux does so when the *thread* that started this
+/// process ends, so start it from the main thread.
+#[cfg(feature = "cli")]
+pub(crate) fn end_with_parent() -> io::Result<()> {
+    use rustix::process::{Signal, set_parent_process_death_signal};
+
+    Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
+}
+
+/// Whether a TCP connection has ended. The kernel knows this before the stream is read to its end.
+#[cfg(any(test, feature = "simulator"))]
+pub(crate) fn has_ended(stream: &impl std::os::fd::AsFd) -> bool {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+    poll(&mut [PollFd::new(stream, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+}
