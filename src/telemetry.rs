@@ -1,6 +1,6 @@
 //! Log lines, metrics, and panic messages.
 //!
-//! It starts what `tracing` and `metrics` write into; what is written is everybody else's business.
+//! This module sets up the `tracing` subscriber and the `metrics` recorder. Other modules write to them.
 
 use std::{
     backtrace::Backtrace,
@@ -55,7 +55,7 @@ where
     Ok(())
 }
 
-/// What turns events into lines, as `config` wants them.
+/// Builds the subscriber that writes log lines with the level and format of `config`.
 pub fn subscriber<W>(config: &Config, writer: W) -> Box<dyn Subscriber + Send + Sync>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -128,7 +128,7 @@ fn on_one_line(backtrace: &Backtrace) -> String {
     backtrace.to_string().lines().map(str::trim).collect::<Vec<_>>().join(" ")
 }
 
-/// What this process counts, in Prometheus' text form.
+/// This process's metrics, in Prometheus' text format.
 #[derive(Clone)]
 pub struct Metrics {
     handle: PrometheusHandle,
@@ -137,7 +137,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Takes in all that the process counts from here on. What was counted before is lost.
+    /// Installs the global recorder. Metrics that were recorded earlier are lost.
     ///
     /// # Errors
     ///
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_counted_is_rendered_with_buckets_for_seconds() {
+    fn metrics_are_rendered_with_histogram_buckets_for_seconds() {
         let metrics = Metrics::start().unwrap();
 
         metrics::counter!("apolo_test_total").increment(3);

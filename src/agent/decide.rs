@@ -16,7 +16,7 @@ pub(crate) enum ShardAction {
     Release(ShardId, Epoch),
 }
 
-/// What this node currently does.
+/// This node's running and stopping shards, as the input of a decision.
 #[derive(Debug, Default)]
 pub(crate) struct CurrentShards {
     /// The running shards, with their epochs.
@@ -27,14 +27,14 @@ pub(crate) struct CurrentShards {
     pub(crate) resting: BTreeSet<ShardId>,
     /// Running shards whose total number of shards or intents have changed since they started.
     pub(crate) outdated: BTreeSet<ShardId>,
-    /// Whether the node has the right to run shards.
+    /// Whether the node holds a valid lease.
     pub(crate) may_run: bool,
 }
 
 /// Returns the actions that bring the running shards in line with the state.
 ///
 /// A shard whose epoch, total or intents have changed is stopped first. A later decision starts it again, once it has
-/// ended. Without the right to run shards, none is started; running ones are stopped by their fences.
+/// ended. Without a valid lease, no shard is started; running ones are stopped by their fences.
 pub(crate) fn decide(state: &State, me: NodeId, doing: &CurrentShards) -> Vec<ShardAction> {
     let CurrentShards { running, releasing, resting, outdated, may_run } = doing;
     let owned: BTreeMap<ShardId, (Epoch, bool)> = state
@@ -140,7 +140,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn without_the_right_to_run_shards_none_is_started() {
+    fn no_shard_is_started_without_a_lease() {
         let (state, epoch) = state();
 
         assert_eq!(

@@ -22,8 +22,8 @@ pub(super) struct FinalReports {
     proposing: Proposing,
 }
 
-/// What has to be committed about a stopped shard. Its guild counts are committed first, because the next owner resumes
-/// after them.
+/// The data to commit for a stopped shard. Its guild counts are committed first, because the next owner resumes after
+/// them.
 #[derive(Debug)]
 pub(super) struct FinalReport {
     pub(super) report: ShardReport,

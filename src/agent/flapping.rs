@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reconnect_now_and_then_is_none() {
+    fn an_occasional_reconnect_is_not_flapping() {
         let mut flapping = Flapping::default();
         let mut now = Instant::now();
 

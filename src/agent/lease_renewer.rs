@@ -1,5 +1,5 @@
-//! Keeps the node's right to run shards. A follower renews its lease with the leader, and a leader relies on the
-//! heartbeats that its quorum has confirmed. The shards' reports travel with the renewals.
+//! Keeps the node's lease valid. A follower renews its lease with the leader, and a leader relies on the heartbeats
+//! that its quorum has confirmed. The shards' reports travel with the renewals.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ pub(super) const REPORTS_MAX: usize = 2_048;
 /// Passes reports to the leader's loop in this process.
 pub type LocalReports = mpsc::Sender<Vec<ShardReport>>;
 
-/// What a lease renewer needs.
+/// Renews this node's lease, and sends the shards' reports to the leader.
 pub(super) struct LeaseRenewer {
     pub(super) me: NodeId,
     pub(super) boot: BootEpoch,
@@ -64,7 +64,7 @@ impl LeaseRenewer {
         loop {
             changes.mark_unchanged();
             let state = Arc::clone(&states.borrow_and_update());
-            // 1. Extend the right to run shards: as a follower by a grant, as the leader by the quorum.
+            // 1. Extend the lease: as a follower by a grant, as the leader by the quorum.
             self.take_effect(&mut granted, &state);
             let leadership = *self.raft.leadership().borrow();
             if let Leadership::Leading { term } = leadership {
@@ -113,7 +113,7 @@ impl LeaseRenewer {
         }
     }
 
-    /// Extends the right of a leader, which needs no lease while a quorum follows it. The leader must have applied the
+    /// Extends the lease of a leader, which needs no grant while a quorum follows it. The leader must have applied the
     /// entry that says that it leads.
     fn count_on_quorum(&self, term: u64, state: &State, translation: &mut Translation) {
         let begun = state.lead().is_some_and(|lead| (lead.node, lead.term) == (self.me, term));

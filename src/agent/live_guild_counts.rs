@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_known_of_a_guild_holds_until_the_new_session_tells_of_it() {
+    fn a_guild_keeps_its_member_count_until_the_new_session_sends_the_guild() {
         let mut live_counts = LiveGuildCounts::default();
         observe(&mut live_counts, "GUILD_CREATE", create("1", 50));
         observe(&mut live_counts, "GUILD_CREATE", create("2", 5));
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_is_told() {
+    fn only_changed_guild_counts_are_reported() {
         let mut live_counts = LiveGuildCounts::default();
         let told = tell(&mut live_counts, "GUILD_CREATE", &create("1", 50));
 
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn an_heir_does_not_count_again_what_is_replayed_to_it() {
+    fn the_next_owner_does_not_count_replayed_events_again() {
         let state = counted();
         let committed_counts = state.guild_counts().get(&ShardId(0));
         let join = json!({"d": {"guild_id": "1"}}).to_string();

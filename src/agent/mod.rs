@@ -7,7 +7,7 @@
 //!
 //! - A shard runs under one epoch at a time.
 //! - A session is committed before its first event is delivered.
-//! - Nothing is delivered once the node has lost the right to run shards (its fence is closed).
+//! - Nothing is delivered once the node's lease has expired (its fence is closed).
 //!
 //! ```text
 //! State (watch) ──▶ Agent ── starts and stops ──▶ Supervisor ── Feed ──▶ Deliverer ──▶ bot
@@ -130,7 +130,7 @@ pub struct AgentOptions {
     pub permits: Arc<dyn Permits>,
     /// The number of this start of the node.
     pub boot: BootEpoch,
-    /// The node's right to run shards. The agent keeps it renewed.
+    /// The node's lease. The agent renews it.
     pub lease: OwnLease,
     /// The connections to other nodes, such as the leader.
     pub transport: Option<Transport>,

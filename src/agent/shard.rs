@@ -65,7 +65,7 @@ pub(super) enum ShardEnd {
     Stopped,
     /// Discord closed the connection with a fatal code.
     Halted(FatalClose),
-    /// The node lost the right to run it.
+    /// The node lost the shard or its lease.
     Fenced,
 }
 
@@ -104,7 +104,7 @@ pub(super) async fn run(
         }
         exit
     }));
-    // 2. Deliver events until the stop, or until the node loses the right to run shards.
+    // 2. Deliver events until the stop, or until the node loses the shard or its lease.
     let (log, shared) = (Arc::clone(&start.log), Arc::clone(&start.shared));
     let delivering = Deliverer::new(start).run(feed, stop, HANDLER_GRACE);
     let delivered = tokio::select! {
@@ -113,7 +113,7 @@ pub(super) async fn run(
         delivered = delivering => delivered,
     };
     shared.cancelled.cancel();
-    // 3. Close the connection. After the loss of the right, that must happen without another byte.
+    // 3. Close the connection. If the node has lost the shard or its lease, send nothing more.
     match delivered {
         Ok(()) => connection.drain(),
         Err(FenceClosed) => connection.fence(),

@@ -9,7 +9,7 @@ use crate::gateway::FatalClose;
 /// The close code for a token that Discord does not accept.
 const AUTHENTICATION_FAILED: FatalClose = FatalClose(4004);
 
-/// What is known about this node's token. Clones share it.
+/// Whether Discord accepts this node's token. Clones share it.
 ///
 /// The token only counts as wrong if both the REST API and the gateway refuse it when the node starts. Then this node
 /// ends, and the others continue.

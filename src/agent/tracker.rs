@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_late_holds_the_checkpoint_unless_it_has_passed() {
+    fn a_late_event_holds_the_checkpoint_back_unless_the_checkpoint_has_passed_it() {
         let mut tracker = Tracker::new(Sequence(0));
         tracker.begin(Sequence(1));
         tracker.begin(Sequence(4));

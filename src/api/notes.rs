@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_a_format_back_is_named_and_only_who_is_gone_is_to_be_removed() {
+    fn the_note_names_nodes_that_hold_a_format_back_and_suggests_removing_only_lost_ones() {
         let said = |format_max| NodeSaid {
             version: String::new(),
             uptime_ms: 0,

@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn who_runs_more_shards_than_it_should_is_noted_and_ready_all_the_same() {
+    fn a_node_with_more_shards_than_its_target_gets_a_note_and_stays_ready() {
         let mut view = view(3);
         let over = vec![ExcessShards { node: "apolo-0".to_owned(), shards: 3 }];
         view.target = Some(ShardTarget { shards_per_node: 2, over });

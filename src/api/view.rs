@@ -502,7 +502,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_sent_reads_back_the_same() {
+    fn a_status_view_round_trips_through_json() {
         let sent = view(3);
 
         let json = serde_json::to_string(&sent).unwrap();

@@ -107,7 +107,7 @@ impl BacklogFeed {
         }
     }
 
-    /// What the next owner must know, if it resumes at `checkpoint`.
+    /// The note for the next owner, if it resumes at `checkpoint`.
     pub(crate) fn final_note(&self, checkpoint: Sequence) -> Option<BacklogNote> {
         self.shared.lock().note(checkpoint)
     }

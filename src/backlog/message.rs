@@ -1,4 +1,4 @@
-//! What an entry node and a shard's backlog tell each other.
+//! The messages between an entry node and a shard's backlog.
 
 use std::sync::Arc;
 

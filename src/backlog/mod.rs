@@ -102,7 +102,7 @@ struct DroppedEvents {
     logged: Option<Instant>,
 }
 
-/// What this node's backlogs have for a bot shard.
+/// The totals of this node's backlogs for one bot shard.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct BacklogStatus {
     /// How many events are not handled yet.
@@ -202,7 +202,7 @@ impl Backlogs {
         self.log_dropped(now);
     }
 
-    /// What each running shard's next owner must know. Call [`Backlogs::noted`] for each note that is committed.
+    /// The note for the next owner of each running shard. Call [`Backlogs::noted`] for each note that is committed.
     pub(crate) fn notes(&self) -> Vec<(ShardId, Epoch, Option<BacklogNote>)> {
         let note = |(shard, shared): (ShardId, Arc<SharedBacklog>)| {
             let mut backlog = shared.lock();

@@ -270,7 +270,7 @@ impl ShardBacklog {
         self.queues.values().map(|queue| queue.bytes).sum()
     }
 
-    /// Drops what must and may be dropped. `limit` says how many bytes the backlog may have while it has so many.
+    /// Drops events where that is needed and allowed. `limit` maps the backlog's current size to its maximum, in bytes.
     /// Returns whether there is room for more events.
     pub(super) fn make_room(&mut self, limit: impl Fn(usize) -> usize, now: Instant) -> bool {
         let mut bytes = self.bytes();
@@ -325,7 +325,7 @@ impl ShardBacklog {
         if is_same { self.oldest().min(start.sequence) } else { start.sequence }
     }
 
-    /// What the next owner must know if it resumes at `checkpoint`. Queues that have caught up are no longer noted.
+    /// The note for the next owner, if it resumes at `checkpoint`. Queues that have caught up are no longer noted.
     pub(super) fn note(&mut self, checkpoint: Sequence) -> Option<BacklogNote> {
         let counted = Checkpoint { sequence: checkpoint, ..self.taken };
         let far = self.recent.len().checked_sub(NOTED_FROM).and_then(|at| self.recent.get(at));

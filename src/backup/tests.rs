@@ -62,7 +62,7 @@ fn items(backup: &Backup<'_>) -> Vec<BackupItem> {
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn a_backup_reads_back_with_the_same_header_and_items() {
     let user = small();
     let bytes = file(&user);
 

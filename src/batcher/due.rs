@@ -13,7 +13,7 @@ use crate::state::{Command, State};
 /// later.
 const EVERY: Duration = Duration::from_millis(50);
 
-/// What is done when its time has come.
+/// Work that the leader proposes once it is due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DueWork {
     /// When there is something to do next, in milliseconds of logical time. 0 means at once, without a pause.

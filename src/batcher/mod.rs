@@ -35,7 +35,7 @@ const WAKE_WITHIN: Duration = Duration::from_millis(1);
 
 /// A change that can be committed together with others.
 pub(crate) trait BatchedChange: Clone + fmt::Debug + Send + Sync + 'static {
-    /// What became of it.
+    /// The result of applying the change.
     type Outcome: fmt::Debug + Send + 'static;
     /// The most that all changes of a batch may weigh.
     const WEIGHT_MAX: usize;
@@ -56,7 +56,7 @@ pub(crate) trait BatchedChange: Clone + fmt::Debug + Send + Sync + 'static {
     /// The outcomes of a batch, in order.
     fn outcomes(outcome: Outcome) -> Option<Vec<Self::Outcome>>;
 
-    /// The change that takes this one back, if its caller had given up before it took effect.
+    /// The change that undoes this one, if its caller had given up before it took effect.
     fn undo(self, outcome: &Self::Outcome) -> Option<Self>;
 }
 
@@ -88,7 +88,7 @@ impl Claim {
 /// Goes with each outcome of a batch. Its channel closes when all callers have taken theirs.
 type Receipt = Arc<oneshot::Sender<()>>;
 
-/// What a caller is told.
+/// The answer that a caller receives.
 type Answer<C> = Result<(<C as BatchedChange>::Outcome, Receipt), SubmitError>;
 
 /// A change that is waiting for a batch.
@@ -169,7 +169,7 @@ pub(crate) struct Batcher<C: BatchedChange> {
     number: u64,
     /// A change that did not fit into the last batch.
     next: Option<Queued<C>>,
-    /// Changes that take others back whose callers had given up.
+    /// Queued changes that undo the changes of callers that had given up.
     orphans: VecDeque<Queued<C>>,
 }
 
@@ -261,7 +261,7 @@ impl<C: BatchedChange> Queued<C> {
         self.reply.as_ref().is_some_and(|reply| !reply.is_closed())
     }
 
-    /// Sends the outcome to the caller. If the caller has given up, returns what takes the change back.
+    /// Sends the outcome to the caller. If the caller has given up, returns a change that undoes this one.
     fn answer(self, outcome: C::Outcome, receipt: Receipt) -> Option<Self> {
         let (unheard, _) = self.reply?.send(Ok((outcome, receipt))).err()?.ok()?;
         let change = self.change.undo(&unheard)?;

@@ -132,7 +132,7 @@ impl Context {
         self.position.redelivered
     }
 
-    /// Is cancelled when this node stops, or loses the right to run the shard. A handler that writes to other systems
+    /// Is cancelled when this node stops, or loses the shard or its lease. A handler that writes to other systems
     /// should stop then; it is not interrupted.
     #[must_use]
     pub fn cancelled(&self) -> &CancellationToken {
@@ -146,7 +146,7 @@ impl Context {
         !self.shared.fence.is_down()
     }
 
-    /// The fence, which closes when this node loses the right to run the shard.
+    /// The fence, which closes when this node loses the shard or its lease.
     pub(crate) fn fence(&self) -> &Fence {
         &self.shared.fence
     }

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_the_content_is_judged_as_in_any_other_form() {
+    fn an_unusual_end_of_a_payload_is_judged_as_by_the_full_decoder() {
         for raw in [
             r#"{"t":"RESUMED","s":7,"op":0,"d":{}}}"#,
             r#"{"t":"RESUMED","s":7,"op":0,"d":{},"d":{}}"#,

@@ -179,7 +179,7 @@ mod tests {
         }
 
         #[test]
-        fn what_stands_around_the_guild_does_not_matter(
+        fn the_guild_id_is_found_regardless_of_the_fields_around_it(
             before in ".{0,20}", after in ".{0,20}", number in any::<u32>()
         ) {
             let data = json!({

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_and_what_is_lost_is_said_before_anything_is_done() {
+    fn the_recovery_report_lists_the_kept_and_the_lost_data() {
         let report = RecoveryReport {
             node: (NodeId(0xab), Some("node-1".to_owned())),
             term: 4,

@@ -127,7 +127,7 @@ mod tests {
     use crate::timeline::{FactKind, TimelineEntry};
 
     #[test]
-    fn one_shard_is_told_of_line_by_line_with_its_past() {
+    fn a_single_shard_is_shown_line_by_line_with_its_history() {
         let row = ShardRow {
             node: Some("apolo-1".to_owned()),
             last_disconnect: Some("close code 4000".to_owned()),

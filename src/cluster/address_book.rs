@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_member_is_not_remembered() {
+    fn addresses_of_nodes_that_are_not_members_are_not_kept() {
         let mut book = AddressBook::default();
         book.keep(&[NodeId(1), NodeId(2)].into());
         book.met(NodeId(1), at(1));

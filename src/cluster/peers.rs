@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_peer_is_told_what_would_be() {
+    fn the_error_for_an_invalid_peer_address_describes_a_valid_one() {
         for (written, says) in [
             ("", "such as node-1 or 10.0.0.7:7400"),
             ("quic://node-1", "begins with quic://"),

@@ -33,8 +33,8 @@ use super::{
 /// started.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// What each address adds to the wait. A search costs two handshakes of 1.5 ms for each address, one on either end, and
-/// many waiting nodes must not take the CPU from other programs.
+/// The additional wait for each address. A search costs two handshakes of 1.5 ms for each address, one on either end,
+/// and many waiting nodes must not take the CPU from other programs.
 const LOOK_EVERY_ADDRESS: Duration = Duration::from_millis(10);
 
 /// The random part of the wait, up or down. It keeps nodes that were started together from searching in step.

@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_missing_is_named_and_no_dangerous_command_is() {
+    fn the_wait_for_a_leader_names_missing_voters_and_does_not_suggest_recover() {
         let missing = |names: &[&str]| {
             names.iter().map(|name| ((*name).to_owned(), "timed out".to_owned())).collect()
         };

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_adds_to_a_message_is_ignored() {
+    fn fields_that_a_later_version_appends_to_a_message_are_ignored() {
         for (_, question) in questions() {
             let bytes = [question.encode(), vec![1, 2, 3]].concat();
             assert_eq!(PeerQuestion::decode(&bytes), Ok(question));

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelling_finds_its_word_and_nonsense_finds_none() {
+    fn a_misspelled_key_gets_a_suggestion_and_an_unrelated_one_gets_none() {
         let known = ["data-dir", "http-addr", "quic-addr"];
 
         assert_eq!(closest("data_dir", known), Some("data-dir"));

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_copied_text_brings_along_changes_nothing() {
+    fn code_fences_curly_quotes_and_comments_in_pasted_text_are_tolerated() {
         for text in ["```toml\nname = 'a'\n```", "name =\u{a0}“a”", "name = 'a'  # the first"] {
             let (texts, errors) = parsed(text);
 

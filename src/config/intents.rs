@@ -230,14 +230,14 @@ mod tests {
     }
 
     #[test]
-    fn every_name_that_is_none_is_named() {
+    fn the_error_lists_every_unknown_intent() {
         let invalid = Intents::parse("GUILDS,CATS,GUILD_MESAGES").unwrap_err();
 
         assert_eq!(invalid.problem, "has \"CATS\", \"GUILD_MESAGES\", which are not intents");
     }
 
     #[test]
-    fn a_wrong_name_names_the_right_one() {
+    fn a_misspelled_intent_gets_a_suggestion() {
         let invalid = Intents::parse("GUILDS,GUILD_MESAGES").unwrap_err();
 
         assert_eq!(invalid.instead.as_deref(), Some("GUILD_MESSAGES"));
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_reads_back_the_same() {
+    fn displayed_intents_parse_back_to_the_same_value() {
         for text in ["ALL", "UNPRIVILEGED", "NONE", "GUILDS,MESSAGE_CONTENT"] {
             assert_eq!(Intents::parse(text).unwrap().to_string(), text);
         }

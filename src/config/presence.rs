@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_discord_would_refuse_is_refused_here() {
+    fn a_presence_that_discord_would_refuse_does_not_parse() {
         for text in ["", "busy", "online:", &format!("online: {}", "x".repeat(129))] {
             assert!(Presence::parse(text).is_err(), "{text:?}");
         }

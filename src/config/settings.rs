@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_of_a_value_reads_back_the_same() {
+    fn every_displayed_setting_parses_back_to_the_same_value() {
         let mut config = Config::default();
         for (key, text) in [("presence", "idle: watching the clock"), ("peers", "a,b:1")] {
             (Setting::of(key).unwrap().set)(&mut config, text).unwrap();

@@ -110,7 +110,7 @@ fn an_error_names_the_value_its_origin_and_what_would_be_right() {
 }
 
 #[test]
-fn all_that_is_wrong_is_said_at_once() {
+fn all_configuration_errors_are_reported_at_once() {
     let (_dir, sources) = with_file(
         "colour = 'red'\nhttp_addr = '127.0.0.1:1'\ntotal-shards = 0",
         environment(&[("SHARD_TIMEOUT", "soon"), ("DISCORD_INTENTS", "GUILDS,CATS")]),
@@ -124,7 +124,7 @@ fn all_that_is_wrong_is_said_at_once() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_an_error_that_names_who_asked_for_it() {
+fn the_error_for_an_unreadable_file_names_the_origin_of_its_path() {
     let said = errors_of(&environment(&[("APOLO_CONFIG", "/does/not/exist.toml")]));
 
     assert!(said.starts_with("the file /does/not/exist.toml can't be read"), "{said}");
@@ -183,7 +183,7 @@ fn redis_is_ignored_with_one_warning() {
 }
 
 #[test]
-fn what_deserves_a_second_look_is_a_warning() {
+fn suspicious_settings_load_with_a_warning() {
     let loaded = load(&environment(&[
         ("DISCORD_INTENTS", "ALL"),
         ("DISCORD_API", "http://discord.example/api/v10"),

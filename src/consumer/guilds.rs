@@ -63,7 +63,7 @@ impl SentShard {
     }
 }
 
-/// What the consumer does not have yet.
+/// The guilds that a consumer still has to be sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum GuildNews {
     None,

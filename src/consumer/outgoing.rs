@@ -205,7 +205,7 @@ pub(super) fn event_cancelled(number: u64) -> String {
     json(&serde_json::json!({ "type": "cancelled", "delivery": number }))
 }
 
-/// What the consumer was not sent, because it was too slow.
+/// The frame that reports how many events and notices a slow consumer has missed.
 pub(super) fn missed(missed: Missed) -> String {
     let Missed { events, notices } = missed;
     json(&serde_json::json!({ "type": "missed", "events": events, "notices": notices }))

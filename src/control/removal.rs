@@ -11,7 +11,7 @@ use super::admin_request::{AdminRefusal, AdminResponse};
 /// If fewer voters than this would remain, the same change makes a learner a voter, unless even fewer are wanted.
 const VOTERS_MIN: usize = 3;
 
-/// What the decision about a removal depends on.
+/// The inputs of the decision about a removal.
 pub(super) struct RemovalView<'a> {
     pub(super) members: &'a ClusterMembers,
     pub(super) nodes: &'a BTreeMap<NodeId, NodeRecord>,
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_present_unknown_or_owns_shards_may_not() {
+    fn a_node_that_is_present_unknown_or_owns_shards_can_not_be_removed() {
         assert_eq!(check(3, &[], 2, 0), Err(AdminRefusal::Present));
         assert_eq!(check(3, &[], 9, 0), Err(AdminRefusal::Unknown));
         assert_eq!(check(3, &[2], 2, 5), Err(AdminRefusal::StillOwns { shards: 5 }));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_leaves_a_quorum_of_the_living_behind() {
+    fn a_node_may_leave_only_if_a_quorum_of_live_voters_remains() {
         let leave = |lost: &[u64]| {
             let nodes = (1..=3).map(|id| {
                 let presence =
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_stays_and_has_all_votes_in_place_of_who_leaves_few_behind() {
+    fn a_caught_up_learner_replaces_a_leaving_voter_if_few_voters_would_remain() {
         assert_eq!(leaving(3, &[3], [999, 1_000]), (Ok(()), vec![1, 2, 5]));
         assert_eq!(leaving(3, &[3, 5], [1_000, 1_000]), (Ok(()), vec![1, 2, 4]));
         assert_eq!(leaving(3, &[3], [999, 999]), (Ok(()), vec![1, 2]), "it may be gone");

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_new_is_not_committed() {
+    fn a_report_that_changes_nothing_is_not_committed() {
         let (mut state, mut reports) = (state(4), PendingReports::default());
         let all = all_at(&state, 7);
         let applied = state.applied();

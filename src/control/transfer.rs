@@ -38,7 +38,7 @@ const ASKED_MAX: usize = 2;
 /// themselves.
 const TRANSFERS_MAX: usize = 4;
 
-/// What the choice of the next leader depends on.
+/// The inputs for choosing the next leader.
 pub(super) struct SuccessorChoice<'a> {
     pub(super) me: NodeId,
     pub(super) members: &'a ClusterMembers,
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_lead_is_told_why() {
+    fn a_transfer_to_a_node_that_can_not_lead_is_refused_with_the_reason() {
         let mut rig = rig();
         rig.matched.insert(NodeId(3), 10);
 
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_lost_is_never_chosen() {
+    fn a_lost_node_is_never_chosen_as_the_next_leader() {
         let mut rig = rig();
         for id in [2, 3] {
             rig.nodes.get_mut(&NodeId(id)).unwrap().presence = NodePresence::Lost;

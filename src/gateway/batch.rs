@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gathered_counts_against_the_bounds_before_it_is_handed_over() {
+    fn batched_events_count_against_the_limits_before_they_are_flushed() {
         let (intake, mut feed) = feed(FeedLimits { items: 3, bytes: 100 });
         let mut batch = ItemBatch::new(intake);
 

@@ -330,7 +330,7 @@ impl<'a> GatewayConnection<'a> {
     fn burst(&mut self, cx: &mut Context<'_>, stop: &Stop) -> Poll<Pumped> {
         self.now = Instant::now();
         for _ in 0..BURST {
-            // 1. Stop if the node has lost the right to run this shard, or if the queue is full.
+            // 1. Stop if the node has lost this shard or its lease, or if the queue is full.
             if stop.is_fenced() {
                 return Poll::Ready(Pumped::Fenced);
             }

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_does_not_pass_is_said_once_and_without_the_token() {
+    async fn a_permanent_error_is_returned_without_a_retry_and_without_the_token() {
         let cases = [
             (answer("401 Unauthorized", "", ""), "DISCORD_TOKEN"),
             (answer("404 Not Found", "", ""), "404"),

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_dispatch_is_told_of_by_the_next() {
+    fn a_skipped_event_is_reported_with_the_next_event() {
         let mut sequencer = at(4);
 
         sequencer.skip_next();

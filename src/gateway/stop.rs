@@ -19,7 +19,7 @@ pub struct Stop {
     fence: CancellationToken,
     fenced: Arc<FenceCheck>,
     pub(super) ends_session: bool,
-    /// Whether the node has already lost the right to run the shard, even if [`Stop::fence`] has not been called yet.
+    /// Whether the node has already lost the shard or its lease, even if [`Stop::fence`] has not been called yet.
     ended: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
 
@@ -80,7 +80,7 @@ impl Stop {
     }
 
     /// Stops reading and writing at once, and drops the socket without a close frame. For an owner that has lost the
-    /// right to the shard: it must not even send a heartbeat.
+    /// shard or its lease: it must not even send a heartbeat.
     pub fn fence(&self) {
         self.fenced.here.store(true, Ordering::Release);
         self.fence.cancel();
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fence_holds_for_what_stands_below_it_and_for_nothing_above() {
+    fn a_fence_applies_to_children_and_not_to_the_parent() {
         let above = Stop::new();
         let (one, other) = (above.child(), above.child());
 

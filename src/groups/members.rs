@@ -20,7 +20,7 @@ pub(crate) struct GroupMembers {
     /// consumer to another.
     pub(crate) wanted: WantedEvents,
     pub(crate) consumers: BTreeSet<ConsumerId>,
-    /// For bots on the Discord-compatible endpoint: the shards that each process gets. Such bots read their events in
+    /// For bots on the per-node port: the shards that each process gets. Such bots read their events in
     /// order, and can't share a group with consumers of the WebSocket API.
     pub(crate) shares: BTreeMap<ConsumerId, ShardShare>,
     /// The consumer that gets each shard's events.

@@ -1,4 +1,4 @@
-//! Asks the shards how far their events have been delivered. Bots on the Discord-compatible endpoint need this, because
+//! Asks the shards how far their events have been delivered. Bots on the per-node port need this, because
 //! they must see guilds in the state of one moment.
 
 use std::{

@@ -182,7 +182,7 @@ fn shards_are_spread_evenly_and_each_stays_with_its_consumer() {
 }
 
 #[test]
-fn what_a_consumer_leaves_goes_to_the_others_in_order_and_says_so() {
+fn events_of_a_consumer_that_leaves_go_to_others_in_order_and_sent_ones_are_marked() {
     let mut pool = pool(&["bot"]);
     let one = join(&mut pool, 1, "bot");
     let events = [give(&mut pool, 0), give(&mut pool, 0), give(&mut pool, 0)];
@@ -197,7 +197,7 @@ fn what_a_consumer_leaves_goes_to_the_others_in_order_and_says_so() {
 }
 
 #[test]
-fn what_the_last_consumer_leaves_waits_in_a_required_group_and_ends_in_another() {
+fn an_event_waits_after_the_last_consumer_leaves_only_in_a_required_group() {
     let mut pool = pool(&["bot"]);
     let (bot, audit) = (join(&mut pool, 1, "bot"), join(&mut pool, 2, "audit"));
     let mut event = give(&mut pool, 0);
@@ -233,7 +233,7 @@ fn a_shard_that_stops_leaves_unsent_events_to_its_next_owner() {
 }
 
 #[test]
-fn what_is_withdrawn_is_forgotten_and_its_holder_named() {
+fn withdrawing_an_event_forgets_it_and_returns_the_consumer_that_had_it() {
     let mut pool = pool(&["bot"]);
     let bot = join(&mut pool, 1, "bot");
     let (sent, unsent) = (give(&mut pool, 0), give(&mut pool, 0));
@@ -299,7 +299,7 @@ fn a_group_speaks_with_one_voice() {
 }
 
 #[test]
-fn who_subscribes_again_goes_on_with_what_it_has() {
+fn a_consumer_that_subscribes_again_keeps_its_events() {
     let mut pool = pool(&["audit"]);
     let audit = join(&mut pool, 1, "audit");
     let (mut sent, mut unsent) = (give(&mut pool, 0), give(&mut pool, 0));
@@ -314,7 +314,7 @@ fn who_subscribes_again_goes_on_with_what_it_has() {
 }
 
 #[test]
-fn who_unsubscribes_finishes_what_it_has_and_the_rest_goes_to_others() {
+fn a_consumer_that_unsubscribes_finishes_its_sent_events_and_the_rest_go_to_others() {
     let mut pool = pool(&["bot"]);
     let one = join(&mut pool, 1, "bot");
     let (mut sent, unsent) = (give(&mut pool, 0), give(&mut pool, 0));
@@ -358,7 +358,7 @@ fn a_group_that_no_event_waits_for_holds_up_nothing_and_is_told_what_it_missed()
 }
 
 #[test]
-fn what_was_sent_and_not_acknowledged_is_bounded_in_bytes_too() {
+fn unacknowledged_events_are_also_bounded_in_bytes() {
     const EVENT: usize = 1024 * 1024;
     let raw = Arc::new("x".repeat(EVENT));
     let mut pool = pool(&["bot"]);

@@ -1,4 +1,4 @@
-//! What happens when a file of guilds turns out to be damaged: a record can't be read, or the file was cut or deleted.
+//! Repairs a damaged file of guilds: a record can't be read, or the file was cut or deleted.
 //!
 //! The file is rewritten with all guilds that can still be read. If one is lost, the copy is incomplete, and is filled
 //! like any other: from the standby, or by a survey. A standby gets its copy from the owner again.

@@ -49,7 +49,7 @@ pub(super) struct RecordFile {
     file: RecordReader,
     /// How much of the file is written.
     end: u64,
-    /// What follows it.
+    /// The bytes that are not written to the file yet.
     buffer: Vec<u8>,
     /// Whether the last record is a [`RecordKind::Position`], which the next one may overwrite.
     ends_with_position: bool,

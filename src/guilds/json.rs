@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_changed_keeps_its_bytes() {
+    fn unchanged_fields_keep_their_bytes() {
         let text = r#"{"a":1.50,"b\u0041\"":"\u00e9 {[,","c":{"x" : [1, 2]},"d":[]}"#;
         let mut node = JsonNode::Raw(text);
 

@@ -37,7 +37,7 @@ pub struct Snapshot {
     pub own: Option<u64>,
     /// All guilds in the copy.
     pub guilds: Vec<GuildId>,
-    /// What the other node has to fetch: guilds, and the id 0, which stands for the `d` of READY.
+    /// The guilds that the other node has to fetch. The id 0 stands for the `d` of READY.
     pub changed: Vec<GuildId>,
 }
 

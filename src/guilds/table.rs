@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_discord_documents_is_known() {
+    fn every_event_that_discord_documents_has_a_known_effect() {
         let documented = "READY RESUMED RATE_LIMITED APPLICATION_COMMAND_PERMISSIONS_UPDATE \
             AUTO_MODERATION_RULE_CREATE AUTO_MODERATION_RULE_UPDATE AUTO_MODERATION_RULE_DELETE \
             AUTO_MODERATION_ACTION_EXECUTION ENTITLEMENT_CREATE ENTITLEMENT_UPDATE ENTITLEMENT_DELETE \

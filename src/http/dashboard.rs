@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_browser_has_is_not_sent_again() {
+    fn a_file_with_a_matching_etag_is_not_sent_again() {
         let mut headers = HeaderMap::new();
         let first = answer(&headers, CSS, "a {}");
         headers.insert(header::IF_NONE_MATCH, first.headers()[header::ETAG].clone());

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_answered_is_as_it_is_described() {
+    fn answers_match_their_openapi_schemas() {
         let document = document();
         let entries = FactKind::ALL.map(|kind| TimelineEntry {
             id: 1,

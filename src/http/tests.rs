@@ -203,7 +203,7 @@ async fn the_tokens_bearer_and_the_directorys_owner_may_change_things() {
 }
 
 #[tokio::test]
-async fn tokens_are_made_and_shown_by_the_same_right_as_changes() {
+async fn creating_and_listing_join_tokens_needs_the_same_permission_as_changes() {
     let running = start(Some("right")).await;
     let url = running.url("/api/v1/tokens");
     let beside = |path: &str| running.beside().post(format!("http://apolo/api/v1/tokens{path}"));
@@ -306,7 +306,7 @@ async fn a_body_that_is_too_long_is_refused_with_its_length() {
 }
 
 #[tokio::test]
-async fn what_the_bot_keeps_is_shown_and_changed_beside_the_node_or_with_its_token_alone() {
+async fn key_value_requests_need_the_local_socket_or_the_token() {
     let running = start(Some("right")).await;
     let ask = KvAsk::Get { key: "key".to_owned(), local: true };
     let body = KvRequest { namespace: "default".to_owned(), ask };
@@ -328,7 +328,7 @@ async fn what_the_bot_keeps_is_shown_and_changed_beside_the_node_or_with_its_tok
 }
 
 #[tokio::test]
-async fn who_may_not_change_what_is_kept_gets_no_backup_and_restores_nothing() {
+async fn backup_and_restore_need_the_local_socket_or_the_token() {
     let with = start(Some("right")).await;
     let without = start(None).await;
     for path in ["/api/v1/restore", "/api/v1/restore/7/0", "/api/v1/restore/7/finish"] {
@@ -362,7 +362,7 @@ impl std::io::Write for Lines {
 }
 
 #[tokio::test]
-async fn who_asked_for_what_is_recorded_and_what_only_reads_is_not() {
+async fn the_audit_log_records_changes_with_their_caller_and_skips_reads() {
     let lines = Lines::default();
     let writer = lines.clone();
     let logs = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());

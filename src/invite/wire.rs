@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_adds_is_ignored_and_a_later_version_is_refused() {
+    fn trailing_bytes_are_ignored_and_a_later_version_is_refused() {
         let mut bytes = encode(&RenewalRequest::Certificate { request: vec![4, 5] });
         bytes.extend([1, 2, 3]);
 

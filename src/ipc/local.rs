@@ -40,7 +40,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// What messages need to know about this node.
 pub trait Residents: Send + Sync + 'static {
-    /// The epoch in which this node runs a shard, if it has the right to run it.
+    /// The epoch in which this node runs a shard, if it owns the shard and holds a valid lease.
     fn runs(&self, shard: ShardId) -> Option<Epoch>;
     /// Whether this node belongs to a quorum, as far as it knows.
     fn has_quorum(&self) -> bool;

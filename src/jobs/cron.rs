@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_or_no_zone_is_named() {
+    fn the_error_names_an_invalid_pattern_or_time_zone() {
         let pattern = CronSchedule::parse("61 * * * *", "UTC").unwrap_err();
         let zone = CronSchedule::parse("0 9 * * *", "Europe/Berln").unwrap_err();
 

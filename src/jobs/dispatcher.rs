@@ -1,6 +1,6 @@
 //! Gives the jobs that the state has assigned to this node to its workers.
 //!
-//! [`LocalRuns`] decides, from the state and what the workers report. [`Dispatcher`] does what it says.
+//! [`LocalRuns`] decides, from the state and the workers' reports. [`Dispatcher`] carries the decisions out.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -185,7 +185,7 @@ impl LocalRuns {
         freest.filter(|_| !self.is_closing).map(|(id, _)| *id)
     }
 
-    /// What the cluster has to know of this node's workers, if it does not know it yet.
+    /// Returns an action that announces the slots of this node for a queue, if the committed state differs.
     pub(super) fn announce(&mut self, state: &State) -> Option<DispatcherAction> {
         let life = self.life?;
         let mut queues: Vec<_> = self.queues.iter().cloned().collect();

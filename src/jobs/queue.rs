@@ -1,4 +1,4 @@
-//! A queue, as those see it who add jobs.
+//! Adds jobs to a queue.
 
 use std::{future::IntoFuture, sync::Arc, time::Duration};
 

@@ -124,7 +124,7 @@ pub(crate) fn nonce(cluster: Option<ClusterId>, job: JobId) -> String {
     format!("{cluster:08x}{:x}", job.0)
 }
 
-/// How a run ends, and what is committed with it: all of it, or nothing.
+/// The result of a run, and the changes that are committed atomically with it.
 #[derive(Clone, Debug)]
 #[must_use = "the job ends like this if the handler returns it"]
 pub struct JobEnd {

@@ -36,7 +36,7 @@ impl Default for Worker {
 }
 
 impl Worker {
-    /// Handles so many jobs at once on each node, with a time limit of 10 minutes and 12 attempts for each job.
+    /// Handles `at_once` jobs at once on each node, with a time limit of 10 minutes and 12 attempts for each job.
     #[must_use]
     pub const fn at_once(at_once: u32) -> Self {
         Self { at_once, within: Duration::from_mins(10), attempts: 12 }
@@ -117,14 +117,14 @@ impl Worker {
     }
 }
 
-/// What became of a run that was reported as over.
+/// The outcome of reporting the end of a run.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum FinishedRun {
     /// It has ended as reported.
     Ended,
     /// It was over already, and nothing was changed: the job was returned, removed, or given to another worker.
     Late,
-    /// What came with the end was refused, so the job is tried again later, or has failed.
+    /// The jobs or writes that came with the end were refused, so the job is tried again later, or has failed.
     Refused(JobRefusal),
 }
 

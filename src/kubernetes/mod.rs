@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_scaled_to_0_or_deleted_stops_as_a_whole() {
+    fn a_statefulset_that_is_scaled_to_0_or_deleted_stops_as_a_whole() {
         let none = set(r#"{"metadata": {}, "spec": {"replicas": 0}}"#);
         let deleted = set(
             r#"{"metadata": {"deletionTimestamp": "2026-11-28T00:00:00Z"}, "spec": {"replicas": 1}}"#,

@@ -75,7 +75,7 @@ async fn a_read_sees_each_write_that_was_answered_on_whichever_node() {
 }
 
 #[tokio::test]
-async fn what_waits_shares_a_batch() {
+async fn concurrent_writes_share_a_batch() {
     let place = Place::of(3).await;
     let node = place.follower().await;
     node.put("first", "").await.unwrap();
@@ -144,7 +144,7 @@ async fn the_longest_values_find_their_way_side_by_side() {
 
 /// These operations are much longer than a log entry may be.
 #[tokio::test]
-async fn what_is_much_too_long_is_refused_at_once_and_holds_up_no_other_write() {
+async fn an_oversized_write_is_refused_at_once_and_delays_no_other_write() {
     let place = Place::of(3).await;
     let node = place.follower().await;
     node.put("key", "").await.unwrap();
@@ -237,7 +237,7 @@ async fn an_increment_whose_answer_is_lost_counts_once() {
 }
 
 #[tokio::test]
-async fn what_is_due_goes_on_all_nodes_and_not_before() {
+async fn a_key_expires_on_all_nodes_and_not_before_its_ttl() {
     let place = Place::of(3).await;
     let node = place.follower().await;
     let (ttl, began) = (Duration::from_millis(400), Instant::now());

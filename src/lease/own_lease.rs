@@ -22,7 +22,7 @@ use crate::vital::vital_thread;
 /// How often the thread checks the lease: the longest time that a socket stays open, unread, after the lease has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
-/// The right to run shards on this node. Clones share one lease.
+/// This node's lease, which allows it to run shards. Clones share one lease.
 #[derive(Clone, Debug)]
 pub struct OwnLease(Arc<SharedLease>);
 
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_begun_under_an_ended_lease_never_goes_on() {
+    async fn the_fence_of_an_expired_lease_stays_closed_after_a_renewal() {
         let lease = lease();
         granted(&lease);
         let fence = lease.fence();

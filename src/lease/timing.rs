@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_nodes_see_of_one_moment_may_differ_by_the_margin() {
+    fn a_new_leader_waits_for_the_old_leaders_lease_plus_the_margin_in_every_profile() {
         for timing in Profile::ALL.map(Timing::of) {
             assert!(timing.election + timing.dead_leader >= timing.leader_owns + timing.margin);
             assert!(timing.renew_within < timing.ttl);

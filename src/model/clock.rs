@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_is_told_in_one_unit() {
+    fn a_clock_difference_is_shown_in_one_unit() {
         let texts = [10_400, -119_400, 120_000, -7_100_000, 47 * HOUR, -20 * 365 * 24 * HOUR];
         let texts = texts.map(|ms| Ahead(ms).to_string());
 

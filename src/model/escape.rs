@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_forges_lines_is_escaped_and_what_people_write_is_not() {
+    fn control_characters_are_escaped_and_ordinary_text_is_not() {
         for (text, shown) in [
             ("a\nb\r\tc", r"a\nb\r\tc"),
             ("\u{1b}[2Kgone\u{9b}1m", r"\u{1b}[2Kgone\u{9b}1m"),

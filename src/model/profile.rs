@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_profile_is_found_by_its_word() {
+    fn every_profile_parses_from_its_name() {
         for profile in Profile::ALL {
             assert_eq!(profile.to_string().parse(), Ok(profile));
         }

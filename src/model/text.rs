@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_put_around_a_value_is_taken_off() {
+    fn quotes_and_invisible_characters_around_a_value_are_trimmed() {
         for text in [
             "data",
             "data\r",

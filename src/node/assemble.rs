@@ -350,7 +350,7 @@ impl Parts {
         Some(relay)
     }
 
-    /// What consumers have access to.
+    /// Builds the hub through which consumers reach the node's services.
     fn hub(
         &self,
         port: &BotPort,

@@ -69,7 +69,7 @@ impl OwnGateway {
         Some(view)
     }
 
-    /// What this node has for the bot shards of `total`.
+    /// The status of this node's backlogs for the bot shards of `total`.
     pub(super) fn backlogs(&self, total: ShardTotal) -> NodeBacklogs {
         let Some(backlogs) = &self.backlogs else { return NodeBacklogs::default() };
         let parts = backlogs.status().into_iter().filter_map(|(bot_shard, status)| {

@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_discord_may_not_have_counted_is_not_given_back() {
+    fn an_identify_that_discord_may_not_have_counted_yet_stays_spent() {
         let limit = SessionStartLimit {
             total: TOTAL,
             remaining: 80,

@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_tells_its_price_before_it_is_made() {
+    fn a_new_shard_total_is_refused_with_its_cost_in_identifies_until_it_is_confirmed() {
         let wanted = WantedConfig { total: Some(total(32)), ..WANTED };
 
         let error = change(cluster_config(16), &wanted, Some(limits(900))).unwrap_err().to_string();

@@ -74,7 +74,7 @@ struct OwnClock {
 }
 
 impl OwnClock {
-    /// Whether the clock has shown the right time since long enough.
+    /// Whether the clock has been correct for long enough.
     fn is_known(&mut self, now: UnixMillis, moment: Moment) -> bool {
         let up_ms = u64::try_from(moment.since(Moment::NEVER).as_millis()).unwrap_or(u64::MAX);
         let started = now.0.saturating_sub(up_ms);

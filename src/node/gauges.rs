@@ -140,7 +140,7 @@ fn cluster(view: &StatusView, more: ExtraGauges) {
     gauge!("apolo_raft_term").set(view.term as f64);
     gauge!("apolo_raft_applied_index").set(more.applied as f64);
     gauge!("apolo_lease_holds").set(is(view.lease));
-    // A sole voter's right to run shards has no end, which is shown as infinity.
+    // A sole voter's lease never expires, which is shown as infinity.
     let left = if view.lease {
         more.lease_left.map_or(f64::INFINITY, |left| left.as_secs_f64())
     } else {

@@ -31,7 +31,7 @@ use crate::state::{
 /// How long a request may take. It is less than the HTTP client waits.
 const WITHIN: Duration = Duration::from_secs(8);
 
-/// What the API does with the job queue.
+/// Answers the API's requests about the job queue.
 #[derive(Debug)]
 pub(super) struct JobsApi {
     jobs: Jobs,

@@ -259,10 +259,10 @@ pub(super) fn without_leader(raft: &RaftHandle) -> Waiting {
     Waiting::NoLeader { voters, reached, missing }
 }
 
-/// Logs when this node has lost the right to run shards for a while, and when it has it again.
+/// Logs when this node has been without a lease for a while, and when it has one again.
 ///
 /// This can't be derived from the leader, because openraft names the last one until there is another. A node that never
-/// had the right is still starting, and reports itself what it waits for.
+/// had a lease is still starting, and reports itself what it waits for.
 pub(super) async fn watch_lease(lease: OwnLease, raft: RaftHandle, stop: CancellationToken) {
     let (mut since, mut told) = (None, false);
     let mut begun = lease.begun();

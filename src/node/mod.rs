@@ -405,7 +405,7 @@ impl Node {
     }
 }
 
-/// What makes a node leave its normal operation.
+/// An event that ends a node's normal operation.
 enum NodeEvent {
     Stop,
     WrongToken,

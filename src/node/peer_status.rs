@@ -1,4 +1,4 @@
-//! What nodes ask each other directly: the state of their shards, and to restart some.
+//! Direct requests between nodes, to read the status of shards or to restart them.
 //!
 //! The replicated state says who owns a shard, and what its checkpoint is. Only the owner knows what the shard's
 //! connection is doing right now.
@@ -356,7 +356,7 @@ mod tests {
     /// New versions may add fields. So this checks that old messages can still be read, and not that new ones look the
     /// same.
     #[test]
-    fn what_a_node_of_version_1_says_is_still_read() {
+    fn status_messages_of_version_1_are_still_read() {
         let recorded = include_str!("../../tests/data/node/neighbours-v1.txt");
         let rows = vec![ShardRow::new(ShardId(3))];
         let look = OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows };

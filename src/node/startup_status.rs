@@ -1,4 +1,4 @@
-//! What the API shows from the first moment on: what the node waits for, and later the node itself.
+//! The API's source from the start of the process. It shows what the node waits for, and later the running node.
 
 use std::sync::{Arc, OnceLock};
 
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_has_started_once_its_store_is_open() {
+    fn a_waiting_node_counts_as_started_once_its_store_is_open() {
         let waiting = watch::Sender::new(Some(Waiting::Opening));
         let nobody = watch::Sender::new(None);
         let clocks = NodeClocks::new("apolo-0".to_owned());

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_beyond_the_target_is_named() {
+    fn a_node_with_more_shards_than_the_target_is_named() {
         let over = vec![ExcessShards { node: "node-1".to_owned(), shards: 3 }];
 
         assert_eq!(target(&state(3), 2), ShardTarget { shards_per_node: 2, over });

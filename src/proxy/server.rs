@@ -73,7 +73,7 @@ struct EndpointState {
     tasks: TaskTracker,
 }
 
-/// What serves the gateway connections of a port.
+/// The service that handles the gateway connections of a port.
 #[derive(Debug)]
 enum Behind {
     Cluster(Gateway),

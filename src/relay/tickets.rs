@@ -66,7 +66,8 @@ impl Relay {
 }
 
 impl OwnTicket {
-    /// Lets a process wait, or changes its wish. Returns `false` if the cluster does not accept that from this node.
+    /// Lets a process wait, or changes what it waits for. Returns `false` if the cluster does not accept that from this
+    /// node.
     pub(crate) async fn wait(&self, process: BotProcess, wish: Wish) -> bool {
         let waiter = Waiter { ticket: self.ticket, node: self.relay.0.me, process, wish };
         self.relay.commit(ClaimCommand::Wait { waiter, boot: self.relay.0.boot }).await

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_utf_8_and_no_json_is_neither() {
+    fn garbage_payloads_really_are_invalid_utf_8_and_invalid_json() {
         assert!(String::from_utf8(NO_UTF8.to_vec()).is_err());
         let malformed = payload(&Garbage::MalformedJson, 1).unwrap();
         assert!(serde_json::from_slice::<serde_json::Value>(&malformed).is_err());

@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_read_has_its_code() {
+    fn each_invalid_payload_has_its_close_code() {
         let long = format!(r#"{{"op":1,"d":null,"x":"{}"}}"#, "x".repeat(PAYLOAD_MAX));
         let cases = [
             (long.as_str(), 4002),

@@ -110,7 +110,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
 /// [`CodecError`] as from [`decode_state`].
 pub fn take_state(bytes: Vec<u8>) -> Result<State, CodecError> {
     let missing = missing(*bytes.first().ok_or(CodecError::Empty)?)?;
-    // No value is longer than all of them. What is not used of it takes no memory.
+    // No single value is longer than the whole input. The unused part of the buffer takes no memory.
     let mut longest = vec![0; bytes.len() + missing.len()];
     let mut pieces = Pieces::new(bytes, missing);
     pieces.skip(1);
@@ -130,7 +130,7 @@ fn writable(state: State) -> Result<State, CodecError> {
     }
 }
 
-/// What a state of an older version lacks at its end. All of it is empty, which a byte 0 says, but for the format.
+/// The bytes that a state of an older version lacks at its end. Each field is empty (a byte 0), except the format.
 const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     /// The nodes that are gone, the tokens, the guild counts, the key-value data with a restore under way, the format,
     /// the jobs, the session numbers that may have been used, the claims, and the notes about backlogs.
@@ -177,5 +177,5 @@ const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     Ok(END.split_at(has).1)
 }
 
-/// What is written at once.
+/// The size of one write, in bytes.
 const PIECE_BYTES: usize = 64 * 1024;

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_noted_is_read_again_and_nonsense_counts_as_having_left() {
+    fn a_departure_marker_reads_back_and_a_damaged_one_still_counts_as_a_departure() {
         let directory = tempfile::tempdir().unwrap();
         let cluster = Some(ClusterId(Uuid::from_u128(7)));
         let departure =
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_means_to_do_counts_once_it_is_confirmed() {
+    fn an_intended_departure_counts_only_once_it_is_confirmed() {
         let directory = tempfile::tempdir().unwrap();
         let (cluster, node) = (ClusterId(Uuid::from_u128(7)), NodeId(300));
         let departure = DepartureMarker {

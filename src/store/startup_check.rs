@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_and_is_whole_passes() {
+    fn an_intact_acknowledged_log_passes() {
         let verdict = judged(|_, _| {}).unwrap();
 
         assert_eq!(verdict.last, Some(LogPosition { term: 2, index: 4 }));
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_acknowledged_is_kept_if_whole_and_trimmed_if_not() {
+    fn unacknowledged_entries_are_kept_if_intact_and_trimmed_if_not() {
         let extra = |scan: &mut DatabaseScan| {
             let chain = scan.records[4].chain;
             scan.records.extend(chained(chain, &[(2, 5), (2, 6)]));

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn who_says_nothing_of_formats_reads_the_first_and_parts_from_a_cluster_that_writes_the_next() {
+    fn a_node_whose_hello_has_no_formats_is_refused_once_the_cluster_writes_format_6() {
         let formats = Formats { reads: Format(6), allows: Format(5), writes: Format(5) };
         let newer = hello(&other()).with_formats(formats);
         let older = NodeHello::decode(&newer.encode()[..newer.encode().len() - CLOCK - 2]).unwrap();

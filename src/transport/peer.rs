@@ -60,7 +60,7 @@ pub(super) struct PeerSlot {
     pub(super) node: NodeId,
     /// The connection in use.
     link: DebugText<Option<Arc<PeerLink>>>,
-    /// Who is connected, for users of the transport.
+    /// Publishes the connected peer to users of the transport.
     peer: watch::Sender<Option<Peer>>,
     state: Mutex<PeerState>,
 }

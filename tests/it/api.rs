@@ -194,7 +194,7 @@ async fn shards_lists_every_shard_at_an_endpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unhalt_lifts_over_the_socket_and_says_what() {
+async fn unhalt_lifts_a_halt_over_the_socket_and_prints_its_cause() {
     let running = start(None).await;
     let dir = running.dir.path().to_str().expect("its name is text");
 
@@ -273,7 +273,7 @@ async fn special_characters_in_a_name_are_taken_literally() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_address_that_is_no_nodes_is_said_to_be_none() {
+async fn status_fails_if_the_endpoint_is_not_a_node() {
     let running = start(None).await;
     let elsewhere = format!("{}/elsewhere", running.endpoint);
 

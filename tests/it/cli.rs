@@ -199,7 +199,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn an_authority_is_rotated_in_three_steps_that_wait_for_the_nodes() {
+fn a_ca_is_rotated_in_three_steps_that_wait_for_the_nodes() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let ca = dir.path().join("ca");
     let run = |words: &[&str]| apolo(&[&["ca"], words, &["--ca-dir", text(&ca)]].concat(), &[]);

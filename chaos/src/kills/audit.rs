@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_redelivered_behind_the_checkpoint_and_says_so_is_fine() {
+    fn a_repeated_event_after_the_checkpoint_passes_if_it_is_marked_as_redelivered() {
         let audit = audit(&lives(vec![event(3, true), event(4, true), event(5, false)]), &truth(5));
 
         let fine = Audit { sent: 5, handled: 6, twice: 1, ..Audit::default() };

@@ -191,7 +191,7 @@ async fn nodes_that_all_moved_find_each_other_and_resume() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/fault-tests.md"]
-async fn what_a_cluster_acknowledged_survives_the_loss_of_power_everywhere() {
+async fn acknowledged_writes_survive_a_power_loss_on_all_nodes() {
     let _alone = crate::MACHINE.lock().await;
     if crate::volume::skipped() {
         return;

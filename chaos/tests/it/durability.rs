@@ -143,7 +143,7 @@ fn the_first_failed_fsync_is_the_last_for_the_process() {
 /// The restarted process reads data from the page cache that the failed fsync did not store, and that no later fsync
 /// will store. This can't be noticed before a power loss, but must be noticed after it.
 #[test]
-fn what_a_failed_fsync_left_in_the_cache_is_not_missed_silently_after_a_restart() {
+fn data_left_in_the_page_cache_by_a_failed_fsync_is_not_lost_silently_after_a_restart() {
     if skipped() {
         return;
     }

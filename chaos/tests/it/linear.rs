@@ -20,7 +20,7 @@ fn options() -> LinearOptions {
 /// Kills, freezes and, where packets can be dropped, partitions. `apolo-chaos cluster linear` runs more of them.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/fault-tests.md"]
-async fn what_clients_are_told_over_faults_is_linearizable() {
+async fn key_value_operations_are_linearizable_under_faults() {
     let _alone = crate::MACHINE.lock().await;
 
     let report = linear(&options(), |_| ()).await.unwrap();

@@ -47,7 +47,7 @@ impl CopyFetcher {
             if !self.guilds.is_lacking() {
                 return true;
             }
-            for node in self.who_has_it().await {
+            for node in self.nodes_with_a_copy().await {
                 if self.fetch_from(node).await {
                     info!(shard = self.shard.0, %node, "fetched the shard's guilds from another node");
                     return true;
@@ -59,7 +59,7 @@ impl CopyFetcher {
     }
 
     /// The nodes that have a copy of this session, the most recent one first.
-    async fn who_has_it(&self) -> Vec<NodeId> {
+    async fn nodes_with_a_copy(&self) -> Vec<NodeId> {
         let ask = encode(&CopyRequest::Have(vec![self.shard]));
         let asked = self.nodes.iter().map(|node| {
             let asked = self.transport.request(*node, Protocol::Guilds, &ask, ANSWER_WITHIN);

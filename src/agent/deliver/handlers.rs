@@ -29,7 +29,7 @@ pub(super) struct PendingEvent {
     pub(super) generation: u64,
 }
 
-/// What a handler is called for.
+/// The input of a handler call.
 pub(super) enum HandlerWork {
     Event {
         name: EventName,
@@ -51,7 +51,7 @@ pub(super) struct FinishedHandler {
     ended: HandlerEnd,
 }
 
-/// What is known about the event when its handler ends: whether it failed, or that it will be acknowledged later.
+/// The result of a handler: whether it failed, or that its event will be acknowledged later.
 pub(super) type HandlerEnd = Result<Option<HandlerFailure>, Unacknowledged>;
 
 impl HandlerWork {

@@ -143,11 +143,11 @@ pub(crate) struct Deliverer {
     limits: Option<BacklogLimits>,
 }
 
-/// Delivery has ended because the node lost the shard or the right to run any.
+/// Delivery has ended because the node lost the shard or its lease.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct FenceClosed;
 
-/// What a deliverer starts with.
+/// The inputs of a deliverer.
 pub(crate) struct DeliveryStart {
     pub(crate) bot: Arc<dyn DynBot>,
     pub(crate) shared: Arc<ShardContext>,
@@ -225,7 +225,7 @@ impl Deliverer {
     ///
     /// # Errors
     ///
-    /// [`FenceClosed`] if this node has lost the shard, or the right to run any.
+    /// [`FenceClosed`] if this node has lost the shard or its lease.
     pub(crate) async fn run(
         mut self,
         mut feed: Feed,

@@ -22,7 +22,7 @@ const RETRY_MIN: Duration = Duration::from_secs(10 * 60);
 /// The longest wait. It limits a shard to four identifies a day.
 const RETRY_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 
-/// What the cluster's state says about identifies.
+/// The identify limits from the cluster's state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SurveyBudget {
     /// Identifies left today.

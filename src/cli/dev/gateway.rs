@@ -1,4 +1,4 @@
-//! What `apolo dev` says about the cluster's gateway: how to connect a bot, and what the bot has not got.
+//! Prints how to connect a bot to the cluster's gateway of `apolo dev`, and which events the bot has not received.
 
 use std::net::SocketAddr;
 

@@ -16,7 +16,7 @@ use crate::model::{SessionNumber, ShardId};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recorder(Arc<Mutex<RecordedCounts>>);
 
-/// What the bot has got.
+/// Counts of the events that the bot has received.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecordedCounts {
     /// The number of events by type.

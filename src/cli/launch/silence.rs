@@ -10,7 +10,7 @@ const CONNECTS_WITHIN: Duration = Duration::from_secs(30);
 /// How long the node may take to answer. One that has no cluster yet says so after 10 s.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(12);
 
-/// What is known about the bot and its node.
+/// Observations that may explain why a bot has not connected.
 #[derive(Clone, Copy, Debug)]
 struct Signs {
     /// The status with which the node answers a request for the gateway's URL.

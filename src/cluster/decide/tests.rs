@@ -163,7 +163,7 @@ fn a_node_that_expects_another_number_is_waited_for() {
 }
 
 #[test]
-fn one_name_of_two_nodes_is_told() {
+fn formation_waits_if_two_nodes_have_the_same_name() {
     let known = Known::new(all_agree());
     let decision = decide(&FormationStanding::Empty, &known.view(1, "n3", 3));
 
@@ -220,7 +220,7 @@ fn between_two_clusters_there_is_no_choice() {
 }
 
 #[test]
-fn who_lost_a_cluster_joins_that_one_alone_and_never_forms() {
+fn a_node_that_lost_its_data_joins_only_its_own_cluster_and_never_forms_one() {
     let lost = FormationStanding::Lost(Some(X));
     let unknown = FormationStanding::Lost(None);
     let own = Known::new([member(2, X), member(3, Y)]);

@@ -21,7 +21,7 @@ pub(super) const RECONNECT_WITHIN: Duration = Duration::from_secs(10);
 pub(super) struct RunTable {
     workers: BTreeMap<Arc<str>, BTreeMap<ConsumerId, QueueWorker>>,
     runs: BTreeMap<RunToken, HeldRun>,
-    /// What each consumer is to be sent next: at most one job for each of its slots, and as many cancellations.
+    /// The unsent messages of each consumer: at most one job for each of its slots, and as many cancellations.
     unsent: BTreeMap<ConsumerId, VecDeque<JobNews>>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct HeldRun {
     changed: Arc<Notify>,
 }
 
-/// What a consumer is to be told about jobs.
+/// A message about a job for a consumer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum JobNews {
     Run(RunToken),
@@ -137,7 +137,7 @@ impl RunTable {
         Ok(changed)
     }
 
-    /// What the consumer is to be told next. The time limit of a job begins with this.
+    /// Takes the consumer's next message. A job's time limit starts when its message is taken.
     pub(super) fn next_news(&mut self, id: ConsumerId, now: Instant) -> Option<JobNews> {
         let unsent = self.unsent.get_mut(&id)?;
         let news = unsent.pop_front();

@@ -221,7 +221,7 @@ async fn connects_that_fail_never_lead_to_an_identify() {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_dropped_without_a_word_is_not_reopened_before_its_time() {
+async fn a_connection_dropped_without_a_close_frame_is_reopened_only_after_the_backoff() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
     options.backoff.fast = (Duration::from_millis(300), Duration::from_millis(300));

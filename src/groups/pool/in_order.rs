@@ -1,4 +1,4 @@
-//! Consumers that read their events in order. These are the bots on the Discord-compatible endpoint.
+//! Consumers that read their events in order. These are the bots on the per-node port.
 
 use std::sync::Arc;
 

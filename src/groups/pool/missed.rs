@@ -28,7 +28,7 @@ impl Pool {
         }
     }
 
-    /// What the consumer has missed since it was last told. At most once a second.
+    /// Takes the counts of missed events and notices since the last report, at most once a second.
     pub(crate) fn missed(&mut self, id: ConsumerId, now: Instant) -> Option<Missed> {
         let consumer = self.consumers.get_mut(&id)?;
         let was_told = consumer.told.is_some_and(|at| now.duration_since(at) < TELL_EVERY);

@@ -75,7 +75,7 @@ struct Consumer {
     wake: Arc<Notify>,
     /// When the consumer last acknowledged an event.
     acknowledged: Option<Instant>,
-    /// What the consumer has missed and has not been told yet.
+    /// The missed events and notices that have not been reported to the consumer yet.
     missed: Missed,
     told: Option<Instant>,
 }

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_node_does_not_know_is_left_to_discord() {
+    fn a_member_request_that_the_node_does_not_understand_is_left_to_discord() {
         let cases = [
             json!({ "guild_id": "7", "query": "", "limit": 0, "presences": true }),
             json!({ "guild_id": "7", "query": "", "limit": 0, "unheard_of": 1 }),

@@ -228,7 +228,7 @@ fn of_a_threads_members_the_count_and_the_bots_own_are_kept() {
 }
 
 #[test]
-fn members_are_counted_and_one_who_leaves_is_nowhere() {
+fn members_are_counted_and_a_removed_member_leaves_every_list() {
     let guild = json!({
         "member_count": 7,
         "members": [member(1), member(2)],
@@ -272,7 +272,7 @@ fn a_member_update_reaches_the_bot_and_members_in_voice() {
 }
 
 #[test]
-fn who_is_in_voice_is_a_member_for_so_long() {
+fn a_user_is_listed_as_a_member_while_in_a_voice_channel() {
     let state = |user: u64, channel: Value, member: Value| {
         (
             "VOICE_STATE_UPDATE",

@@ -236,7 +236,7 @@ async fn a_message_is_remembered_until_its_sender_confirms_the_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_a_second_copy_found_learns_that_nobody_waits_any_more() {
+async fn a_handler_is_cancelled_when_its_sender_gives_up_after_sending_the_request_again() {
     let world = World::of(2);
     let (sent, mut seen) = tokio::sync::mpsc::unbounded_channel();
     world.ipc(2).register_handler("wait", move |call: Call, (): ()| {

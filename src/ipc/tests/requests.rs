@@ -56,7 +56,7 @@ async fn a_request_is_answered_although_its_connection_is_replaced_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_learns_who_asks_and_what() {
+async fn a_handler_gets_the_sender_receiver_and_event_of_its_request() {
     let world = World::of(2);
     let seen = Arc::new(Mutex::new(None));
     let told = Arc::clone(&seen);

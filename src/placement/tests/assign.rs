@@ -114,7 +114,7 @@ fn the_shards_of_a_lost_node_are_spread_evenly_over_the_others() {
 }
 
 #[test]
-fn what_a_lost_node_was_handing_off_goes_to_one_node_only_and_is_counted_once() {
+fn a_shard_that_a_lost_node_was_handing_off_goes_to_one_node_and_is_counted_once() {
     let mut world = World::new(3, 6);
     world.give(&[1, 1, 1, 1, 2, 3]);
     let moves = handoffs(&world.state, &calm());

@@ -93,7 +93,7 @@ fn only_so_many_healthy_shards_are_on_their_way_at_once() {
 }
 
 #[test]
-fn what_gets_its_connection_back_is_not_balanced_and_what_must_identify_is() {
+fn balancing_skips_reconnecting_shards_and_moves_shards_without_a_session() {
     let mut world = World::spread(1, 8);
     world.identify();
     world.ready(|_| 1_000);

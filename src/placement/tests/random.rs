@@ -118,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn each_move_starts_from_what_is_and_goes_to_another_node_that_takes_shards(
+    fn each_move_starts_from_the_current_epoch_and_goes_to_another_node_that_takes_shards(
         mut world in any_world()
     ) {
         world.assign();

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_plain_text_unless_it_asks_for_what_there_is() {
+    fn a_connection_is_uncompressed_by_default_and_an_unknown_compression_is_refused() {
         assert_eq!(Compression::asked("v=10&encoding=json"), Some(Compression::None));
         assert_eq!(Compression::asked("compress=br"), None);
         assert_eq!(Compression::None.pack("{}".to_owned()), Packed::Text("{}".to_owned()));

@@ -44,7 +44,7 @@ struct KnownShard {
     guilds: GuildsSent,
 }
 
-/// What the process has of a shard's guilds.
+/// The state of a shard's guilds in the process.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum GuildsSent {
     All,

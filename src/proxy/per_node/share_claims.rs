@@ -73,7 +73,7 @@ pub(super) struct ShareRecord {
     failed: Option<Instant>,
 }
 
-/// A process's right to the events of its share. It ends when this is dropped, parked or handed over.
+/// A process's claim to the events of its share. It ends when this is dropped, parked or handed over.
 #[derive(Debug)]
 pub(super) struct ShareGuard {
     claims: Arc<ShareClaims>,

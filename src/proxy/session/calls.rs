@@ -21,7 +21,7 @@ pub(super) struct Calls {
     /// The guilds for which it has sent a voice command in this session.
     commanded: BTreeSet<GuildId>,
     joined: BTreeSet<GuildId>,
-    /// What the cluster knows of `joined`.
+    /// The value of `joined` that was last reported to the cluster.
     reported: BTreeSet<GuildId>,
     /// Calls that the process has not joined in this session, and may not know of after all.
     adopted: BTreeMap<GuildId, VoiceState>,
@@ -128,7 +128,7 @@ impl Calls {
         self.joined.iter().copied().collect()
     }
 
-    /// What the cluster does not know yet.
+    /// Returns the calls that were joined or left since the last report, and marks them as reported.
     pub(super) fn news(&mut self) -> Option<ClaimChange> {
         if self.joined == self.reported {
             return None;

@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pong_for_what_was_never_asked_handles_nothing() {
+    fn a_pong_without_a_matching_ping_marks_no_event_as_handled() {
         let mut rig = Rig::new();
         rig.send(1..=1);
 

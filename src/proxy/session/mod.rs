@@ -298,7 +298,7 @@ impl<'a, 'c> Session<'a, 'c> {
         Ok(())
     }
 
-    /// What other processes want of the claim. An error if it is no longer at this node.
+    /// The demand of other processes on the claim. Fails if the claim is no longer at this node.
     fn demand(&self) -> Result<Option<Demand>, Interruption> {
         let claims = self.gateway.relay.claims();
         let own = claims.of(self.claim.process.bot_shard);

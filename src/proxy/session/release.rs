@@ -27,7 +27,7 @@ const RESUMABLE_FOR: Duration = Duration::from_secs(60);
 /// The same while a spare waits.
 const RESUMABLE_BESIDE_SPARE_FOR: Duration = Duration::from_secs(2);
 
-/// The last word to the owners.
+/// The last message that a session sends to the shards' owners.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Farewell {
     Release,

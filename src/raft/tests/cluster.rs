@@ -169,7 +169,7 @@ async fn the_others_elect_a_leader_that_lacks_nothing() {
 }
 
 #[tokio::test]
-async fn what_was_sent_to_a_leader_that_is_gone_is_given_up_when_another_leads() {
+async fn a_proposal_to_an_unreachable_leader_stops_waiting_once_another_node_leads() {
     let cluster = Cluster::formed(3, 3).await;
     cluster.settled().await;
     let gone = cluster.leader().await.id();
@@ -247,7 +247,7 @@ async fn a_learner_is_sent_a_snapshot_and_can_be_made_a_voter() {
 }
 
 #[tokio::test]
-async fn a_change_on_what_somebody_else_has_changed_is_refused() {
+async fn a_membership_change_based_on_outdated_members_is_refused() {
     let cluster = Cluster::formed(4, 3).await;
     let leader = cluster.leader().await;
     let seen = leader.members().borrow().clone();
@@ -355,7 +355,7 @@ async fn a_learner_that_was_removed_while_it_was_away_is_told_when_it_starts() {
 }
 
 #[tokio::test]
-async fn what_a_removed_node_has_the_leader_propose_is_refused() {
+async fn a_proposal_from_a_removed_node_is_refused() {
     let cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await;
     let gone = cluster.running().find(|handle| handle.id() != leader.id()).unwrap();
@@ -368,7 +368,7 @@ async fn what_a_removed_node_has_the_leader_propose_is_refused() {
 }
 
 #[tokio::test]
-async fn whoever_stops_last_does_not_wait_for_a_quorum_that_is_gone() {
+async fn the_last_node_to_stop_does_not_wait_for_a_quorum_that_is_gone() {
     let mut cluster = Cluster::formed(3, 3).await;
     let last = cluster.leader().await;
     let applied = last.propose_at_the_end(start_named(9, 1)).await;
@@ -435,7 +435,7 @@ async fn a_survivor_goes_on_alone_and_the_others_are_refused_although_they_went_
 }
 
 #[tokio::test]
-async fn a_recovery_that_is_not_applied_yet_is_defended_against_those_it_forgets() {
+async fn the_nodes_that_a_recovery_forgets_are_known_before_it_is_applied() {
     let mut cluster = Cluster::formed(3, 3).await;
     cluster.leader().await.propose(start_named(9, 1)).await.unwrap();
     cluster.settled().await;
@@ -450,7 +450,7 @@ async fn a_recovery_that_is_not_applied_yet_is_defended_against_those_it_forgets
 }
 
 #[tokio::test]
-async fn who_needs_no_other_or_never_was_a_member_is_not_recovered() {
+async fn recovery_refuses_a_sole_voter_and_a_node_that_never_was_a_member() {
     let mut cluster = Cluster::formed(2, 1).await;
     for id in [1, 2].map(NodeId) {
         cluster.kill(id).await;
@@ -461,7 +461,7 @@ async fn who_needs_no_other_or_never_was_a_member_is_not_recovered() {
 }
 
 #[tokio::test]
-async fn a_vote_is_told_before_it_is_given() {
+async fn a_vote_is_reported_to_the_callback_before_it_is_given() {
     let votes = Arc::new(std::sync::Mutex::new(Vec::new()));
     let told = Arc::clone(&votes);
     let memory = MemoryStore::default();

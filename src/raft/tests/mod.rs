@@ -235,7 +235,7 @@ async fn more_proposals_than_the_bound_are_refused_and_the_others_applied() {
 }
 
 #[tokio::test]
-async fn a_key_value_write_wakes_only_those_who_look_at_key_value_data() {
+async fn a_key_value_write_wakes_only_watchers_of_key_value_data() {
     let handle = RaftHandle::sole_voter_in_memory(NodeId(1)).await;
     handle.propose(Command::Form { cluster: ClusterId::mint() }).await.unwrap();
     let (mut states, mut cluster) = (handle.states(), handle.cluster_states());

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_in_text_channels_happens_in_channels_that_exist() {
+    fn picked_text_and_voice_channels_exist_and_have_the_expected_type() {
         for members in [2, 60, 5_000, 1_000_000] {
             let guild = guild(members);
             for pick in (0..2_000).map(scramble) {

@@ -8,7 +8,7 @@ use crate::model::{BootEpoch, Epoch, GuildId, NodeId, SessionId, ShardId};
 /// A change of the claims. Each may be proposed twice. New variants go to the end.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum ClaimCommand {
-    /// A process has identified, or its wish has changed.
+    /// A process has identified, or now waits for something else.
     Wait {
         /// The process.
         waiter: Waiter,

@@ -151,7 +151,7 @@ impl Claims {
         demand
     }
 
-    /// A waiting process's wish, as far as it may have it now.
+    /// The request of a waiting process. A takeover counts as a spare while takeovers are paused.
     #[must_use]
     pub fn wish_of(&self, waiter: &Waiter) -> Wish {
         let wanted = waiter.process.bot_shard;

@@ -20,7 +20,7 @@ use crate::{
 
 type Done = Result<JobOutcome, JobRefusal>;
 
-/// What a batch is applied to, beside the jobs.
+/// The parts of the state, other than the jobs, that a batch reads or changes.
 pub(in crate::state) struct Cluster<'a> {
     pub(in crate::state) nodes: &'a BTreeMap<NodeId, NodeRecord>,
     pub(in crate::state) shards: &'a BTreeMap<ShardId, Shard>,

@@ -1,4 +1,4 @@
-//! A job, and what can be said about it.
+//! A job: its specification, its status and its record in the state.
 
 use std::{fmt, sync::Arc};
 
@@ -160,7 +160,7 @@ pub struct NodeLife {
 }
 
 impl JobRecord {
-    /// What it counts in memory, in bytes.
+    /// The job's size as it counts against the memory limit, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let error = self.error.as_ref().map_or(0, |error| error.len());
@@ -194,7 +194,7 @@ impl JobSpec {
         Self { queue, name, data, priority, attempts_max, once, extensions: Vec::new() }
     }
 
-    /// What a job counts in memory, in bytes.
+    /// The size of a job with this specification, as it counts against the memory limit, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         JOB_OVERHEAD_BYTES + self.length() as u64

@@ -21,7 +21,7 @@ pub const FAILED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// How long a failed job is stored, in milliseconds: two weeks, so that one can be retried after a holiday.
 pub const FAILED_MS_MAX: u64 = 14 * 24 * 60 * 60 * 1_000;
 
-/// What a job counts in memory beyond its data, name and key: its places in the maps.
+/// The bytes that a job counts in addition to its data, name and key, for its entries in the maps.
 pub const JOB_OVERHEAD_BYTES: u64 = 512;
 
 /// Queues of a cluster. Each has rows in `apolo jobs` and in the metrics.
@@ -46,7 +46,7 @@ pub const JOB_BATCH_BYTES_MAX: usize = 96 * 1024;
 /// leader proposes the next batch at once if something is left.
 pub const MOVED_MAX: usize = JOB_STEPS_MAX;
 
-/// The longest delay, in milliseconds: a year. What lies further ahead belongs in a database.
+/// The longest delay, in milliseconds: a year. Jobs that start later belong in a database.
 pub const DELAY_MS_MAX: u64 = 365 * 24 * 60 * 60 * 1_000;
 
 /// The last date, in milliseconds: the end of the year 9999. Today's date in microseconds is far above it.

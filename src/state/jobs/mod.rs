@@ -78,7 +78,7 @@ pub struct JobsState {
     due_ms: Option<u64>,
 }
 
-/// An event, and what was added for it.
+/// Identifies a job by the event that it was added for, its queue and its name.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 struct EventKey {
     shard: ShardId,
@@ -153,13 +153,13 @@ impl JobsState {
         self.table.runs_on(life, after)
     }
 
-    /// What counts of [`JOBS_BYTES_MAX`], in bytes.
+    /// The bytes that count against [`JOBS_BYTES_MAX`].
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.table.bytes() + self.schedules.bytes()
     }
 
-    /// What counts of [`FAILED_BYTES_MAX`], in bytes.
+    /// The bytes that count against [`FAILED_BYTES_MAX`].
     #[must_use]
     pub const fn failed_bytes(&self) -> u64 {
         self.table.failed_bytes()

@@ -1,4 +1,4 @@
-//! What a cluster knows of a queue beside its jobs.
+//! A queue's state other than its jobs.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ pub struct QueueLimits {
     pub rate: Option<JobRate>,
 }
 
-/// So many jobs in so many milliseconds, evenly spread.
+/// A number of jobs per period, evenly spread.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JobRate {

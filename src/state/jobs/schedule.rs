@@ -26,7 +26,7 @@ pub struct Schedule {
 
 type Map = RedBlackTreeMapSync<(Arc<str>, Arc<str>), Schedule>;
 
-/// Schedules by queue and job name, and what they count. Written as the schedules alone.
+/// Schedules by queue and job name, and their total size. Only the schedules are serialized.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Map", into = "Map")]
 pub(super) struct Schedules {
@@ -35,7 +35,7 @@ pub(super) struct Schedules {
 }
 
 impl Schedules {
-    /// What all of them count, in bytes: each its job twice, so that there is always room for the next one.
+    /// The size of all schedules, in bytes. Each counts its job twice, so that there is always room for the next one.
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
     }

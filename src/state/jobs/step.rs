@@ -1,4 +1,4 @@
-//! What a batch can do with jobs, and what is answered.
+//! The steps of a batch of job changes, and their outcomes.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub enum JobStep {
         /// The writes.
         writes: Vec<KvOperation>,
     },
-    /// The sending node runs so many jobs of a queue at once from here on.
+    /// Sets how many jobs of a queue the sending node runs at once.
     Serve {
         /// The queue.
         queue: Arc<str>,
@@ -162,7 +162,7 @@ pub enum JobOutcome {
     Ended,
     /// The run was over already, and nothing was changed: the job was returned, removed, or given to another worker.
     Late,
-    /// So many jobs or queues were changed.
+    /// The number of jobs or queues that were changed.
     Changed(u32),
     /// Nothing was changed.
     Refused(JobRefusal),
@@ -191,7 +191,7 @@ pub enum JobRefusal {
         used: u64,
         /// The most.
         limit: u64,
-        /// What this would have added.
+        /// The bytes that the step would have added.
         more: u64,
     },
     /// Something is too long, or empty.
@@ -318,7 +318,7 @@ impl JobStep {
         FRAME + own
     }
 
-    /// Whether every part of it has an allowed length. What passes fits a batch, and an entry of the log.
+    /// Checks the length of every part of the step. A valid step fits into a batch and into a log entry.
     ///
     /// # Errors
     ///

@@ -13,7 +13,7 @@ type Jobs = RedBlackTreeMapSync<JobId, JobRecord>;
 /// Waiting jobs of each queue, in the order in which they start.
 type WaitingJobs = RedBlackTreeSetSync<(Arc<str>, JobPriority, JobId)>;
 
-/// Jobs, and what follows from them. Written as the jobs alone.
+/// Jobs, and the indexes and counts that are derived from them. Only the jobs are serialized.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Jobs", into = "Jobs")]
 pub(super) struct JobTable {

@@ -47,7 +47,7 @@ fn a_state_with_a_format_that_does_not_exist_is_refused() {
 }
 
 #[test]
-fn what_an_older_apolo_cannot_read_is_not_written_before_the_format_is_raised() {
+fn the_state_is_written_in_the_old_format_until_the_format_is_raised() {
     let mut log = Log::formed(1);
     assert_eq!(log.state.format(), Format(5));
     assert_eq!(encode_state(&log.state)[0], 5);

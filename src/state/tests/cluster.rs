@@ -54,7 +54,7 @@ fn the_last_leader_and_the_one_before_it_are_known() {
 }
 
 #[test]
-fn who_succeeds_a_leader_that_has_yielded_knows_no_predecessor() {
+fn the_successor_of_a_leader_that_has_yielded_has_no_predecessor() {
     let mut log = Log::formed(1);
     log.ok(Command::Lead { node: NODE, term: 4 });
     for (node, term) in [(OTHER, 4), (NODE, 3)] {

@@ -59,7 +59,7 @@ fn guild_counts_follow_what_the_owner_counts() {
 }
 
 #[test]
-fn what_comes_late_or_twice_changes_nothing() {
+fn a_late_or_repeated_guild_count_report_changes_nothing() {
     let (mut log, whole) = counted();
     log.count(&change(&whole, 11, &[size(300, 21)], &[200]));
     let before = log.counted_guilds();

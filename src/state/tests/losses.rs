@@ -15,7 +15,7 @@ fn a_lost_node_owns_nothing_and_takes_nothing() {
 }
 
 #[test]
-fn a_loss_gives_the_shards_to_whom_it_says_at_once() {
+fn a_loss_assigns_the_shards_to_their_new_owners_at_once() {
     let mut log = Log::formed(4);
     let moves = all_to(&log.state, OTHER);
 

@@ -61,7 +61,7 @@ fn a_start_leaves_the_shards_of_other_nodes_alone() {
 }
 
 #[test]
-fn what_an_operator_wants_empty_stays_so_over_a_restart() {
+fn a_node_drained_by_an_operator_stays_drained_after_a_restart() {
     let mut log = Log::formed(1);
     log.ok(Command::DrainNode { node: NODE, wanted: true });
 

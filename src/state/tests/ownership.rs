@@ -149,7 +149,7 @@ fn a_hand_off_leaves_the_shard_to_its_owner_until_that_releases_it() {
 }
 
 #[test]
-fn a_release_gives_the_shard_at_once_to_whom_it_is_handed_off() {
+fn a_release_assigns_the_shard_to_the_target_of_its_handoff_at_once() {
     let mut log = Log::formed(4);
     log.hand_off(SHARD, OTHER);
 

@@ -178,7 +178,7 @@ fn while_the_directory_of_a_node_that_left_is_emptied() {
 }
 
 #[test]
-fn what_an_earlier_version_took_for_damage_is_taken_back_and_said() {
+fn data_that_an_earlier_version_quarantined_by_mistake_is_reinstated_and_reported() {
     let (top, cluster, recovered) = lived();
     put_aside(top.path(), cluster, &Damage::EntryBroken { index: 7 });
 
@@ -194,7 +194,7 @@ fn what_an_earlier_version_took_for_damage_is_taken_back_and_said() {
 }
 
 #[test]
-fn what_was_put_aside_for_another_reason_is_never_taken_back() {
+fn data_quarantined_for_another_reason_is_never_reinstated() {
     let reasons = [
         "this data directory is an old copy".to_owned(),
         Damage::VoteLost { acknowledged: 3 }.to_string(),
@@ -212,7 +212,7 @@ fn what_was_put_aside_for_another_reason_is_never_taken_back() {
 }
 
 #[test]
-fn what_was_put_aside_and_is_damaged_stays_there() {
+fn damaged_data_stays_in_quarantine() {
     let (top, cluster, _) = lived();
     put_aside(top.path(), cluster, &Damage::EntryBroken { index: 7 });
     let aside = quarantine::all(top.path()).unwrap().pop().unwrap();
@@ -225,7 +225,7 @@ fn what_was_put_aside_and_is_damaged_stays_there() {
 }
 
 #[test]
-fn what_was_put_aside_stays_there_once_its_node_began_anew() {
+fn data_stays_in_quarantine_once_the_node_has_a_new_identity() {
     let (top, cluster, _) = lived();
     put_aside(top.path(), cluster, &Damage::EntryBroken { index: 7 });
     let anew = StoreOptions { join: Some(cluster), ..StoreOptions::default() };

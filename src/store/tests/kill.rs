@@ -105,7 +105,7 @@ fn in_an_append_of_large_entries() {
 }
 
 #[test]
-fn what_is_left_of_a_purge_is_removed_and_said() {
+fn an_interrupted_purge_is_finished_and_reported() {
     let (top, hold) = (tempfile::tempdir().unwrap(), Hold::leak());
     let store = open_with(top.path(), hold);
     write(&store, StoreWrite::Append(large(0..60))).unwrap();

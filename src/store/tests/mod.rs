@@ -79,7 +79,7 @@ fn a_new_directory_is_made_for_its_owner_alone() {
 }
 
 #[test]
-fn what_was_written_is_there_after_a_restart() {
+fn all_writes_survive_a_restart() {
     let top = tempfile::tempdir().unwrap();
     let first = start(top.path());
     let node = first.identity.node;

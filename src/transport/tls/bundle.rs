@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_counts_by_the_word_of_a_trusted_authority_and_as_long_as_it_is_fresh() {
+    fn a_bundle_is_accepted_only_if_it_is_fresh_and_signed_by_a_trusted_ca() {
         let ((own, trusted), (_, others)) = (authority(), authority());
         let bundle = own.bundle(NOW).unwrap();
 
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_with_another_authority_slipped_in_is_refused() {
+    fn a_bundle_with_a_ca_added_after_signing_is_refused() {
         let ((own, trusted), (_, others)) = (authority(), authority());
         let mut bundle = own.bundle(NOW).unwrap();
 

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_new_authority_signs_what_both_trusted_before() {
+    fn a_rotation_trusts_both_cas_before_the_new_one_signs() {
         let (_directory, path, now) = authority();
         let load = || CertificateAuthority::load(&path, now).unwrap();
         let old = load().certificate().clone();

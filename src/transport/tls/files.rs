@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_whose_creation_was_killed_at_any_step_is_created_or_completed() {
+    fn a_ca_whose_creation_was_killed_at_any_step_is_created_or_completed() {
         for steps in 0..4 {
             let directory = killed_after(steps);
             assert!(!is_authority(directory.path()), "after {steps}");

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_kept_is_there_again_and_its_owners_alone() {
+    fn a_stored_certificate_reads_back_and_only_its_owner_may_read_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let kept = given(&authority(directory.path()));
         assert!(StoredCertificate::load(directory.path()).unwrap().is_none());

@@ -193,7 +193,7 @@ async fn a_member_that_restarts_after_its_promise_is_there_for_the_founder_at_on
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_founder_whose_disk_is_gone_is_refused_by_those_who_promised() {
+async fn a_founder_whose_disk_is_gone_is_refused_by_the_nodes_that_promised() {
     let pods = pods(3, 3);
     let (promise, mut nodes) = half_promised(&pods).await;
     let three = nodes.pop().expect("three").kill();

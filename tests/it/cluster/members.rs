@@ -115,7 +115,7 @@ async fn all_restart_with_new_addresses_and_find_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_comes_back_elsewhere_is_found_by_those_who_stayed() {
+async fn a_member_that_returns_at_a_new_address_is_found_by_the_other_members() {
     let mut members: Vec<_> = pods(3, 3).into_iter().map(|pod| pod.member_of(X)).collect();
     tell(&members);
     all_connected(&members).await;
@@ -140,7 +140,7 @@ async fn a_member_that_comes_back_elsewhere_is_found_by_those_who_stayed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_no_longer_a_member_is_forgotten() {
+async fn a_removed_member_is_disconnected_and_its_address_is_forgotten() {
     let members: Vec<_> = pods(3, 3).into_iter().map(|pod| pod.member_of(X)).collect();
     tell(&members);
     all_connected(&members).await;

@@ -67,7 +67,7 @@ async fn events_wait_for_a_consumer_and_count_once_it_acknowledges_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_consumer_left_unacknowledged_comes_again_to_the_next_and_says_so() {
+async fn unacknowledged_events_go_to_the_next_consumer_marked_as_redelivered() {
     let discord = discord(2, 50.0).await;
     let node = Beside::start(&discord, &["bot"]).await;
     let mut first = Consumer::connect(node.address).await;
@@ -189,7 +189,7 @@ async fn a_command_goes_out_over_its_shard_and_its_answer_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_bot_keeps_is_read_and_written_over_the_socket() {
+async fn key_value_data_is_read_and_written_over_the_websocket() {
     let discord = discord(1, 0.0).await;
     let node = Beside::start(&discord, &[]).await;
     let mut consumer = Consumer::connect(node.address).await;

@@ -90,7 +90,7 @@ async fn a_consumer_that_dies_with_a_message_is_told_of_and_an_idempotent_one_is
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_no_longer_has_the_handler_told() {
+async fn a_request_that_times_out_cancels_its_handler() {
     let discord = discord(1, 0.0).await;
     let node = Beside::start(&discord, &[]).await;
     node.whole(1).await;

@@ -93,7 +93,7 @@ async fn a_node_that_is_no_member_gets_no_new_certificate_and_is_cut_off_when_it
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_authority_is_rolled_under_load_by_nodes_with_the_key_and_without() {
+async fn a_ca_is_rotated_under_load_on_nodes_with_and_without_its_key() {
     let ca = ca();
     let one = Member::start(&ca).await;
     one.signs(&ca, HOUR);
@@ -157,7 +157,7 @@ async fn an_authority_is_rolled_under_load_by_nodes_with_the_key_and_without() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_the_last_step_a_certificate_of_the_old_authority_is_refused() {
+async fn after_the_last_step_a_certificate_of_the_old_ca_is_refused() {
     let ca = ca();
     let stolen = forge(&ca.path(), names(&server(3)), |_| {});
     let now = UnixMillis::now();

@@ -328,12 +328,12 @@ mod needs {
     }
 
     #[test]
-    fn a_leaders_right_to_count_from_the_send() {
+    fn a_leaders_lease_to_count_from_the_send() {
         SLOW_ROUNDS.needs(Rule::LeaderCountsFromSend, ONE_DELIVERS);
     }
 
     #[test]
-    fn a_leaders_right_to_end() {
+    fn a_leaders_lease_to_end() {
         LEASES.needs(Rule::LeaderRightEnds, ONE_DELIVERS);
     }
 
@@ -438,7 +438,7 @@ mod needs {
     }
 
     #[test]
-    fn a_leaders_right_to_end_before_its_successor_takes_over() {
+    fn a_leaders_lease_to_end_before_its_successor_takes_over() {
         // One tick more than the two waits of the successor cover.
         let timing = Timing { leader_owns: 3, ..Timing::TIGHT };
         Scenario { timing, ..LEASES }.breaks(ONE_DELIVERS);

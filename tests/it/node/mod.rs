@@ -199,7 +199,7 @@ async fn a_change_of_the_total_is_refused_with_its_price_unless_it_is_meant() {
 
 /// Up to version 0.1, a first start that was killed could leave the CA's key without its certificate.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_starts_where_its_first_start_was_killed_while_it_made_its_authority() {
+async fn a_node_starts_after_its_first_start_was_killed_while_creating_the_ca() {
     let discord = discord(1).await;
     let directory = TempDir::new().expect("a directory");
     let authority = directory.path().join("ca");

@@ -60,7 +60,7 @@ pub(super) async fn unready(url: &str, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_day_can_not_pay_for_its_shards_waits_for_the_next_and_says_so() {
+async fn a_node_with_too_few_identifies_left_for_its_shards_waits_and_says_so() {
     let options = simulator::Options {
         recommended_shards: ShardTotal::new(2).expect("a valid total"),
         session_start_remaining: 1,
@@ -125,7 +125,7 @@ async fn unhalt_waits_for_a_node_that_takes_no_part_yet_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_day_is_spent_resumes_what_has_a_session_all_the_same() {
+async fn a_node_without_identifies_left_still_resumes_shards_that_have_a_session() {
     let options = simulator::Options {
         recommended_shards: ShardTotal::new(2).expect("a valid total"),
         guilds: 20,

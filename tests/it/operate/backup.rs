@@ -156,7 +156,7 @@ async fn of_another(directory: &TempDir) -> (PathBuf, Vec<Value>, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_cluster_keeps_after_a_restore_what_the_lost_one_kept() {
+async fn a_backup_restores_the_key_value_data_into_another_cluster() {
     let directory = TempDir::new().unwrap();
     let (file, before, token) = of_another(&directory).await;
     assert!(before.len() > 40);

@@ -144,7 +144,7 @@ async fn refused(cluster: &Cluster, nth: usize, words: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shell_does_what_the_bot_can() {
+async fn the_kv_commands_offer_the_same_operations_as_the_bot_has() {
     let cluster = Cluster::of(2, SHARDS).await;
     let ask = async |nth, words: &[&str]| done(&cluster, nth, words).await;
 

@@ -73,7 +73,7 @@ fn connected(cluster: &Cluster) -> Vec<(u64, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_authority_is_replaced_under_load_and_no_shard_moves() {
+async fn the_ca_is_replaced_under_load_and_no_shard_moves() {
     let cluster = Cluster::of(3, 3).await;
     // Wait until each node has one shard, so that no shard moves to balance the load.
     let even = cluster.sees("a shard for each node", |view| {

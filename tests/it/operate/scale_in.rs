@@ -202,7 +202,7 @@ fn marker_of(other: &[u8], node: NodeId) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_pod_meant_to_do_is_forgotten_once_it_runs_as_a_member() {
+async fn an_intended_departure_is_forgotten_once_the_pod_runs_as_a_member() {
     let (mut cluster, kubernetes) = on_kubernetes(3, "the pod's").await;
     let before = ids(&cluster);
     let directories = [1, 2].map(|nth: usize| cluster.places[nth].config.data_dir.clone());

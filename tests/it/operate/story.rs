@@ -157,7 +157,7 @@ async fn read(url: String, last: Option<&str>, enough: impl Fn(&str) -> bool) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_streams_tell_what_is_and_what_happens_and_go_on_where_a_reader_was() {
+async fn the_streams_send_status_and_events_and_resume_at_a_readers_last_event() {
     let cluster = Cluster::of(2, 4).await;
     let base = format!("http://{}/api/v1", cluster.places[0].config.http_addr);
 

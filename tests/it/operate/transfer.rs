@@ -42,7 +42,7 @@ async fn the_leadership_goes_where_it_is_sent_and_no_shard_moves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_cannot_lead_is_named_with_the_reason() {
+async fn transfer_leader_fails_with_the_reason_if_the_node_can_not_take_over() {
     let cluster = Cluster::of(2, 1).await;
     let view = cluster.whole(2).await;
     let leader = view.leader.expect("one leads");

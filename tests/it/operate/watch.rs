@@ -55,7 +55,7 @@ async fn line<R: AsyncRead + Unpin>(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_watches_sees_the_node_go_and_come_back() {
+async fn status_watch_and_events_follow_continue_across_a_restart_of_the_node() {
     let mut cluster = Cluster::of(1, 2).await;
     let mut status = Watcher::start(&cluster, &["status", "--watch", "--json"]);
     let mut events = Watcher::start(&cluster, &["events", "--follow", "--json"]);

@@ -162,7 +162,7 @@ async fn guilds_are_listed_and_events_are_ordered_over_http() {
 }
 
 #[tokio::test]
-async fn what_is_refused_says_what_would_help() {
+async fn a_refused_guild_event_says_how_to_make_it_possible() {
     let simulator = start(|_| {}).await;
     let (_client, _) = Client::ready(&simulator, 0, 1).await;
 

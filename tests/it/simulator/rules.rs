@@ -81,7 +81,7 @@ async fn a_second_identify_is_one_too_many() {
 }
 
 #[tokio::test]
-async fn what_can_not_be_read_is_closed_with_its_code() {
+async fn an_invalid_payload_closes_the_connection_with_its_code() {
     let long = identify_with("x", json!("x".repeat(4_096)));
     assert_eq!(answer_to(long, "C4-payload-size", |_| {}).await, Came::Closed(Some(4002)));
     let shape = json!({ "op": 2, "d": 7 });

@@ -23,7 +23,7 @@ fn load(directory: &Path) -> Result<CertificateAuthority, AuthorityError> {
 }
 
 #[test]
-fn an_authority_is_made_once_and_its_key_is_its_owners_alone() {
+fn a_ca_is_created_once_and_only_its_owner_may_read_its_key() {
     let ca = ca();
 
     let mode = fs::metadata(ca.path().join("ca.key")).unwrap().permissions().mode();
@@ -66,7 +66,7 @@ fn files_that_do_not_fit_are_refused_by_name() {
 }
 
 #[test]
-fn a_certificate_or_an_ended_authority_is_no_authority() {
+fn a_node_certificate_or_an_expired_ca_is_refused_as_a_ca() {
     let ca = ca();
     let (certificate, _) = forge(&ca.path(), names(&server(2)), |_| {});
     let bundle = ca.path().join("ca.crt");

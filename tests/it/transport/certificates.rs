@@ -166,7 +166,7 @@ async fn a_dialler_refuses_another_node_at_the_address() {
 }
 
 #[tokio::test]
-async fn a_dialler_refuses_a_server_of_another_authority() {
+async fn a_dialler_refuses_a_server_of_another_ca() {
     let (own, other) = (ca(), ca());
     let one = own.node(1, 1);
     let false_two = other.node(2, 1);
@@ -182,7 +182,7 @@ async fn a_dialler_refuses_a_server_of_another_authority() {
 }
 
 #[tokio::test]
-async fn two_clusters_of_one_authority_never_meet() {
+async fn two_clusters_with_the_same_ca_never_connect() {
     let ca = ca();
     let one = ca.node(1, 1);
     let elsewhere = CertificateIdentity::server(ClusterId(Uuid::from_u128(0xbad)), NodeId(2));

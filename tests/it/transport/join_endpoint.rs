@@ -266,7 +266,7 @@ async fn a_joiner_tells_a_false_member_nothing() {
 }
 
 #[tokio::test]
-async fn a_joiner_knows_the_new_authority_by_a_new_token_alone() {
+async fn a_joining_node_needs_a_new_token_to_trust_a_new_ca() {
     let (old, new) = (ca(), ca());
     let (one, _echo) = member(&new, 1);
 

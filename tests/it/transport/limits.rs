@@ -69,7 +69,7 @@ async fn the_largest_frame_passes_and_the_next_is_not_sent() {
 
 /// A node can refuse protocols that a peer's certificate allows. It uses this against removed nodes.
 #[tokio::test]
-async fn a_barred_node_opens_what_is_left_to_it_and_nothing_else() {
+async fn a_barred_node_can_open_only_the_protocols_that_are_still_allowed() {
     let ca = ca();
     let [one, two, three] = [ca.node(1, 1), ca.node(2, 1), ca.node(3, 1)];
     introduce((&one, 1), (&two, 2));

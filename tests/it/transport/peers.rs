@@ -293,7 +293,7 @@ impl LocalHello for Doorkeeper {
 }
 
 #[tokio::test]
-async fn a_node_that_remembers_too_little_is_told_why_it_is_not_admitted() {
+async fn a_node_that_lost_acknowledged_entries_is_refused_with_the_reason() {
     let ca = ca();
     let mut options = ca.options(1, 1);
     options.local = Arc::new(Doorkeeper);

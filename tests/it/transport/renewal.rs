@@ -88,7 +88,7 @@ async fn a_renewed_certificate_takes_over_without_a_lost_request() {
 }
 
 #[tokio::test]
-async fn an_authority_is_replaced_in_three_steps_without_a_lost_request() {
+async fn a_ca_is_replaced_in_three_steps_without_a_lost_request() {
     let (old, new) = (ca(), ca());
     let [one, two] = [node(&old, 1), node(&old, 2)];
     introduce((&one.transport, 1), (&two.transport, 2));
@@ -134,7 +134,7 @@ fn both_trusted(old: &Ca, new: &Ca) -> CertificateAuthority {
 }
 
 #[tokio::test]
-async fn a_peer_whose_authority_is_dropped_is_disconnected() {
+async fn a_peer_whose_ca_is_no_longer_trusted_is_disconnected() {
     let (old, new) = (ca(), ca());
     let [one, two] = [node(&old, 1), node(&old, 2)];
     introduce((&one.transport, 1), (&two.transport, 2));

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_modelled_is_an_error() {
+    fn a_manifest_feature_that_is_not_modelled_is_an_error() {
         assert!(broken("type: RollingUpdate", "type: OnDelete"));
         assert!(broken("type: RollingUpdate", "rollingUpdate: { partition: 1 }"));
         assert!(broken("fieldPath: metadata.name", "fieldPath: status.podIP"));

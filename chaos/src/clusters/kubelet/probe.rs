@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_row_changes_what_is_thought_of_it() {
+    fn readiness_changes_only_after_consecutive_equal_results() {
         let mut probes = started(Instant::now());
 
         let ready = [true, false, true, true, false, true, false, false].map(|success| {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_never_starts_is_stopped() {
+    fn a_container_fails_after_three_failed_startup_probes() {
         let mut probes = probes(Instant::now());
 
         let failed = [(); 3].map(|()| {

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_many_goes_from_the_highest() {
+    fn excess_pods_are_deleted_from_the_highest_ordinal_down() {
         assert_eq!(next(Parallel, [GOOD; 5]), [Delete(4), Delete(3)]);
         assert_eq!(next(OrderedReady, [GOOD; 5]), [Delete(4)]);
         assert_eq!(next(OrderedReady, [GOOD, GOOD, GOOD, GOOD, GOING]), []);

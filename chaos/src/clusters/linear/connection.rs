@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_taken_by_its_word() {
+    fn an_http_answer_is_mapped_to_its_operation_result() {
         let put = Ask::Put { value: "a".to_owned(), expected: Expected::Absent };
         let problem = |error: String| format!(r#"{{"error":{:?}}}"#, error);
         let mismatch = |current| problem(KvRefusal::Mismatch { current }.to_string());

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_of_two_times_are_told_once_and_late_enough() {
+    fn probe_failures_of_two_periods_are_merged_with_shifted_times() {
         let second = Duration::from_secs(1);
         let red = |count, first, last| Red { count, first, last, said: String::new() };
         let of = |red| Probes {

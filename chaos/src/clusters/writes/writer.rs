@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_tells_its_version_and_a_mixed_one_none() {
+    fn an_intact_value_has_a_version_and_a_torn_one_has_none() {
         let whole = value("3/7", 12, LARGE);
 
         assert_eq!((whole.len(), version("3/7", &whole)), (LARGE, Some(12)));

@@ -389,7 +389,7 @@ async fn the_checkpoint_passes_numbers_that_did_not_come() {
 }
 
 #[tokio::test]
-async fn what_was_delivered_before_a_rewind_says_so_when_it_comes_again() {
+async fn an_event_that_is_repeated_after_a_rewind_is_marked_as_redelivered() {
     let (rig, mut inbox) = Rig::telling_fresh();
     rig.event(11, 1);
     assert_eq!(inbox.next().await, (11, false));
@@ -531,7 +531,7 @@ async fn a_stop_lets_a_running_handler_finish_and_counts_it() {
 }
 
 #[tokio::test]
-async fn what_a_handler_leaves_to_the_next_owner_holds_the_checkpoint() {
+async fn an_event_left_to_the_next_owner_holds_the_checkpoint_back() {
     let leave = CancellationToken::new();
     let left = leave.clone();
     let rig = Rig::new(|bot| {

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_ends_with_what_holds_it() {
+    fn dropping_a_child_ends_its_process() {
         let dir = tempfile::tempdir().unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let mut child = Child::new("a".into(), (address, address), dir.path().into(), &[]);

@@ -85,14 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_beyond_the_checkpoint_is_lost() {
+    fn events_after_the_last_checkpoint_count_as_lost() {
         assert_eq!(judged(vec![session(0, 9)], &[(1, 9)]), (9, 0));
         assert_eq!(judged(vec![session(0, 9)], &[(1, 7)]), (9, 2));
         assert_eq!(judged(vec![session(0, 9)], &[]), (9, 9));
     }
 
     #[test]
-    fn what_the_next_session_brought_too_is_not_lost() {
+    fn events_that_the_next_session_also_got_do_not_count_as_lost() {
         let given_up = SessionTruth { opening: 4, succeeded_at: Some(7), ..session(0, 90) };
         let sessions = || vec![given_up.clone(), session(5, 20)];
 

@@ -27,7 +27,7 @@ use crate::state::State;
 #[cfg(test)]
 mod tests;
 
-/// The right to send a message to a receiver. It is kept until the receiver has answered.
+/// A permit to send a message to a receiver. It is kept until the receiver has answered.
 pub(super) type Slot = OwnedSemaphorePermit;
 
 /// The result for each receiver.

@@ -102,7 +102,7 @@ fn only_a_join_leaves_unavailable_out_and_only_an_outage_names_it() {
 }
 
 #[test]
-fn what_can_not_happen_in_a_guild_is_refused_and_changes_nothing() {
+fn an_impossible_guild_event_is_refused_and_changes_nothing() {
     let mut world = world(2, 20);
     let guild = world.guild_ids().next().unwrap();
     let before = world.guild_create(0);

@@ -93,7 +93,7 @@ fn every_kind_decodes_into_its_own_variant() {
 }
 
 #[test]
-fn what_twilight_does_not_decode_is_json_all_the_same() {
+fn events_that_twilight_does_not_decode_are_still_valid_json() {
     let mut world = world(1, 40);
     for kind in NOT_DECODED {
         let event = world.event_of(kind, NOW);

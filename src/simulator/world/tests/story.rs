@@ -203,7 +203,7 @@ fn every_member_is_sent_in_chunks_of_a_thousand() {
 }
 
 #[test]
-fn a_shard_without_guilds_has_something_to_tell_and_stays_without() {
+fn a_shard_without_guilds_produces_events_and_gains_no_guild() {
     let mut world = ShardWorld::new(
         &WorldOptions { seed: 1, guilds: 0, total: ShardTotal::new(2).unwrap() },
         ShardId(1),

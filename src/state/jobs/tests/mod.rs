@@ -158,7 +158,7 @@ fn an_added_job_runs_at_once_where_a_slot_is_free_and_is_gone_when_it_is_done() 
 }
 
 #[test]
-fn what_a_former_run_says_changes_nothing() {
+fn the_result_of_an_earlier_run_changes_nothing() {
     let mut rig = Rig::served(1);
     let id = rig.add(0, job("a")).id;
     let (old, _) = rig.run(id).unwrap();
@@ -426,7 +426,7 @@ fn where_there_is_no_room_a_job_can_still_end_and_add_the_next() {
 }
 
 #[test]
-fn what_does_not_fit_one_batch_goes_on_with_the_next() {
+fn work_that_does_not_fit_one_batch_continues_in_the_next() {
     let mut rig = Rig::new();
     for _ in 0..3 {
         rig.at(0, vec![add((0..JOB_STEPS_MAX).map(|_| job("a")).collect())]);
@@ -444,7 +444,7 @@ fn what_does_not_fit_one_batch_goes_on_with_the_next() {
 }
 
 #[test]
-fn what_is_too_long_or_too_much_is_refused() {
+fn a_step_that_exceeds_a_limit_is_refused() {
     let mut rig = Rig::new();
     let with = |spec: JobSpec| add(vec![NewJob { spec: spec.into(), ..job("a") }]);
 

@@ -147,7 +147,7 @@ fn a_value_without_a_time_to_live_does_not_inherit_an_earlier_one() {
 }
 
 #[test]
-fn what_is_due_reads_as_absent_although_a_batch_removes_so_many_at_most() {
+fn expired_keys_read_as_absent_even_if_one_batch_can_not_remove_them_all() {
     let mut state = KvState::default();
     for nth in 0..EXPIRED_MAX + 10 {
         state.one(0, put_for(&format!("k{nth:05}"), b"1", Some(100)));
@@ -277,7 +277,7 @@ fn a_batch_counts_once_however_often_it_is_proposed() {
 }
 
 #[test]
-fn where_there_is_no_room_only_what_takes_none_goes_through() {
+fn a_full_store_accepts_only_operations_that_need_no_more_space() {
     let mut state = KvState::default();
     let value = vec![7; VALUE_BYTES_MAX];
     let mut nth = 0;
@@ -303,7 +303,7 @@ fn where_there_is_no_room_only_what_takes_none_goes_through() {
 }
 
 #[test]
-fn what_is_too_long_or_nothing_is_refused() {
+fn an_operation_with_an_invalid_length_or_ttl_is_refused() {
     let mut state = KvState::default();
     let long: &'static [u8] = vec![0; VALUE_BYTES_MAX + 1].leak();
     let key = "k".repeat(KEY_BYTES_MAX + 1);
@@ -349,7 +349,7 @@ fn a_scan_finds_the_keys_of_its_namespace_and_prefix_in_order() {
 }
 
 #[test]
-fn a_watch_from_what_is_forgotten_is_told_where_it_may_begin() {
+fn a_watch_from_a_compacted_revision_fails_with_the_oldest_available_one() {
     let mut state = KvState::default();
     let changes = HISTORY_MAX as u64 + 5;
     for _ in 0..changes {

@@ -80,7 +80,7 @@ fn chunk(number: u32, items: &[BackupItem]) -> RestoreStep {
 }
 
 #[test]
-fn an_empty_cluster_keeps_after_a_restore_what_the_other_kept() {
+fn a_restore_into_an_empty_cluster_reproduces_the_key_value_data_without_locks() {
     let (source, mut state) = (source(), KvState::default());
 
     let done = state.restored(0, &source, false);
@@ -248,7 +248,7 @@ fn a_restore_that_does_not_end_leaves_nothing_behind() {
 }
 
 #[test]
-fn what_is_not_what_was_announced_is_not_restored() {
+fn a_restore_that_differs_from_its_plan_is_refused() {
     let (plan, chunks) = backup(&source());
     let wrong = [
         RestorePlan { digest: [0; 32], ..plan },
@@ -271,7 +271,7 @@ fn what_is_not_what_was_announced_is_not_restored() {
 }
 
 #[test]
-fn what_can_not_be_kept_is_not_put_aside() {
+fn a_chunk_with_invalid_items_is_refused_and_ends_the_restore() {
     let value = |bytes: usize| BackupItem::Value {
         path: path("a"),
         value: vec![0; bytes].into(),
