@@ -11,7 +11,7 @@ fn run(script: &str) {
         return;
     }
     let output = Command::new("node")
-        .args(["--test", script])
+        .args(["--test", "--test-reporter=tap", script])
         .env("APOLO", env!("CARGO_BIN_EXE_apolo"))
         .current_dir(directory)
         .output()
@@ -20,7 +20,7 @@ fn run(script: &str) {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     // Without Chromium, the script skips itself and says so.
-    said.lines().filter_map(|line| line.split_once("skipped: ")).for_each(|it| skips::skip(it.1));
+    said.lines().filter_map(|line| line.split_once("# SKIP ")).for_each(|it| skips::skip(it.1));
 }
 
 #[test]
