@@ -90,6 +90,7 @@ pub mod identify;
 pub mod ipc;
 pub mod jobs;
 pub mod kv;
+mod standby;
 
 // Loops: the leader's, and every node's.
 #[doc(hidden)]

@@ -18,42 +18,23 @@
 //! Order of calls: [`Agent::new`], then [`Agent::run`], which also starts the lease renewer and keeps it until all
 //! shards have stopped.
 
-mod copies;
 mod decide;
 mod deliver;
-mod final_reports;
-mod flapping;
-mod guild_count_proposer;
-mod halted;
-mod lanes;
+mod health;
 mod lease_renewer;
-mod live_guild_counts;
-mod outcome;
 mod ownership;
 mod paced_permits;
-mod progress;
-mod proposing;
 mod report;
-mod reporting;
 mod session_log;
 mod shard;
 mod shard_registry;
-mod silence;
 mod survey;
-mod suspects;
-mod token;
-mod tracker;
-mod uncommitted_guild_counts;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use copies::fuzz;
-
+pub use deliver::{outcome::OutcomeTotals, progress::Progress};
+pub use health::token::TokenStanding;
 pub use lease_renewer::LocalReports;
-pub use live_guild_counts::ShardGuildTotals;
-pub use outcome::OutcomeTotals;
-pub use progress::Progress;
+pub use report::live_guild_counts::ShardGuildTotals;
 pub use shard_registry::{ShardNow, ShardRegistry};
-pub use token::TokenStanding;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -84,22 +65,22 @@ use crate::state::{Shard, ShardReport, State};
 use crate::transport::Transport;
 use crate::vital::vital;
 
-use copies::Copies;
+use crate::standby::Copies;
 use decide::{CurrentShards, ShardAction, decide};
 use deliver::DeliveryStart;
-use final_reports::{FinalReport, FinalReports};
-use flapping::Flapping;
-use guild_count_proposer::GuildCountProposer;
-use halted::HaltedShards;
+use health::flapping::Flapping;
+use health::halted::HaltedShards;
+use health::silence::Silence;
 use lease_renewer::LeaseRenewer;
-use live_guild_counts::LiveGuildCounts;
 use ownership::fence_of_owner;
 use paced_permits::PacedPermits;
+use report::final_reports::{FinalReport, FinalReports};
+use report::guild_count_proposer::GuildCountProposer;
+use report::live_guild_counts::LiveGuildCounts;
+use report::uncommitted_guild_counts::UncommittedGuildCounts;
 use session_log::RaftSessionLog;
 use shard::{HANDLER_GRACE, RunningShard, ShardEnd};
-use silence::Silence;
 use survey::Surveyed;
-use uncommitted_guild_counts::UncommittedGuildCounts;
 
 /// How often the shards' progress is reported. After a crash, Discord sends about this much again.
 const REPORT_EVERY: Duration = Duration::from_millis(250);

@@ -16,13 +16,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::{
-    deliver::{Deliverer, DeliveryStart, FenceClosed, SessionLog},
-    flapping::Flapping,
-    live_guild_counts::ShardGuildTotals,
-    progress::Progress,
-    report::ObservedShard,
+    deliver::{Deliverer, DeliveryStart, FenceClosed, SessionLog, progress::Progress},
+    health::flapping::Flapping,
+    report::{
+        ObservedShard, live_guild_counts::ShardGuildTotals,
+        uncommitted_guild_counts::UncommittedGuildCounts,
+    },
     survey::Surveyed,
-    uncommitted_guild_counts::UncommittedGuildCounts,
 };
 use crate::bot::{GuildTotals, ShardContext};
 use crate::gateway::{

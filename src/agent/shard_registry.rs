@@ -8,7 +8,7 @@ use std::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::progress::Progress;
+use super::deliver::progress::Progress;
 use crate::gateway::{Commands, ConnectionStatus, ReceivedSequence};
 use crate::guilds::GuildReader;
 use crate::model::{Epoch, Sequence, ShardId};

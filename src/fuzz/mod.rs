@@ -13,8 +13,8 @@ use std::{env, fs, path::PathBuf};
 use crate::cluster::{Discover, PeerAddress, PeerAnswer, PeerQuestion};
 use crate::transport::{CertificateIdentity, JoinToken};
 use crate::{
-    agent, backup, bot, config, consumer, control, gateway, guilds, identify, invite, ipc, jobs,
-    lease, node, proxy, raft, relay, state, store, transport,
+    backup, bot, config, consumer, control, gateway, guilds, identify, invite, ipc, jobs, lease,
+    node, proxy, raft, relay, standby, state, store, transport,
 };
 
 /// Some related parsers, and valid inputs for them.
@@ -67,7 +67,7 @@ pub const PEERS: Target = Target {
     run: |bytes| {
         let _ = (PeerQuestion::decode(bytes), PeerAnswer::decode(bytes));
         transport::fuzz::received(bytes);
-        agent::fuzz(bytes);
+        standby::fuzz(bytes);
         control::fuzz(bytes);
         identify::fuzz(bytes);
         invite::fuzz(bytes);

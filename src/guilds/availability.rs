@@ -1,7 +1,7 @@
 //! Reads what READY, GUILD_CREATE and GUILD_DELETE say about the guilds that the bot is in.
 
 use super::{
-    json::{elements, field},
+    change::json::{elements, field},
     shard::id,
 };
 use crate::model::GuildId;

@@ -6,8 +6,8 @@ use tokio::sync::{oneshot, watch};
 
 use super::{
     GuildReader, WriterHandle,
+    change::table::{DispatchEffect, VolatileChange, effect},
     queue::{CopyCondition, CopyId, CopyWork, WriteProgress},
-    table::{DispatchEffect, VolatileChange, effect},
 };
 use crate::model::{Sequence, SessionId, ShardId};
 

@@ -10,16 +10,20 @@ use std::{collections::BTreeSet, io};
 use tokio::time::Instant;
 
 use super::{
-    apply::keeps_all_members,
-    fold::{of_session, recounted, trim, without_guilds},
-    index::IndexEntry,
-    json::{JsonNode, elements, field, fields},
+    change::{
+        apply::keeps_all_members,
+        fold::{of_session, recounted, trim, without_guilds},
+        json::{JsonNode, elements, field, fields},
+        table::Change,
+    },
+    file::{
+        index::IndexEntry,
+        pack::pack,
+        record::{READY, RecordHead, RecordKind},
+    },
     lend::{GuildRecords, first_record},
-    pack::pack,
     queue::Fill,
-    record::{READY, RecordHead, RecordKind},
     shard::{ShardCopy, decode_change, id},
-    table::Change,
 };
 use crate::model::{GuildId, Sequence};
 

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use super::{
     GuildRecords,
-    json::{elements, field},
+    change::json::{elements, field},
     queue::{CopyId, CopyWork, Fill, WorkQueue},
     shard::id,
 };

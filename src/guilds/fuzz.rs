@@ -5,14 +5,18 @@ use std::{fs, io};
 use serde_json::Value;
 
 use super::{
-    fold::{fold, recounted, show, text, trim},
-    json::{JsonNode, elements, field},
+    change::{
+        fold::{fold, recounted, show, text, trim},
+        json::{JsonNode, elements, field},
+        table::Change,
+    },
+    file::{
+        pack::{pack, unpack},
+        record::{self, READY, RecordHead, RecordKind, SessionRecord},
+    },
     lend::first_record,
     members,
-    pack::{pack, unpack},
-    record::{self, READY, RecordHead, RecordKind, SessionRecord},
     shard::ShardCopy,
-    table::Change,
     volatile::VolatileParts,
 };
 use crate::model::{

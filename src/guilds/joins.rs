@@ -5,7 +5,7 @@ use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 
-use super::json::{field, fields};
+use super::change::json::{field, fields};
 
 /// How many joins a shard remembers. They take 4 KiB, and a repeated event follows the first one soon.
 const REMEMBERED_MAX: usize = 256;

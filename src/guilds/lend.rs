@@ -9,8 +9,8 @@ use tokio::{
 
 use super::{
     GuildCopy, Guilds,
+    file::record::{self, HEAD, READY, RecordHead},
     queue::{CopyId, CopyWork},
-    record::{self, HEAD, READY, RecordHead},
     shard::ShardCopy,
 };
 use crate::model::{GuildId, Sequence, SessionId, ShardId};

@@ -41,32 +41,26 @@
 //!
 //! A file is a sequence of records (`record`): whole guilds, and the events that have changed them since. Memory only
 //! has the positions of the records (`index`). Once the checkpoint has passed 16 changes of a guild, or 4 KiB, these
-//! are folded into a new whole guild. When a third of the file is obsolete, the file is rewritten. `table` says which
-//! event changes what, and `apply` makes the change.
+//! are folded into a new whole guild. When a third of the file is obsolete, the file is rewritten. `file` has the
+//! format, and `change` the rules.
 
-mod apply;
 mod availability;
+mod change;
 mod cleanup;
 mod copy;
 mod damage;
 mod file;
 mod fill;
 mod filler;
-mod fold;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-mod index;
 mod joins;
-mod json;
 mod lend;
 mod members;
 mod open_copy;
-mod pack;
 mod queue;
 mod reader;
-mod record;
 mod shard;
-mod table;
 #[cfg(test)]
 mod tests;
 mod threads;
@@ -88,6 +82,7 @@ use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
 pub(crate) use availability::{Availability, availability, named_by_ready};
+pub use change::table::changes_guilds;
 pub use copy::GuildCopy;
 pub use filler::GuildFiller;
 pub(crate) use joins::RecentJoins;
@@ -96,7 +91,6 @@ pub use members::MemberList;
 pub(crate) use members::MemberRequest;
 pub use reader::GuildReader;
 pub(crate) use reader::Revision;
-pub use table::changes_guilds;
 
 use crate::model::{Sequence, SessionId, ShardId};
 use crate::vital::vital_thread;

@@ -9,13 +9,13 @@ use tokio::{
 use tracing::warn;
 
 use super::{
+    change::table::{Change, DispatchEffect, VolatileChange},
+    file::record::READY,
     joins::RecentJoins,
     lend::{Follower, Lend},
     members::{self, MemberLists},
     queue::{CopyCondition, CopyWork, Fill, WriteProgress},
-    record::READY,
     shard::ShardCopy,
-    table::{Change, DispatchEffect, VolatileChange},
     volatile::VolatileParts,
     writer::path,
 };

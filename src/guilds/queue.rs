@@ -12,9 +12,9 @@ use tokio::{
 };
 
 use super::{
+    change::table::{DispatchEffect, VolatileChange},
     lend::{GuildRecords, Lend},
     members::MemberWork,
-    table::{DispatchEffect, VolatileChange},
 };
 use crate::model::{GuildId, Sequence, SessionId, ShardId};
 

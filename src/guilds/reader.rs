@@ -9,8 +9,8 @@ use tokio::sync::{oneshot, watch};
 
 use super::{
     GuildFiller,
+    file::record::READY,
     queue::{CopyCondition, CopyId, CopyWork, WorkQueue},
-    record::READY,
 };
 use crate::model::{GuildId, Sequence};
 

@@ -6,14 +6,18 @@ use metrics::counter;
 use tokio::time::Instant;
 
 use super::{
+    change::{
+        fold::{fold, show, trim, without_guilds},
+        json::{elements, field, fields},
+        table::{Change, DispatchEffect},
+    },
     damage::FileKind,
-    file::RecordFile,
-    fold::{fold, show, trim, without_guilds},
-    index::{Index, IndexEntry},
-    json::{elements, field, fields},
-    pack::{pack, unpack},
-    record::{READY, RecordHead, RecordKind, SessionRecord},
-    table::{Change, DispatchEffect},
+    file::{
+        RecordFile,
+        index::{Index, IndexEntry},
+        pack::{pack, unpack},
+        record::{READY, RecordHead, RecordKind, SessionRecord},
+    },
     window::Window,
 };
 use crate::model::{GuildId, Sequence, SessionId, ShardId};

@@ -4,7 +4,7 @@
 //! has to compute the permissions (Discord's docs, "Permission Overwrites"). When the bot gains access, Discord sends
 //! THREAD_LIST_SYNC.
 
-use super::{
+use super::change::{
     json::{JsonNode, elements, field, fields},
     table::Change,
 };

@@ -5,12 +5,14 @@
 use std::collections::BTreeMap;
 
 use super::{
-    apply::without,
-    fold::{plain_presence, quoted, text},
-    json::{JsonNode, elements, field, fields},
+    change::{
+        apply::without,
+        fold::{plain_presence, quoted, text},
+        json::{JsonNode, elements, field, fields},
+        table::{Change, DispatchEffect},
+    },
     queue::{CopyWork, Fill},
     shard::id,
-    table::{Change, DispatchEffect},
 };
 use crate::model::{GuildId, Sequence};
 

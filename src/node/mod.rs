@@ -14,65 +14,31 @@
 //!    keeps the sessions.
 //! 3. Hand over the leadership, stop Raft, and close the store.
 
-mod assemble;
-mod backup;
-mod bot_shards;
-mod budget;
-mod changes;
-mod clocks;
-mod cluster_config;
-mod cluster_time;
-mod commit;
+mod admin;
 mod consumers;
-mod discord;
 mod endpoint;
-mod enrol;
-mod entry;
 mod error;
-mod first_intents;
-mod gauges;
-mod groups;
-mod guilds;
-mod handoff;
-mod identity;
-mod jobs;
-mod kv;
-mod leave;
-mod local_shards;
-mod member;
-mod node_core;
-mod peer_status;
-mod presence;
-mod preview;
+mod monitors;
 mod recover;
-mod respawn;
-mod rows;
-mod signals;
-mod space;
-mod startup_status;
+mod start;
 mod stop;
-mod story;
-mod target;
 #[cfg(test)]
 mod tests;
 mod threads;
-mod ticks;
-mod tokens;
-mod view;
 
 #[cfg(any(test, fuzzing))]
-pub(crate) use peer_status::fuzz;
+pub(crate) use admin::peer_status::fuzz;
 
-#[doc(hidden)]
-pub use cluster_config::ClusterConfigError as FactsError;
-pub use cluster_config::{ClusterConfigError, identify_time};
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
-pub use identity::has_proof;
-pub(crate) use preview::refusal;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
-pub(crate) use signals::SAME_SIGNAL_WITHIN;
-pub use signals::shutdown_requested;
+#[doc(hidden)]
+pub use start::cluster_config::ClusterConfigError as FactsError;
+pub use start::cluster_config::{ClusterConfigError, identify_time};
+pub use start::identity::has_proof;
+pub(crate) use start::preview::refusal;
+pub(crate) use stop::signals::SAME_SIGNAL_WITHIN;
+pub use stop::signals::shutdown_requested;
 
 pub use crate::store::{Quarantine, has_left, quarantines};
 
@@ -103,14 +69,14 @@ use crate::model::{NodeId, SystemHealth};
 use crate::state::State;
 use crate::telemetry::Metrics;
 
-use assemble::Parts;
-use clocks::NodeClocks;
+use admin::startup_status::StartupStatus;
 use consumers::BotPort;
-use discord::DiscordApi;
 use endpoint::Endpoints;
-use entry::NodeEntry;
-use member::ClusterMember;
-use startup_status::StartupStatus;
+use monitors::clocks::NodeClocks;
+use start::assemble::Parts;
+use start::discord::DiscordApi;
+use start::entry::NodeEntry;
+use start::member::ClusterMember;
 use threads::Threads;
 
 /// What a node needs to start.

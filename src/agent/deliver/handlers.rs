@@ -15,7 +15,7 @@ use tokio::{task::JoinError, time::Instant};
 use tracing::{debug, error, warn};
 
 use super::{Deliverer, FenceClosed, unacknowledged::Acknowledging};
-use crate::agent::{lanes::Lane, outcome::HandlerFailure};
+use crate::agent::deliver::{lanes::Lane, outcome::HandlerFailure};
 use crate::bot::{
     Context, Event, EventPosition, HandlerResult, Unacknowledged, Unhandled, guild_of,
 };

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::error;
 
 use super::{Deliverer, FenceClosed, HandlerWork, PendingEvent};
-use crate::agent::outcome::HandlerFailure;
+use crate::agent::deliver::outcome::HandlerFailure;
 use crate::bot::EventPosition;
 use crate::guilds::GuildReader;
 use crate::model::{GuildId, Sequence};

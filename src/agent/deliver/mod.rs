@@ -10,10 +10,14 @@
 mod backlog;
 mod handlers;
 mod introductions;
+mod lanes;
+pub(super) mod outcome;
 mod points;
+pub(super) mod progress;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod tracker;
 mod unacknowledged;
 
 use std::{
@@ -33,9 +37,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::{
-    lanes::Lanes, live_guild_counts::LiveGuildCounts, outcome::Outcomes, progress::Progress,
-    tracker::Tracker, uncommitted_guild_counts::UncommittedGuildCounts,
+use super::report::{
+    live_guild_counts::LiveGuildCounts, uncommitted_guild_counts::UncommittedGuildCounts,
 };
 use crate::backlog::{BacklogFeed, BacklogLimits};
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
@@ -43,6 +46,10 @@ use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, Gate
 use crate::guilds::GuildCopy;
 use crate::model::{Sequence, Session, SessionNumber};
 use crate::state::{State, claims::BacklogNote};
+use lanes::Lanes;
+use outcome::Outcomes;
+use progress::Progress;
+use tracker::Tracker;
 
 use handlers::{FinishedHandler, HandlerWork, PendingEvent};
 use introductions::Introductions;

@@ -7,7 +7,7 @@ use tokio::{sync::mpsc, time::timeout};
 use tracing::{error, info, warn};
 
 use super::{Deliverer, FenceClosed};
-use crate::agent::{outcome::HandlerFailure, tracker::Tracker};
+use crate::agent::deliver::{outcome::HandlerFailure, tracker::Tracker};
 use crate::bot::{Context, DynBot, EventPosition, LostRange, Notice};
 use crate::gateway::LostReason;
 use crate::model::{Sequence, Session, SessionNumber};

@@ -18,9 +18,10 @@ use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{info, warn};
 
-use super::{Agent, copies::Copies, shard::RunningShard};
+use super::{Agent, shard::RunningShard};
 use crate::gateway::{ConnectionPhase, Supervisor};
 use crate::model::{Session, ShardId};
+use crate::standby::Copies;
 use crate::state::State;
 
 use session::{Permit, Survey, SurveyEnd};

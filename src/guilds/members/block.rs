@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::guilds::{
-    apply::without,
-    fold::text,
-    json::{JsonNode, elements, field},
+    change::{
+        apply::without,
+        fold::text,
+        json::{JsonNode, elements, field},
+    },
     shard::id,
 };
 

@@ -16,15 +16,13 @@ use super::{
     block::{self, MemberChange, Members},
     list::MemberList,
 };
-use crate::{
-    guilds::{
-        file::{RecordFile, RecordReader},
-        index::{FoldLimits, Index, IndexEntry},
-        pack::{pack, unpack},
-        record::{READY, RecordHead, RecordKind},
-    },
-    model::{GuildId, Sequence, SessionId},
+use crate::guilds::file::{
+    RecordFile, RecordReader,
+    index::{FoldLimits, Index, IndexEntry},
+    pack::{pack, unpack},
+    record::{READY, RecordHead, RecordKind},
 };
+use crate::model::{GuildId, Sequence, SessionId};
 
 /// The version of the record bodies. Files of other versions are replaced.
 const VERSION: u8 = 1;

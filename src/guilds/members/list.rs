@@ -7,10 +7,11 @@ use super::{
     file::members,
 };
 use crate::guilds::{
-    file::RecordReader,
-    fold::text,
-    index::IndexEntry,
-    json::{JsonNode, elements, field},
+    change::{
+        fold::text,
+        json::{JsonNode, elements, field},
+    },
+    file::{RecordReader, index::IndexEntry},
 };
 
 /// All members of a guild as they were at one moment. They are read from the disk in blocks. This may happen on any

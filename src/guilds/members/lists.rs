@@ -15,16 +15,16 @@ use super::{
     gather::{Chunk, PartialAnswer},
     list::MemberList,
 };
-use crate::{
-    guilds::{
-        damage::FileKind,
+use crate::guilds::{
+    change::{
         json::field,
-        queue::CopyWork,
-        shard::id,
         table::{Change, DispatchEffect},
     },
-    model::{GuildId, Sequence, SessionId, ShardId},
+    damage::FileKind,
+    queue::CopyWork,
+    shard::id,
 };
+use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// The number of members in each chunk, except for the last one of an answer (Gateway docs, "Guild Members Chunk").
 const CHUNK: usize = 1_000;

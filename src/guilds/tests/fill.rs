@@ -3,10 +3,8 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{
-    super::{queue::Fill, shard::ShardCopy, table::effect},
-    payload,
-};
+use super::payload;
+use crate::guilds::{change::table::effect, queue::Fill, shard::ShardCopy};
 use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
 const NEWEST: Sequence = Sequence(u64::MAX);

@@ -3,12 +3,10 @@
 use proptest::{prelude::*, test_runner::RngSeed};
 use serde_json::Value;
 
-use super::{
-    super::{
-        fold::{fold, show, trim},
-        table::Change,
-    },
-    model::{GUILDS, Model, dispatch},
+use super::model::{GUILDS, Model, dispatch};
+use crate::guilds::change::{
+    fold::{fold, show, trim},
+    table::Change,
 };
 
 /// The bot's user in the model.

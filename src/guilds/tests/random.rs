@@ -8,10 +8,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
-    super::{shard::ShardCopy, table::effect},
     model::{GUILDS, Model, dispatch, ready},
     payload,
 };
+use crate::guilds::{change::table::effect, shard::ShardCopy};
 use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
 #[derive(Clone, Debug)]

@@ -19,9 +19,9 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{
+    change::json::field,
     cleanup::CleanupSchedule,
     damage::FileKind,
-    json::field,
     lend::{Held, Lend},
     members::{self, MemberLists},
     open_copy::OpenCopy,

@@ -11,12 +11,10 @@ use std::{
 use tempfile::TempDir;
 use tokio::sync::{oneshot, watch};
 
-use super::{
-    super::{
-        queue::{CopyCondition, WriteProgress},
-        table::effect,
-    },
-    *,
+use super::*;
+use crate::guilds::{
+    change::table::effect,
+    queue::{CopyCondition, WriteProgress},
 };
 use crate::model::{GuildId, Sequence, SessionId};
 

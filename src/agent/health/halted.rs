@@ -1,0 +1,121 @@
+//! Shards that a fatal close code has stopped. The node reports them as dead until they start again or another node
+//! owns them. Without these reports, the cluster would go on showing their last state.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use tracing::{error, warn};
+
+use crate::agent::{
+    Agent,
+    report::{self, ObservedShard},
+    shard::RunningShard,
+};
+use crate::gateway::FatalClose;
+use crate::model::{Epoch, ShardId, ShardStatus, UnixMillis};
+use crate::state::{Command, ShardReport, State};
+
+/// How long to try to commit a halt. The shard stays stopped for at least this long, even if the halt is not committed.
+const HALT_WITHIN: Duration = Duration::from_secs(30);
+
+/// The wait between two attempts.
+const HALT_RETRY: Duration = Duration::from_millis(500);
+
+/// The stopped shards, with their last observed state.
+#[derive(Debug, Default)]
+pub(in crate::agent) struct HaltedShards(BTreeMap<ShardId, (Epoch, ObservedShard)>);
+
+impl HaltedShards {
+    pub(in crate::agent) fn add(&mut self, epoch: Epoch, seen: ObservedShard) {
+        self.0.insert(seen.shard, (epoch, ObservedShard { status: ShardStatus::Dead, ..seen }));
+    }
+
+    pub(in crate::agent) fn remove(&mut self, shard: ShardId) {
+        self.0.remove(&shard);
+    }
+
+    /// Removes the shards that this node no longer owns, and returns them.
+    pub(super) fn forget_the_moved(&mut self, state: &State) -> Vec<ShardId> {
+        let moved: Vec<_> = self
+            .0
+            .iter()
+            .filter(|(shard, (epoch, _))| {
+                state.shards().get(shard).is_none_or(|held| held.epoch() != Some(*epoch))
+            })
+            .map(|(shard, _)| *shard)
+            .collect();
+        moved.iter().for_each(|shard| self.remove(*shard));
+        moved
+    }
+
+    /// The reports that are due for these shards.
+    pub(in crate::agent) fn reports<'a>(
+        &'a self,
+        state: &'a State,
+        now: UnixMillis,
+        interval: Duration,
+    ) -> impl Iterator<Item = ShardReport> + 'a {
+        self.0.iter().filter_map(move |(shard, (epoch, seen))| {
+            let committed = state.shards().get(shard)?;
+            let due = report::due(seen, committed, now, interval)?;
+            (committed.epoch() == Some(*epoch)).then_some(due)
+        })
+    }
+}
+
+impl Agent {
+    /// Handles a fatal close code: stops the shard, and halts identifies in the whole cluster.
+    pub(in crate::agent) fn halt(&mut self, shard: ShardId, fatal: FatalClose) {
+        error!(shard = shard.0, code = fatal.0, "{}", fatal.advice());
+        metrics::counter!("apolo_halts_total", "code" => fatal.0.to_string()).increment(1);
+        self.resting.insert(shard);
+        self.halt_asked = Some(Instant::now());
+        if self.token.closed(fatal) {
+            // Only this node's token is wrong. The node is about to stop, and others will run its shards.
+            return;
+        }
+        let (raft, halt) = (self.raft.clone(), Command::Halt { code: fatal.0, shard });
+        tokio::spawn(async move {
+            let until = Instant::now() + HALT_WITHIN;
+            while let Err(error) = raft.propose(halt.clone()).await {
+                warn!(shard = shard.0, %error, "could not confirm that the halt is committed");
+                if !error.is_retryable() || Instant::now() > until {
+                    return;
+                }
+                sleep(HALT_RETRY).await;
+            }
+        });
+    }
+
+    /// Learns from the state which shards have to wait for the operator.
+    pub(in crate::agent) fn note_halt(&mut self, state: &State) {
+        match state.ledger().halted() {
+            Some(halted) => {
+                self.halted = true;
+                self.resting.insert(halted.shard);
+            }
+            // The halt was lifted. If this node has asked for one that may still be committed, it keeps waiting.
+            None if self.halt_asked.is_none_or(|at| self.halted || at.elapsed() > HALT_WITHIN) => {
+                (self.halted, self.halt_asked) = (false, None);
+                self.resting.clear();
+            }
+            None => {}
+        }
+        for shard in self.halted_shards.forget_the_moved(state) {
+            self.options.registry.remove(shard);
+        }
+    }
+
+    /// Keeps showing a shard after a fatal close code has stopped it.
+    pub(in crate::agent) fn keep_halted(
+        &mut self,
+        shard: ShardId,
+        mut held: RunningShard,
+        fatal: FatalClose,
+    ) {
+        let seen = held.seen(shard, Instant::now(), self.options.shard_timeout);
+        self.options.registry.halt(shard);
+        self.halted_shards.add(held.epoch, seen);
+        self.tell_dead(held.shared, fatal.advice());
+    }
+}

@@ -1,0 +1,211 @@
+//! The API's source from the start of the process. It shows what the node waits for, and later the running node.
+
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::{BoxFuture, FutureExt as _, ready};
+use tokio::{sync::watch, time::Instant};
+
+use super::{gauges, node_core::NodeCore, peer_status::OwnStatus, rows::millis, view::NodeView};
+use crate::api::{
+    self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
+    KvAnswer, KvProblem, KvRequest, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
+};
+use crate::cluster::Waiting;
+use crate::model::{GuildId, UnixMillis};
+use crate::node::monitors::clocks::NodeClocks;
+use crate::state::kv::{RestoreStep, Restored};
+use crate::telemetry::Metrics;
+use crate::timeline::Timeline;
+
+/// The answer to requests that a node can't handle before it has started.
+const NOT_YET: &str = "this node has not started yet; `apolo status` says what it waits for";
+
+/// The source of the API's data. It works from the beginning, and passes requests on to the [`NodeView`] once there is
+/// one.
+#[derive(Debug)]
+pub(in crate::node) struct StartupStatus {
+    name: String,
+    metrics: Option<Metrics>,
+    waiting: watch::Receiver<Option<Waiting>>,
+    core: watch::Receiver<Option<NodeCore>>,
+    clocks: NodeClocks,
+    timeline: Timeline,
+    started: Instant,
+    node: OnceLock<NodeView>,
+}
+
+impl StartupStatus {
+    pub(in crate::node) fn new(
+        name: String,
+        metrics: Option<Metrics>,
+        waiting: watch::Receiver<Option<Waiting>>,
+        core: watch::Receiver<Option<NodeCore>>,
+        clocks: NodeClocks,
+    ) -> Self {
+        let (timeline, started) = (Timeline::new(UnixMillis::now()), Instant::now());
+        Self { name, metrics, waiting, core, clocks, timeline, started, node: OnceLock::new() }
+    }
+
+    /// What other nodes are told about this one.
+    pub(in crate::node) fn look(&self) -> OwnStatus {
+        self.node.get().map(NodeView::look).unwrap_or_default()
+    }
+
+    /// The timeline, which records events of the cluster.
+    pub(in crate::node) fn told(&self) -> Timeline {
+        self.timeline.clone()
+    }
+
+    /// The clocks of the other nodes.
+    pub(in crate::node) fn clocks(&self) -> NodeClocks {
+        self.clocks.clone()
+    }
+
+    /// Shows the node from now on.
+    pub(in crate::node) fn open(&self, node: NodeView) {
+        let _opened_once = self.node.set(node);
+    }
+}
+
+impl Source for StartupStatus {
+    fn view(&self) -> StatusView {
+        if let Some(node) = self.node.get() {
+            return node.view();
+        }
+        let waiting = self.waiting.borrow().clone();
+        let started = waiting != Some(Waiting::Opening);
+        let let_in = matches!(waiting, Some(Waiting::Discord { .. }));
+        let waiting = waiting.map(|waiting| waiting.to_string());
+        let core = self.core.borrow().clone();
+        // There is no lease yet that would prove that the leader still leads. So it is only shown if it has admitted
+        // this node and a quorum is in reach.
+        let state = core.as_ref().map(|core| Arc::clone(&core.raft.states().borrow()));
+        let led = core.as_ref().filter(|core| let_in && core.raft.reaches_quorum());
+        StatusView {
+            started,
+            wrong_clocks: self.clocks.wrong(state.as_deref()),
+            leader: led.and_then(NodeCore::leader_name),
+            node: api::NodeStatus {
+                name: self.name.clone(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                uptime_ms: millis(self.started.elapsed()),
+                ..api::NodeStatus::default()
+            },
+            waiting: Some(waiting.unwrap_or_else(|| {
+                "found its cluster; waiting for the leader to admit this node".to_owned()
+            })),
+            ..core.as_ref().map(NodeCore::pulse).unwrap_or_default()
+        }
+    }
+
+    fn survey(&self) -> BoxFuture<'_, StatusView> {
+        match self.node.get() {
+            Some(node) => node.survey().boxed(),
+            None => ready(self.view()).boxed(),
+        }
+    }
+
+    fn timeline(&self) -> Timeline {
+        self.told()
+    }
+
+    fn metrics(&self) -> String {
+        match self.node.get() {
+            Some(node) => node.metrics(),
+            None => {
+                gauges::publish_waiting(&self.view());
+                self.metrics.as_ref().map(Metrics::render).unwrap_or_default()
+            }
+        }
+    }
+
+    fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
+        match self.node.get() {
+            Some(node) => node.change(change),
+            None => not_yet(),
+        }
+    }
+
+    fn tokens(&self, ask: TokenAsk) -> BoxFuture<'_, Result<TokenAnswer, String>> {
+        match self.node.get() {
+            Some(node) => node.tokens(ask),
+            None => not_yet(),
+        }
+    }
+
+    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, KvProblem>> {
+        match self.node.get() {
+            Some(node) => node.kv(request),
+            None => unavailable(),
+        }
+    }
+
+    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, KvProblem>> {
+        match self.node.get() {
+            Some(node) => node.jobs(request),
+            None => unavailable(),
+        }
+    }
+
+    fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
+        match self.node.get() {
+            Some(node) => node.guild(guild),
+            None => ready(Err(GuildProblem::Unavailable(NOT_YET.to_owned()))).boxed(),
+        }
+    }
+
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, KvProblem>> {
+        match self.node.get() {
+            Some(node) => node.backup(),
+            None => unavailable(),
+        }
+    }
+
+    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, KvProblem>> {
+        match self.node.get() {
+            Some(node) => node.restore(step),
+            None => unavailable(),
+        }
+    }
+
+    fn unhalt(&self) -> BoxFuture<'_, Result<Unhalted, String>> {
+        match self.node.get() {
+            Some(node) => node.unhalt(),
+            None => not_yet(),
+        }
+    }
+}
+
+fn not_yet<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
+    ready(Err(NOT_YET.to_owned())).boxed()
+}
+
+fn unavailable<T: Send + 'static>() -> BoxFuture<'static, Result<T, KvProblem>> {
+    ready(Err(KvProblem::Unavailable(NOT_YET.to_owned()))).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_node_counts_as_started_once_its_store_is_open() {
+        let waiting = watch::Sender::new(Some(Waiting::Opening));
+        let nobody = watch::Sender::new(None);
+        let clocks = NodeClocks::new("apolo-0".to_owned());
+        let startup_status = StartupStatus::new(
+            "apolo-0".to_owned(),
+            None,
+            waiting.subscribe(),
+            nobody.subscribe(),
+            clocks,
+        );
+        assert!(!startup_status.view().started);
+
+        for next in [Some(Waiting::Looking), Some(Waiting::Discord { problem: None }), None] {
+            waiting.send_replace(next);
+            let view = startup_status.view();
+            assert!(view.started && view.waiting.is_some(), "{view:?}");
+        }
+    }
+}

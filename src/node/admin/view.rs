@@ -1,0 +1,261 @@
+//! The data that a running node shows over HTTP.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use futures_util::future::{BoxFuture, FutureExt as _};
+use tokio::{sync::Notify, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    backup,
+    bot_shards::OwnGateway,
+    changes,
+    gauges::{self, ExtraGauges},
+    guilds,
+    jobs::{self, JobsApi},
+    kv,
+    node_core::NodeCore,
+    peer_status::{OwnStatus, PeerStatus},
+    respawn,
+    rows::{add, as_known_here, halt, millis, row},
+    tokens,
+};
+use crate::agent::{ShardNow, ShardRegistry};
+use crate::api::{
+    self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
+    KvAnswer, KvProblem, KvRequest, KvUsage, NodeRow, RaftRole, ShardRow, Source, StatusView,
+    TokenAnswer, TokenAsk, Unhalted,
+};
+use crate::control::AdminServer;
+use crate::kv::{Kv, TOTAL_BYTES_MAX};
+use crate::lease::OwnLease;
+use crate::model::{GuildId, NodeId, ShardId, UnixMillis};
+use crate::node::{
+    consumers::ShownPort,
+    monitors::{clocks::NodeClocks, target},
+    start::member::without_leader,
+    stop::leave,
+};
+use crate::raft::RaftHandle;
+use crate::state::kv::{RestoreStep, Restored};
+use crate::state::{self, Command, Drain, NodePresence, Outcome, Shard, State};
+use crate::telemetry::Metrics;
+use crate::transport::Credentials;
+
+/// A running node, as the source of the API's data.
+pub(in crate::node) struct NodeView {
+    pub(in crate::node) me: NodeId,
+    pub(in crate::node) name: String,
+    pub(in crate::node) raft: RaftHandle,
+    pub(in crate::node) admin: AdminServer,
+    /// Signalled when this node should leave the cluster.
+    pub(in crate::node) leave: Arc<Notify>,
+    pub(in crate::node) lease: OwnLease,
+    pub(in crate::node) kv: Kv,
+    pub(in crate::node) jobs: JobsApi,
+    pub(in crate::node) credentials: Arc<Credentials>,
+    pub(in crate::node) registry: ShardRegistry,
+    pub(in crate::node) peer_status: PeerStatus,
+    pub(in crate::node) metrics: Option<Metrics>,
+    pub(in crate::node) started: Instant,
+    pub(in crate::node) core: NodeCore,
+    pub(in crate::node) clocks: NodeClocks,
+    pub(in crate::node) draining: CancellationToken,
+    /// The soft target for the number of shards on a node.
+    pub(in crate::node) shards_per_pod: Option<u32>,
+    pub(in crate::node) bot_port: Option<ShownPort>,
+    pub(in crate::node) gateway: OwnGateway,
+}
+
+impl fmt::Debug for NodeView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeView").field("me", &self.me).finish_non_exhaustive()
+    }
+}
+
+impl NodeView {
+    fn nodes(&self, state: &State) -> Vec<NodeRow> {
+        let mut shards: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for held in state.shards().values().filter_map(Shard::assignment) {
+            *shards.entry(held.node).or_default() += 1;
+        }
+        let members = self.raft.members().borrow().clone();
+        let leader = self.core.leader();
+        let row = |(id, node): (&NodeId, &state::NodeRecord)| NodeRow {
+            id: id.to_string(),
+            name: node.name.clone(),
+            role: if leader == Some(*id) {
+                RaftRole::Leader
+            } else if members.voters.contains(id) {
+                RaftRole::Voter
+            } else if members.learners.contains(id) {
+                RaftRole::Learner
+            } else {
+                RaftRole::None
+            },
+            lost: node.presence == NodePresence::Lost,
+            drains: node.drain != Drain::No,
+            shards: shards.get(id).copied().unwrap_or_default(),
+            boot: node.boot.0,
+            said: None,
+        };
+        state.nodes().iter().map(row).collect()
+    }
+
+    /// Members that have never completed a start, so that the state does not contain them. They keep the cluster from
+    /// using a new data format, and can be removed by their id.
+    fn never_started(&self, state: &State) -> Vec<String> {
+        let members = self.raft.members().borrow().clone();
+        let unknown = members.all().filter(|id| !state.nodes().contains_key(id));
+        unknown.map(|id| id.to_string()).collect()
+    }
+
+    fn view_of(&self, state: &State) -> StatusView {
+        let gateway = self.gateway.view(state, &self.name);
+        let is_served = gateway.as_ref().is_some_and(|it| it.serving);
+        StatusView {
+            node: api::NodeStatus {
+                id: self.me.to_string(),
+                name: self.name.clone(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                uptime_ms: millis(self.started.elapsed()),
+            },
+            health: state.health().map(|health| as_known_here(health, self.lease.holds())),
+            format: state.format(),
+            never_started: self.never_started(state),
+            term: state.lead().map_or(0, |lead| lead.term),
+            leader: self.core.leader_name(),
+            lease: self.lease.holds(),
+            lacks: (!self.lease.holds()).then(|| without_leader(&self.raft).to_string()),
+            started: true,
+            wrong_clocks: self.clocks.wrong(Some(state)),
+            waiting: None,
+            nodes: self.nodes(state),
+            draining: self.draining.is_cancelled(),
+            halted: state.ledger().halted().map(halt),
+            identifies: state.ledger().limits(),
+            target: self.shards_per_pod.map(|soft_target| target::target(state, soft_target)),
+            kept: KvUsage { bytes: state.kv().bytes(), limit: TOTAL_BYTES_MAX },
+            consumers: self.bot_port.as_ref().map(|port| port.view(is_served)),
+            gateway,
+            jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
+            shards: self.rows(state),
+            ..self.core.pulse()
+        }
+    }
+
+    /// The view, including the current answers of the other nodes.
+    pub(super) async fn survey(&self) -> StatusView {
+        let answers = self.peer_status.ask(&self.raft.states()).await;
+        let state = self.state();
+        let mut view = self.view_of(&state);
+        let own = (self.me, millis(self.started.elapsed()));
+        add(&mut view, &state, own, &answers, &self.raft.allowed_formats());
+        view
+    }
+
+    /// What other nodes are told about this one.
+    pub(super) fn look(&self) -> OwnStatus {
+        let (state, now) = (self.state(), Instant::now());
+        let row = |seen: ShardNow| {
+            let shard = state.shards().get(&seen.shard)?;
+            Some(row(&state, seen.shard, shard, Some(&seen), now))
+        };
+        let rows = self.registry.shards().into_iter().filter_map(row).collect();
+        OwnStatus { uptime_ms: millis(self.started.elapsed()), applied: state.applied(), rows }
+    }
+
+    fn state(&self) -> Arc<State> {
+        Arc::clone(&self.raft.states().borrow())
+    }
+
+    fn rows(&self, state: &State) -> Vec<ShardRow> {
+        let here: BTreeMap<ShardId, ShardNow> =
+            self.registry.shards().into_iter().map(|now| (now.shard, now)).collect();
+        let now = Instant::now();
+        state.shards().iter().map(|(id, shard)| row(state, *id, shard, here.get(id), now)).collect()
+    }
+}
+
+impl Source for NodeView {
+    fn view(&self) -> StatusView {
+        self.view_of(&self.state())
+    }
+
+    fn metrics(&self) -> String {
+        let more = ExtraGauges {
+            lease_left: self.lease.left(),
+            applied: self.state().applied().0,
+            certificate_until: self.credentials.validity().1,
+            now: UnixMillis::now(),
+        };
+        let view = self.view();
+        gauges::publish(&view, more);
+        let state = self.state();
+        gauges::publish_paths(&state, self.me, &self.peer_status.paths());
+        self.jobs.publish(&state);
+        if let Some(port) = &self.bot_port {
+            port.publish(view.gateway.as_ref().is_some_and(|it| it.serving));
+        }
+        let Some(metrics) = &self.metrics else { return String::new() };
+        let mut text = metrics.render();
+        if let Some(gateway) = view.gateway.filter(|it| it.total.is_some()) {
+            text.push_str(&Metrics::render_once(|| gauges::publish_gateway(gateway)));
+        }
+        text
+    }
+
+    fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
+        if let ChangeRequest::Respawn { shard } = change {
+            let (state, registry) = (self.state(), &self.registry);
+            return respawn::respawn(state, self.me, registry, &self.peer_status, shard).boxed();
+        }
+        if change != ChangeRequest::Leave {
+            return changes::change(&self.raft, &self.admin, change).boxed();
+        }
+        async move {
+            let may = leave::check(&self.state(), &self.admin, self.me, &self.name).await;
+            if may.is_ok() {
+                self.leave.notify_one();
+            }
+            may
+        }
+        .boxed()
+    }
+
+    fn tokens(&self, ask: TokenAsk) -> BoxFuture<'_, Result<TokenAnswer, String>> {
+        tokens::tokens(&self.raft, &self.credentials, ask).boxed()
+    }
+
+    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, KvProblem>> {
+        kv::kv(&self.kv, request).boxed()
+    }
+
+    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, KvProblem>> {
+        self.jobs.answer(request).boxed()
+    }
+
+    fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
+        guilds::show(self.state(), &self.registry, guild).boxed()
+    }
+
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, KvProblem>> {
+        backup::backup(&self.kv).boxed()
+    }
+
+    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, KvProblem>> {
+        backup::restore(&self.raft, step).boxed()
+    }
+
+    fn unhalt(&self) -> BoxFuture<'_, Result<Unhalted, String>> {
+        async move {
+            let lifted = self.state().ledger().halted().map(halt);
+            match self.raft.propose(Command::Unhalt).await {
+                Ok(Outcome::Applied) => Ok(Unhalted { lifted }),
+                Ok(outcome) => Err(format!("unexpected result {outcome:?}")),
+                Err(error) => Err(changes::no_outcome(&error)),
+            }
+        }
+        .boxed()
+    }
+}

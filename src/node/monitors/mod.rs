@@ -1,0 +1,13 @@
+//! The background tasks that watch a node and its cluster. None of them changes the replicated state.
+//!
+//! - This node: `ticks` notices threads that hang, `space` a full disk, and `target` too many shards.
+//! - The cluster: `clocks` finds wrong clocks, `cluster_time` agrees on the time of day, `groups` collects the consumer
+//!   groups of all nodes, and `story` records the timeline.
+
+pub(super) mod clocks;
+pub(super) mod cluster_time;
+pub(super) mod groups;
+pub(super) mod space;
+pub(super) mod story;
+pub(super) mod target;
+pub(super) mod ticks;

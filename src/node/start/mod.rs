@@ -1,0 +1,23 @@
+//! Starts a node, in this order:
+//!
+//! 1. `entry` opens the data directory, and joins or forms a cluster. `identity` and `enrol` provide its certificate.
+//!    The result is a `member`.
+//! 2. `discord` asks Discord about the bot. `cluster_config` and `budget` decide on shards, intents and identifies, and
+//!    `commit` commits that. `first_intents` may leave the intents to the bot.
+//! 3. `assemble` starts everything else, with the help of `presence` and `local_shards`.
+//!
+//! `preview` predicts whether the data directory would be refused.
+
+pub(super) mod assemble;
+mod budget;
+pub(super) mod cluster_config;
+mod commit;
+pub(super) mod discord;
+mod enrol;
+pub(super) mod entry;
+mod first_intents;
+pub(super) mod identity;
+mod local_shards;
+pub(super) mod member;
+mod presence;
+pub(super) mod preview;

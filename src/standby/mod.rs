@@ -1,0 +1,158 @@
+//! Copies of a shard's guilds on other nodes, so that they are available when the shard moves.
+//!
+//! ```text
+//!  owner:     Guilds ── Feed ──▶ CopySender (one for each standby) ──▶ stream ──┐
+//!  standby:   Guilds ◀── GuildCopy ◀── CopyServer ◀─────────────────────────────┘
+//!  new owner: Guilds ◀── GuildFiller ◀── CopyFetcher ── asks all nodes, fetches from the best
+//! ```
+//!
+//! Each shard has one standby, which its owner chooses. The checkpoint waits for a standby that keeps up, so its copy
+//! contains everything that is committed.
+//!
+//! A new owner resumes at once and fetches the copy in the meantime: from the old owner after a handoff, from the
+//! standby after a loss. A node that keeps no copies refuses the stream, and the owner chooses another one.
+//!
+//! Order of calls: [`Copies::new`] starts to serve other nodes. [`Copies::arrange`] is called with every report, and
+//! chooses the standbys. [`Copies::fetch`] is called when a shard has come here and its copy is incomplete.
+
+mod choose;
+mod fetch;
+mod give;
+mod intake;
+mod keep;
+mod message;
+mod sending;
+
+#[cfg(any(test, fuzzing))]
+pub(crate) use message::fuzz;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use metrics::gauge;
+use tokio::{
+    runtime,
+    sync::{Semaphore, watch},
+    time::Instant,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::guilds::{GuildReader, Guilds};
+use crate::model::{NodeId, SessionId, ShardId};
+use crate::state::{Drain, NodePresence, State};
+use crate::transport::Transport;
+use crate::vital::vital;
+
+use choose::standby;
+use fetch::CopyFetcher;
+use give::CopySender;
+
+/// How many copies are fetched at the same time. Two are enough, because a copy takes a fraction of a second, and there
+/// are only a few streams between two nodes.
+const FETCHES_MAX: usize = 2;
+
+/// Exchanges copies of guilds with other nodes.
+#[derive(Debug)]
+pub(crate) struct Copies {
+    me: NodeId,
+    guilds: Guilds,
+    transport: Transport,
+    bots: runtime::Handle,
+    standbys: BTreeMap<NodeId, Standby>,
+    fetches: Arc<Semaphore>,
+}
+
+/// Another node that keeps copies for this one.
+#[derive(Debug)]
+struct Standby {
+    wanted: watch::Sender<BTreeSet<ShardId>>,
+    unserved_until: watch::Receiver<Option<Instant>>,
+    complete: watch::Receiver<usize>,
+    _sending: AbortOnDropHandle<()>,
+}
+
+impl Copies {
+    /// Also starts to serve the requests of other nodes.
+    pub(crate) fn new(
+        me: NodeId,
+        guilds: Guilds,
+        transport: Transport,
+        states: watch::Receiver<Arc<State>>,
+        bots: runtime::Handle,
+    ) -> Self {
+        keep::serve(&transport, me, guilds.clone(), states);
+        let fetches = Arc::new(Semaphore::new(FETCHES_MAX));
+        Self { me, guilds, transport, bots, standbys: BTreeMap::new(), fetches }
+    }
+
+    /// Chooses a standby for each shard that runs here.
+    pub(crate) fn arrange(&mut self, state: &State, running: impl Iterator<Item = ShardId>) {
+        let others = self.others(state);
+        self.standbys.retain(|node, _| others.contains(node));
+        let serves = |node: &NodeId| {
+            let until = self.standbys.get(node).and_then(|it| *it.unserved_until.borrow());
+            until.is_none_or(|until| Instant::now() >= until)
+        };
+        let stays = |node: &NodeId| state.nodes().get(node).is_some_and(|it| it.drain == Drain::No);
+        let serving: Vec<_> = others.into_iter().filter(serves).filter(stays).collect();
+        let mut wanted: BTreeMap<NodeId, BTreeSet<ShardId>> = BTreeMap::new();
+        let mut alone = 0_usize;
+        for shard in running {
+            alone += 1;
+            if let Some(node) = standby(shard, serving.iter().copied()) {
+                wanted.entry(node).or_default().insert(shard);
+            }
+        }
+        let complete: usize = self.standbys.values().map(|it| *it.complete.borrow()).sum();
+        gauge!("apolo_guild_copies_alone").set(alone.saturating_sub(complete) as f64);
+        for node in wanted.keys() {
+            if !self.standbys.contains_key(node) {
+                let standby = self.send_to(*node);
+                self.standbys.insert(*node, standby);
+            }
+        }
+        for (node, standby) in &self.standbys {
+            let wanted = wanted.remove(node).unwrap_or_default();
+            standby.wanted.send_if_modified(|before| {
+                let is_new = *before != wanted;
+                *before = wanted;
+                is_new
+            });
+        }
+    }
+
+    fn send_to(&self, to: NodeId) -> Standby {
+        let (wanted, shards) = watch::channel(BTreeSet::new());
+        let (unserved, unserved_until) = watch::channel(None);
+        let (guilds, transport) = (self.guilds.clone(), self.transport.clone());
+        let (complete, is_complete) = watch::channel(0);
+        let copy_sender = CopySender { guilds, transport, to, wanted: shards, unserved, complete };
+        let sending = AbortOnDropHandle::new(
+            self.bots.spawn(vital("the task that sends copies of guilds", copy_sender.run())),
+        );
+        Standby { wanted, unserved_until, complete: is_complete, _sending: sending }
+    }
+
+    /// Fetches the guilds of a shard that has moved here. The task returns whether the copy is complete.
+    pub(crate) fn fetch(
+        &self,
+        state: &State,
+        shard: ShardId,
+        session: SessionId,
+        guilds: GuildReader,
+    ) -> AbortOnDropHandle<bool> {
+        let (transport, nodes) = (self.transport.clone(), self.others(state));
+        let turns = Arc::clone(&self.fetches);
+        let fetcher = CopyFetcher { transport, nodes, shard, session, guilds, turns };
+        AbortOnDropHandle::new(self.bots.spawn(fetcher.fetch()))
+    }
+
+    /// The other nodes that are running. This includes nodes that are draining, because they may still have the copy.
+    fn others(&self, state: &State) -> Vec<NodeId> {
+        let present =
+            state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
+        present.map(|(id, _)| *id).filter(|id| *id != self.me).collect()
+    }
+}
