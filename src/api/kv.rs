@@ -269,7 +269,7 @@ pub enum KvAnswer {
 
 /// Why a request for key-value data or jobs was refused, as a sentence for the user.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum KvProblem {
+pub enum RequestError {
     /// The request is invalid.
     Malformed(String),
     /// The current data does not allow it.

@@ -29,8 +29,8 @@ pub use jobs::{
     JobsRequest, QueueRow, QueuesView, ScheduleRow,
 };
 pub use kv::{
-    Expected, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvProblem, KvRequest, KvRow,
-    KvScore, KvText, ScoreChange,
+    Expected, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore,
+    KvText, RequestError, ScoreChange,
 };
 pub(crate) use ready::gateway_readiness;
 pub use ready::{Readiness, ReadinessCondition, readiness};

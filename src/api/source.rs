@@ -7,7 +7,7 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobsAnswer, JobsRequest, KvAnswer, KvProblem, KvRequest, StatusView, TokenAnswer, TokenAsk,
+    JobsAnswer, JobsRequest, KvAnswer, KvRequest, RequestError, StatusView, TokenAnswer, TokenAsk,
     Unhalted,
 };
 use crate::model::{GuildId, ShardId, UnixMillis};
@@ -43,17 +43,17 @@ pub trait Source: Send + Sync + fmt::Debug + 'static {
     }
 
     /// Reads or changes key-value data.
-    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, KvProblem>> {
+    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
         let _ = request;
         Box::pin(async {
-            Err(KvProblem::Unavailable("this node has no key-value data".to_owned()))
+            Err(RequestError::Unavailable("this node has no key-value data".to_owned()))
         })
     }
 
     /// Reads or changes the job queue.
-    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, KvProblem>> {
+    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, RequestError>> {
         let _ = request;
-        Box::pin(async { Err(KvProblem::Unavailable("this node has no job queue".to_owned())) })
+        Box::pin(async { Err(RequestError::Unavailable("this node has no job queue".to_owned())) })
     }
 
     /// A guild of one of this node's shards, as JSON.
@@ -65,17 +65,17 @@ pub trait Source: Send + Sync + fmt::Debug + 'static {
     }
 
     /// A backup of all key-value data, taken at one moment.
-    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, KvProblem>> {
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
         Box::pin(async {
-            Err(KvProblem::Unavailable("this node has no key-value data".to_owned()))
+            Err(RequestError::Unavailable("this node has no key-value data".to_owned()))
         })
     }
 
     /// Runs one step of a restore.
-    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, KvProblem>> {
+    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
         let _ = step;
         Box::pin(async {
-            Err(KvProblem::Unavailable("this node has no key-value data".to_owned()))
+            Err(RequestError::Unavailable("this node has no key-value data".to_owned()))
         })
     }
 

@@ -140,14 +140,14 @@ struct Seeker {
 
 impl Seeker {
     async fn run(&mut self) -> Result<SeekOutcome, SeekError> {
-        self.tell(Waiting::Looking);
+        self.show_waiting(Waiting::Looking);
         let formation = self.formation.clone();
         loop {
             // 1. Ask all addresses. The search ends if this node promises to follow another founder meanwhile.
             let look = tokio::select! {
                 biased;
                 kept = formation.over() => return Ok(formed(kept?, false)),
-                look = self.look() => look,
+                look = self.survey_peers() => look,
             };
             // 2. Decide, and act on the decision.
             if let Some(outcome) = self.act(&look).await? {
@@ -170,7 +170,7 @@ impl Seeker {
     }
 
     /// Asks all configured addresses, and all nodes that have asked this one.
-    async fn look(&self) -> PeerSurvey {
+    async fn survey_peers(&self) -> PeerSurvey {
         let resolution = self.seek.candidates.resolve().await;
         let mut addresses = resolution.addresses.clone();
         addresses.extend(self.formation.callers());
@@ -212,7 +212,7 @@ impl Seeker {
             }
             Decision::Collect(promise) => Ok(self.collect(promise, look).await),
             Decision::Wait(waiting) => {
-                self.tell(waiting);
+                self.show_waiting(waiting);
                 Ok(None)
             }
         }
@@ -273,12 +273,12 @@ impl Seeker {
             info!(cluster = %promise.cluster, members = promise.members.len(), "all nodes have agreed to form the cluster");
             return Some(formed(promise, true));
         }
-        self.tell(Waiting::Promises { cluster: promise.cluster, missing });
+        self.show_waiting(Waiting::Promises { cluster: promise.cluster, missing });
         None
     }
 
     /// Tells the operator what the node is waiting for, once for each new reason.
-    fn tell(&self, waiting: Waiting) {
+    fn show_waiting(&self, waiting: Waiting) {
         self.seek.waiting.send_if_modified(|told| {
             if told.as_ref() == Some(&waiting) {
                 return false;

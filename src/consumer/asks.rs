@@ -17,7 +17,7 @@ use super::{
     server::ConsumerHub,
     traffic,
 };
-use crate::api::{KvProblem, KvRequest};
+use crate::api::{KvRequest, RequestError};
 use crate::groups::{DeliverableEvent, Group, NotJoined, WantedEvents};
 use crate::ipc::{
     Answers, Everyone, Failure, Ipc, IpcError, MessageId, Receiver, RequestOptions, TIMEOUT, Target,
@@ -282,7 +282,7 @@ impl ConsumerConnection<'_> {
         &mut self,
         id: Option<&RawValue>,
         bytes: usize,
-        asked: impl Future<Output = Result<T, KvProblem>> + Send + 'static,
+        asked: impl Future<Output = Result<T, RequestError>> + Send + 'static,
         frame: fn(&RawValue, &T) -> String,
     ) {
         let place = match self.reserve_memory(bytes) {
@@ -403,13 +403,13 @@ fn gathered(all: Answers<Box<RawValue>>) -> impl Serialize {
     }
 }
 
-impl From<KvProblem> for RequestProblem {
-    fn from(problem: KvProblem) -> Self {
+impl From<RequestError> for RequestProblem {
+    fn from(problem: RequestError) -> Self {
         match problem {
-            KvProblem::Malformed(why) => Self::new("malformed", why),
-            KvProblem::Conflict(why) => Self::new("conflict", why),
-            KvProblem::Unavailable(why) => Self::new("unavailable", why),
-            KvProblem::InDoubt(why) => Self::new("inDoubt", why),
+            RequestError::Malformed(why) => Self::new("malformed", why),
+            RequestError::Conflict(why) => Self::new("conflict", why),
+            RequestError::Unavailable(why) => Self::new("unavailable", why),
+            RequestError::InDoubt(why) => Self::new("inDoubt", why),
         }
     }
 }

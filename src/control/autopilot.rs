@@ -81,7 +81,7 @@ impl Autopilot {
         now: Moment,
         sight: &MembersView<'_>,
     ) -> Option<MembershipChange> {
-        self.look(now, sight);
+        self.observe_members(now, sight);
         if let Some([before, after]) = &sight.members.changing {
             // Finish an interrupted change first, because a node that it removes may be about to leave. But if it
             // removes this node, undo it: this node still leads, and must remain a voter.
@@ -117,7 +117,7 @@ impl Autopilot {
         (is_new || now.since(since) >= SOAK).then_some(MembershipChange::Format(format))
     }
 
-    fn look(&mut self, now: Moment, sight: &MembersView<'_>) {
+    fn observe_members(&mut self, now: Moment, sight: &MembersView<'_>) {
         for id in sight.members.all() {
             let node = sight.nodes.get(&id);
             let here = node.is_some_and(|node| node.presence == NodePresence::Present);
@@ -237,12 +237,12 @@ mod tests {
         }
 
         fn decide_after(&mut self, span: Duration) -> Option<MembershipChange> {
-            self.look();
+            self.observe_members();
             self.now = self.now + span;
-            self.look()
+            self.observe_members()
         }
 
-        fn look(&mut self) -> Option<MembershipChange> {
+        fn observe_members(&mut self) -> Option<MembershipChange> {
             let sight = MembersView {
                 me: NodeId(1),
                 members: &self.members,
@@ -346,7 +346,7 @@ mod tests {
         assert_eq!(rig.decide_after(REPLACE_AFTER), None, "it may be on its way out");
 
         rig.lose(4);
-        assert_eq!(rig.look(), Some(MembershipChange::Forget(NodeId(4))));
+        assert_eq!(rig.observe_members(), Some(MembershipChange::Forget(NodeId(4))));
     }
 
     #[test]
@@ -361,11 +361,11 @@ mod tests {
     fn a_new_cluster_writes_the_newest_format_at_once() {
         let mut rig = Rig::new(3, 1);
         rig.allowed = (1..=4).map(|id| (NodeId(id), Format(6))).collect();
-        assert_eq!(rig.look(), None, "nodes that were restarted may be being updated");
+        assert_eq!(rig.observe_members(), None, "nodes that were restarted may be being updated");
 
         rig.nodes.values_mut().for_each(|node| node.boot = BootEpoch(1));
 
-        assert_eq!(rig.look(), Some(MembershipChange::Format(Format(6))));
+        assert_eq!(rig.observe_members(), Some(MembershipChange::Format(Format(6))));
     }
 
     #[test]
@@ -383,7 +383,7 @@ mod tests {
         rig.allowed.remove(&NodeId(4));
         assert_eq!(rig.decide_after(SOAK), None, "who is out of reach may be an older one");
         rig.allowed.insert(NodeId(4), Format(6));
-        assert_eq!(rig.look(), None, "the time begins anew");
+        assert_eq!(rig.observe_members(), None, "the time begins anew");
         assert_eq!(rig.decide_after(SOAK), Some(MembershipChange::Format(Format(6))));
     }
 
@@ -392,10 +392,10 @@ mod tests {
         let mut rig = Rig::new(3, 1);
         let [one_two, two_three] = [[1, 2], [2, 3]].map(|ids| ids.map(NodeId).into());
         rig.members.changing = Some([two_three, one_two]);
-        assert_eq!(rig.look(), voters(&[1, 2]));
+        assert_eq!(rig.observe_members(), voters(&[1, 2]));
 
         let changing = rig.members.changing.as_mut().expect("it is under way");
         changing.reverse();
-        assert_eq!(rig.look(), voters(&[1, 2]), "the leader votes");
+        assert_eq!(rig.observe_members(), voters(&[1, 2]), "the leader votes");
     }
 }

@@ -33,7 +33,7 @@ impl Handoffs {
         state: &State,
         groups: BTreeMap<NodeId, NodeGroups>,
     ) -> Vec<ShardMove> {
-        self.look(now, state);
+        self.observe_shards(now, state);
         let span = |since: &Moment| now.since(*since);
         let mut seen = LeaderObservations {
             since_handoffs: span(&self.last),
@@ -53,7 +53,7 @@ impl Handoffs {
     }
 
     /// Records which shards have lost their connection. Shards that still wait for their first one do not count.
-    fn look(&mut self, now: Moment, state: &State) {
+    fn observe_shards(&mut self, now: Moment, state: &State) {
         for (id, shard) in state.shards() {
             let lacks = match shard.health().status {
                 ShardStatus::Disconnected | ShardStatus::Dead => shard.epoch(),

@@ -42,7 +42,7 @@ impl MembershipChanges {
     }
 
     /// Waits for the present change, if there is one.
-    pub(super) async fn settle(&mut self) {
+    pub(super) async fn finish_change(&mut self) {
         if let Some(task) = self.changing.take() {
             // The task has logged its result.
             let _ = task.await;
@@ -50,7 +50,7 @@ impl MembershipChanges {
     }
 
     /// Checks whether a change is due, and starts it.
-    pub(super) fn look(&mut self, proposer: &Proposer, state: &State) {
+    pub(super) fn start_due_change(&mut self, proposer: &Proposer, state: &State) {
         if self.changing.as_ref().is_some_and(|task| !task.is_finished())
             || self.looked.is_some_and(|at| at.elapsed() < LOOK_EVERY)
         {

@@ -257,7 +257,7 @@ impl LeaderLoop {
 
         // 6. Commit checkpoints, change the members if needed, and let shards identify.
         self.reports.commit(&proposer, state);
-        self.membership.look(&proposer, state);
+        self.membership.start_due_change(&proposer, state);
         self.permit_issuer.act(&proposer, state).await
     }
 
@@ -278,7 +278,7 @@ impl LeaderLoop {
             return;
         };
         let proposer = Proposer::new(self.raft.clone(), term);
-        self.membership.settle().await;
+        self.membership.finish_change().await;
         let state = Arc::clone(&self.raft.states().borrow());
         let done = match request {
             AdminRequest::TransferLeader { to } => {

@@ -64,7 +64,7 @@ struct PendingGroup {
 }
 
 impl PendingGroup {
-    fn tell(&mut self) {
+    fn send_outcome(&mut self) {
         if self.groups.is_empty() {
             if let Some(told) = self.told.take() {
                 let _ = told.send(OfferOutcome::Handled(self.error.take().map_or(Ok(()), Err)));
@@ -114,16 +114,16 @@ impl Offer {
             later: None,
             was_passed: false,
         };
-        pending.tell();
+        pending.send_outcome();
         (Arc::new(Self { number, deliverable, pending: Mutex::new(pending) }), settled)
     }
 
     /// Records that a group has acknowledged the event, or does not want it.
-    pub(crate) fn settle(&self, group: &Group, error: Option<String>) {
+    pub(crate) fn record_acknowledgement(&self, group: &Group, error: Option<String>) {
         let mut pending = self.pending();
         pending.groups.remove(group);
         pending.error = pending.error.take().or(error);
-        pending.tell();
+        pending.send_outcome();
     }
 
     /// Records that a group that reads its events in order has been given this one.
@@ -131,7 +131,7 @@ impl Offer {
         let mut pending = self.pending();
         if !pending.was_passed && pending.groups.contains(group) {
             pending.passed.insert(group.clone());
-            pending.tell();
+            pending.send_outcome();
         }
     }
 

@@ -21,7 +21,7 @@ const WAITED_MAX: Duration = Duration::from_millis(500);
 
 /// How far a complete copy reaches.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Held {
+pub struct CopyPosition {
     /// The session that it belongs to.
     pub session: SessionId,
     /// The copy contains every event up to this one.
@@ -32,7 +32,7 @@ pub struct Held {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Snapshot {
     /// How far the copy reached.
-    pub held: Held,
+    pub held: CopyPosition,
     /// The id of the bot's user.
     pub own: Option<u64>,
     /// All guilds in the copy.
@@ -52,7 +52,7 @@ pub struct GuildRecords {
 
 /// Something that happened in a copy that another node follows.
 #[derive(Clone, Debug)]
-pub enum Followed {
+pub enum CopyUpdate {
     /// An event that may change a guild.
     Change {
         /// Discord's name for the event.
@@ -75,15 +75,19 @@ pub enum Followed {
 #[derive(Clone, Debug)]
 pub struct Feed {
     /// The channel for the changes. If it is full, the copy stops sending.
-    pub changes: mpsc::Sender<Followed>,
+    pub changes: mpsc::Sender<CopyUpdate>,
     /// Notified when the channel has something new.
     pub bell: Arc<Notify>,
 }
 
 /// A request about a copy, from or on behalf of another node.
-pub(super) enum Lend {
-    Held(oneshot::Sender<Option<Held>>),
-    Snapshot { have: Option<Held>, feed: Option<Feed>, answer: oneshot::Sender<Option<Snapshot>> },
+pub(super) enum StandbyRequest {
+    Position(oneshot::Sender<Option<CopyPosition>>),
+    Snapshot {
+        have: Option<CopyPosition>,
+        feed: Option<Feed>,
+        answer: oneshot::Sender<Option<Snapshot>>,
+    },
     Records(GuildId, oneshot::Sender<Option<GuildRecords>>),
     Acknowledged(Sequence),
 }
@@ -91,23 +95,23 @@ pub(super) enum Lend {
 impl Guilds {
     /// How far the copy of a shard reaches. This may be a shard that runs here, one whose copy this node keeps as a
     /// standby, or one that has run here. Returns `None` if there is no complete copy.
-    pub async fn held(&self, shard: ShardId) -> Option<Held> {
-        self.lend(shard, Lend::Held).await?
+    pub async fn held(&self, shard: ShardId) -> Option<CopyPosition> {
+        self.lend(shard, StandbyRequest::Position).await?
     }
 
     /// The content of the copy now. Further changes are sent to `feed`, if there is one.
     pub async fn snapshot(
         &self,
         shard: ShardId,
-        have: Option<Held>,
+        have: Option<CopyPosition>,
         feed: Option<Feed>,
     ) -> Option<Snapshot> {
-        self.lend(shard, |answer| Lend::Snapshot { have, feed, answer }).await?
+        self.lend(shard, |answer| StandbyRequest::Snapshot { have, feed, answer }).await?
     }
 
     /// The current records of one guild. Returns `None` if the bot is not in it, or if the copy is no longer complete.
     pub async fn records(&self, shard: ShardId, guild: GuildId) -> Option<GuildRecords> {
-        self.lend(shard, |answer| Lend::Records(guild, answer)).await?
+        self.lend(shard, |answer| StandbyRequest::Records(guild, answer)).await?
     }
 
     /// Opens a copy for a shard that runs on another node. It continues from what the file has of this session. If the
@@ -121,14 +125,16 @@ impl Guilds {
     /// Notes that another node has taken all changes of a shard up to here.
     pub fn acknowledged(&self, shard: ShardId, position: Sequence) {
         if let Some(writer) = &self.writer {
-            writer.queue.push(CopyId::NONE, CopyWork::Lend(shard, Lend::Acknowledged(position)));
+            writer
+                .queue
+                .push(CopyId::NONE, CopyWork::Lend(shard, StandbyRequest::Acknowledged(position)));
         }
     }
 
     async fn lend<T>(
         &self,
         shard: ShardId,
-        ask: impl FnOnce(oneshot::Sender<T>) -> Lend,
+        ask: impl FnOnce(oneshot::Sender<T>) -> StandbyRequest,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         let queue = Arc::clone(&self.writer.as_ref()?.queue);
@@ -138,13 +144,13 @@ impl Guilds {
 }
 
 impl ShardCopy {
-    pub(super) fn held(&self) -> Option<Held> {
+    pub(super) fn held(&self) -> Option<CopyPosition> {
         let is_whole = self.session.complete && !self.is_lacking();
         let session = SessionId(self.session.id.clone());
-        is_whole.then_some(Held { session, position: self.position() })
+        is_whole.then_some(CopyPosition { session, position: self.position() })
     }
 
-    pub(super) fn snapshot(&self, have: Option<&Held>) -> Option<Snapshot> {
+    pub(super) fn snapshot(&self, have: Option<&CopyPosition>) -> Option<Snapshot> {
         let held = self.held()?;
         let since = have.filter(|have| have.session == held.session);
         // A copy that is sent loses the information when its guilds changed. This is needed for all changes that a bot
@@ -178,12 +184,14 @@ impl ShardCopy {
 
 impl ShardCopy {
     /// Answers another node that does not follow the copy.
-    pub(super) fn lend(&mut self, lend: Lend) -> io::Result<()> {
+    pub(super) fn lend(&mut self, lend: StandbyRequest) -> io::Result<()> {
         match lend {
-            Lend::Held(answer) => drop(answer.send(self.held())),
-            Lend::Snapshot { have, answer, .. } => drop(answer.send(self.snapshot(have.as_ref()))),
-            Lend::Records(guild, answer) => drop(answer.send(self.records(guild)?)),
-            Lend::Acknowledged(_) => {}
+            StandbyRequest::Position(answer) => drop(answer.send(self.held())),
+            StandbyRequest::Snapshot { have, answer, .. } => {
+                drop(answer.send(self.snapshot(have.as_ref())))
+            }
+            StandbyRequest::Records(guild, answer) => drop(answer.send(self.records(guild)?)),
+            StandbyRequest::Acknowledged(_) => {}
         }
         Ok(())
     }
@@ -227,17 +235,22 @@ impl Follower {
         payload: &Arc<String>,
     ) -> bool {
         let payload = Arc::clone(payload);
-        self.feed.changes.try_send(Followed::Change { name, sequence, payload }).is_ok()
+        self.feed.changes.try_send(CopyUpdate::Change { name, sequence, payload }).is_ok()
     }
 
     /// Tells the follower how far the copy has come. Returns false if it is too far behind.
-    pub(super) fn tell(&mut self, now: Instant, position: Sequence, committed: Sequence) -> bool {
+    pub(super) fn send_position(
+        &mut self,
+        now: Instant,
+        position: Sequence,
+        committed: Sequence,
+    ) -> bool {
         if position <= self.told {
             return true;
         }
         self.told = position;
         self.waits_since.get_or_insert(now);
-        let told = self.feed.changes.try_send(Followed::Position { position, committed });
+        let told = self.feed.changes.try_send(CopyUpdate::Position { position, committed });
         self.feed.bell.notify_one();
         told.is_ok()
     }
@@ -274,7 +287,7 @@ mod tests {
         let mut follower = Follower::new(feed, Sequence(5));
         let now = Instant::now();
 
-        assert!(follower.tell(now, Sequence(7), Sequence(0)));
+        assert!(follower.send_position(now, Sequence(7), Sequence(0)));
         assert_eq!(follower.allows(now, Sequence(7)), Sequence(7), "it still gets the guilds");
         follower.acknowledged(now, Sequence(6));
         assert_eq!(follower.allows(now, Sequence(7)), Sequence(6));
@@ -282,6 +295,6 @@ mod tests {
         follower.acknowledged(now, Sequence(7));
         assert_eq!(follower.allows(now + WAITED_MAX, Sequence(7)), Sequence(7));
 
-        assert!(!follower.tell(now, Sequence(8), Sequence(0)), "nobody takes what comes");
+        assert!(!follower.send_position(now, Sequence(8), Sequence(0)), "nobody takes what comes");
     }
 }

@@ -86,7 +86,7 @@ pub use change::table::changes_guilds;
 pub use copy::GuildCopy;
 pub use filler::GuildFiller;
 pub(crate) use joins::RecentJoins;
-pub use lend::{Feed, Followed, GuildRecords, Held, Snapshot};
+pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot};
 pub use members::MemberList;
 pub(crate) use members::MemberRequest;
 pub use reader::GuildReader;

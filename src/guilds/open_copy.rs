@@ -12,7 +12,7 @@ use super::{
     change::table::{Change, DispatchEffect, VolatileChange},
     file::record::READY,
     joins::RecentJoins,
-    lend::{Follower, Lend},
+    lend::{Follower, StandbyRequest},
     members::{self, MemberLists},
     queue::{CopyCondition, CopyWork, Fill, WriteProgress},
     shard::ShardCopy,
@@ -310,10 +310,10 @@ impl OpenCopy {
     }
 
     /// Answers another node.
-    pub(super) fn lend(&mut self, lend: Lend) -> io::Result<()> {
+    pub(super) fn lend(&mut self, lend: StandbyRequest) -> io::Result<()> {
         let Some(copy) = &mut self.copy else { return Ok(()) };
         match lend {
-            Lend::Snapshot { have, feed: Some(feed), answer } => {
+            StandbyRequest::Snapshot { have, feed: Some(feed), answer } => {
                 let snapshot = copy.snapshot(have.as_ref());
                 if let Some(snapshot) = &snapshot {
                     self.flushing.clear();
@@ -321,7 +321,7 @@ impl OpenCopy {
                 }
                 let _ = answer.send(snapshot);
             }
-            Lend::Acknowledged(position) => {
+            StandbyRequest::Acknowledged(position) => {
                 let Some(follower) = &mut self.follower else { return Ok(()) };
                 follower.acknowledged(Instant::now(), position);
                 self.publish()?;
@@ -342,7 +342,7 @@ impl OpenCopy {
         let mut sequence = copy.flush()?;
         let (now, committed) = (Instant::now(), copy.checkpoint());
         if let Some(follower) = &mut self.follower {
-            if follower.tell(now, sequence, committed) {
+            if follower.send_position(now, sequence, committed) {
                 sequence = follower.allows(now, sequence);
             } else {
                 self.follower.take().into_iter().for_each(Follower::end);

@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     change::table::{DispatchEffect, VolatileChange},
-    lend::{GuildRecords, Lend},
+    lend::{GuildRecords, StandbyRequest},
     members::MemberWork,
 };
 use crate::model::{GuildId, Sequence, SessionId, ShardId};
@@ -122,7 +122,7 @@ pub(super) enum CopyWork {
     Commit(Sequence),
     Fill(Fill),
     /// A request of another node about a shard's copy.
-    Lend(ShardId, Lend),
+    Lend(ShardId, StandbyRequest),
     Flush(oneshot::Sender<()>),
     Guild {
         id: GuildId,
@@ -185,7 +185,12 @@ impl CopyWork {
                 | Self::Ids { .. }
                 | Self::Holds(..)
                 | Self::Members(_)
-                | Self::Lend(_, Lend::Held(_) | Lend::Snapshot { .. } | Lend::Records(..))
+                | Self::Lend(
+                    _,
+                    StandbyRequest::Position(_)
+                        | StandbyRequest::Snapshot { .. }
+                        | StandbyRequest::Records(..)
+                )
                 | Self::Fill(Fill::Finish(_))
         )
     }

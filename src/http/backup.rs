@@ -13,7 +13,7 @@ use super::{
     kv,
     shared::{CallerContext, Shared, bounded, refusal},
 };
-use crate::api::KvProblem;
+use crate::api::RequestError;
 use crate::state::kv::{CHUNK_BYTES_MAX, RestoreId, RestorePlan, RestoreStep, Restored};
 
 /// A restore consists of several short requests: `POST /api/v1/restore` with the plan, one request for each chunk, and
@@ -44,7 +44,7 @@ async fn backup((shared, kind, headers): CallerContext) -> Response {
 
 async fn begin(asked: CallerContext, plan: Result<Json<RestorePlan>, JsonRejection>) -> Response {
     let plan = plan.map(|Json(plan)| RestoreStep::Begin(plan));
-    step(asked, plan.map_err(|error| KvProblem::Malformed(error.body_text()))).await
+    step(asked, plan.map_err(|error| RequestError::Malformed(error.body_text()))).await
 }
 
 async fn put(Path((id, number)): Path<(u64, u32)>, asked: CallerContext, chunk: Bytes) -> Response {
@@ -61,7 +61,7 @@ async fn abandon(Path(id): Path<u64>, asked: CallerContext) -> Response {
 
 async fn step(
     (shared, kind, headers): CallerContext,
-    step: Result<RestoreStep, KvProblem>,
+    step: Result<RestoreStep, RequestError>,
 ) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;

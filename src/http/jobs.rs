@@ -14,7 +14,7 @@ use super::{
     kv::{NEXT, refused},
     shared::{CallerContext, Shared, bounded, refusal},
 };
-use crate::api::{JobsRequest, KvProblem};
+use crate::api::{JobsRequest, RequestError};
 use crate::model::JobId;
 
 /// The maximum size of a request. It has room for the longest list of jobs that can be added at once, with spaces.
@@ -48,7 +48,7 @@ async fn ask(
     }
     let request = match request {
         Ok(Json(request)) => request,
-        Err(rejection) => return refused(KvProblem::Malformed(rejection.body_text())),
+        Err(rejection) => return refused(RequestError::Malformed(rejection.body_text())),
     };
     let only_reads = request.only_reads();
     let mut response = match shared.0.source.jobs(request).await {

@@ -12,7 +12,7 @@ use super::{
     audit::ReadOnlyMarker,
     shared::{CallerContext, Shared, bounded, problem, refusal},
 };
-use crate::api::{KvAnswer, KvProblem, KvRequest};
+use crate::api::{KvAnswer, KvRequest, RequestError};
 
 /// The maximum size of a request. It has room for a new and an expected value of 64 KiB each as hexadecimal digits, and
 /// for their keys.
@@ -36,7 +36,7 @@ async fn ask(
     }
     let answer = match request {
         Ok(Json(request)) => shared.0.source.kv(request).await,
-        Err(rejection) => Err(KvProblem::Malformed(rejection.body_text())),
+        Err(rejection) => Err(RequestError::Malformed(rejection.body_text())),
     };
     match answer {
         Ok(done @ KvAnswer::Done(_)) => Json(done).into_response(),
@@ -65,12 +65,12 @@ fn ascii(value: &serde_json::Value) -> String {
     text
 }
 
-pub(super) fn refused(why: KvProblem) -> Response {
+pub(super) fn refused(why: RequestError) -> Response {
     match why {
-        KvProblem::Malformed(why) => problem(StatusCode::BAD_REQUEST, &why),
-        KvProblem::Conflict(why) => problem(StatusCode::CONFLICT, &why),
-        KvProblem::Unavailable(why) => problem(StatusCode::SERVICE_UNAVAILABLE, &why),
-        KvProblem::InDoubt(why) => problem(StatusCode::GATEWAY_TIMEOUT, &why),
+        RequestError::Malformed(why) => problem(StatusCode::BAD_REQUEST, &why),
+        RequestError::Conflict(why) => problem(StatusCode::CONFLICT, &why),
+        RequestError::Unavailable(why) => problem(StatusCode::SERVICE_UNAVAILABLE, &why),
+        RequestError::InDoubt(why) => problem(StatusCode::GATEWAY_TIMEOUT, &why),
     }
 }
 

@@ -46,9 +46,9 @@ pub use crate::api::{
     BacklogView, BackupStream, BotShardRow, BotShardStatus, ChangeRequest, ChangeResult,
     ConsumerGroup, ConsumersView, ExcessShards, Expected, GatewayView, GuildProblem, HaltView,
     HealthBody, JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged,
-    JobsRequest, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvProblem, KvRequest, KvRow,
-    KvScore, KvText, KvUsage, NodeRow, NodeSaid, NodeStatus, ProcessView, QueueRow, QueuesView,
-    RaftRole, Readiness, ReadinessCondition, ScoreChange, ShardHistory, ShardPhase, ShardRow,
+    JobsRequest, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore,
+    KvText, KvUsage, NodeRow, NodeSaid, NodeStatus, ProcessView, QueueRow, QueuesView, RaftRole,
+    Readiness, ReadinessCondition, RequestError, ScoreChange, ShardHistory, ShardPhase, ShardRow,
     ShardTarget, Source, StatusView, TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow,
     Unhalted, WaitReason, WaitingProcess, readiness,
 };

@@ -33,7 +33,7 @@ type CachedStatus = (Instant, Arc<StatusSnapshot>);
 
 impl StatusCache {
     /// Returns the last snapshot, or a new one if the last one is too old.
-    pub(super) async fn look(&self, source: &dyn Source) -> Arc<StatusSnapshot> {
+    pub(super) async fn latest_status(&self, source: &dyn Source) -> Arc<StatusSnapshot> {
         let mut last = self.0.lock().await;
         if let Some((at, snapshot)) = last.as_ref()
             && at.elapsed() < FRESH

@@ -151,7 +151,7 @@ impl StatusReader {
 
     async fn next(&mut self) -> Vec<Event> {
         sleep_until(self.due).await;
-        let seen = self.status_cache.look(&*self.source).await;
+        let seen = self.status_cache.latest_status(&*self.source).await;
         self.due = Instant::now() + LOOK_EVERY;
         let total = seen.rows.len();
         let fewer = total < self.sent.len();

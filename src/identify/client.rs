@@ -120,10 +120,10 @@ impl ClusterPermits {
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
             if was_sent.await.is_ok() {
-                shared.tell(leader, PermitRequest::Sent(grant.shard)).await;
+                shared.notify_leader(leader, PermitRequest::Sent(grant.shard)).await;
             }
             if was_answered.await.is_ok() {
-                shared.tell(leader, PermitRequest::Answered(grant.shard)).await;
+                shared.notify_leader(leader, PermitRequest::Answered(grant.shard)).await;
             }
         });
     }
@@ -135,7 +135,7 @@ impl PermitClientState {
     }
 
     /// If the message does not arrive, the leader keeps the bucket closed for longer than necessary.
-    async fn tell(&self, leader: NodeId, what: PermitRequest) {
+    async fn notify_leader(&self, leader: NodeId, what: PermitRequest) {
         if let Some(transport) = &self.transport {
             let told = wire::encode(&what);
             let _ = transport.request(leader, Protocol::Permit, &told, ASK_WITHIN).await;

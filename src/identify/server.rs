@@ -81,11 +81,11 @@ impl PermitServer {
                 PermitAnswer::Granted(self.wait(node, &shards, received).await)
             }
             PermitRequest::Sent(shard) => {
-                self.tell(node, shard, |permit| permit.sent.take());
+                self.pass_to_issuer(node, shard, |permit| permit.sent.take());
                 PermitAnswer::Noted
             }
             PermitRequest::Answered(shard) => {
-                self.tell(node, shard, |permit| permit.answered.take());
+                self.pass_to_issuer(node, shard, |permit| permit.answered.take());
                 PermitAnswer::Noted
             }
         };
@@ -160,7 +160,7 @@ impl PermitServer {
         grants
     }
 
-    fn tell(
+    fn pass_to_issuer(
         &self,
         node: NodeId,
         shard: ShardId,

@@ -159,7 +159,7 @@ impl Enrolling {
                 }
             }
             // 3. Tell the operator why none has admitted this node, and try again.
-            self.tell(Waiting::Invited { reasons });
+            self.show_waiting(Waiting::Invited { reasons });
             sleep(AGAIN_AFTER).await;
         }
     }
@@ -241,7 +241,7 @@ impl Enrolling {
     }
 
     /// Tells the operator what the node is waiting for, once for each new reason.
-    fn tell(&self, waiting: Waiting) {
+    fn show_waiting(&self, waiting: Waiting) {
         self.enrol.waiting.send_if_modified(|told| {
             if told.as_ref() == Some(&waiting) {
                 debug!(reason = %waiting, "still not admitted");

@@ -146,7 +146,11 @@ impl LocalRuns {
 
     /// Looks for new jobs in the state. Without a lease, the state may be old: a process that was frozen would start jobs
     /// that other nodes have done in the meantime.
-    pub(super) fn look(&mut self, state: &State, has_lease: bool) -> Vec<DispatcherAction> {
+    pub(super) fn find_new_jobs(
+        &mut self,
+        state: &State,
+        has_lease: bool,
+    ) -> Vec<DispatcherAction> {
         let mut actions = Vec::new();
         if !has_lease {
             return actions;
@@ -296,7 +300,7 @@ impl Dispatcher {
             let had_lease = !fence.is_down();
             let state = Arc::clone(&states.borrow_and_update());
             let has_lease = had_lease && !fence.is_down();
-            let actions = self.runs.look(&state, has_lease);
+            let actions = self.runs.find_new_jobs(&state, has_lease);
             self.act(actions);
             if has_lease && self.announcing.is_empty() {
                 let announcement = self.runs.announce(&state);

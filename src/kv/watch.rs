@@ -48,7 +48,7 @@ impl Watch {
             if let Some(change) = self.found.pop_front() {
                 return Ok(change);
             }
-            self.look()?;
+            self.read_changes()?;
             if self.found.is_empty() {
                 tokio::select! {
                     changed = self.states.changed() => changed.map_err(|_| KvError::Stopped)?,
@@ -64,7 +64,7 @@ impl Watch {
         self.found.front().map_or(self.next, |change| change.revision)
     }
 
-    fn look(&mut self) -> Result<(), KvError> {
+    fn read_changes(&mut self) -> Result<(), KvError> {
         let state = Arc::clone(&self.states.borrow_and_update());
         for (revision, event) in state.kv().changes(self.next)? {
             if self.found.len() >= PAGE {

@@ -77,7 +77,7 @@ pub(super) fn happen(
         Happening::Event(kind) => state.world.happen(id, kind, UnixMillis::now())?,
         Happening::Outage => state.world.begin_outage_of(id)?,
     };
-    state.tell(&event);
+    state.broadcast_event(&event);
     Ok(event)
 }
 

@@ -149,7 +149,7 @@ impl ShardState {
     }
 
     /// Sends an event to every session whose intents include it, and wakes the writers.
-    pub(super) fn tell(&mut self, event: &WorldEvent) {
+    pub(super) fn broadcast_event(&mut self, event: &WorldEvent) {
         self.spread(event);
         for member in &self.sessions {
             member.wake.notify_one();

@@ -24,7 +24,7 @@ use super::{
     message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
     sending::{Frame, PART_MAX, SendProgress, Sending},
 };
-use crate::guilds::{Feed, Followed, Guilds};
+use crate::guilds::{CopyUpdate, Feed, Guilds};
 use crate::model::{NodeId, ShardId};
 use crate::transport::{Protocol, StreamError, StreamRefused, Transport, TransportError};
 
@@ -67,7 +67,7 @@ pub(super) struct CopySender {
 
 /// A copy that is being sent to the standby.
 struct SentCopy {
-    changes: mpsc::Receiver<Followed>,
+    changes: mpsc::Receiver<CopyUpdate>,
     /// The shard's guilds, until all of them are sent.
     sending: Option<Sending>,
 }
@@ -286,12 +286,14 @@ impl StandbyStream {
         let mut is_lost = false;
         while !frame.is_full() && !is_lost {
             match copy.changes.try_recv() {
-                Ok(Followed::Change { payload, .. }) if payload.len() > PART_MAX => is_lost = true,
-                Ok(Followed::Change { name, sequence, payload }) => {
+                Ok(CopyUpdate::Change { payload, .. }) if payload.len() > PART_MAX => {
+                    is_lost = true
+                }
+                Ok(CopyUpdate::Change { name, sequence, payload }) => {
                     let (name, payload) = (name.to_owned(), payload.as_str().to_owned());
                     frame.add(Item::Change { shard, name, sequence, payload });
                 }
-                Ok(Followed::Position { position, committed }) => {
+                Ok(CopyUpdate::Position { position, committed }) => {
                     frame.add(Item::Position { shard, position, committed });
                 }
                 Err(TryRecvError::Empty) => return,

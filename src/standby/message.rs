@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::codec;
-use crate::guilds::Held;
+use crate::guilds::CopyPosition;
 use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// The version of the messages. A node with another version is treated as one that keeps no copies.
@@ -63,13 +63,13 @@ impl Item {
     }
 }
 
-impl From<Held> for Reach {
-    fn from(Held { session, position }: Held) -> Self {
+impl From<CopyPosition> for Reach {
+    fn from(CopyPosition { session, position }: CopyPosition) -> Self {
         Self { session, position }
     }
 }
 
-impl From<Reach> for Held {
+impl From<Reach> for CopyPosition {
     fn from(Reach { session, position }: Reach) -> Self {
         Self { session, position }
     }

@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_large_record_goes_in_parts() {
         let snapshot = Snapshot {
-            held: crate::guilds::Held {
+            held: crate::guilds::CopyPosition {
                 session: crate::model::SessionId(String::new()),
                 position: Sequence(1),
             },

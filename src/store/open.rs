@@ -142,7 +142,7 @@ pub fn open(path: &Path, options: &StoreOptions) -> Result<OpenStore, OpenError>
     identity.cluster = identity.cluster.or_else(|| promise.as_ref().map(|promise| promise.cluster));
     // 5. Complete the repairs, and count this start.
     identity.ready = true;
-    settle(path, &log, &mut file, &mut identity, &verdict)
+    begin_boot(path, &log, &mut file, &mut identity, &verdict)
         .map_err(|error| refused(path, "write to the database", error.into()))?;
     repairs.extend(verdict.trim_from.map(|_| Repair::Trimmed));
     repairs.extend(verdict.purge_to.map(|_| Repair::PurgeFinished));
@@ -271,7 +271,7 @@ fn promised(
 }
 
 /// Deletes what the startup check has rejected, increments the boot epoch, and makes both durable.
-fn settle(
+fn begin_boot(
     path: &Path,
     log: &Database,
     file: &mut IdentityFile,

@@ -85,7 +85,7 @@ impl StoreWriter {
                 }
             }
         }
-        self.settle(&mut staged);
+        self.make_durable(&mut staged);
     }
 
     /// Passes a write to sled. It is not durable yet.
@@ -99,7 +99,7 @@ impl StoreWriter {
             StoreWrite::Truncate(after) => {
                 // The truncation may delete entries that were appended earlier in this group. Make those durable first,
                 // so that their acknowledgement is still correct.
-                self.settle(staged);
+                self.make_durable(staged);
                 self.truncate(after)
             }
             StoreWrite::Purge(to) => self.purge(to),
@@ -240,7 +240,7 @@ impl StoreWriter {
     }
 
     /// Makes the staged writes durable: first sled's barrier, then the identity file. Only then are they acknowledged.
-    fn settle(&mut self, staged: &mut Vec<WriteDone>) {
+    fn make_durable(&mut self, staged: &mut Vec<WriteDone>) {
         if staged.is_empty() {
             return;
         }

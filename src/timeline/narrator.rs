@@ -68,7 +68,7 @@ impl Narrator {
         for step in &moves {
             self.spans.moved(&before, state, *step, now);
         }
-        facts.extend(told(&before, state, &moves));
+        facts.extend(facts_of_moves(&before, state, &moves));
         facts.extend(diff::conditions(&before, state));
         facts.extend(self.spans.finish(state, now));
         facts
@@ -115,7 +115,7 @@ fn newly_lost(before: &State, after: &State) -> Vec<NodeId> {
 }
 
 /// The moves as facts, grouped by old and new node. A shard that has returned to its old node has not moved.
-fn told(before: &State, after: &State, moves: &[MovedShard]) -> Vec<Fact> {
+fn facts_of_moves(before: &State, after: &State, moves: &[MovedShard]) -> Vec<Fact> {
     let mut grouped: BTreeMap<(Option<NodeId>, NodeId), Vec<ShardId>> = BTreeMap::new();
     for step in moves {
         if let Some(to) = step.to.filter(|to| step.from != Some(*to)) {

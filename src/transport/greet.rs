@@ -56,7 +56,7 @@ pub(super) async fn dialled(
     };
     let settled = NodeHello::decode(&reply).and_then(|hello| {
         check_dates(shared, &connection, &hello)?;
-        settle(shared, &connection, &hello, purpose, serial, true)
+        check_hello(shared, &connection, &hello, purpose, serial, true)
     });
     match settled {
         Ok(settled) => Ok(PeerLink::new(
@@ -117,7 +117,7 @@ async fn heard(
         return Ok(Err(mismatch));
     }
     // 3. Check everything else in the hello.
-    let settled = settle(shared, connection, &hello, purpose, serial, false);
+    let settled = check_hello(shared, connection, &hello, purpose, serial, false);
     let mut settled = match settled {
         Ok(settled) => settled,
         Err(mismatch) => return Ok(Err(mismatch)),
@@ -169,7 +169,7 @@ fn check_dates(
 }
 
 /// Checks the peer's hello, and derives the connection's rank and the description of the peer.
-fn settle(
+fn check_hello(
     shared: &Shared,
     connection: &Arc<dyn NetworkConnection>,
     hello: &NodeHello,

@@ -11,8 +11,8 @@ use std::{
 
 use apolo::http::{
     ChangeRequest, ChangeResult, HaltView, HttpOptions, HttpServer, KvAnswer, KvAsk, KvPage,
-    KvProblem, KvRequest, KvRow, KvScore, KvUsage, NodeStatus, Port, ShardPhase, ShardRow, Source,
-    StatusView, Unhalted, bind,
+    KvRequest, KvRow, KvScore, KvUsage, NodeStatus, Port, RequestError, ShardPhase, ShardRow,
+    Source, StatusView, Unhalted, bind,
 };
 use apolo::state::kv::ValueKind;
 use apolo::{Format, HealthStatus, SessionNumber, ShardId, ShardStatus, SystemHealth, Token};
@@ -64,7 +64,7 @@ fn kept(ask: KvAsk) -> KvAnswer {
 }
 
 impl Source for Fake {
-    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, KvProblem>> {
+    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
         Box::pin(async move { Ok(kept(request.ask)) })
     }
 

@@ -36,7 +36,7 @@ impl Deliverer {
 
     /// Tells the next owner exactly which events the stopped shard takes with it.
     pub(super) async fn commit_final_note(&mut self) {
-        self.look();
+        self.read_committed_checkpoint();
         let Some(backlog) = &self.backlog else { return };
         let checkpoint = self.progress.lock().unwrap_or_else(PoisonError::into_inner).kept();
         let note = backlog.final_note(checkpoint.max(self.committed));

@@ -72,7 +72,7 @@ impl Deliverer {
     ) -> Result<(), FenceClosed> {
         let done = done.expect("handlers catch their panics and are aborted only with this task");
         match done.event {
-            Some(sequence) => self.settle(sequence, done.generation, done.ended),
+            Some(sequence) => self.record_outcome(sequence, done.generation, done.ended),
             None => {
                 self.introductions.finished();
                 self.introduced(done.ended.unwrap_or_default());
@@ -107,7 +107,7 @@ impl Deliverer {
             HandlerWork::Event { name, raw } => {
                 self.outcomes.count(name, position.redelivered);
                 if !self.wants(name) {
-                    self.settle(sequence, generation, Ok(None));
+                    self.record_outcome(sequence, generation, Ok(None));
                     return Ok(Started::Finished);
                 }
                 let event = self.decode(name, raw, sequence);
@@ -139,7 +139,7 @@ impl Deliverer {
             Err(panic) => Err(panic),
         };
         match event {
-            Some(sequence) => self.settle(sequence, generation, ended(result)),
+            Some(sequence) => self.record_outcome(sequence, generation, ended(result)),
             None => self.introduced(ended(result).unwrap_or_default()),
         }
         Ok(Started::Finished)
@@ -167,7 +167,12 @@ impl Deliverer {
         })
     }
 
-    pub(super) fn settle(&mut self, sequence: Sequence, generation: u64, ended: HandlerEnd) {
+    pub(super) fn record_outcome(
+        &mut self,
+        sequence: Sequence,
+        generation: u64,
+        ended: HandlerEnd,
+    ) {
         let failure = match ended {
             Ok(failure) => failure,
             Err(unacknowledged) => {

@@ -4,7 +4,7 @@
 //! tracks which events are finished (`tracker`), and publishes the shard's [`Progress`].
 //!
 //! Order of calls: [`Deliverer::new`], then [`Deliverer::run`], which takes items from the queue. An event goes to
-//! `dispatch`, and from there to `start`, which polls its handler. When the handler has finished, `settle` marks the
+//! `dispatch`, and from there to `start`, which polls its handler. When the handler has finished, `record_outcome` marks the
 //! event.
 
 mod backlog;
@@ -190,7 +190,7 @@ impl Deliverer {
         let introductions = Introductions::new(bot.introductions(), guilds.reader());
         let points = PointRequests::new(bot.asks_for_points());
         let (notices, inbox) = mpsc::channel(NOTICES_MAX);
-        tokio::spawn(sessions::tell(Arc::clone(&bot), inbox));
+        tokio::spawn(sessions::pass_notices(Arc::clone(&bot), inbox));
         Self {
             bot,
             log,
@@ -242,7 +242,7 @@ impl Deliverer {
         let mut batch = Vec::with_capacity(BATCH);
         if self.unreported {
             self.report_early.notify_one();
-            self.look();
+            self.read_committed_checkpoint();
         }
         self.read_limits();
         loop {
@@ -271,7 +271,7 @@ impl Deliverer {
                     if changed.is_err() {
                         break;
                     }
-                    self.look();
+                    self.read_committed_checkpoint();
                     0
                 }
                 taken = feed.recv_many(&mut batch, most), if self.has_room() => {
@@ -332,7 +332,7 @@ impl Deliverer {
     }
 
     /// Reads from the state how far the shard's checkpoint is committed, and whether the shard is reported as running.
-    fn look(&mut self) {
+    fn read_committed_checkpoint(&mut self) {
         let state = self.states.borrow_and_update();
         let Some(shard) = state.shards().get(&self.shared.shard) else { return };
         if shard.checkpoint().session == self.session {
@@ -362,10 +362,10 @@ impl Deliverer {
             FeedMarker::Connected { resumed } => {
                 // Comes after a replay, whose events have all been passed to handlers by then.
                 debug!(shard = self.shared.shard.0, resumed, "connected");
-                self.tell(Notice::ShardReady { resumed }).await;
+                self.send_notice(Notice::ShardReady { resumed }).await;
             }
             FeedMarker::Disconnected { reason } => {
-                self.tell(Notice::ShardDisconnected { reason }).await
+                self.send_notice(Notice::ShardDisconnected { reason }).await
             }
         }
         Ok(())
@@ -406,7 +406,7 @@ impl Deliverer {
     fn publish(&mut self) {
         let handled = self.read_limits();
         if self.ahead() >= AHEAD_REPORT {
-            self.look();
+            self.read_committed_checkpoint();
         }
         let totals = self.live_counts.totals();
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);

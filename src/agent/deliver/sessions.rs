@@ -60,7 +60,7 @@ impl Deliverer {
         self.leave_session().await?;
         warn!(shard = self.shared.shard.0, %session, %after, %received, %reason, "Discord dropped the session");
         self.outcomes.session_lost();
-        self.tell(Notice::SessionLost(LostRange { session, after, received, reason })).await;
+        self.send_notice(Notice::SessionLost(LostRange { session, after, received, reason })).await;
         if self.log.lose_session(session).await { Ok(()) } else { Err(FenceClosed) }
     }
 
@@ -80,7 +80,7 @@ impl Deliverer {
         Ok(())
     }
 
-    pub(super) async fn tell(&self, notice: Notice) {
+    pub(super) async fn send_notice(&self, notice: Notice) {
         let position = EventPosition { session: self.session, ..EventPosition::default() };
         let context = Context::new(Arc::clone(&self.shared), position);
         // This fails only if the runtime is shutting down.
@@ -89,7 +89,10 @@ impl Deliverer {
 }
 
 /// Passes notices to the bot, one after the other.
-pub(super) async fn tell(bot: Arc<dyn DynBot>, mut inbox: mpsc::Receiver<(Context, Notice)>) {
+pub(super) async fn pass_notices(
+    bot: Arc<dyn DynBot>,
+    mut inbox: mpsc::Receiver<(Context, Notice)>,
+) {
     while let Some((context, notice)) = inbox.recv().await {
         let shard = context.shard();
         let bot = Arc::clone(&bot);

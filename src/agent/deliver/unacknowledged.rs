@@ -47,7 +47,7 @@ impl Deliverer {
     pub(super) fn acknowledged(&mut self, first: LateAcknowledgement) {
         let mut next = Some(first);
         while let Some(LateAcknowledgement { sequence, generation, ended }) = next {
-            self.settle(sequence, generation, ended);
+            self.record_outcome(sequence, generation, ended);
             next = self.unacknowledged.next().now_or_never().flatten();
         }
     }

@@ -221,7 +221,7 @@ mod tests {
     };
     use crate::state::{ClusterConfig, Command, GuildCountReport, Outcome, ShardMove, State};
 
-    fn tell(
+    fn count_guild(
         live_counts: &mut LiveGuildCounts,
         name: &str,
         data: &Value,
@@ -233,7 +233,7 @@ mod tests {
     }
 
     fn observe(live_counts: &mut LiveGuildCounts, name: &str, data: Value) -> (u32, u64) {
-        tell(live_counts, name, &data);
+        count_guild(live_counts, name, &data);
         let ShardGuildTotals { guilds, members } = live_counts.totals();
         (guilds, members)
     }
@@ -265,7 +265,7 @@ mod tests {
         live_counts.begin_session();
 
         let ready = json!({"guilds": [{"id": "1", "unavailable": true}]});
-        let counted = tell(&mut live_counts, "READY", &ready);
+        let counted = count_guild(&mut live_counts, "READY", &ready);
 
         assert_eq!(counted, Some(GuildCountChange::All(vec![size(GuildId(1), Some(50))])));
         assert_eq!(observe(&mut live_counts, "GUILD_CREATE", create("1", 40)), (1, 40));
@@ -320,12 +320,12 @@ mod tests {
     #[test]
     fn only_changed_guild_counts_are_reported() {
         let mut live_counts = LiveGuildCounts::default();
-        let told = tell(&mut live_counts, "GUILD_CREATE", &create("1", 50));
+        let told = count_guild(&mut live_counts, "GUILD_CREATE", &create("1", 50));
 
         assert_eq!(told, Some(GuildCountChange::Here(size(GuildId(1), Some(50)))));
-        assert_eq!(tell(&mut live_counts, "GUILD_CREATE", &create("1", 50)), None);
-        assert_eq!(tell(&mut live_counts, "GUILD_DELETE", &json!({"id": "2"})), None);
-        let gone = tell(&mut live_counts, "GUILD_DELETE", &json!({"id": "1"}));
+        assert_eq!(count_guild(&mut live_counts, "GUILD_CREATE", &create("1", 50)), None);
+        assert_eq!(count_guild(&mut live_counts, "GUILD_DELETE", &json!({"id": "2"})), None);
+        let gone = count_guild(&mut live_counts, "GUILD_DELETE", &json!({"id": "1"}));
         assert_eq!(gone, Some(GuildCountChange::Gone(GuildId(1))));
     }
 

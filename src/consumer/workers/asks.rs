@@ -3,7 +3,7 @@
 use serde_json::{Value, value::RawValue};
 
 use super::TooManyQueues;
-use crate::api::KvProblem;
+use crate::api::RequestError;
 use crate::consumer::{
     connection::ConsumerConnection,
     incoming::{FinishedJob, WorkRequest},
@@ -73,11 +73,11 @@ impl From<JobsError> for RequestProblem {
         let why = error.to_string();
         Self::from(match error {
             JobsError::Refused(_) | JobsError::Data(_) | JobsError::Schedule(_) => {
-                KvProblem::Conflict(why)
+                RequestError::Conflict(why)
             }
-            JobsError::InDoubt => KvProblem::InDoubt(why),
+            JobsError::InDoubt => RequestError::InDoubt(why),
             JobsError::Unavailable | JobsError::Busy | JobsError::OldNode | JobsError::Stopped => {
-                KvProblem::Unavailable(why)
+                RequestError::Unavailable(why)
             }
         })
     }

@@ -285,7 +285,7 @@ impl Pool {
         }
         consumer.acknowledged = Some(now);
         if !handed.is_copy() {
-            handed.offer.settle(&consumer.group, error.map(str::to_owned));
+            handed.offer.record_acknowledgement(&consumer.group, error.map(str::to_owned));
         }
         Some(handed)
     }
@@ -402,7 +402,7 @@ impl Pool {
         let members = self.groups.get_mut(group).filter(|members| !members.consumers.is_empty());
         let Some(members) = members else { return self.wait(group, handed) };
         if !members.wanted.wants(deliverable.event.name()) {
-            return handed.offer.settle(group, None);
+            return handed.offer.record_acknowledgement(group, None);
         }
         let holder = members.holder(deliverable.shard, &deliverable.over);
         let share = self.share(group);

@@ -22,7 +22,7 @@ use super::{
     change::json::field,
     cleanup::CleanupSchedule,
     damage::FileKind,
-    lend::{Held, Lend},
+    lend::{CopyPosition, StandbyRequest},
     members::{self, MemberLists},
     open_copy::OpenCopy,
     queue::{CopyId, CopyWork, GATHERED_FOR, GATHERED_ITEMS_MAX, WorkQueue},
@@ -60,7 +60,7 @@ pub(super) struct CopyWriter {
     /// Files without an open copy that another node is reading.
     lent: BTreeMap<ShardId, ShardCopy>,
     /// How far each copy reached when another node asked. A new owner then sends only the guilds that have changed since.
-    promised: BTreeMap<ShardId, Held>,
+    promised: BTreeMap<ShardId, CopyPosition>,
     next_check: Instant,
     /// While the copies are suspended: when to check the disk again.
     given_up: Option<Instant>,
@@ -186,8 +186,8 @@ impl CopyWriter {
     }
 
     /// Answers another node, from the open copy or from a file that is still there.
-    fn lend(&mut self, shard: ShardId, lend: Lend) {
-        let is_promise = matches!(lend, Lend::Held(_));
+    fn lend(&mut self, shard: ShardId, lend: StandbyRequest) {
+        let is_promise = matches!(lend, StandbyRequest::Position(_));
         if let Some((id, kept)) = self.copies.iter_mut().find(|(_, kept)| kept.shard == shard) {
             let id = *id;
             let held = kept.copy.as_ref().filter(|_| is_promise).and_then(ShardCopy::held);

@@ -265,7 +265,7 @@ fn a_guild_that_is_lost_makes_the_copy_incomplete_also_after_a_restart() {
     let finders: [fn(&mut Scene); 3] = [
         Scene::check,
         |scene| assert_eq!(scene.name(), None),
-        |scene| scene.writer.lend(SHARD, Lend::Records(GUILD, oneshot::channel().0)),
+        |scene| scene.writer.lend(SHARD, StandbyRequest::Records(GUILD, oneshot::channel().0)),
     ];
     for (damage, find) in damages.into_iter().flat_map(|it| finders.map(|find| (it, find))) {
         let mut scene = whole();
@@ -309,7 +309,7 @@ fn a_standby_whose_file_has_less_than_it_has_promised_refuses_the_copy() {
     for is_cut in [false, true] {
         let mut scene = whole();
         scene.writer.close(scene.id);
-        scene.writer.lend(SHARD, Lend::Held(oneshot::channel().0));
+        scene.writer.lend(SHARD, StandbyRequest::Position(oneshot::channel().0));
         if is_cut {
             scene.cut();
         }

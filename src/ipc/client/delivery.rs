@@ -131,7 +131,7 @@ impl Delivery {
                     next_look = Instant::now();
                 }
                 Some((receiver, outcome)) = outcomes.recv() => {
-                    needs_retry |= self.progress.settle(&self.states.borrow(), receiver, outcome);
+                    needs_retry |= self.progress.apply_attempt(&self.states.borrow(), receiver, outcome);
                 }
                 Some(()) = self.attempts.next() => {}
                 () = self.closed.cancelled() => return self.progress.finish(),

@@ -47,7 +47,7 @@ fn served() -> (Log, LocalRuns) {
     let (mut log, mut runs) = (Log::new(), LocalRuns::new(NODE, BOOT));
     runs.serve(ServerId(1), "mail".into(), 2);
     runs.serve(ServerId(2), "mail".into(), 1);
-    assert_eq!(runs.look(&log.0, true), []);
+    assert_eq!(runs.find_new_jobs(&log.0, true), []);
     let Some(DispatcherAction::Serve { queue, slots: 3 }) = runs.announce(&log.0) else {
         panic!("the cluster has to know of three slots");
     };
@@ -70,11 +70,11 @@ fn jobs_go_to_the_worker_with_the_most_free_slots_and_each_starts_once() {
     (0..4).for_each(|_| log.add());
 
     let mut servers: Vec<_> =
-        started(&runs.look(&log.0, true)).into_iter().map(|(id, _)| id).collect();
+        started(&runs.find_new_jobs(&log.0, true)).into_iter().map(|(id, _)| id).collect();
     servers.sort();
 
     assert_eq!(servers, [ServerId(1), ServerId(1), ServerId(2)]);
-    assert_eq!(runs.look(&log.0, true), []);
+    assert_eq!(runs.find_new_jobs(&log.0, true), []);
 }
 
 #[test]
@@ -103,15 +103,15 @@ fn a_worker_that_had_no_slots_for_a_while_gets_jobs_again() {
 fn a_loss_of_the_node_cancels_its_runs_and_it_serves_again_when_it_is_back() {
     let (mut log, mut runs) = served();
     log.add();
-    let run = started(&runs.look(&log.0, true))[0].1;
+    let run = started(&runs.find_new_jobs(&log.0, true))[0].1;
 
     let loss = NodeLoss { node: NODE, boot: BOOT, losses: 0 };
     log.apply(Command::LoseNode { loss, reports: vec![], moves: vec![] });
-    assert_eq!(runs.look(&log.0, true), [DispatcherAction::Cancel(run)]);
+    assert_eq!(runs.find_new_jobs(&log.0, true), [DispatcherAction::Cancel(run)]);
     assert_eq!(runs.announce(&log.0), None, "a lost node gets no jobs");
     log.apply(Command::ReturnNode(NodeLoss { losses: 1, ..loss }));
 
-    assert_eq!(runs.look(&log.0, true), []);
+    assert_eq!(runs.find_new_jobs(&log.0, true), []);
     assert_eq!(
         runs.announce(&log.0),
         Some(DispatcherAction::Serve { queue: "mail".into(), slots: 3 })
@@ -123,7 +123,7 @@ fn a_removed_job_is_cancelled_and_one_without_a_worker_is_returned() {
     let (mut log, mut runs) = served();
     log.add();
     log.add();
-    let started = started(&runs.look(&log.0, true));
+    let started = started(&runs.find_new_jobs(&log.0, true));
     let id = |run| log.0.jobs().runs_on(life(&log), RunToken(0)).find(|it| it.0 == run).unwrap().1;
     let (removed, dropped) = (id(started[0].1), id(started[1].1));
 
@@ -142,7 +142,7 @@ fn life(log: &Log) -> crate::state::jobs::NodeLife {
 fn a_node_that_stops_takes_no_more_jobs_and_returns_the_rest() {
     let (mut log, mut runs) = served();
     log.add();
-    let run = started(&runs.look(&log.0, true))[0].1;
+    let run = started(&runs.find_new_jobs(&log.0, true))[0].1;
 
     runs.close();
     assert!(!runs.is_closed());
@@ -151,7 +151,7 @@ fn a_node_that_stops_takes_no_more_jobs_and_returns_the_rest() {
         Some(DispatcherAction::Serve { queue: "mail".into(), slots: 0 })
     );
     log.add();
-    assert!(matches!(runs.look(&log.0, true)[..], [DispatcherAction::GiveBack { .. }]));
+    assert!(matches!(runs.find_new_jobs(&log.0, true)[..], [DispatcherAction::GiveBack { .. }]));
     let actions = runs.give_back();
 
     assert!(matches!(actions[..], [DispatcherAction::GiveBack { run: back, .. }] if back == run));
@@ -164,12 +164,12 @@ fn a_node_without_a_lease_starts_nothing_although_its_state_says_so() {
     log.add();
 
     // It was frozen, and sees what it was given before it was lost.
-    assert_eq!(runs.look(&log.0, false), []);
+    assert_eq!(runs.find_new_jobs(&log.0, false), []);
     let loss = NodeLoss { node: NODE, boot: BOOT, losses: 0 };
     log.apply(Command::LoseNode { loss, reports: vec![], moves: vec![] });
     log.apply(Command::ReturnNode(NodeLoss { losses: 1, ..loss }));
 
-    assert_eq!(runs.look(&log.0, true), []);
+    assert_eq!(runs.find_new_jobs(&log.0, true), []);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::kv::unread;
-use crate::api::{BackupStream, KvProblem};
+use crate::api::{BackupStream, RequestError};
 use crate::backup::frames_with_jobs;
 use crate::kv::{Consistency, Kv};
 use crate::model::UnixMillis;
@@ -43,14 +43,14 @@ const RETRY: Duration = Duration::from_millis(20);
 ///
 /// The backup is encoded on a thread of its own, as fast as it is read. Writes continue in the meantime, because the
 /// state is an immutable snapshot.
-pub(in crate::node) async fn backup(kv: &Kv) -> Result<BackupStream, KvProblem> {
+pub(in crate::node) async fn backup(kv: &Kv) -> Result<BackupStream, RequestError> {
     let place = BACKUPS.try_acquire().map_err(|_| {
         let why = format!("{BACKUPS_MAX} backups are being made already; try again soon");
-        KvProblem::Unavailable(why)
+        RequestError::Unavailable(why)
     })?;
     let state = kv.within(WITHIN).read(Consistency::Linearizable).await.map_err(unread)?;
     let Some(cluster) = state.cluster() else {
-        return Err(KvProblem::Unavailable("the cluster has not been formed yet".to_owned()));
+        return Err(RequestError::Unavailable("the cluster has not been formed yet".to_owned()));
     };
     let made_at = UnixMillis::now();
     let (pieces, reading) = mpsc::channel::<io::Result<Bytes>>(AHEAD);
@@ -75,22 +75,24 @@ pub(in crate::node) async fn backup(kv: &Kv) -> Result<BackupStream, KvProblem> 
 pub(super) async fn restore(
     raft: &RaftHandle,
     step: RestoreStep,
-) -> Result<Option<Restored>, KvProblem> {
+) -> Result<Option<Restored>, RequestError> {
     let until = Instant::now() + WITHIN;
     let command = Command::Restore(Restore { now_ms: 0, step });
     loop {
         let error = match raft.propose(command.clone()).await {
             Ok(Outcome::Applied) => return Ok(None),
             Ok(Outcome::Restored(done)) => return Ok(Some(done)),
-            Ok(Outcome::Refused(refusal)) => return Err(KvProblem::Conflict(refusal.to_string())),
+            Ok(Outcome::Refused(refusal)) => {
+                return Err(RequestError::Conflict(refusal.to_string()));
+            }
             Ok(outcome) => unreachable!("{outcome:?} is no answer to it"),
             Err(error @ ProposeError::TooLong { .. }) => {
-                return Err(KvProblem::Malformed(error.to_string()));
+                return Err(RequestError::Malformed(error.to_string()));
             }
             Err(error) => error,
         };
         if !error.is_retryable() || Instant::now() >= until {
-            return Err(KvProblem::Unavailable(error.to_string()));
+            return Err(RequestError::Unavailable(error.to_string()));
         }
         sleep(RETRY).await;
     }

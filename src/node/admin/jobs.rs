@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::kv::{page, unread};
 use crate::api::{
     JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged, JobsRequest,
-    KvProblem, QueueRow, QueuesView, ScheduleRow, bytes_of,
+    QueueRow, QueuesView, RequestError, ScheduleRow, bytes_of,
 };
 use crate::backup::decode_jobs;
 use crate::jobs::{Jobs, JobsError, next_time};
@@ -50,7 +50,7 @@ impl JobsApi {
     pub(in crate::node) async fn answer(
         &self,
         request: JobsRequest,
-    ) -> Result<JobsAnswer, KvProblem> {
+    ) -> Result<JobsAnswer, RequestError> {
         match request {
             JobsRequest::Add { jobs } => self.add(jobs).await,
             JobsRequest::List { queue, state: wanted, after, most, local } => {
@@ -109,15 +109,15 @@ impl JobsApi {
             }
             JobsRequest::Reserve(last) => self.restore(JobStep::Reserve(last)).await,
             JobsRequest::Restore { after, part } => {
-                let items = decode_jobs(&part).map_err(KvProblem::Malformed)?;
+                let items = decode_jobs(&part).map_err(RequestError::Malformed)?;
                 self.restore(JobStep::Restore { after, items }).await
             }
         }
     }
 
-    async fn add(&self, jobs: Vec<JobToAdd>) -> Result<JobsAnswer, KvProblem> {
+    async fn add(&self, jobs: Vec<JobToAdd>) -> Result<JobsAnswer, RequestError> {
         let jobs = jobs.into_iter().map(NewJob::try_from);
-        let jobs = jobs.collect::<Result<_, _>>().map_err(KvProblem::Malformed)?;
+        let jobs = jobs.collect::<Result<_, _>>().map_err(RequestError::Malformed)?;
         match self.submit(JobStep::Add { jobs, writes: Vec::new() }).await? {
             JobOutcome::Added(added) => {
                 let added =
@@ -129,14 +129,14 @@ impl JobsApi {
     }
 
     /// Commits a step of a restore.
-    async fn restore(&self, step: JobStep) -> Result<JobsAnswer, KvProblem> {
+    async fn restore(&self, step: JobStep) -> Result<JobsAnswer, RequestError> {
         match self.jobs.submit(step).await {
             Ok(JobOutcome::Reserved(after)) => Ok(JobsAnswer::Reserved(after)),
             Ok(JobOutcome::Changed(added)) => {
                 Ok(JobsAnswer::Changed(JobsChanged { changed: added.into(), unchanged: 0 }))
             }
             Ok(other) => unreachable!("jobs were restored, with the outcome {other:?}"),
-            Err(JobsError::OldNode) => Err(KvProblem::Conflict(format!(
+            Err(JobsError::OldNode) => Err(RequestError::Conflict(format!(
                 "jobs can only be restored in format {}; update all nodes, and remove APOLO_FORMAT_MAX if it is set",
                 Format::JOB_EXTENSIONS
             ))),
@@ -192,7 +192,7 @@ impl JobsApi {
         }
     }
 
-    async fn read(&self, local: bool) -> Result<Arc<State>, KvProblem> {
+    async fn read(&self, local: bool) -> Result<Arc<State>, RequestError> {
         let consistency = if local { Consistency::Local } else { Consistency::Linearizable };
         self.kv.read(consistency).await.map_err(unread)
     }
@@ -203,12 +203,12 @@ impl JobsApi {
         leads.unwrap_or_else(|| self.clock.now_ms(known, Instant::now())).max(known)
     }
 
-    async fn submit(&self, step: JobStep) -> Result<JobOutcome, KvProblem> {
+    async fn submit(&self, step: JobStep) -> Result<JobOutcome, RequestError> {
         self.jobs.submit(step).await.map_err(problem)
     }
 
     /// Changes a queue's settings, and shows the queue.
-    async fn set(&self, step: JobStep, queue: String) -> Result<JobsAnswer, KvProblem> {
+    async fn set(&self, step: JobStep, queue: String) -> Result<JobsAnswer, RequestError> {
         self.submit(step).await?;
         // The change has been made, whether or not it can be read.
         let state = self.read(false).await.unwrap_or_else(|_| self.jobs.state());
@@ -221,7 +221,7 @@ impl JobsApi {
         &self,
         selection: JobSelection,
         step: fn(Vec<JobId>) -> JobStep,
-    ) -> Result<JobsAnswer, KvProblem> {
+    ) -> Result<JobsAnswer, RequestError> {
         let deadline = Instant::now() + WITHIN;
         let mut done = JobsChanged::default();
         let mut change = async |ids: Vec<JobId>| {
@@ -368,43 +368,43 @@ fn row(state: &State, now_ms: u64, id: JobId, job: &JobRecord) -> JobRow {
     }
 }
 
-fn limits(at_once: Option<u32>, rate: Option<JobRate>) -> Result<QueueLimits, KvProblem> {
+fn limits(at_once: Option<u32>, rate: Option<JobRate>) -> Result<QueueLimits, RequestError> {
     if at_once == Some(0) {
         let why = "`atOnce` must be at least 1; `pause` starts no more jobs";
-        return Err(KvProblem::Malformed(why.to_owned()));
+        return Err(RequestError::Malformed(why.to_owned()));
     }
     if rate.is_some_and(|rate| rate.jobs == 0 || rate.per_ms == 0) {
         let why = "`rate` needs at least 1 job and 1 ms; `pause` starts no more jobs";
-        return Err(KvProblem::Malformed(why.to_owned()));
+        return Err(RequestError::Malformed(why.to_owned()));
     }
     Ok(QueueLimits { at_once, rate })
 }
 
-fn problem(error: JobsError) -> KvProblem {
+fn problem(error: JobsError) -> RequestError {
     let why = error.to_string();
     match error {
         JobsError::Refused(
             JobRefusal::Length { .. } | JobRefusal::Delay(_) | JobRefusal::Long { .. },
         )
         | JobsError::Data(_)
-        | JobsError::Schedule(_) => KvProblem::Malformed(why),
-        JobsError::Refused(_) | JobsError::OldNode => KvProblem::Conflict(why),
-        JobsError::Unavailable | JobsError::Busy => KvProblem::Unavailable(why),
-        JobsError::InDoubt | JobsError::Stopped => KvProblem::InDoubt(why),
+        | JobsError::Schedule(_) => RequestError::Malformed(why),
+        JobsError::Refused(_) | JobsError::OldNode => RequestError::Conflict(why),
+        JobsError::Unavailable | JobsError::Busy => RequestError::Unavailable(why),
+        JobsError::InDoubt | JobsError::Stopped => RequestError::InDoubt(why),
     }
 }
 
 /// The problem with a request of which a part was done.
-fn partly(changed: u64, problem: KvProblem) -> KvProblem {
+fn partly(changed: u64, problem: RequestError) -> RequestError {
     if changed == 0 {
         return problem;
     }
     let said = |why: String| format!("{changed} jobs were changed, and then: {why}");
     match problem {
-        KvProblem::Malformed(why) => KvProblem::Malformed(said(why)),
-        KvProblem::Conflict(why) => KvProblem::Conflict(said(why)),
-        KvProblem::Unavailable(why) => KvProblem::Unavailable(said(why)),
-        KvProblem::InDoubt(why) => KvProblem::InDoubt(said(why)),
+        RequestError::Malformed(why) => RequestError::Malformed(said(why)),
+        RequestError::Conflict(why) => RequestError::Conflict(said(why)),
+        RequestError::Unavailable(why) => RequestError::Unavailable(said(why)),
+        RequestError::InDoubt(why) => RequestError::InDoubt(said(why)),
     }
 }
 

@@ -6,8 +6,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{
-    KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvProblem, KvRequest, KvRow, KvScore,
-    KvText,
+    KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore, KvText,
+    RequestError,
 };
 use crate::kv::{self, Change, Consistency, KeyChange, Kv, KvError, Namespace};
 use crate::lease::Clock;
@@ -43,7 +43,7 @@ pub(in crate::node) fn open(
 }
 
 /// Handles a request. Returns the answer, or what prevents it.
-pub(in crate::node) async fn kv(kv: &Kv, request: KvRequest) -> Result<KvAnswer, KvProblem> {
+pub(in crate::node) async fn kv(kv: &Kv, request: KvRequest) -> Result<KvAnswer, RequestError> {
     let KvRequest { namespace, ask } = request;
     let (kv, name) = (kv.within(WITHIN), namespace);
     let at = |key: String| KeyPath::new(&*name, key);
@@ -75,7 +75,7 @@ pub(in crate::node) async fn kv(kv: &Kv, request: KvRequest) -> Result<KvAnswer,
         | KvAsk::Renew { .. }
         | KvAsk::Release { .. }) => {
             let write = KvRequest { namespace: name, ask: write };
-            change(&kv, KvOperation::try_from(write).map_err(KvProblem::Malformed)?).await
+            change(&kv, KvOperation::try_from(write).map_err(RequestError::Malformed)?).await
         }
     }
 }
@@ -96,12 +96,12 @@ pub(super) fn page<R>(
     KvPage { rows: page, more: rows.peek().is_some() }
 }
 
-async fn read(kv: &Kv, local: bool) -> Result<Arc<State>, KvProblem> {
+async fn read(kv: &Kv, local: bool) -> Result<Arc<State>, RequestError> {
     let consistency = if local { Consistency::Local } else { Consistency::Linearizable };
     kv.read(consistency).await.map_err(unread)
 }
 
-async fn change(kv: &Kv, op: KvOperation) -> Result<KvAnswer, KvProblem> {
+async fn change(kv: &Kv, op: KvOperation) -> Result<KvAnswer, RequestError> {
     let outcome = kv.submit(op).await.map_err(problem)?;
     let revision = outcome.revision();
     Ok(KvAnswer::Done(match outcome {
@@ -120,7 +120,7 @@ fn top(
     path: &KeyPath,
     most: usize,
     after: Option<KvScore>,
-) -> Result<KvAnswer, KvProblem> {
+) -> Result<KvAnswer, RequestError> {
     let row = |(member, score): (&Arc<str>, i64)| KvScore { member: member.to_string(), score };
     let scores = match (state.kv().get(path).map(|entry| &entry.value), after) {
         (None, _) => KvPage { rows: Vec::new(), more: false },
@@ -130,7 +130,7 @@ fn top(
         }
         (Some(other), _) => {
             let why = format!("the key holds a {}, not a leaderboard", other.kind());
-            return Err(KvProblem::Conflict(why));
+            return Err(RequestError::Conflict(why));
         }
     };
     Ok(KvAnswer::Top(scores))
@@ -140,7 +140,7 @@ async fn watch(
     namespace: &Namespace,
     prefix: &str,
     from: Option<u64>,
-) -> Result<KvAnswer, KvProblem> {
+) -> Result<KvAnswer, RequestError> {
     let mut watch = match from {
         Some(from) => namespace.watch_from(prefix, from),
         None => namespace.watch(prefix),
@@ -194,19 +194,19 @@ fn row(state: &State, path: &KeyPath, entry: &KeyEntry) -> KvRow {
 }
 
 /// The problem with a read. Unlike a write, a read never has an unknown result.
-pub(super) fn unread(error: KvError) -> KvProblem {
+pub(super) fn unread(error: KvError) -> RequestError {
     match problem(error) {
-        KvProblem::InDoubt(why) => KvProblem::Unavailable(why),
+        RequestError::InDoubt(why) => RequestError::Unavailable(why),
         problem => problem,
     }
 }
 
-fn problem(error: KvError) -> KvProblem {
+fn problem(error: KvError) -> RequestError {
     let why = error.to_string();
     match error {
-        KvError::Refused(_) | KvError::Compacted(_) => KvProblem::Conflict(why),
-        KvError::Unavailable | KvError::Busy => KvProblem::Unavailable(why),
-        KvError::InDoubt | KvError::Stopped => KvProblem::InDoubt(why),
+        KvError::Refused(_) | KvError::Compacted(_) => RequestError::Conflict(why),
+        KvError::Unavailable | KvError::Busy => RequestError::Unavailable(why),
+        KvError::InDoubt | KvError::Stopped => RequestError::InDoubt(why),
     }
 }
 

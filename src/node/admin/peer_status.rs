@@ -233,10 +233,10 @@ pub(in crate::node) fn serve(
     registry: ShardRegistry,
     groups: OwnGroups,
     gateway: OwnGateway,
-    look: impl Fn() -> OwnStatus + Send + Sync + 'static,
+    own_status: impl Fn() -> OwnStatus + Send + Sync + 'static,
 ) {
     let answer = move |ask| match ask {
-        StatusRequest::How { from } => StatusAnswer::How(Box::new(page(look(), from))),
+        StatusRequest::How { from } => StatusAnswer::How(Box::new(page(own_status(), from))),
         StatusRequest::Groups => StatusAnswer::Groups(groups.now()),
         StatusRequest::Backlogs(total) => StatusAnswer::Backlogs(gateway.backlogs(total)),
         StatusRequest::Respawn(shards) => {
@@ -270,8 +270,8 @@ pub(in crate::node) struct OwnStatus {
     pub(in crate::node) rows: Vec<ShardRow>,
 }
 
-fn page(look: OwnStatus, from: ShardId) -> StatusPage {
-    let OwnStatus { uptime_ms, applied, rows } = look;
+fn page(own_status: OwnStatus, from: ShardId) -> StatusPage {
+    let OwnStatus { uptime_ms, applied, rows } = own_status;
     let mut rows = rows.into_iter().filter(|row| row.shard >= from);
     let page = rows.by_ref().take(ROWS_MAX).collect();
     let next = rows.next().map(|row| row.shard);
@@ -296,7 +296,7 @@ mod tests {
     use super::*;
     use crate::model::UnixMillis;
 
-    fn look(shards: u32) -> OwnStatus {
+    fn own_status(shards: u32) -> OwnStatus {
         let rows = (0..shards).map(|shard| ShardRow::new(ShardId(shard))).collect();
         OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows }
     }
@@ -306,7 +306,7 @@ mod tests {
         let shards = crate::model::SHARDS_MAX;
         let (mut seen, mut from) = (Vec::new(), ShardId(0));
         loop {
-            let page = page(look(shards), from);
+            let page = page(own_status(shards), from);
             seen.extend(page.rows.iter().map(|row| row.shard.0));
             match page.next {
                 Some(next) => from = next,
@@ -319,15 +319,15 @@ mod tests {
 
     #[test]
     fn a_full_page_of_talkative_shards_fits_into_a_frame() {
-        let mut look = look(ROWS_MAX as u32);
-        for row in &mut look.rows {
+        let mut own_status = own_status(ROWS_MAX as u32);
+        for row in &mut own_status.rows {
             row.node = Some("n".repeat(63));
             row.note = Some("w".repeat(120));
             row.last_disconnect = Some("w".repeat(120));
             row.waits_until_ms = Some(UnixMillis(1_795_820_000_000));
         }
 
-        let answer = StatusAnswer::How(Box::new(page(look, ShardId(0))));
+        let answer = StatusAnswer::How(Box::new(page(own_status, ShardId(0))));
         let bytes = serde_json::to_vec(&answer).unwrap();
 
         assert!(bytes.len() < Protocol::Neighbour.frame_max(), "{}", bytes.len());
@@ -357,8 +357,8 @@ mod tests {
     fn status_messages_of_version_1_are_still_read() {
         let recorded = include_str!("../../../tests/data/node/neighbours-v1.txt");
         let rows = vec![ShardRow::new(ShardId(3))];
-        let look = OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows };
-        let page = StatusPage { version: "0.1.0".to_owned(), ..page(look, ShardId(0)) };
+        let own_status = OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows };
+        let page = StatusPage { version: "0.1.0".to_owned(), ..page(own_status, ShardId(0)) };
         let asks =
             [StatusRequest::How { from: ShardId(3) }, StatusRequest::Respawn(vec![ShardId(3)])];
         let answers = [StatusAnswer::How(Box::new(page)), StatusAnswer::Respawned(2)];

@@ -8,7 +8,7 @@ use tokio::{sync::watch, time::Instant};
 use super::{gauges, node_core::NodeCore, peer_status::OwnStatus, rows::millis, view::NodeView};
 use crate::api::{
     self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
-    KvAnswer, KvProblem, KvRequest, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
+    KvAnswer, KvRequest, RequestError, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
 };
 use crate::cluster::Waiting;
 use crate::model::{GuildId, UnixMillis};
@@ -47,8 +47,8 @@ impl StartupStatus {
     }
 
     /// What other nodes are told about this one.
-    pub(in crate::node) fn look(&self) -> OwnStatus {
-        self.node.get().map(NodeView::look).unwrap_or_default()
+    pub(in crate::node) fn own_status(&self) -> OwnStatus {
+        self.node.get().map(NodeView::own_status).unwrap_or_default()
     }
 
     /// The timeline, which records events of the cluster.
@@ -133,14 +133,14 @@ impl Source for StartupStatus {
         }
     }
 
-    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, KvProblem>> {
+    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
         match self.node.get() {
             Some(node) => node.kv(request),
             None => unavailable(),
         }
     }
 
-    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, KvProblem>> {
+    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, RequestError>> {
         match self.node.get() {
             Some(node) => node.jobs(request),
             None => unavailable(),
@@ -154,14 +154,14 @@ impl Source for StartupStatus {
         }
     }
 
-    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, KvProblem>> {
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
         match self.node.get() {
             Some(node) => node.backup(),
             None => unavailable(),
         }
     }
 
-    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, KvProblem>> {
+    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
         match self.node.get() {
             Some(node) => node.restore(step),
             None => unavailable(),
@@ -180,8 +180,8 @@ fn not_yet<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
     ready(Err(NOT_YET.to_owned())).boxed()
 }
 
-fn unavailable<T: Send + 'static>() -> BoxFuture<'static, Result<T, KvProblem>> {
-    ready(Err(KvProblem::Unavailable(NOT_YET.to_owned()))).boxed()
+fn unavailable<T: Send + 'static>() -> BoxFuture<'static, Result<T, RequestError>> {
+    ready(Err(RequestError::Unavailable(NOT_YET.to_owned()))).boxed()
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use super::{
 use crate::agent::{ShardNow, ShardRegistry};
 use crate::api::{
     self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
-    KvAnswer, KvProblem, KvRequest, KvUsage, NodeRow, RaftRole, ShardRow, Source, StatusView,
+    KvAnswer, KvRequest, KvUsage, NodeRow, RaftRole, RequestError, ShardRow, Source, StatusView,
     TokenAnswer, TokenAsk, Unhalted,
 };
 use crate::control::AdminServer;
@@ -155,7 +155,7 @@ impl NodeView {
     }
 
     /// What other nodes are told about this one.
-    pub(super) fn look(&self) -> OwnStatus {
+    pub(super) fn own_status(&self) -> OwnStatus {
         let (state, now) = (self.state(), Instant::now());
         let row = |seen: ShardNow| {
             let shard = state.shards().get(&seen.shard)?;
@@ -227,11 +227,11 @@ impl Source for NodeView {
         tokens::tokens(&self.raft, &self.credentials, ask).boxed()
     }
 
-    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, KvProblem>> {
+    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
         kv::kv(&self.kv, request).boxed()
     }
 
-    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, KvProblem>> {
+    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, RequestError>> {
         self.jobs.answer(request).boxed()
     }
 
@@ -239,11 +239,11 @@ impl Source for NodeView {
         guilds::show(self.state(), &self.registry, guild).boxed()
     }
 
-    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, KvProblem>> {
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
         backup::backup(&self.kv).boxed()
     }
 
-    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, KvProblem>> {
+    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
         backup::restore(&self.raft, step).boxed()
     }
 

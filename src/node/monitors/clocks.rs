@@ -45,7 +45,7 @@ impl NodeClocks {
     }
 
     /// Logs which clocks have become wrong, and when all are right again.
-    pub(in crate::node) async fn tell(&self, states: Option<&watch::Receiver<Arc<State>>>) {
+    pub(in crate::node) async fn log_changes(&self, states: Option<&watch::Receiver<Arc<State>>>) {
         let mut told = BTreeSet::new();
         loop {
             sleep(EVERY).await;
@@ -68,7 +68,8 @@ impl NodeClocks {
         transport: Transport,
         stop: CancellationToken,
     ) {
-        let watching = async { tokio::join!(self.tell(Some(&states)), meet_again(&transport)) };
+        let watching =
+            async { tokio::join!(self.log_changes(Some(&states)), meet_again(&transport)) };
         stop.run_until_cancelled(watching).await;
     }
 }

@@ -25,7 +25,7 @@ pub(in crate::node) async fn watch(
             let at = directory.clone();
             match spawn_blocking(move || store::space(&at)).await {
                 Ok(Ok(space)) => {
-                    tell(space, &mut told);
+                    log_change(space, &mut told);
                     seen.send_replace(Some(space));
                 }
                 Ok(Err(error)) => debug!(%error, "the free space is not known"),
@@ -38,7 +38,7 @@ pub(in crate::node) async fn watch(
 }
 
 /// Logs when the disk has become full, and when it no longer is.
-fn tell(space: DiskSpace, told: &mut bool) {
+fn log_change(space: DiskSpace, told: &mut bool) {
     let free_mib = space.free_bytes >> 20;
     if space.is_full() && !*told {
         let reserve_in_use = space.reserve_in_use;

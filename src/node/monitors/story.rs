@@ -13,7 +13,7 @@ use crate::state::State;
 use crate::timeline::{Fact, FactKind, Narrator, Timeline};
 
 /// Records events until `stop`.
-pub(in crate::node) async fn tell(
+pub(in crate::node) async fn record_timeline(
     raft: RaftHandle,
     timeline: Timeline,
     profile: Profile,
@@ -30,11 +30,11 @@ pub(in crate::node) async fn tell(
         if !matches!(changed, Some(Ok(()))) {
             return;
         }
-        let cluster_config = observe(&mut narrator, &mut states);
+        let timeline_entries = observe(&mut narrator, &mut states);
         if raft.is_leader() {
-            cluster_config.iter().for_each(log);
+            timeline_entries.iter().for_each(log);
         }
-        timeline.push(cluster_config, UnixMillis::now());
+        timeline.push(timeline_entries, UnixMillis::now());
     }
 }
 

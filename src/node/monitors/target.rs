@@ -33,7 +33,7 @@ pub(in crate::node) async fn watch(
         let mut told = CommittedTarget::default();
         loop {
             let state = Arc::clone(&states.borrow_and_update());
-            told.look(&state, me, soft_target);
+            told.observe_shards(&state, me, soft_target);
             if states.changed().await.is_err() {
                 return;
             }
@@ -50,7 +50,7 @@ struct CommittedTarget {
 
 impl CommittedTarget {
     /// Updates the state. Returns whether something was logged.
-    fn look(&mut self, state: &State, me: NodeId, soft_target: u32) -> bool {
+    fn observe_shards(&mut self, state: &State, me: NodeId, soft_target: u32) -> bool {
         let over = over_target(state, soft_target);
         let shards = over.into_iter().find(|(node, _)| *node == me).map(|(_, shards)| shards);
         let excess = shards.map_or(0.0, |shards| shards as f64 - f64::from(soft_target));
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn the_log_says_it_once_when_it_begins_and_once_when_it_ends() {
         let mut told = CommittedTarget::default();
-        let looks = [2, 3, 4, 3, 1, 2].map(|mine| told.look(&state(mine), ME, 2));
+        let looks = [2, 3, 4, 3, 1, 2].map(|mine| told.observe_shards(&state(mine), ME, 2));
 
         assert_eq!(looks, [false, true, false, false, true, false]);
     }

@@ -103,7 +103,8 @@ impl Parts {
         let heard_groups = control.groups();
         // Must run before anything else, because a leader without this loop would grant and plan nothing.
         let control = self.threads.spawn(control.run(stop.rest.clone()));
-        let (gateway, bot_token) = match self.settle(&member, &mut discord, waiting).await {
+        let (gateway, bot_token) = match self.wait_for_discord(&member, &mut discord, waiting).await
+        {
             Ok(settled) => settled,
             Err(error) => {
                 return Err(Box::pin(self.give_up(member, raft, control, stop, error)).await);
@@ -158,14 +159,14 @@ impl Parts {
     }
 
     /// Waits until shards can start. Returns how they connect, and the token of consumers.
-    async fn settle(
+    async fn wait_for_discord(
         &self,
         member: &ClusterMember,
         discord: &mut DiscordApi,
         waiting: &watch::Sender<Option<Waiting>>,
     ) -> Result<(gateway::GatewayOptions, Option<Token>), NodeError> {
         let url = tokio::select! {
-            settled = Box::pin(discord.settle(&member.raft, waiting)) => settled?,
+            settled = Box::pin(discord.learn_about_bot(&member.raft, waiting)) => settled?,
             ended = member.ended() => return Err(ended),
         };
         let gateway = connection(&self.config, &self.token, url)?;
@@ -276,8 +277,12 @@ impl Parts {
         stop: &CancellationToken,
     ) -> JoinHandle<()> {
         let (raft, stop) = (member.raft.clone(), || stop.clone());
-        let telling =
-            story::tell(raft.clone(), self.startup_status.told(), self.config.profile, stop());
+        let telling = story::record_timeline(
+            raft.clone(),
+            self.startup_status.told(),
+            self.config.profile,
+            stop(),
+        );
         let over = target::watch(raft, member.me, self.config.shards_per_pod, stop());
         let keeping = AbortOnDropHandle::new(
             self.threads.spawn(vital("the task that commits keys and jobs", keeping)),
@@ -292,8 +297,9 @@ impl Parts {
         self.startup_status.open(view);
         // Weak, because the status holds the transport, which in turn would hold the status.
         let shown = Arc::downgrade(&self.startup_status);
-        let look =
-            move || shown.upgrade().map(|startup_status| startup_status.look()).unwrap_or_default();
+        let look = move || {
+            shown.upgrade().map(|startup_status| startup_status.own_status()).unwrap_or_default()
+        };
         peer_status::serve(&member.transport, registry, self.own_groups(), gateway, look);
     }
 

@@ -6,7 +6,7 @@
 //!
 //! The API is asked in any case, because the token of another bot must not end this bot's sessions.
 //!
-//! Order of calls: [`DiscordApi::settle`] at the start, then [`DiscordApi::watch`] for as long as the node runs.
+//! Order of calls: [`DiscordApi::learn_about_bot`] at the start, then [`DiscordApi::watch`] for as long as the node runs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -96,7 +96,7 @@ impl DiscordApi {
     /// If the cluster already knows its bot, this takes less than a second, or one request if the configuration is to
     /// change. For a new bot, it commits the cluster configuration, and waits for Discord for as long as necessary.
     /// Ending the process instead would only cause more requests.
-    pub(super) async fn settle(
+    pub(super) async fn learn_about_bot(
         &mut self,
         raft: &RaftHandle,
         waiting: &watch::Sender<Option<Waiting>>,

@@ -99,7 +99,7 @@ impl NodeEntry {
         }
         let new = opened.identity.cluster.is_none() && opened.recovered.is_empty();
         let trust = Trust::open(&self.config, opened.identity.node, new)?;
-        let (settled, proof) = self.settle(opened, trust).await?;
+        let (settled, proof) = self.find_cluster(opened, trust).await?;
         self.start(settled, proof).await
     }
 
@@ -137,7 +137,7 @@ impl NodeEntry {
     }
 
     /// Finds out which cluster this node belongs to.
-    async fn settle(
+    async fn find_cluster(
         &self,
         opened: OpenStore,
         trust: Trust,
@@ -246,7 +246,8 @@ impl NodeEntry {
             seed: None,
             waiting: self.waiting.clone(),
         };
-        let beside = join(self.clocks.tell(None), held.look_after(credentials, self.stop.clone()));
+        let beside =
+            join(self.clocks.log_changes(None), held.look_after(credentials, self.stop.clone()));
         let found = tokio::select! {
             found = seek.run(self.stop.clone()) => found,
             _ = beside => unreachable!("the clocks are watched for as long as that takes"),

@@ -327,7 +327,7 @@ impl<'a> Connection<'a> {
         loop {
             // 1. Read what the bot has sent, and acknowledge what it has handled.
             self.hear_all(Some(session)).await?;
-            session.settle();
+            session.acknowledge_handled();
             // 2. Send the next events.
             if leaves.is_none() {
                 session.lend(Instant::now());

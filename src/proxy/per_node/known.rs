@@ -24,7 +24,7 @@ const CALM: Duration = Duration::from_secs(1);
 
 /// The shards and guilds that the bot's process knows.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct ProcessCache {
     pub(super) library: Library,
     shards: BTreeMap<ShardId, KnownShard>,
     /// The guilds, and whether the process considers them unavailable.
@@ -108,7 +108,7 @@ pub(super) struct Moves {
     pub(super) gone: Vec<ShardId>,
 }
 
-impl Known {
+impl ProcessCache {
     /// Records that the process gets a shard's guilds, in a state that includes all events up to `upto`.
     pub(super) fn add_shard(
         &mut self,
@@ -358,8 +358,8 @@ mod tests {
         Epoch { generation: 1, index: LogIndex(index) }
     }
 
-    fn known(library: Library) -> Known {
-        let mut known = Known { library, ..Known::default() };
+    fn known(library: Library) -> ProcessCache {
+        let mut known = ProcessCache { library, ..ProcessCache::default() };
         known.add_shard(SHARD, epoch(1), (SessionNumber(1), Sequence(0)));
         known.add_guild(GUILD, false);
         known
@@ -462,7 +462,7 @@ mod tests {
 
     #[test]
     fn the_guilds_of_a_shard_can_follow_its_events() {
-        let mut known = Known::default();
+        let mut known = ProcessCache::default();
         let point = (SessionNumber(1), Sequence(4));
 
         known.add_shard_without_guilds(SHARD, epoch(1), point);

@@ -16,7 +16,7 @@ use tokio::{
 use tracing::warn;
 
 use super::{
-    known::{Known, Running},
+    known::{ProcessCache, Running},
     named::{NamedGuilds, named_by},
     share_claims::ShareClaims,
 };
@@ -65,7 +65,7 @@ pub(super) struct Opening {
     pub(super) ready: String,
     pub(super) guilds: Vec<GuildAtSequence>,
     pub(super) copies: Vec<ListedCopy>,
-    pub(super) known: Known,
+    pub(super) known: ProcessCache,
     /// Events that no process has handled, in order.
     pub(super) waiting: VecDeque<TakenEvent>,
 }
@@ -114,7 +114,7 @@ impl ListedCopy {
     }
 
     /// Call this after the guilds were sent. If they may be wrong, the process gets them again later.
-    pub(super) async fn review(&self, known: &mut Known) {
+    pub(super) async fn review(&self, known: &mut ProcessCache) {
         if self.reader.ready().await.is_none() {
             // The shard has stopped, and a closed copy shows no guilds.
             known.miss_guilds(self.shard);
@@ -152,7 +152,7 @@ impl Sources<'_> {
                 break (ready, points);
             }
         };
-        let mut known = Known::default();
+        let mut known = ProcessCache::default();
         for point in points.values() {
             known.add_shard(point.shard, point.epoch, (point.session, point.taken));
         }
@@ -194,7 +194,7 @@ impl Sources<'_> {
     }
 
     /// The current state of these shards. `is_shown` is only looked up for shards whose guilds the bot does not have.
-    pub(super) async fn running(&self, known: &Known) -> Vec<Running> {
+    pub(super) async fn running(&self, known: &ProcessCache) -> Vec<Running> {
         let mut running: Vec<_> = {
             let state = self.states.borrow();
             let run = |(shard, owned): (ShardId, &Shard)| {

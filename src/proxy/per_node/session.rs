@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{
     commands::Outgoing,
-    known::{Known, Verdict},
+    known::{ProcessCache, Verdict},
     members::MemberAnswers,
     named::{NamedGuilds, named_by},
     succession::{Predecessor, Returned},
@@ -45,7 +45,7 @@ pub(super) struct Session {
     ready: Ready,
     pub(super) subscription: Subscription,
     pub(super) journal: Journal<TakenEvent>,
-    pub(super) known: Known,
+    pub(super) known: ProcessCache,
     pub(super) members: MemberAnswers,
     named: NamedGuilds,
     total: ShardTotal,
@@ -85,7 +85,7 @@ impl Session {
     pub(super) fn new(
         ready: Ready,
         subscription: Subscription,
-        (known, waiting): (Known, VecDeque<TakenEvent>),
+        (known, waiting): (ProcessCache, VecDeque<TakenEvent>),
         (named, total): (NamedGuilds, ShardTotal),
         group: Option<usize>,
         now: Instant,
@@ -413,7 +413,7 @@ impl Session {
     }
 
     /// Acknowledges the events that the process has handled.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn acknowledge_handled(&mut self) {
         self.settle_lent();
         let handled = self.journal.handled();
         self.subscription.acknowledge(handled);
@@ -431,7 +431,7 @@ impl Session {
         if !self.journal.unhandled().any(TakenEvent::is_urgent) {
             return false;
         }
-        let read = self.journal.read_and(TakenEvent::is_urgent);
+        let read = self.journal.remove_read_if(TakenEvent::is_urgent);
         self.subscription.acknowledge(read);
         self.journal.unhandled().any(TakenEvent::is_urgent)
     }
@@ -439,13 +439,13 @@ impl Session {
     /// Acknowledges an interaction that the process has answered. A second answer would be an error, so no other
     /// process may get it.
     pub(super) fn answered(&mut self, interaction: u64) {
-        let answered = self.journal.shown(|taken| interaction_id(taken) == Some(interaction));
+        let answered = self.journal.remove_if(|taken| interaction_id(taken) == Some(interaction));
         self.subscription.acknowledge(answered);
     }
 
     /// Ends the session in order. The process has handled everything that it has read.
     pub(super) fn finish(mut self) {
-        let read = self.journal.read_and(|_| true);
+        let read = self.journal.remove_read_if(|_| true);
         self.subscription.acknowledge(read);
     }
 

@@ -139,15 +139,15 @@ fn is_answer(name: &str) -> bool {
 impl Lent {
     /// All events that the process has read count as handled. The process will soon be stopped on purpose, so its end
     /// does not mean that it has crashed on them.
-    fn settle(&mut self) {
-        for taken in self.journal.read_and(|_| true) {
+    fn count_read_as_handled(&mut self) {
+        for taken in self.journal.remove_read_if(|_| true) {
             self.give_back(Returned::Handled(taken));
         }
     }
 
     /// The process has answered an interaction, so this event is handled.
     fn answered(&mut self, interaction: u64) {
-        for taken in self.journal.shown(|taken| interaction_id(taken) == Some(interaction)) {
+        for taken in self.journal.remove_if(|taken| interaction_id(taken) == Some(interaction)) {
             self.give_back(Returned::Handled(taken));
         }
     }
@@ -162,7 +162,8 @@ impl Drop for Lent {
     fn drop(&mut self) {
         self.events.close();
         let unread = std::iter::from_fn(|| self.events.try_recv().ok());
-        let unhandled: Vec<_> = self.journal.shown(|_| true).into_iter().chain(unread).collect();
+        let unhandled: Vec<_> =
+            self.journal.remove_if(|_| true).into_iter().chain(unread).collect();
         for taken in unhandled {
             self.give_back(Returned::Unhandled(taken));
         }
@@ -194,7 +195,7 @@ impl Connection<'_> {
     ) -> Result<(), BotDisconnect> {
         let mut look = interval(LOOK_EVERY);
         loop {
-            lent.settle();
+            lent.count_read_as_handled();
             if let Some(ping) = lent.journal.ping(Instant::now(), true) {
                 self.line.ping(ping).await?;
                 self.line.flush().await?;

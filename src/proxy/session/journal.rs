@@ -176,14 +176,14 @@ impl<T> Journal<T> {
     }
 
     /// Removes and returns the events that were read and for which `is_urgent` returns true.
-    pub(in crate::proxy) fn read_and(&mut self, is_urgent: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(in crate::proxy) fn remove_read_if(&mut self, is_urgent: impl Fn(&T) -> bool) -> Vec<T> {
         let read = self.last_read();
         self.take_out(|entry| entry.position <= read && is_urgent(&entry.event))
     }
 
     /// Removes and returns the events for which `is_meant` returns true, because the process has shown that it has
     /// handled them.
-    pub(in crate::proxy) fn shown(&mut self, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(in crate::proxy) fn remove_if(&mut self, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
         self.take_out(|entry| is_meant(&entry.event))
     }
 
@@ -323,7 +323,7 @@ mod tests {
         rig.ping(100);
         rig.send(5..=6);
 
-        assert_eq!(rig.journal.read_and(|event| event % 2 == 0), [2, 4]);
+        assert_eq!(rig.journal.remove_read_if(|event| event % 2 == 0), [2, 4]);
 
         rig.ping(200);
         rig.ping(1_200);

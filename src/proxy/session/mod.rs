@@ -248,7 +248,7 @@ impl<'a, 'c> Session<'a, 'c> {
                 biased;
                 () = &mut stopped => Err(Interruption::Disconnected(BotDisconnect::Stopping)),
                 _ = changes.changed() => self.follow_claim(),
-                _ = self.looks.tick() => self.look(),
+                _ = self.looks.tick() => self.check_periodically(),
                 heard = self.connection.wire.hear() => heard.map(|it| self.hear(it)).map_err(Interruption::Disconnected),
                 read = self.loads.read() => {
                     read.unwrap_or_else(|shard| self.detach(shard));
@@ -322,7 +322,7 @@ impl<'a, 'c> Session<'a, 'c> {
         Ok(())
     }
 
-    fn look(&mut self) -> Result<(), Interruption> {
+    fn check_periodically(&mut self) -> Result<(), Interruption> {
         let (now, state) = (Instant::now(), self.gateway.relay.state());
         if !self.fence.0.is_down() {
             self.fence.1 = now;

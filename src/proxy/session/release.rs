@@ -137,7 +137,7 @@ impl Session<'_, '_> {
         if self.count_gone(self.journal.unhandled()) > 0 {
             return self.end_claim(Farewell::Release).await;
         }
-        self.journal.shown(|_| true);
+        self.journal.remove_if(|_| true);
         self.feeds.values_mut().for_each(|feed| feed.written = feed.handled);
         self.confirm(Farewell::Release).await;
         self.commit(ClaimChange::Release { is_resumable: true }).await;
@@ -198,7 +198,7 @@ impl Session<'_, '_> {
         for (shard, late) in relieved.collect::<Vec<_>>() {
             if now >= late || !self.journal.unhandled().any(|it| it.shard == shard) {
                 // A process that is slow to answer will still read these events.
-                let written = self.journal.shown(|it| it.shard == shard);
+                let written = self.journal.remove_if(|it| it.shard == shard);
                 self.handle(written);
                 self.feeds.entry(shard).and_modify(|feed| feed.acknowledge(now));
                 self.detach(shard);
@@ -224,7 +224,7 @@ impl Session<'_, '_> {
 
     /// The session ends in an orderly way, so the process has not crashed on what it has read.
     fn count_read_as_handled(&mut self) {
-        let read = self.journal.read_and(|_| true);
+        let read = self.journal.remove_read_if(|_| true);
         self.handle(read);
     }
 
@@ -240,7 +240,7 @@ impl Session<'_, '_> {
     async fn confirm(&mut self, farewell: Farewell) {
         let unhandled: Vec<_> = self.journal.unhandled().copied().collect();
         // Interactions that have overtaken other events may be answered by now.
-        let early = self.journal.shown(|_| true).into_iter().filter(|it| it.is_early);
+        let early = self.journal.remove_if(|_| true).into_iter().filter(|it| it.is_early);
         self.handle(early.collect());
         (self.events, self.early_events) = Default::default();
         let late = Instant::now() + CONFIRMED_WITHIN;

@@ -102,7 +102,7 @@ impl Session<'_, '_> {
         self.hurries = true;
         let hurries =
             |it: &Written| is_assisting || self.feeds.get(&it.shard).is_some_and(|it| it.hurries);
-        let read = self.journal.read_and(hurries);
+        let read = self.journal.remove_read_if(hurries);
         self.handle(read);
         self.acknowledge_news();
     }

@@ -108,7 +108,12 @@ pub(super) fn send(
     messages.keep(id, message.clone());
     drop(messages);
     if message["flags"].as_u64().unwrap_or(0) & EPHEMERAL == 0 {
-        tell(core, place, [EventKind::MessageCreate, EventKind::DirectMessageCreate], &message);
+        send_to_sessions(
+            core,
+            place,
+            [EventKind::MessageCreate, EventKind::DirectMessageCreate],
+            &message,
+        );
     }
     Ok(message)
 }
@@ -185,7 +190,7 @@ fn embeds(mut embeds: Vec<Value>) -> Vec<Value> {
 }
 
 /// Sends an event about a message to the sessions that see its channel.
-fn tell(
+fn send_to_sessions(
     core: &SimulatorCore,
     place: ChannelPlace,
     [in_guild, direct]: [EventKind; 2],
@@ -288,7 +293,7 @@ fn announce(core: &SimulatorCore, kinds: [EventKind; 2], message: &Value) {
     let channel = message["channel_id"].as_str().and_then(|id| id.parse().ok());
     let hidden = message["flags"].as_u64().unwrap_or(0) & EPHEMERAL != 0;
     if let Some(place) = channel.and_then(|channel| place(core, channel)).filter(|_| !hidden) {
-        tell(core, place, kinds, message);
+        send_to_sessions(core, place, kinds, message);
     }
 }
 

@@ -115,13 +115,13 @@ impl SimulatedNetwork {
     /// Blocks everything from one address to the other. Sent data waits, because QUIC would send it again.
     pub fn block(&self, from: SocketAddr, to: SocketAddr) {
         self.world().blocked.insert((from, to));
-        self.tell();
+        self.wake_waiters();
     }
 
     /// Blocks everything between two addresses, in both directions.
     pub fn partition(&self, one: SocketAddr, other: SocketAddr) {
         self.world().blocked.extend([(one, other), (other, one)]);
-        self.tell();
+        self.wake_waiters();
     }
 
     /// Removes all blocks between two addresses.
@@ -130,13 +130,13 @@ impl SimulatedNetwork {
         world.blocked.remove(&(one, other));
         world.blocked.remove(&(other, one));
         drop(world);
-        self.tell();
+        self.wake_waiters();
     }
 
     /// Removes all blocks.
     pub fn heal_all(&self) {
         self.world().blocked.clear();
-        self.tell();
+        self.wake_waiters();
     }
 
     /// Breaks the connections between two addresses at once, on both sides. New ones can be made.
@@ -146,7 +146,7 @@ impl SimulatedNetwork {
                 wire.end_both(&ConnectionEnded::Failed { reason: "cut".to_owned() });
             }
         }
-        self.tell();
+        self.wake_waiters();
     }
 
     /// Removes a node without telling its peers, as SIGKILL does. Another node may join at its address.
@@ -155,7 +155,7 @@ impl SimulatedNetwork {
         for wire in self.wires_of(address) {
             wire.end_at(address, &ConnectionEnded::Failed { reason: "killed".to_owned() });
         }
-        self.tell();
+        self.wake_waiters();
     }
 
     fn world(&self) -> MutexGuard<'_, World> {
@@ -170,7 +170,7 @@ impl SimulatedNetwork {
     }
 
     /// Wakes all tasks that wait for a change of the network.
-    fn tell(&self) {
+    fn wake_waiters(&self) {
         self.changed.modify(|count| {
             *count += 1;
             true

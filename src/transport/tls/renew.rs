@@ -50,14 +50,14 @@ pub async fn renew(
         let read =
             tokio::task::spawn_blocking(move || CertificateAuthority::load(&directory, now)).await;
         let Ok(read) = read else { continue };
-        match read.and_then(|found| look(&renewal, &credentials, &mut used, found, now)) {
+        match read.and_then(|found| renew_if_due(&renewal, &credentials, &mut used, found, now)) {
             Ok(()) => complained = None,
             Err(error) => complain(&mut complained, &error),
         }
     }
 }
 
-fn look(
+fn renew_if_due(
     renewal: &CertificateRenewal,
     credentials: &Credentials,
     used: &mut Option<CertificateAuthority>,
@@ -114,7 +114,7 @@ mod tests {
         let renewal = CertificateRenewal::new(directory.path().to_owned());
         let mut used = Some(authority());
         let mut look_at = |now| {
-            look(&renewal, &credentials, &mut used, authority(), now).unwrap();
+            renew_if_due(&renewal, &credentials, &mut used, authority(), now).unwrap();
             credentials.validity()
         };
 

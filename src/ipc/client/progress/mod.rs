@@ -165,7 +165,12 @@ impl DeliveryProgress {
     }
 
     /// Applies the result of an attempt. Returns whether another one is needed.
-    pub(super) fn settle(&mut self, state: &State, receiver: Receiver, outcome: Outcome) -> bool {
+    pub(super) fn apply_attempt(
+        &mut self,
+        state: &State,
+        receiver: Receiver,
+        outcome: Outcome,
+    ) -> bool {
         let Some(ReceiverStage::Sent { slot, to, doubt }) = self.open.remove(&receiver) else {
             panic!("an attempt for {receiver} ended that was not under way");
         };

@@ -108,9 +108,9 @@ impl World {
         locate(&self.state, RECEIVER).unwrap()
     }
 
-    fn settle(&mut self, outcome: Outcome) {
+    fn apply_attempt(&mut self, outcome: Outcome) {
         self.copies.iter_mut().for_each(|(_, _, awaited)| *awaited = false);
-        self.progress.settle(&self.state, RECEIVER, outcome);
+        self.progress.apply_attempt(&self.state, RECEIVER, outcome);
     }
 
     fn happen(&mut self, event: Event) {
@@ -142,7 +142,7 @@ impl World {
             Event::Run(runs) => self.runs = runs,
             Event::Restart(node) => {
                 if awaited.is_some_and(|copy| self.copies[copy].1 == node) {
-                    self.settle(Outcome::InDoubt);
+                    self.apply_attempt(Outcome::InDoubt);
                 }
                 self.copies.retain(|(_, to, _)| *to != node);
                 self.remembered.remove(&node);
@@ -152,14 +152,14 @@ impl World {
                 let (address, node, awaited) = self.copies.remove(copy);
                 let outcome = self.arrive(address, node);
                 if awaited {
-                    self.settle(outcome);
+                    self.apply_attempt(outcome);
                 }
             }
-            Event::Break if awaited.is_some() => self.settle(Outcome::InDoubt),
+            Event::Break if awaited.is_some() => self.apply_attempt(Outcome::InDoubt),
             Event::Unsent => {
                 if let Some(copy) = awaited {
                     self.copies.remove(copy);
-                    self.settle(Outcome::Unsent);
+                    self.apply_attempt(Outcome::Unsent);
                 }
             }
             Event::NoQuorum => self.progress.give_up_unreached(),
