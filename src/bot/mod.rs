@@ -14,15 +14,17 @@ pub(crate) mod fuzz;
 mod known;
 mod notice;
 mod one_pass;
+mod outcome;
 mod point;
 mod route;
 mod suspects;
-mod unacknowledged;
 
 pub use closure::{ClosureBot, IntoHandlerResult};
 pub use context::{Context, GuildTotals, SendError};
 pub use event::{DecodeError, Event};
 pub use notice::{LostRange, Notice};
+#[doc(hidden)]
+pub use outcome::{EventOutcome, PendingOutcome};
 #[doc(hidden)]
 pub use point::DeliveryPoint;
 pub(crate) use {
@@ -30,13 +32,11 @@ pub(crate) use {
     known::KnownGuilds,
     route::guild_of,
     suspects::{EventIdentity, Suspects},
-    unacknowledged::Unacknowledged,
 };
 
 use std::{error::Error, fmt, future, sync::Arc};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
-use thiserror::Error;
 use tokio::sync::watch;
 
 use crate::gateway::EventTypeFlags;
@@ -44,13 +44,6 @@ use crate::model::{GuildId, Sequence};
 
 /// An error from a handler. It is logged and counted, and the event is not delivered again.
 pub type HandlerError = Box<dyn Error + Send + Sync>;
-
-/// An error by which a handler leaves its event unhandled. The checkpoint then stays before the event, so that the
-/// shard's next owner gets it. Only for a shard that is stopping: while a shard runs, Discord would not send the event
-/// again.
-#[derive(Debug, Error)]
-#[error("the event is left to the shard's next owner")]
-pub(crate) struct Unhandled;
 
 /// What a handler returns.
 pub type HandlerResult = Result<(), HandlerError>;
@@ -121,6 +114,12 @@ pub trait DynBot: Send + Sync + fmt::Debug + 'static {
     fn events(&self) -> EventTypeFlags;
     /// [`Bot::typed`].
     fn typed(&self) -> bool;
+
+    /// What the node calls for each event. Only consumers have other outcomes than those of [`DynBot::event`].
+    #[doc(hidden)]
+    fn deliver(self: Arc<Self>, context: Context, event: Event) -> PendingOutcome {
+        PendingOutcome::Handler(self.event(context, event))
+    }
 
     /// Changes when all guilds have to be introduced again. `None` for a bot that does not want them.
     fn introductions(&self) -> Option<watch::Receiver<u64>> {

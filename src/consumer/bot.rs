@@ -17,7 +17,7 @@ use super::{
     outgoing,
 };
 use crate::api::ConsumerGroup;
-use crate::bot::{Context, DeliveryPoint, DynBot, Event, HandlerResult, Notice};
+use crate::bot::{Context, DeliveryPoint, DynBot, Event, HandlerResult, Notice, PendingOutcome};
 use crate::gateway::EventTypeFlags;
 use crate::groups::{ConsumerId, DeliverableEvent, Group, Groups, Pool};
 use crate::model::{GuildId, Sequence};
@@ -150,9 +150,14 @@ impl Consumers {
 
 impl DynBot for Consumers {
     fn event(self: Arc<Self>, context: Context, event: Event) -> BoxFuture<'static, HandlerResult> {
+        self.deliver(context, event).into_handler_result().boxed()
+    }
+
+    fn deliver(self: Arc<Self>, context: Context, event: Event) -> PendingOutcome {
         let groups = self.0.groups.clone();
         let cancel = move |number, holders: &[ConsumerId]| self.cancel(number, holders);
-        async move { groups.deliver(DeliverableEvent::new(&context, event), cancel).await }.boxed()
+        let deliverable = DeliverableEvent::new(&context, event);
+        PendingOutcome::Consumers(async move { groups.deliver(deliverable, cancel).await }.boxed())
     }
 
     fn notice(self: Arc<Self>, context: Context, notice: Notice) -> BoxFuture<'static, ()> {

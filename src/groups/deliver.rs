@@ -11,7 +11,7 @@ use super::{
     offer::{DeliverableEvent, Offer, OfferOutcome},
     pool::{ConsumerId, Offered},
 };
-use crate::bot::{HandlerResult, Unacknowledged, Unhandled};
+use crate::bot::{EventOutcome, PendingOutcome};
 
 /// Withdraws an offer when it is dropped, unless the event was handled. The deliverer no longer waits for it then.
 struct OfferGuard<C: Fn(u64, &[ConsumerId])> {
@@ -81,10 +81,12 @@ impl Groups {
         &self,
         deliverable: DeliverableEvent,
         cancel: impl Fn(u64, &[ConsumerId]) + Send + Sync + 'static,
-    ) -> HandlerResult {
+    ) -> EventOutcome {
         let stopping = deliverable.stopping.clone();
         let offered = self.pool().offer(deliverable);
-        let Some(Offered { offer, settled, wants_copies }) = offered else { return Ok(()) };
+        let Some(Offered { offer, settled, wants_copies }) = offered else {
+            return EventOutcome::Handled;
+        };
         if wants_copies {
             self.copy(&offer);
         }
@@ -93,17 +95,17 @@ impl Groups {
         if settled == OfferOutcome::Passed
             && let Some(later) = guard.offer.later()
         {
-            let acknowledged = async move { result(guard.settled(later, &stopping).await) };
-            return Err(Unacknowledged::until(acknowledged).into());
+            let acknowledged = async move { outcome(guard.settled(later, &stopping).await) };
+            return EventOutcome::Later(PendingOutcome::Consumers(Box::pin(acknowledged)));
         }
-        result(settled)
+        outcome(settled)
     }
 }
 
-fn result(settled: OfferOutcome) -> HandlerResult {
+fn outcome(settled: OfferOutcome) -> EventOutcome {
     match settled {
-        OfferOutcome::Handled(Ok(())) => Ok(()),
-        OfferOutcome::Handled(Err(error)) => Err(error.into()),
-        OfferOutcome::Unhandled | OfferOutcome::Passed => Err(Unhandled.into()),
+        OfferOutcome::Handled(Ok(())) => EventOutcome::Handled,
+        OfferOutcome::Handled(Err(error)) => EventOutcome::Failed(error.into()),
+        OfferOutcome::Unhandled | OfferOutcome::Passed => EventOutcome::LeftToNextOwner,
     }
 }

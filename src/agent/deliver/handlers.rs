@@ -9,16 +9,14 @@ use std::{
     sync::Arc,
 };
 
-use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::future::FutureExt as _;
 use metrics::histogram;
 use tokio::{task::JoinError, time::Instant};
 use tracing::{debug, error, warn};
 
 use super::{Deliverer, FenceClosed, unacknowledged::Acknowledging};
 use crate::agent::deliver::{lanes::Lane, outcome::HandlerFailure};
-use crate::bot::{
-    Context, Event, EventPosition, HandlerResult, Unacknowledged, Unhandled, guild_of,
-};
+use crate::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
 use crate::gateway::{EventName, EventTypeFlags};
 use crate::model::{GuildId, Sequence};
 
@@ -52,7 +50,7 @@ pub(super) struct FinishedHandler {
 }
 
 /// The result of a handler: whether it failed, or that its event will be acknowledged later.
-pub(super) type HandlerEnd = Result<Option<HandlerFailure>, Unacknowledged>;
+pub(super) type HandlerEnd = Result<Option<HandlerFailure>, PendingOutcome>;
 
 impl HandlerWork {
     /// The lane in which the handler has to run. For an event, this searches its JSON for the guild.
@@ -101,9 +99,10 @@ impl Deliverer {
         let context = Context::new(Arc::clone(&self.shared), position);
         let bot = Arc::clone(&self.bot);
         let (event, polled) = match &work {
-            HandlerWork::Guild { guild, before } => {
-                (None, first_poll(|| bot.introduce(context, *guild, *before)))
-            }
+            HandlerWork::Guild { guild, before } => (
+                None,
+                first_poll(|| PendingOutcome::Handler(bot.introduce(context, *guild, *before))),
+            ),
             HandlerWork::Event { name, raw } => {
                 self.outcomes.count(name, position.redelivered);
                 if !self.wants(name) {
@@ -114,7 +113,7 @@ impl Deliverer {
                 if position.session == self.session {
                     self.delivered = self.delivered.max(sequence);
                 }
-                (Some(sequence), first_poll(|| bot.event(context, event)))
+                (Some(sequence), first_poll(|| bot.deliver(context, event)))
             }
         };
         let result = match polled {
@@ -197,12 +196,10 @@ impl Deliverer {
     }
 }
 
-type HandlerFuture = BoxFuture<'static, HandlerResult>;
-
 /// Polls a new handler once. Returns its result, or the handler itself if it has to wait. The error is a panic.
 fn first_poll(
-    handler: impl FnOnce() -> HandlerFuture,
-) -> Result<Result<HandlerResult, HandlerFuture>, Box<dyn Any + Send>> {
+    handler: impl FnOnce() -> PendingOutcome,
+) -> Result<Result<EventOutcome, PendingOutcome>, Box<dyn Any + Send>> {
     catch_unwind(AssertUnwindSafe(|| {
         let mut handler = handler();
         // No waker is needed: the task that the handler may move to polls it again at once.
@@ -217,15 +214,12 @@ pub(super) enum Started {
     Runs,
 }
 
-pub(super) fn ended(result: Result<HandlerResult, Box<dyn Any + Send>>) -> HandlerEnd {
-    let error = match result {
-        Ok(Ok(())) => return Ok(None),
-        Ok(Err(error)) => error,
-        Err(panic) => return Ok(Some(HandlerFailure::panic(panic.as_ref()))),
-    };
-    match error.downcast::<Unacknowledged>() {
-        Ok(unacknowledged) => Err(*unacknowledged),
-        Err(error) if error.is::<Unhandled>() => Ok(Some(HandlerFailure::Unhandled)),
-        Err(error) => Ok(Some(HandlerFailure::error(error.as_ref()))),
+pub(super) fn ended(result: Result<EventOutcome, Box<dyn Any + Send>>) -> HandlerEnd {
+    match result {
+        Ok(EventOutcome::Handled) => Ok(None),
+        Ok(EventOutcome::Failed(error)) => Ok(Some(HandlerFailure::error(error.as_ref()))),
+        Ok(EventOutcome::Later(later)) => Err(later),
+        Ok(EventOutcome::LeftToNextOwner) => Ok(Some(HandlerFailure::Unhandled)),
+        Err(panic) => Ok(Some(HandlerFailure::panic(panic.as_ref()))),
     }
 }

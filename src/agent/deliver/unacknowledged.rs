@@ -11,14 +11,14 @@ use super::{
     Deliverer,
     handlers::{HandlerEnd, ended},
 };
-use crate::bot::Unacknowledged;
+use crate::bot::PendingOutcome;
 use crate::model::Sequence;
 
 /// An event whose handler has ended, but which is not acknowledged yet.
 pub(super) struct Acknowledging {
     pub(super) sequence: Sequence,
     pub(super) generation: u64,
-    pub(super) unacknowledged: Unacknowledged,
+    pub(super) unacknowledged: PendingOutcome,
 }
 
 impl Future for Acknowledging {

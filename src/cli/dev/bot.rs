@@ -6,7 +6,10 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;
 
 use super::recorder::Recorder;
-use crate::bot::{Bot as _, Context, DeliveryPoint, DynBot, Event, HandlerResult, Notice};
+use crate::bot::{
+    Bot as _, Context, DeliveryPoint, DynBot, Event, EventOutcome, HandlerResult, Notice,
+    PendingOutcome,
+};
 use crate::consumer::Consumers;
 use crate::gateway::EventTypeFlags;
 use crate::model::{GuildId, Sequence};
@@ -20,12 +23,18 @@ pub(super) struct DevBot {
 
 impl DynBot for DevBot {
     fn event(self: Arc<Self>, context: Context, event: Event) -> BoxFuture<'static, HandlerResult> {
-        async move {
+        self.deliver(context, event).into_handler_result().boxed()
+    }
+
+    fn deliver(self: Arc<Self>, context: Context, event: Event) -> PendingOutcome {
+        let both = async move {
             let raw = event.raw_copy();
-            self.recorder.event(context.clone(), event).await?;
-            Arc::clone(&self.consumers).event(context, raw).await
-        }
-        .boxed()
+            match self.recorder.event(context.clone(), event).await {
+                Ok(()) => Arc::clone(&self.consumers).deliver(context, raw).await,
+                Err(error) => EventOutcome::Failed(error),
+            }
+        };
+        PendingOutcome::Consumers(both.boxed())
     }
 
     fn notice(self: Arc<Self>, context: Context, notice: Notice) -> BoxFuture<'static, ()> {

@@ -137,13 +137,17 @@ struct Recording {
 
 impl DynBot for Recording {
     fn event(self: Arc<Self>, context: Context, event: Event) -> BoxFuture<'static, HandlerResult> {
+        Box::pin(self.deliver(context, event).into_handler_result())
+    }
+
+    fn deliver(self: Arc<Self>, context: Context, event: Event) -> apolo::bot::PendingOutcome {
         if event.name() == "MESSAGE_CREATE" {
             let data: serde_json::Value =
                 serde_json::from_str(event.data().expect("it has some")).expect("JSON");
             let id = data["id"].as_str().expect("an id").to_owned();
             self.messages.lock().expect("no panic").insert(id);
         }
-        Arc::clone(&self.consumers).event(context, event)
+        Arc::clone(&self.consumers).deliver(context, event)
     }
 
     fn notice(self: Arc<Self>, context: Context, notice: Notice) -> BoxFuture<'static, ()> {

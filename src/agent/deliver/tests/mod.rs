@@ -2,6 +2,7 @@
 
 mod begun;
 mod cost;
+mod leaving;
 
 use std::{
     sync::{
@@ -15,7 +16,7 @@ use futures_util::future::FutureExt as _;
 use tokio::{task::JoinHandle, time::timeout};
 
 use super::*;
-use crate::bot::{ClosureBot, LostRange, Unhandled};
+use crate::bot::{ClosureBot, LostRange};
 use crate::gateway::{FeedLimits, Intake, LostReason, feed, test_commands};
 use crate::ipc::{self, Handlers, Ipc, Residents};
 use crate::jobs::Jobs;
@@ -158,6 +159,16 @@ impl Rig {
         unreported: bool,
         log: Arc<FakeLog>,
     ) -> Self {
+        Self::wrapped(bot, |bot| Arc::new(bot), (session, handled), unreported, log)
+    }
+
+    fn wrapped(
+        bot: impl FnOnce(ClosureBot) -> ClosureBot,
+        wrap: fn(ClosureBot) -> Arc<dyn DynBot>,
+        (session, handled): (u64, u64),
+        unreported: bool,
+        log: Arc<FakeLog>,
+    ) -> Self {
         let (told, notices) = mpsc::unbounded_channel();
         let bot = bot(ClosureBot::default()).on_notice(move |_, notice| {
             let told = told.clone();
@@ -171,7 +182,7 @@ impl Rig {
         let shared = shared(states, &fence, &stop);
         let start = DeliveryStart {
             backlog: None,
-            bot: Arc::new(bot),
+            bot: wrap(bot),
             shared,
             log: Arc::clone(&log) as Arc<dyn SessionLog>,
             progress: Arc::clone(&progress),
@@ -528,36 +539,6 @@ async fn a_stop_lets_a_running_handler_finish_and_counts_it() {
 
     rig.stop().await.expect("not fenced");
     assert_eq!(progress.lock().unwrap().handled, Sequence(11), "12 waited and is left to Discord");
-}
-
-#[tokio::test]
-async fn an_event_left_to_the_next_owner_holds_the_checkpoint_back() {
-    let leave = CancellationToken::new();
-    let left = leave.clone();
-    let rig = Rig::new(|bot| {
-        bot.on_event(move |context, _| {
-            let leave = left.clone();
-            async move {
-                if context.sequence() == Sequence(12) {
-                    leave.cancelled().await;
-                    return Err::<(), crate::bot::HandlerError>(Unhandled.into());
-                }
-                Ok(())
-            }
-        })
-    });
-    let progress = Arc::clone(&rig.progress);
-    rig.event(11, 1);
-    rig.event(12, 2);
-    rig.event(13, 3);
-    rig.handled_reaches(11).await;
-
-    rig.stop.cancel();
-    leave.cancel();
-
-    rig.stop().await.expect("not fenced");
-    let progress = *progress.lock().unwrap();
-    assert_eq!((progress.handled, progress.outcomes.failed), (Sequence(11), 0));
 }
 
 #[tokio::test]

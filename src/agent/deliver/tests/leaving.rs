@@ -1,0 +1,79 @@
+//! A bot whose handler can leave an event to the shard's next owner, as consumers do.
+
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, FutureExt as _};
+use tokio_util::sync::CancellationToken;
+
+use super::Rig;
+use crate::bot::{
+    ClosureBot, Context, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
+};
+use crate::gateway::EventTypeFlags;
+use crate::model::Sequence;
+
+/// The error by which a handler leaves its event.
+const LEFT: &str = "left to the next owner";
+
+#[derive(Debug)]
+struct Leaving(Arc<ClosureBot>);
+
+impl DynBot for Leaving {
+    fn event(self: Arc<Self>, context: Context, event: Event) -> BoxFuture<'static, HandlerResult> {
+        Arc::clone(&self.0).event(context, event)
+    }
+
+    fn deliver(self: Arc<Self>, context: Context, event: Event) -> PendingOutcome {
+        let outcome = Arc::clone(&self.0).deliver(context, event).map(|outcome| match outcome {
+            EventOutcome::Failed(error) if error.to_string() == LEFT => {
+                EventOutcome::LeftToNextOwner
+            }
+            outcome => outcome,
+        });
+        PendingOutcome::Consumers(outcome.boxed())
+    }
+
+    fn notice(self: Arc<Self>, context: Context, notice: Notice) -> BoxFuture<'static, ()> {
+        Arc::clone(&self.0).notice(context, notice)
+    }
+
+    fn events(&self) -> EventTypeFlags {
+        self.0.events()
+    }
+
+    fn typed(&self) -> bool {
+        self.0.typed()
+    }
+}
+
+#[tokio::test]
+async fn an_event_left_to_the_next_owner_holds_the_checkpoint_back() {
+    let leave = CancellationToken::new();
+    let left = leave.clone();
+    let bot = |bot: ClosureBot| {
+        bot.on_event(move |context, _| {
+            let leave = left.clone();
+            async move {
+                if context.sequence() == Sequence(12) {
+                    leave.cancelled().await;
+                    return Err::<(), crate::bot::HandlerError>(LEFT.into());
+                }
+                Ok(())
+            }
+        })
+    };
+    let leaving = |bot| Arc::new(Leaving(Arc::new(bot))) as Arc<dyn DynBot>;
+    let rig = Rig::wrapped(bot, leaving, (1, 10), false, Arc::default());
+    let progress = Arc::clone(&rig.progress);
+    rig.event(11, 1);
+    rig.event(12, 2);
+    rig.event(13, 3);
+    rig.handled_reaches(11).await;
+
+    rig.stop.cancel();
+    leave.cancel();
+
+    rig.stop().await.expect("not fenced");
+    let progress = *progress.lock().unwrap();
+    assert_eq!((progress.handled, progress.outcomes.failed), (Sequence(11), 0));
+}
