@@ -37,7 +37,7 @@ pub use report::live_guild_counts::ShardGuildTotals;
 pub use shard_registry::{ShardNow, ShardRegistry};
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -69,7 +69,7 @@ use crate::standby::Copies;
 use decide::{CurrentShards, ShardAction, decide};
 use deliver::DeliveryStart;
 use health::flapping::Flapping;
-use health::halted::HaltedShards;
+use health::halted::Halts;
 use health::silence::Silence;
 use lease_renewer::LeaseRenewer;
 use ownership::fence_of_owner;
@@ -148,14 +148,7 @@ pub struct Agent {
     tasks: JoinSet<(ShardId, ShardEnd)>,
     /// Fatal close codes on their way from the shards to the agent.
     fatal: (mpsc::Sender<Fatal>, mpsc::Receiver<Fatal>),
-    /// Shards that got a fatal close code and wait for the operator.
-    resting: BTreeSet<ShardId>,
-    /// Those of them that have already stopped.
-    halted_shards: HaltedShards,
-    /// Whether the last state that this node has seen halts identifies.
-    halted: bool,
-    /// When this node last asked for a halt. It may not be committed yet.
-    halt_asked: Option<Instant>,
+    halts: Halts,
     final_reports: FinalReports,
     guild_counts: GuildCountProposer,
     reports: watch::Sender<Arc<Vec<ShardReport>>>,
@@ -188,10 +181,7 @@ impl Agent {
             running: BTreeMap::new(),
             tasks: JoinSet::new(),
             fatal: mpsc::channel(FATAL_MAX),
-            resting: BTreeSet::new(),
-            halted_shards: HaltedShards::default(),
-            halted: false,
-            halt_asked: None,
+            halts: Halts::default(),
             reports: watch::Sender::default(),
             renew_early: Arc::default(),
             report_early: Arc::default(),
@@ -254,6 +244,7 @@ impl Agent {
                     if let Some(copies) = &mut self.copies {
                         copies.arrange(&state, self.running.keys().copied());
                     }
+                    self.fetch_missing_copies(&state);
                     self.survey(&state, Instant::now());
                 }
                 () = async { early_ticks.tick().await; report_early.notified().await } => {
@@ -294,7 +285,7 @@ impl Agent {
                 .collect(),
             running: self.running.iter().map(|(shard, held)| (*shard, held.epoch)).collect(),
             releasing: self.final_reports.epochs(),
-            resting: self.resting.clone(),
+            resting: self.halts.resting.clone(),
             may_run: self.options.lease.holds()
                 && self.start.as_ref().is_none_or(CancellationToken::is_cancelled),
         };
@@ -355,7 +346,7 @@ impl Agent {
         else {
             return;
         };
-        self.halted_shards.remove(shard);
+        self.halts.remove(shard);
         self.adopt_intents(cluster_config.intents);
         let checkpoint = held.checkpoint();
         let options = self.connection(shard, cluster_config.total, held, state.last_session(shard));

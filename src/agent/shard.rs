@@ -4,7 +4,7 @@
 //! is polled, so the connection must not wait for handlers.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -29,7 +29,7 @@ use crate::gateway::{
     ConnectionPhase, ConnectionStatus, Exit, FatalClose, Feed, ReceivedSequence, Stop, Supervisor,
 };
 use crate::lease::Fence;
-use crate::model::{Epoch, Session, ShardId, ShardStatus};
+use crate::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _};
 use crate::state::ClusterConfig;
 use crate::vital::vital;
 
@@ -161,9 +161,9 @@ impl RunningShard {
         now: Instant,
         timeout: Duration,
     ) -> ObservedShard {
-        let progress = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = *self.progress.lock().unpoisoned();
         let status = self.status.borrow().clone();
-        let totals = match *self.shared.totals.lock().unwrap_or_else(PoisonError::into_inner) {
+        let totals = match *self.shared.totals.lock().unpoisoned() {
             Some(GuildTotals { guilds, members }) => ShardGuildTotals { guilds, members },
             None => progress.totals,
         };
@@ -178,7 +178,7 @@ impl RunningShard {
     }
 
     pub(super) fn uncommitted(&self) -> MutexGuard<'_, UncommittedGuildCounts> {
-        self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.uncommitted.lock().unpoisoned()
     }
 
     fn judge(&mut self, status: &ConnectionStatus, now: Instant, timeout: Duration) -> ShardStatus {

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use tokio::sync::watch;
@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::deliver::progress::Progress;
 use crate::gateway::{Commands, ConnectionStatus, ReceivedSequence};
 use crate::guilds::GuildReader;
-use crate::model::{Epoch, Sequence, ShardId};
+use crate::model::{Epoch, Sequence, ShardId, Unpoisoned as _};
 
 /// The shards of this node. Clones share the same list.
 #[derive(Clone, Debug, Default)]
@@ -58,13 +58,13 @@ impl ShardRegistry {
     /// All shards that run here or that a fatal close code has stopped, in order.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardNow> {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock().unpoisoned();
         entries
             .iter()
             .map(|(shard, entry)| ShardNow {
                 shard: *shard,
                 epoch: entry.epoch,
-                progress: *entry.progress.lock().unwrap_or_else(PoisonError::into_inner),
+                progress: *entry.progress.lock().unpoisoned(),
                 status: entry.status.borrow().clone(),
                 received: entry.received.sequence(),
                 connects_of_late: entry.connects_of_late,
@@ -77,21 +77,21 @@ impl ShardRegistry {
     /// The epoch under which a shard runs here.
     #[must_use]
     pub fn epoch(&self, shard: ShardId) -> Option<Epoch> {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock().unpoisoned();
         entries.get(&shard).filter(|entry| !entry.halted).map(|entry| entry.epoch)
     }
 
     /// Sends gateway commands through a shard that runs here.
     #[must_use]
     pub fn commands(&self, shard: ShardId) -> Option<Commands> {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock().unpoisoned();
         entries.get(&shard).filter(|entry| !entry.halted).map(|entry| entry.commands.clone())
     }
 
     /// The copy of the guilds of a shard that runs here.
     #[must_use]
     pub fn guilds(&self, shard: ShardId) -> Option<GuildReader> {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock().unpoisoned();
         entries.get(&shard).filter(|entry| !entry.halted).map(|entry| entry.guilds.clone())
     }
 
@@ -99,30 +99,30 @@ impl ShardRegistry {
     /// from the last checkpoint. Returns false if the shard does not run here or is already stopping.
     #[must_use]
     pub fn respawn(&self, shard: ShardId) -> bool {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock().unpoisoned();
         let runs = entries.get(&shard).filter(|entry| !entry.halted && !entry.stop.is_cancelled());
         runs.map(|entry| entry.stop.cancel()).is_some()
     }
 
     pub(super) fn put(&self, shard: ShardId, entry: RegisteredShard) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(shard, entry);
+        self.0.lock().unpoisoned().insert(shard, entry);
     }
 
     pub(super) fn set_connects_of_late(&self, shard: ShardId, count: Option<usize>) {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock().unpoisoned();
         if let Some(entry) = entries.get_mut(&shard) {
             entry.connects_of_late = count;
         }
     }
 
     pub(super) fn halt(&self, shard: ShardId) {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock().unpoisoned();
         if let Some(entry) = entries.get_mut(&shard) {
             entry.halted = true;
         }
     }
 
     pub(super) fn remove(&self, shard: ShardId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&shard);
+        self.0.lock().unpoisoned().remove(&shard);
     }
 }

@@ -9,6 +9,7 @@
 //! versions talk to each other.
 
 mod gateway;
+mod job_errors;
 mod jobs;
 mod kv;
 mod kv_write;
@@ -34,7 +35,9 @@ pub use kv::{
 };
 pub(crate) use ready::gateway_readiness;
 pub use ready::{Readiness, ReadinessCondition, readiness};
-pub use source::{BackupStream, ChangeRequest, ChangeResult, GuildProblem, Source};
+pub use source::{
+    BackupStream, ChangeRequest, ChangeResult, GuildProblem, NotStarted, Operations, Source,
+};
 pub use tokens::{TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};
 #[cfg(test)]
 pub(crate) use view::tests::view as sample_view;

@@ -1,4 +1,4 @@
-//! What a node shows and does for its API: [`Source`].
+//! What a node shows and does for its API: [`Source`] and [`Operations`].
 
 use std::{fmt, io};
 
@@ -14,7 +14,7 @@ use crate::model::{GuildId, ShardId, UnixMillis};
 use crate::state::kv::{RestoreStep, Restored};
 use crate::timeline::Timeline;
 
-/// What the HTTP API shows, and does on request. The node implements it.
+/// What the HTTP API shows. The node implements it.
 pub trait Source: Send + Sync + fmt::Debug + 'static {
     /// The node's view of itself and of the cluster. It must return at once.
     fn view(&self) -> StatusView;
@@ -33,54 +33,64 @@ pub trait Source: Send + Sync + fmt::Debug + 'static {
     /// The metrics in Prometheus' text form.
     fn metrics(&self) -> String;
 
+    /// What the node does on request.
+    fn operations(&self) -> &dyn Operations {
+        &NotStarted
+    }
+}
+
+/// What the API does on request. By default, each operation fails because the node has not started.
+pub trait Operations: Send + Sync {
     /// Makes a change that an operator requests. The result and the error are sentences for the operator.
-    fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>>;
+    fn change(&self, _change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
+        not_yet(String::from)
+    }
 
     /// Creates, lists and revokes join tokens. The error is a sentence for the operator.
-    fn tokens(&self, ask: TokenAsk) -> BoxFuture<'_, Result<TokenAnswer, String>> {
-        let _ = ask;
-        Box::pin(async { Err("this node has no join tokens".to_owned()) })
+    fn tokens(&self, _ask: TokenAsk) -> BoxFuture<'_, Result<TokenAnswer, String>> {
+        not_yet(String::from)
     }
 
     /// Reads or changes key-value data.
-    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
-        let _ = request;
-        Box::pin(async {
-            Err(RequestError::Unavailable("this node has no key-value data".to_owned()))
-        })
+    fn kv(&self, _request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
+        not_yet(RequestError::Unavailable)
     }
 
     /// Reads or changes the job queue.
-    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, RequestError>> {
-        let _ = request;
-        Box::pin(async { Err(RequestError::Unavailable("this node has no job queue".to_owned())) })
+    fn jobs(&self, _request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, RequestError>> {
+        not_yet(RequestError::Unavailable)
     }
 
     /// A guild of one of this node's shards, as JSON.
-    fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
-        let _ = guild;
-        Box::pin(async {
-            Err(GuildProblem::Unavailable("this node has no copies of guilds".to_owned()))
-        })
+    fn guild(&self, _guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
+        not_yet(GuildProblem::Unavailable)
     }
 
     /// A backup of all key-value data, taken at one moment.
     fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
-        Box::pin(async {
-            Err(RequestError::Unavailable("this node has no key-value data".to_owned()))
-        })
+        not_yet(RequestError::Unavailable)
     }
 
     /// Runs one step of a restore.
-    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
-        let _ = step;
-        Box::pin(async {
-            Err(RequestError::Unavailable("this node has no key-value data".to_owned()))
-        })
+    fn restore(&self, _step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
+        not_yet(RequestError::Unavailable)
     }
 
     /// Ends a halt, so that shards may identify again. The error is a sentence for the operator.
-    fn unhalt(&self) -> BoxFuture<'_, Result<Unhalted, String>>;
+    fn unhalt(&self) -> BoxFuture<'_, Result<Unhalted, String>> {
+        not_yet(String::from)
+    }
+}
+
+/// The operations of a node that has not started.
+#[derive(Debug)]
+pub struct NotStarted;
+
+impl Operations for NotStarted {}
+
+fn not_yet<T, E: 'static>(error: fn(String) -> E) -> BoxFuture<'static, Result<T, E>> {
+    const NOT_YET: &str = "this node has not started yet; `apolo status` says what it waits for";
+    Box::pin(async move { Err(error(NOT_YET.to_owned())) })
 }
 
 /// A change of the cluster that an operator requests.

@@ -42,7 +42,7 @@ pub(crate) use {
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
@@ -55,7 +55,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use crate::model::{BotShard, Checkpoint, Epoch, ShardId, ShardTotal};
+use crate::model::{BotShard, Checkpoint, Epoch, ShardId, ShardTotal, Unpoisoned as _};
 use crate::state::{Shard, State, claims::BacklogNote};
 use shard::{Run, ShardBacklog};
 
@@ -308,17 +308,17 @@ impl Backlogs {
     }
 
     fn shards(&self) -> MutexGuard<'_, BTreeMap<ShardId, Arc<SharedBacklog>>> {
-        self.0.shards.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.shards.lock().unpoisoned()
     }
 
     fn dropped(&self) -> MutexGuard<'_, DroppedEvents> {
-        self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.dropped.lock().unpoisoned()
     }
 }
 
 impl SharedBacklog {
     fn lock(&self) -> MutexGuard<'_, ShardBacklog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlog.lock().unpoisoned()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The context of an event: where it came from, and what a handler can do.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use serde::Serialize;
 use thiserror::Error;
@@ -15,7 +15,7 @@ use crate::kv::Kv;
 use crate::lease::Fence;
 use crate::model::{
     ClusterId, Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, SystemHealth,
-    shard_for_guild,
+    Unpoisoned as _, shard_for_guild,
 };
 use crate::state::{State, jobs::EventOrigin};
 
@@ -209,6 +209,6 @@ impl Context {
     /// Reports how many guilds and members this shard has, for a bot that counts them itself. It replaces apolo's own
     /// count.
     pub fn update_shard_health(&self, totals: GuildTotals) {
-        *self.shared.totals.lock().unwrap_or_else(PoisonError::into_inner) = Some(totals);
+        *self.shared.totals.lock().unpoisoned() = Some(totals);
     }
 }

@@ -2,14 +2,14 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use tokio::sync::watch;
 
 use super::{Context, Event};
 use crate::gateway::EventName;
-use crate::model::{Epoch, GuildId, Sequence, ShardId};
+use crate::model::{Epoch, GuildId, Sequence, ShardId, Unpoisoned as _};
 
 /// The event that contains a whole guild.
 const WHOLE: &str = "GUILD_CREATE";
@@ -97,7 +97,7 @@ impl KnownGuilds {
     /// Uses the guilds of the context's epoch. Those of another epoch are forgotten.
     fn with_guilds<T>(&self, context: &Context, using: impl FnOnce(&mut ShardGuilds) -> T) -> T {
         let epoch = context.epoch();
-        let mut shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shards = self.shards.lock().unpoisoned();
         let (known_under, guilds) =
             shards.entry(context.shard()).or_insert_with(|| (epoch, HashMap::new()));
         if *known_under != epoch {
@@ -108,7 +108,7 @@ impl KnownGuilds {
 
     /// Changes the guilds, unless another epoch has begun.
     fn change<T>(&self, context: &Context, change: impl FnOnce(&mut ShardGuilds) -> T) {
-        let mut shards = self.shards.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shards = self.shards.lock().unpoisoned();
         if let Some((epoch, guilds)) = shards.get_mut(&context.shard())
             && *epoch == context.epoch()
         {

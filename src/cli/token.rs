@@ -13,7 +13,7 @@ use super::{
 };
 use crate::api::{ChangeResult, TokenCreated, TokenRequest, TokenRow};
 use crate::config::ClientFlags;
-use crate::model::{TokenId, UnixMillis};
+use crate::model::{TokenId, UnixMillis, whole_millis};
 use crate::state::TOKEN_LIFETIME_MAX;
 use crate::transport::{JoinSecret, JoinToken};
 
@@ -98,7 +98,7 @@ async fn create(Create { ttl, name, flags }: Create) -> Result<(), CommandFailur
     let client = ApiClient::new(&configure(flags)?)?;
     let (id, secret) = (TokenId(rand::random()), JoinSecret::create());
     let salt = rand::random();
-    let lifetime_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+    let lifetime_ms = whole_millis(ttl);
     let hash = secret.salted(&salt);
     let request = TokenRequest { id, salt, hash, lifetime_ms, name: name.clone() };
     let created: TokenCreated = client.post(&["tokens"], &request).await?;

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -35,6 +35,7 @@ use super::{
     address_book::AddressBook,
     look::{ANSWER_WITHIN, QuestionOutcome, ask_all},
 };
+use crate::model::Unpoisoned as _;
 
 /// How often connections are checked. The transport dials a lost peer by itself; this check finds the peer's new
 /// address if it has changed.
@@ -132,7 +133,7 @@ impl Directory {
 
 impl DirectoryState {
     fn book(&self) -> MutexGuard<'_, AddressBook> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock().unpoisoned()
     }
 
     /// The promise, as long as the cluster is not formed.

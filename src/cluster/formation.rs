@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -25,6 +25,7 @@ use super::{
     consider,
     decide::{Decision, decide, sees},
 };
+use crate::model::Unpoisoned as _;
 
 /// How long a node that has asked this one counts as seen. A searching node asks at least every two seconds. A node
 /// that has stopped, or has come back with a new id, must not prevent a cluster for long.
@@ -94,7 +95,7 @@ impl FormationServer {
     }
 
     fn state(&self) -> MutexGuard<'_, FormationState> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unpoisoned();
         state.callers.retain(|_, called| called.at.elapsed() < CALLER_SEEN);
         state
     }

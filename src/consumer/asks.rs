@@ -88,7 +88,7 @@ impl ConsumerConnection<'_> {
             }
             ConsumerRequest::Jobs { request, bytes } => {
                 let source = Arc::clone(&self.hub.source);
-                let asked = async move { source.jobs(request).await };
+                let asked = async move { source.operations().jobs(request).await };
                 return self.answer_later(id, bytes, asked, outgoing::jobs_answer).await;
             }
             ConsumerRequest::Request { message, timeout } => {
@@ -96,7 +96,8 @@ impl ConsumerConnection<'_> {
             }
             ConsumerRequest::Kv { namespace, ask, bytes } => {
                 let source = Arc::clone(&self.hub.source);
-                let asked = async move { source.kv(KvRequest { namespace, ask }).await };
+                let asked =
+                    async move { source.operations().kv(KvRequest { namespace, ask }).await };
                 return self.answer_later(id, bytes, asked, outgoing::kv_answer).await;
             }
         };

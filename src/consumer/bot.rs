@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use futures_util::future::{BoxFuture, FutureExt as _};
@@ -20,7 +20,7 @@ use crate::api::ConsumerGroup;
 use crate::bot::{Context, DeliveryPoint, DynBot, Event, HandlerResult, Notice, PendingOutcome};
 use crate::gateway::EventTypeFlags;
 use crate::groups::{ConsumerId, DeliverableEvent, Group, Groups, Pool};
-use crate::model::{GuildId, Sequence};
+use crate::model::{GuildId, Sequence, Unpoisoned as _};
 
 /// The consumers of a node, and the bot that passes the node's events on to them. Clones share the same consumers.
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ impl Consumers {
     }
 
     pub(super) fn lines(&self) -> MutexGuard<'_, BTreeMap<ConsumerId, ConsumerLine>> {
-        self.0.lines.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lines.lock().unpoisoned()
     }
 
     pub(super) fn rounds(&self) -> &watch::Sender<u64> {

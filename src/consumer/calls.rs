@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use tokio::sync::{mpsc::error::TrySendError, oneshot};
 use super::{Consumers, bot::ConsumerLine, outgoing};
 use crate::groups::ConsumerId;
 use crate::ipc::{Answer, Call, Failure, Handlers, MessageId, Receiver};
+use crate::model::Unpoisoned as _;
 
 /// The maximum number of message names that a node's consumers can have handlers for.
 const EVENTS_MAX: usize = 4_096;
@@ -209,6 +210,6 @@ impl Calls {
     }
 
     fn known(&self) -> MutexGuard<'_, KnownCalls> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unpoisoned()
     }
 }

@@ -8,7 +8,7 @@
 use std::{
     collections::{BTreeMap, HashSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -23,7 +23,7 @@ use super::{Consumers, bot::OutgoingFrame, outgoing};
 use crate::bot::Context;
 use crate::groups::{ConsumerId, DeliverableEvent, Handed};
 use crate::guilds::GuildReader;
-use crate::model::{Epoch, GuildId, Sequence, ShardId};
+use crate::model::{Epoch, GuildId, Sequence, ShardId, Unpoisoned as _};
 
 /// How many guilds may be on their way to one consumer. They take about a megabyte.
 const ON_THEIR_WAY_MAX: usize = 64;
@@ -179,7 +179,7 @@ impl SentGuilds {
     }
 
     fn shards(&self) -> MutexGuard<'_, BTreeMap<ShardId, SentShard>> {
-        self.shards.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards.lock().unpoisoned()
     }
 }
 

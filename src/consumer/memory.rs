@@ -2,10 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use crate::groups::ConsumerId;
+use crate::model::Unpoisoned as _;
 
 /// The memory for all consumers of a node. Messages from other nodes have the same limit.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -37,7 +38,7 @@ impl MemoryBudget {
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<ConsumerId, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use crate::lease::{
     self, KnownNode, LeaderTerm, LeaseAnswer, LeaseRefusal, LeaseRenewal, NoGrant, OwnLease,
     Quorum, Translation,
 };
-use crate::model::NodeId;
+use crate::model::{NodeId, Unpoisoned as _};
 use crate::raft::{Leadership, RaftHandle};
 use crate::state::{NodePresence, NodeRecord, ShardReport};
 use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
@@ -84,7 +84,7 @@ impl LeaseServer {
     }
 
     pub(super) fn term(&self) -> MutexGuard<'_, Option<ServedTerm>> {
-        self.0.term.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.term.lock().unpoisoned()
     }
 
     pub(super) async fn back(&self) {

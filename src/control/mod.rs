@@ -46,7 +46,7 @@ use tracing::{debug, info};
 
 use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
 use crate::lease::{LeaderTerm, OwnLease};
-use crate::model::{BootEpoch, NodeId};
+use crate::model::{BootEpoch, NodeId, whole_millis};
 use crate::placement::{self, NodeGroups};
 use crate::raft::{Leadership, Proposer, RaftHandle};
 use crate::state::{Command, NodeLoss, NodePresence, ShardReport, State};
@@ -340,7 +340,7 @@ impl LeaderLoop {
         let moves = placement::on_loss(state, id);
         let reports = self.reports.of(state, id);
         let shards = state.owned_by(id).count();
-        let silent_ms = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
+        let silent_ms = whole_millis(silence);
         if is_new {
             info!(node = %node.name, shards, silent_ms, "the node is lost: its lease has expired");
         }

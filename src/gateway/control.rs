@@ -3,7 +3,7 @@
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::model::{Sequence, SessionNumber};
+use crate::model::{Sequence, SessionNumber, Unpoisoned as _};
 
 /// The largest gateway command in bytes (Gateway docs, "Sending Events").
 pub const COMMAND_BYTES_MAX: usize = 4_096;
@@ -66,7 +66,7 @@ impl ReplayRequests {
         after: Sequence,
         undecodable: Option<Sequence>,
     ) {
-        let mut slot = self.0.request.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.0.request.lock().unpoisoned();
         let after = match *slot {
             Some(earlier) if earlier.session == session => earlier.after.min(after),
             Some(_) | None => after,
@@ -88,7 +88,7 @@ impl ReplayRequests {
 
     /// Takes a request, if there is one.
     pub(super) fn taken(&self) -> Option<ResumeFrom> {
-        self.0.request.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.request.lock().unpoisoned().take()
     }
 }
 

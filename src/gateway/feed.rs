@@ -10,7 +10,7 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker, ready},
@@ -19,6 +19,7 @@ use std::{
 use tokio::{sync::Notify, task::coop};
 
 use super::port::GatewayItem;
+use crate::model::Unpoisoned as _;
 
 /// How much a shard's queue may hold.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -262,7 +263,7 @@ impl FeedState {
     }
 
     fn queue(&self) -> MutexGuard<'_, FeedQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock().unpoisoned()
     }
 
     fn level(&self) -> Level {

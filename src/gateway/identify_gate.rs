@@ -3,14 +3,14 @@
 //! twilight requests permission through a one-shot channel. If its sender is dropped, twilight asks again at once, in a
 //! busy loop. So the sender is kept for as long as the connection lives, and is answered once.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use twilight_gateway::queue::Queue;
 
 use super::port::{Permit, PermitError, Permits};
-use crate::model::ShardId;
+use crate::model::{ShardId, Unpoisoned as _};
 
 /// Holds the sender that twilight waits on. Each connection has its own.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct IdentifyGate(Arc<Mutex<Option<oneshot::Sender<()>>>>);
 impl Queue for IdentifyGate {
     fn enqueue(&self, _shard: u32) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
+        *self.0.lock().unpoisoned() = Some(sender);
         receiver
     }
 }
@@ -27,7 +27,7 @@ impl Queue for IdentifyGate {
 impl IdentifyGate {
     /// Takes the sender if twilight has asked for permission since the last call.
     pub(super) fn asked(&self) -> Option<oneshot::Sender<()>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().unpoisoned().take()
     }
 }
 

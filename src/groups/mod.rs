@@ -31,7 +31,7 @@ pub(crate) use {
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -40,6 +40,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 use crate::api::ConsumerGroup;
+use crate::model::{Unpoisoned as _, whole_millis};
 use points::Points;
 use pool::GroupStanding;
 
@@ -72,16 +73,15 @@ impl Groups {
 
     /// The status of each group.
     pub(crate) fn status(&self) -> Vec<ConsumerGroup> {
-        let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         let row = |(group, standing): (Group, GroupStanding)| ConsumerGroup {
             name: group.to_string(),
             required: standing.required,
             consumers: standing.consumers,
             waiting: standing.waiting,
             unacknowledged: standing.unacknowledged,
-            oldest_ms: standing.oldest.map(millis),
-            stalled_ms: standing.stalled.map(millis),
-            absent_ms: standing.absent.map(millis),
+            oldest_ms: standing.oldest.map(whole_millis),
+            stalled_ms: standing.stalled.map(whole_millis),
+            absent_ms: standing.absent.map(whole_millis),
             missed: standing.missed,
         };
         self.pool().standing(Instant::now()).into_iter().map(row).collect()
@@ -117,7 +117,7 @@ impl Groups {
     }
 
     pub(crate) fn pool(&self) -> MutexGuard<'_, Pool> {
-        self.0.pool.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.pool.lock().unpoisoned()
     }
 
     pub(crate) fn points(&self) -> &Points {

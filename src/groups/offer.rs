@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use tokio::sync::oneshot;
@@ -12,7 +12,7 @@ use super::group::Group;
 use crate::bot::{Context, Event};
 use crate::guilds::GuildReader;
 use crate::lease::Fence;
-use crate::model::{Epoch, Sequence, SessionNumber, ShardId};
+use crate::model::{Epoch, Sequence, SessionNumber, ShardId, Unpoisoned as _};
 
 /// An event, with the conditions under which it may be delivered.
 #[derive(Debug)]
@@ -153,6 +153,6 @@ impl Offer {
     }
 
     fn pending(&self) -> MutexGuard<'_, PendingGroup> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock().unpoisoned()
     }
 }

@@ -3,13 +3,13 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use tokio::sync::{Notify, watch};
 
 use crate::bot::DeliveryPoint;
-use crate::model::ShardId;
+use crate::model::{ShardId, Unpoisoned as _};
 
 /// The latest answer of each shard, and the way to ask for new ones.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Points {
     }
 
     fn told(&self) -> MutexGuard<'_, BTreeMap<ShardId, DeliveryPoint>> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+        self.told.lock().unpoisoned()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
+    sync::{Arc, Condvar, Mutex, MutexGuard, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -16,7 +16,7 @@ use super::{
     lend::{GuildRecords, StandbyRequest},
     members::MemberWork,
 };
-use crate::model::{GuildId, Sequence, SessionId, ShardId};
+use crate::model::{GuildId, Sequence, SessionId, ShardId, Unpoisoned as _};
 
 /// How long events are collected before they are written together. Checkpoints wait for this, and are reported four
 /// times a second.
@@ -292,7 +292,7 @@ impl WorkQueue {
     ) -> MutexGuard<'q, QueuedWork> {
         let goes_on = |waiting: &mut QueuedWork| !waiting.is_closed && goes_on(waiting);
         let waited = self.bell.wait_timeout_while(waiting, patience, goes_on);
-        waited.unwrap_or_else(PoisonError::into_inner).0
+        waited.unpoisoned().0
     }
 
     /// Lets the thread end after it has finished the waiting work.
@@ -314,7 +314,7 @@ impl WorkQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, QueuedWork> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().unpoisoned()
     }
 }
 

@@ -33,7 +33,7 @@ async fn backup((shared, kind, headers): CallerContext) -> Response {
     if let Some(refused) = refusal(&shared.0, kind.0, &headers) {
         return refused;
     }
-    match shared.0.source.backup().await {
+    match shared.0.source.operations().backup().await {
         Ok(bytes) => {
             let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];
             (content_type, Body::from_stream(bytes)).into_response()
@@ -67,7 +67,7 @@ async fn step(
         return refused;
     }
     let done: Result<Option<Restored>, _> = match step {
-        Ok(step) => shared.0.source.restore(step).await,
+        Ok(step) => shared.0.source.operations().restore(step).await,
         Err(why) => Err(why),
     };
     match done {

@@ -28,7 +28,7 @@ async fn guild(
         Ok(Path(guild)) => GuildId(guild),
         Err(rejection) => return problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
     };
-    match shared.0.source.guild(guild).await {
+    match shared.0.source.operations().guild(guild).await {
         Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
         Err(GuildProblem::Elsewhere { shard, node: Some(node) }) => problem(
             StatusCode::MISDIRECTED_REQUEST,

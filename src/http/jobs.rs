@@ -51,7 +51,7 @@ async fn ask(
         Err(rejection) => return refused(RequestError::Malformed(rejection.body_text())),
     };
     let only_reads = request.only_reads();
-    let mut response = match shared.0.source.jobs(request).await {
+    let mut response = match shared.0.source.operations().jobs(request).await {
         Ok(answer) => {
             let next = answer.next().map(|next| (NEXT, next.0.into()));
             let mut response = Json(answer).into_response();

@@ -35,7 +35,7 @@ async fn ask(
         return refused;
     }
     let answer = match request {
-        Ok(Json(request)) => shared.0.source.kv(request).await,
+        Ok(Json(request)) => shared.0.source.operations().kv(request).await,
         Err(rejection) => Err(RequestError::Malformed(rejection.body_text())),
     };
     match answer {

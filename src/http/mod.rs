@@ -47,8 +47,8 @@ pub use crate::api::{
     ConsumerGroup, ConsumersView, ExcessShards, Expected, GatewayView, GuildProblem, HaltView,
     HealthBody, JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged,
     JobsRequest, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore,
-    KvText, KvUsage, NodeRow, NodeSaid, NodeStatus, ProcessView, QueueRow, QueuesView, RaftRole,
-    Readiness, ReadinessCondition, RequestError, ScoreChange, ShardHistory, ShardPhase, ShardRow,
-    ShardTarget, Source, StatusView, TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow,
-    Unhalted, WaitReason, WaitingProcess, readiness,
+    KvText, KvUsage, NodeRow, NodeSaid, NodeStatus, Operations, ProcessView, QueueRow, QueuesView,
+    RaftRole, Readiness, ReadinessCondition, RequestError, ScoreChange, ShardHistory, ShardPhase,
+    ShardRow, ShardTarget, Source, StatusView, TokenAnswer, TokenAsk, TokenCreated, TokenRequest,
+    TokenRow, Unhalted, WaitReason, WaitingProcess, readiness,
 };

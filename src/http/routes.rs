@@ -147,7 +147,7 @@ async fn unhalt(
     if let Some(refused) = refusal(&shared, kind, &headers) {
         return refused;
     }
-    answer(shared.source.unhalt().await)
+    answer(shared.source.operations().unhalt().await)
 }
 
 async fn drain(Path(node): Path<String>, asked: CallerContext) -> Response {
@@ -193,5 +193,5 @@ async fn change(
     if let Some(refused) = refusal(&shared, kind, &headers) {
         return refused;
     }
-    answer(shared.source.change(change).await)
+    answer(shared.source.operations().change(change).await)
 }

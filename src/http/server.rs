@@ -226,6 +226,8 @@ mod tests {
     #[derive(Debug)]
     struct Stuck;
 
+    use crate::api::Operations;
+
     impl Source for Stuck {
         fn view(&self) -> StatusView {
             sample_view(448)
@@ -235,6 +237,12 @@ mod tests {
             String::new()
         }
 
+        fn operations(&self) -> &dyn Operations {
+            self
+        }
+    }
+
+    impl Operations for Stuck {
         fn change(&self, _: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
             Box::pin(pending())
         }

@@ -250,10 +250,10 @@ fn full() -> Response {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use futures_util::future::{BoxFuture, join_all};
+    use futures_util::future::join_all;
 
     use super::*;
-    use crate::api::{ChangeRequest, ChangeResult, StatusView, Unhalted, sample_view};
+    use crate::api::{StatusView, sample_view};
     use crate::model::Sequence;
 
     /// Counts how often its status is requested.
@@ -268,14 +268,6 @@ mod tests {
 
         fn metrics(&self) -> String {
             String::new()
-        }
-
-        fn change(&self, _: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
-            Box::pin(async { Err(String::new()) })
-        }
-
-        fn unhalt(&self) -> BoxFuture<'_, Result<Unhalted, String>> {
-            Box::pin(async { Err(String::new()) })
         }
     }
 

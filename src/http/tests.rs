@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::api::Operations;
 use crate::api::sample_view;
 use crate::model::Token;
 
@@ -35,6 +36,12 @@ impl Source for Fake {
         "apolo_up 1\n".to_owned()
     }
 
+    fn operations(&self) -> &dyn Operations {
+        self
+    }
+}
+
+impl Operations for Fake {
     fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
         Box::pin(async move { Ok(ChangeResult { done: format!("{change:?}") }) })
     }

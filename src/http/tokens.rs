@@ -41,7 +41,7 @@ async fn done(ask: Result<TokenAsk, String>, (shared, kind, headers): CallerCont
         return refused;
     }
     match ask {
-        Ok(ask) => answer(shared.0.source.tokens(ask).await),
+        Ok(ask) => answer(shared.0.source.operations().tokens(ask).await),
         Err(reason) => problem(StatusCode::BAD_REQUEST, &reason),
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::gateway::{Permit, PermitError, Permits};
-use crate::model::{NodeId, ShardId};
+use crate::model::{NodeId, ShardId, Unpoisoned as _};
 use crate::raft::{Leadership, RaftHandle};
 use crate::transport::{Protocol, Transport};
 
@@ -131,7 +131,7 @@ impl ClusterPermits {
 
 impl PermitClientState {
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<ShardId, oneshot::Sender<Permit>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().unpoisoned()
     }
 
     /// If the message does not arrive, the leader keeps the bucket closed for longer than necessary.

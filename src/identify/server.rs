@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use tokio::{
 use tracing::warn;
 
 use crate::gateway::{Permit, Permits as _};
-use crate::model::{NodeId, ShardId};
+use crate::model::{NodeId, ShardId, Unpoisoned as _};
 use crate::raft::RaftHandle;
 use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
 
@@ -177,6 +177,6 @@ impl PermitServer {
     }
 
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, BTreeMap<ShardId, RemoteShard>>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock().unpoisoned()
     }
 }

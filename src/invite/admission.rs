@@ -3,7 +3,7 @@
 use std::{
     fmt,
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -17,7 +17,7 @@ use super::{
     attempts::Attempts,
     wire::{self, JoinRequest, JoinResponse, SignedCertificate},
 };
-use crate::model::{TokenId, UnixMillis};
+use crate::model::{TokenId, UnixMillis, Unpoisoned as _};
 use crate::raft::RaftHandle;
 use crate::state::{Command, Invitation, Outcome, TokenUse};
 use crate::transport::{
@@ -166,6 +166,6 @@ impl Admission {
     }
 
     fn attempts<T>(&self, with: impl FnOnce(&mut Attempts) -> T) -> T {
-        with(&mut self.attempts.lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut self.attempts.lock().unpoisoned())
     }
 }

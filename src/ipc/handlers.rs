@@ -5,7 +5,7 @@ use std::{
     error::Error,
     fmt,
     panic::AssertUnwindSafe,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, RwLock},
 };
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use super::{
     message::{DATA_MAX, MessageId, MessageKind, Receiver, Sender},
     wire::Failure,
 };
-use crate::model::UnixMillis;
+use crate::model::{UnixMillis, Unpoisoned as _};
 
 /// The longest error text of a handler, in bytes. It must fit into a frame.
 const SAID_MAX: usize = 4_096;
@@ -58,7 +58,7 @@ struct Registered {
 
 impl fmt::Debug for Handlers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let handlers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let handlers = self.0.read().unpoisoned();
         f.debug_set().entries(handlers.keys()).finish()
     }
 }
@@ -95,16 +95,16 @@ impl Handlers {
         F: Fn(Call, Bytes) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
     {
         let registered = Registered { run: Arc::new(run), idempotent };
-        self.0.write().unwrap_or_else(PoisonError::into_inner).insert(event, registered);
+        self.0.write().unpoisoned().insert(event, registered);
     }
 
     /// Removes the handler of this event.
     pub(crate) fn remove(&self, event: &str) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).remove(event);
+        self.0.write().unpoisoned().remove(event);
     }
 
     fn of(&self, event: &str) -> Option<Registered> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(event).cloned()
+        self.0.read().unpoisoned().get(event).cloned()
     }
 
     pub(super) fn has(&self, event: &str) -> bool {

@@ -4,7 +4,7 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -26,7 +26,7 @@ use super::{
     traffic,
     wire::{Address, Failure},
 };
-use crate::model::{BootEpoch, Epoch, NodeId, ShardId};
+use crate::model::{BootEpoch, Epoch, NodeId, ShardId, Unpoisoned as _};
 
 /// How many handlers may run for one receiver at once. Further messages for it wait, and other receivers are not
 /// affected.
@@ -309,12 +309,12 @@ impl Local {
     }
 
     fn handler_slots(&self, receiver: Receiver) -> Arc<Semaphore> {
-        let mut slots = self.handler_slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.handler_slots.lock().unpoisoned();
         let slots = slots.entry(receiver);
         Arc::clone(slots.or_insert_with(|| Arc::new(Semaphore::new(HANDLERS_MAX))))
     }
 
     fn window(&self) -> MutexGuard<'_, DeduplicationWindow<Arc<Arrival>>> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+        self.window.lock().unpoisoned()
     }
 }

@@ -7,7 +7,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use serde::Serialize;
 
 use super::{Jobs, JobsError};
-use crate::model::{JobId, UnixMillis};
+use crate::model::{JobId, UnixMillis, whole_millis};
 use crate::state::jobs::{
     AddedJob, EventOrigin, JobOutcome, JobPriority, JobRecord, JobSpec, JobStart, JobStep, NewJob,
     QueueLimits,
@@ -153,7 +153,7 @@ pub struct AddJob {
 impl AddJob {
     /// Starts the job no earlier than after this time, at most a year. Time without a leader counts.
     pub fn delay(mut self, delay: Duration) -> Self {
-        self.start = JobStart::After(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+        self.start = JobStart::After(whole_millis(delay));
         self
     }
 

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{AddJob, AssignedJob, JobQueue, Jobs, JobsError};
 use crate::kv::Kv;
-use crate::model::{ClusterId, JobId, RunToken};
+use crate::model::{ClusterId, JobId, RunToken, whole_millis};
 use crate::state::{
     jobs::{JobRecord, NewJob, RunEnd},
     kv::{Condition, KeyPath, KvOperation},
@@ -107,7 +107,7 @@ impl RunningJob {
 
     /// Tries the job again after this time, without counting an attempt: for example, when Discord answers 429.
     pub fn again_after(&self, delay: Duration) -> JobEnd {
-        let after_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+        let after_ms = whole_millis(delay);
         JobEnd::new(RunEnd::Again { after_ms, error: None })
     }
 

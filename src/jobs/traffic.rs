@@ -2,14 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use metrics::{counter, histogram};
 use tokio::time::Instant;
 
-use crate::model::RunToken;
+use crate::model::{RunToken, Unpoisoned as _};
 use crate::state::jobs::{JobRecord, JobStatus, QUEUES_MAX, RunEnd};
 
 /// The label of queues for which there is no room. It has brackets, as no name that people choose.
@@ -30,7 +30,7 @@ pub(crate) struct QueueLabels(Arc<Mutex<BTreeSet<Arc<str>>>>);
 impl QueueLabels {
     /// The label of a queue.
     pub(crate) fn of(&self, queue: &str) -> String {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock().unpoisoned();
         if !known.contains(queue) {
             if known.len() >= QUEUES_MAX {
                 return OTHERS.to_owned();
@@ -42,7 +42,7 @@ impl QueueLabels {
 
     /// All labels of queues so far.
     pub(crate) fn known(&self) -> Vec<String> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock().unpoisoned();
         known.iter().map(|queue| queue.to_string()).collect()
     }
 }
@@ -105,7 +105,7 @@ impl Traffic {
     }
 
     fn runs(&self) -> MutexGuard<'_, BTreeMap<RunToken, Begun>> {
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.runs.lock().unpoisoned()
     }
 }
 

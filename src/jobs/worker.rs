@@ -10,7 +10,7 @@ use tracing::{error, warn};
 
 use super::{AssignedJob, IntoJobEnd, JobEnd, JobError, JobRefusal, Jobs, JobsError, RunningJob};
 use crate::kv::Kv;
-use crate::model::{JobId, RunToken, panic_text};
+use crate::model::{JobId, RunToken, panic_text, whole_millis};
 use crate::state::jobs::{JobRecord, RunEnd};
 use crate::vital::vital;
 
@@ -110,10 +110,7 @@ impl Worker {
             FIRST_PAUSE.saturating_mul(1 << u32::from(attempt - 1).min(16)).min(PAUSE_MAX);
         // ±20 %, so that jobs that failed together are not tried together.
         let after = doubled.mul_f64(0.8 + 0.4 * spread);
-        RunEnd::Again {
-            after_ms: u64::try_from(after.as_millis()).unwrap_or(u64::MAX),
-            error: Some(error),
-        }
+        RunEnd::Again { after_ms: whole_millis(after), error: Some(error) }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Locks. A lock has only one holder in the whole cluster, and each acquisition has a higher token than the one before.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -10,6 +10,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Kv, KvError, KvRefusal, Namespace, namespace::millis};
 use crate::lease::Moment;
+use crate::model::Unpoisoned as _;
 use crate::state::kv::{KeyPath, KvOperation, KvOutcome};
 
 /// The shortest time to live (TTL) of a lock. The lock is renewed three times within it. Use at least 10 s if the lock
@@ -190,5 +191,5 @@ fn end(sent: Moment, ttl: Duration) -> Moment {
 }
 
 fn lock(until: &Mutex<Moment>) -> std::sync::MutexGuard<'_, Moment> {
-    until.lock().unwrap_or_else(PoisonError::into_inner)
+    until.lock().unpoisoned()
 }

@@ -6,7 +6,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
     thread,
@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use super::{Clock, Moment, Timing};
+use crate::model::Unpoisoned as _;
 use crate::vital::vital_thread;
 
 /// How often the thread checks the lease: the longest time that a socket stays open, unread, after the lease has ended.
@@ -185,7 +186,7 @@ impl OwnLease {
     }
 
     fn terms(&self) -> MutexGuard<'_, PromisedTerms> {
-        self.0.terms.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.terms.lock().unpoisoned()
     }
 }
 

@@ -4,13 +4,15 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering},
     },
 };
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
+
+use crate::model::Unpoisoned as _;
 
 /// The limit on a listener's connections.
 #[derive(Clone, Debug)]
@@ -119,7 +121,7 @@ impl Drop for ConnectionPlace {
 }
 
 fn lock(taken: &Mutex<TakenPlaces>) -> MutexGuard<'_, TakenPlaces> {
-    taken.lock().unwrap_or_else(PoisonError::into_inner)
+    taken.lock().unpoisoned()
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ pub(crate) mod fuzz;
 mod health;
 mod id;
 mod panic;
+mod poison;
 mod profile;
 mod secret;
 mod session;
@@ -39,6 +40,7 @@ pub use id::{
     TokenIdError,
 };
 pub(crate) use panic::panic_text;
+pub(crate) use poison::Unpoisoned;
 pub use profile::{NoProfile, Profile};
 pub use secret::Token;
 pub use session::{Checkpoint, Sequence, Session, SessionId, SessionNumber};
@@ -48,3 +50,4 @@ pub use sharding::{
 };
 pub use share::ShardShare;
 pub use time::UnixMillis;
+pub(crate) use time::whole_millis;

@@ -66,7 +66,7 @@ impl Endpoints {
 /// The address of the cluster's gateway, if the node opens it.
 pub(crate) fn gateway_address(config: &Config) -> Option<SocketAddr> {
     let is_default = matches!(config.origin("gateway-addr"), Origin::Default);
-    // An operator who has closed the older port wants no port for bots, unless this one is asked for.
+    // An operator who has closed the per-node port wants no port for bots, unless this one is asked for.
     let is_chosen = !is_default || config.gateway_addr != Config::default().gateway_addr;
     let address = config.gateway_addr.filter(|_| is_chosen || config.discord_addr.is_some())?;
     if !config.guild_state && is_chosen {

@@ -1,18 +1,9 @@
 //! A node: puts all other folders together, and starts and stops them in order.
 //!
-//! A start ([`Node::start`]):
-//!
-//! 1. Open the ports and serve HTTP, which shows from now on what the node waits for.
-//! 2. Open the data directory, and join or form a cluster (`entry.rs`).
-//! 3. Ask Discord which bot the token belongs to, and commit or check the cluster configuration (`discord.rs`).
-//! 4. Run shards, and let bots connect (`assemble.rs`).
-//!
-//! An orderly stop ([`Node::shutdown`]):
-//!
-//! 1. Hand the shards off to other nodes (`handoff.rs`).
-//! 2. Deliver nothing more, let handlers finish, commit the last checkpoints, and close the connections in a way that
-//!    keeps the sessions.
-//! 3. Hand over the leadership, stop Raft, and close the store.
+//! - `start` has the steps of [`Node::start`], and `stop` those of [`Node::shutdown`].
+//! - `admin` answers the API, and `monitors` watch the running node.
+//! - `endpoint` and `consumers` open the ports for bots, and `threads` are the node's own runtime.
+//! - `recover` works offline, on the directory of a node that does not run.
 
 mod admin;
 mod consumers;
@@ -73,7 +64,7 @@ use admin::startup_status::StartupStatus;
 use consumers::BotPort;
 use endpoint::Endpoints;
 use monitors::clocks::NodeClocks;
-use start::assemble::Parts;
+use start::assemble::{Parts, Services};
 use start::discord::DiscordApi;
 use start::entry::NodeEntry;
 use start::member::ClusterMember;
@@ -128,10 +119,7 @@ impl Options {
 #[derive(Debug)]
 pub struct Node {
     member: ClusterMember,
-    registry: ShardRegistry,
-    ipc: Ipc,
-    kv: Kv,
-    jobs: Jobs,
+    services: Services,
     http: http::HttpServer,
     http_addr: SocketAddr,
     bot_port: Option<BotPort>,
@@ -278,7 +266,7 @@ impl Node {
     /// The shards that run here.
     #[must_use]
     pub fn registry(&self) -> ShardRegistry {
-        self.registry.clone()
+        self.services.registry.clone()
     }
 
     /// The old name of [`registry`](Self::registry).
@@ -291,19 +279,19 @@ impl Node {
     /// Sends requests and broadcasts to shards and nodes.
     #[must_use]
     pub const fn ipc(&self) -> &Ipc {
-        &self.ipc
+        &self.services.ipc
     }
 
     /// The key-value store: values, counters, leaderboards and locks that the whole bot shares.
     #[must_use]
     pub const fn kv(&self) -> &Kv {
-        &self.kv
+        &self.services.kv
     }
 
     /// The job queue.
     #[must_use]
     pub const fn jobs(&self) -> &Jobs {
-        &self.jobs
+        &self.services.jobs
     }
 
     /// The cluster's replicated state, as this node knows it.

@@ -1,11 +1,13 @@
 //! Remembers why a port has last refused a bot, for `apolo status`.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use tokio::time::Instant;
+
+use crate::model::Unpoisoned as _;
 
 /// How long a refusal is shown. Most libraries exit after one, and the operator looks some minutes later.
 const SHOWN_FOR: Duration = Duration::from_mins(10);
@@ -17,12 +19,12 @@ pub(crate) struct LastRefusal(Arc<Mutex<Option<(Instant, String)>>>);
 impl LastRefusal {
     pub(super) fn note(&self, advice: &str) {
         let refusal = (Instant::now(), advice.to_owned());
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(refusal);
+        *self.0.lock().unpoisoned() = Some(refusal);
     }
 
     /// When a bot was refused and why, if that was recently.
     pub(crate) fn recent(&self) -> Option<String> {
-        let (at, advice) = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let (at, advice) = self.0.lock().unpoisoned().clone()?;
         let ago = at.elapsed();
         (ago < SHOWN_FOR).then(|| format!("a bot was refused {} s ago: {advice}", ago.as_secs()))
     }

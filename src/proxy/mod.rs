@@ -1,4 +1,4 @@
-//! A Discord for bots in any library. They connect to a node instead, with one changed setting.
+//! A Discord for bots in any library. They connect to a node instead.
 //!
 //! On the cluster's gateway (`--gateway-addr`), any process gets any bot shard at any node:
 //!
@@ -14,7 +14,7 @@
 //!                    └── other requests ──▶ rest ──▶ Discord's API
 //! ```
 //!
-//! `per_node` is the older port (`--discord-addr`), where a process gets the guilds of its own node. Neither port is
+//! `per_node` is the per-node port (`--discord-addr`), where a process gets the guilds of its own node. Neither port is
 //! encrypted, and by default only this machine can reach them.
 
 mod connection;

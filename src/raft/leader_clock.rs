@@ -1,8 +1,10 @@
 //! The logical time of the key-value data, as measured by the leader.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tokio::time::Instant;
+
+use crate::model::Unpoisoned as _;
 
 /// The state's logical time when this node began to lead, and the instant at which that was. An `Instant` stands still
 /// while the machine is suspended, so a suspend can only make a key live longer.
@@ -20,7 +22,7 @@ impl LeaderClock {
     /// The logical time in `term`, in milliseconds. The first call in a term starts from the time in the state, which
     /// includes everything from earlier terms.
     pub(super) fn now_ms(&self, term: u64, now: Instant, of_state: impl FnOnce() -> u64) -> u64 {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock().unpoisoned();
         let start = match *known {
             Some(start) if start.term == term => start,
             _ => *known.insert(TermStart { term, base_ms: of_state(), since: now }),

@@ -8,7 +8,7 @@ use std::{
     fmt::{self, Debug},
     io,
     ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
 };
 
 use openraft::{
@@ -29,6 +29,7 @@ use super::{
     start::OnVote,
     types::{Entry, LogId, Types, Vote, log_id, position},
 };
+use crate::model::Unpoisoned as _;
 
 /// The log. Clones share it.
 #[derive(Clone)]
@@ -140,7 +141,7 @@ impl RaftLog {
     }
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tail.lock().unpoisoned()
     }
 
     /// Submits a write, and returns once it is durable.

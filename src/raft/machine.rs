@@ -2,7 +2,7 @@
 
 use std::{
     io, mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use futures_util::{Stream, TryStreamExt as _};
@@ -23,6 +23,7 @@ use super::{
     codec::{decode_meta, encode_snapshot},
     types::{Entry, LogId, Membership, Snapshot, SnapshotMeta, Types},
 };
+use crate::model::Unpoisoned as _;
 
 /// The name of the tasks in which openraft calls this file. It would not notice their end.
 const NAME: &str = "Raft's state machine";
@@ -227,7 +228,7 @@ pub(super) struct SnapshotStore {
 
 impl SnapshotStore {
     fn last(&self) -> MutexGuard<'_, Option<SnapshotMeta>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock().unpoisoned()
     }
 
     async fn put(&self, meta: SnapshotMeta, state: Vec<u8>) -> Result<Snapshot, io::Error> {
@@ -248,7 +249,7 @@ impl SnapshotStore {
     ) -> Result<Snapshot, io::Error> {
         let snapshots = self.clone();
         let store = move || {
-            let _alone = snapshots.writing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _alone = snapshots.writing.lock().unpoisoned();
             let overtaken =
                 snapshots.last().as_ref().is_some_and(|last| last.last_log_id >= meta.last_log_id);
             if !overtaken {

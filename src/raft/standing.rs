@@ -8,7 +8,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, Mutex, OnceLock, Weak},
 };
 
 use openraft::{RaftMetrics, async_runtime::watch::WatchReceiver as _};
@@ -19,6 +19,7 @@ use super::{
     log::Tail,
     types::{Types, Vote},
 };
+use crate::model::Unpoisoned as _;
 use crate::{
     model::{Format, Formats, NodeId},
     state::State,
@@ -98,7 +99,7 @@ impl LocalHello for LogStandings {
         let Some(tail) = self.running.get().and_then(|running| running.tail.upgrade()) else {
             return self.before;
         };
-        let tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let tail = tail.lock().unpoisoned();
         standing(tail.vote(), tail.last())
     }
 
@@ -110,7 +111,7 @@ impl LocalHello for LogStandings {
     }
 
     fn admit(&self, node: NodeId, process: u64, theirs: LogStanding) -> Result<(), String> {
-        let mut passed = self.passed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut passed = self.passed.lock().unpoisoned();
         if passed.get(&node) == Some(&process) {
             return Ok(());
         }

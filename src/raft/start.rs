@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt, io,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -29,7 +29,7 @@ use super::{
     standing::LogStandings,
     types::Types,
 };
-use crate::model::{NodeId, Profile};
+use crate::model::{NodeId, Profile, Unpoisoned as _};
 use crate::state::State;
 use crate::store::{Backend, Recovered};
 use crate::transport::Transport;
@@ -234,7 +234,7 @@ async fn bound_purged(raft: Raft<Types, Machine>, log: Weak<Mutex<Tail>>) {
         covered = snapshot;
         let Some(log) = log.upgrade() else { return };
         let purgeable = {
-            let log = log.lock().unwrap_or_else(PoisonError::into_inner);
+            let log = log.lock().unpoisoned();
             log.purgeable(at.index, KEPT_BYTES)
         };
         if let Some(index) = purgeable

@@ -5,7 +5,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -20,7 +20,7 @@ use super::{
     owner::Owner,
 };
 use crate::codec::{self, CodecError};
-use crate::model::NodeId;
+use crate::model::{NodeId, Unpoisoned as _};
 use crate::transport::{
     FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,
 };
@@ -108,7 +108,7 @@ impl Routes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<HashMap<u64, Outlet<ToEntry>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) use {
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use tokio::{runtime, sync::watch};
@@ -45,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 use crate::agent::ShardRegistry;
 use crate::backlog::Backlogs;
 use crate::groups::Groups;
-use crate::model::{BootEpoch, NodeId, ShardId};
+use crate::model::{BootEpoch, NodeId, ShardId, Unpoisoned as _};
 use crate::raft::RaftHandle;
 use crate::state::{State, claims::Ticket};
 use crate::transport::{Protocol, Transport};
@@ -148,7 +148,7 @@ impl Relay {
             Request::Subscribe(_) | Request::Command(_) => Protocol::Relay,
             Request::Guilds { .. } | Request::Members { .. } => Protocol::RelayGuilds,
         };
-        let mut links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.0.links.lock().unpoisoned();
         links.retain(|_, link| !link.has_ended());
         let open = || Link::open(self.0.transport.clone(), owner, protocol);
         let outlet = links.entry((owner, protocol)).or_insert_with(open).channel(replies);

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -10,7 +10,7 @@ use tokio::{sync::watch, time::sleep};
 use tracing::debug;
 
 use super::Relay;
-use crate::model::SessionId;
+use crate::model::{SessionId, Unpoisoned as _};
 use crate::state::{
     Command, Outcome,
     claims::{BotProcess, ClaimChange, ClaimCommand, Claims, Ticket, Waiter, Wish},
@@ -47,7 +47,7 @@ impl Relay {
 
     /// The tickets of the connections that this node has.
     pub(super) fn tickets(&self) -> MutexGuard<'_, BTreeSet<Ticket>> {
-        self.0.tickets.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.tickets.lock().unpoisoned()
     }
 
     /// Proposes a command until its result is known. Returns whether it has taken effect.

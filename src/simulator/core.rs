@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
 };
@@ -21,7 +21,6 @@ use super::{
     identify::IdentifyRecords,
     log::TruthLog,
     options::Options,
-    payload::millis,
     rest,
     rules::{Rule, Violation},
     session::SimulatedSession,
@@ -31,7 +30,7 @@ use super::{
     world::{ShardWorld, WorldOptions},
     writer::Order,
 };
-use crate::model::{GuildId, ShardId, ShardTotal, UnixMillis};
+use crate::model::{GuildId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _, whole_millis};
 
 /// The simulator's shared state.
 ///
@@ -118,7 +117,7 @@ impl SimulatorCore {
 
     /// Milliseconds since the start.
     pub(super) fn now_ms(&self) -> u64 {
-        millis(self.started.elapsed())
+        whole_millis(self.started.elapsed())
     }
 
     /// Completes when the simulator stops.
@@ -403,7 +402,7 @@ impl OpenConnection {
 /// Locks a mutex, even if a thread panicked while it held the lock. The data is still consistent, because every change
 /// is a single assignment.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().unpoisoned()
 }
 
 /// The maximum number of shards with sessions, several times what any bot in a test needs. A client that asks for more

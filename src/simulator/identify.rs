@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::model::ShardId;
+use crate::model::{ShardId, whole_millis};
 
 /// Each bucket allows one IDENTIFY in this time (Gateway docs, "Rate Limiting" of max concurrency).
 pub(super) const BUCKET_PERIOD: Duration = Duration::from_secs(5);
@@ -93,7 +93,7 @@ impl IdentifyRecords {
         SessionStartLimit {
             total: self.total,
             remaining: self.remaining,
-            reset_after: u64::try_from(reset_after.as_millis()).unwrap_or(u64::MAX),
+            reset_after: whole_millis(reset_after),
             max_concurrency: self.max_concurrency,
         }
     }

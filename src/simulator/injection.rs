@@ -10,6 +10,7 @@ use super::{
     fault::{Fault, Garbage, GatewayBot, Step, Url},
     world::EventKind,
 };
+use crate::model::whole_millis;
 
 /// A fault with its limits. Without limits, it affects all connections until it is cleared.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -82,7 +83,7 @@ impl Injection {
     /// Limits how long the fault lasts.
     #[must_use]
     pub fn lasting(mut self, span: Duration) -> Self {
-        self.for_ms = Some(u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
+        self.for_ms = Some(whole_millis(span));
         self
     }
 

@@ -5,11 +5,11 @@ use std::{fmt::Write as _, time::Duration};
 use serde_json::{Value, json};
 
 use super::session::SimulatedSession;
-use crate::model::{ApplicationId, GuildId};
+use crate::model::{ApplicationId, GuildId, whole_millis};
 
 /// Op 10.
 pub(super) fn hello(interval: Duration) -> String {
-    let d = json!({ "heartbeat_interval": millis(interval), "_trace": TRACE });
+    let d = json!({ "heartbeat_interval": whole_millis(interval), "_trace": TRACE });
     json!({ "t": null, "s": null, "op": 10, "d": d }).to_string()
 }
 
@@ -122,10 +122,6 @@ pub(super) fn rate_limited(guild: GuildId, retry_after: Duration, nonce: Option<
 pub(super) fn no_members(guild: GuildId) -> String {
     let id = guild.to_string();
     json!({ "guild_id": id, "members": [], "chunk_index": 0, "chunk_count": 1 }).to_string()
-}
-
-pub(super) fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
 const TRACE: [&str; 1] = ["[\"gateway-prd-simulator\",{\"micros\":0.0}]"];

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use tokio::{sync::Notify, time::Instant};
@@ -16,7 +16,7 @@ use super::{
     voice::BotVoice,
     world::{EventKind, GuildView, ShardWorld, WorldEvent},
 };
-use crate::model::{ShardId, ShardTotal, UnixMillis};
+use crate::model::{ShardId, ShardTotal, UnixMillis, Unpoisoned as _};
 
 /// One shard of a bot with `total` shards.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl SimulatedShard {
 
     /// The shard's state. Code that holds the lock never waits.
     pub(super) fn lock(&self) -> MutexGuard<'_, ShardState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unpoisoned()
     }
 
     /// The next events for this connection's session. `None` if the connection no longer has the session.

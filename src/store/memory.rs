@@ -1,10 +1,11 @@
 //! The store in memory, for tests and simulated clusters.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
 
 use super::{Backend, Recovered, StoreWrite, StoredSnapshot, WriteDone, WriteError};
+use crate::model::Unpoisoned as _;
 
 /// A store without a disk. Clones share their content, so a node can be restarted with its data.
 #[derive(Clone, Debug)]
@@ -23,7 +24,7 @@ impl MemoryStore {
     /// The current content.
     #[must_use]
     pub fn recovered(&self) -> Recovered {
-        let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut content = self.content.lock().unpoisoned().clone();
         if !content.is_empty() {
             content.promise = None;
         }
@@ -33,7 +34,7 @@ impl MemoryStore {
     /// Deletes the snapshot, as if the disk had damaged it.
     #[cfg(test)]
     pub(crate) fn lose_snapshot(&self) {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner).snapshot = None;
+        self.content.lock().unpoisoned().snapshot = None;
     }
 
     /// Makes every later write fail with `error`.
@@ -48,7 +49,7 @@ impl Backend for MemoryStore {
             return done(Err(error));
         }
         let applied = {
-            let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut content = self.content.lock().unpoisoned();
             apply(&mut content, write)
         };
         done(applied);
@@ -58,13 +59,13 @@ impl Backend for MemoryStore {
         if let Some(error) = self.failure.borrow().clone() {
             return Err(error);
         }
-        let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut content = self.content.lock().unpoisoned();
         content.snapshot = Some(snapshot.clone());
         Ok(())
     }
 
     fn load_snapshot(&self) -> Result<Option<StoredSnapshot>, WriteError> {
-        Ok(self.content.lock().unwrap_or_else(PoisonError::into_inner).snapshot.clone())
+        Ok(self.content.lock().unpoisoned().snapshot.clone())
     }
 
     fn failure(&self) -> watch::Receiver<Option<WriteError>> {

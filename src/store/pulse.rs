@@ -1,11 +1,13 @@
 //! How long the current disk write has been taking.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use tokio::time::Instant;
+
+use crate::model::Unpoisoned as _;
 
 /// Shows whether the writer is stuck. A disk that hangs returns no error, so this is the only sign of it.
 ///
@@ -18,15 +20,15 @@ impl Pulse {
     /// How long the current group of writes has been taking. `None` if nothing is being written.
     #[must_use]
     pub fn under_way(&self) -> Option<Duration> {
-        let began = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let began = *self.0.lock().unpoisoned();
         began.map(|began| began.elapsed())
     }
 
     pub(super) fn begin(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.0.lock().unpoisoned() = Some(Instant::now());
     }
 
     pub(super) fn end(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.lock().unpoisoned() = None;
     }
 }

@@ -4,7 +4,7 @@ use std::{fmt::Write as _, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ShardId, UnixMillis};
+use crate::model::{ShardId, UnixMillis, whole_millis};
 
 /// How many shards a sentence lists. The others are only counted.
 const SHARDS_NAMED_MAX: usize = 8;
@@ -204,8 +204,7 @@ impl Fact {
     pub(super) fn entry(self, id: u64, at_ms: UnixMillis) -> TimelineEntry {
         let text = self.text();
         let Self { kind, node, from, shards, took, silence, .. } = self;
-        let took_ms =
-            took.map(|took| u64::try_from((took + silence).as_millis()).unwrap_or(u64::MAX));
+        let took_ms = took.map(|took| whole_millis(took + silence));
         TimelineEntry { id, at_ms, kind, node, from, shards, took_ms, text }
     }
 }

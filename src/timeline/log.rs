@@ -2,13 +2,13 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use tokio::sync::watch;
 
 use super::{Fact, TimelineEntry};
-use crate::model::UnixMillis;
+use crate::model::{UnixMillis, Unpoisoned as _};
 
 /// The most entries that are kept. This is about a day of a quiet cluster, or a whole failover of a large one.
 pub const ENTRIES_MAX: usize = 1_024;
@@ -90,6 +90,6 @@ impl Timeline {
     }
 
     fn kept(&self) -> MutexGuard<'_, KeptEntries> {
-        self.0.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.kept.lock().unpoisoned()
     }
 }

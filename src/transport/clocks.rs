@@ -3,13 +3,13 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use tokio::time::Instant;
 
-use crate::model::{Ahead, NodeId, UnixMillis};
+use crate::model::{Ahead, NodeId, UnixMillis, Unpoisoned as _};
 
 use super::{CertificateIdentity, CertificateRole};
 
@@ -73,6 +73,6 @@ impl Clocks {
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, HeardClock>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 }

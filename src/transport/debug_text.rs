@@ -2,9 +2,11 @@
 //!
 //! tokio's `watch` wakes them in random order, which would make simulations unrepeatable.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tokio::sync::Notify;
+
+use crate::model::Unpoisoned as _;
 
 #[derive(Debug, Default)]
 pub(super) struct DebugText<T> {
@@ -14,19 +16,19 @@ pub(super) struct DebugText<T> {
 
 impl<T: Clone> DebugText<T> {
     pub(super) fn get(&self) -> T {
-        self.value.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.value.lock().unpoisoned().clone()
     }
 
     /// Changes the value. If `change` returns true, the waiting tasks are woken.
     pub(super) fn modify(&self, change: impl FnOnce(&mut T) -> bool) {
-        let changed = change(&mut self.value.lock().unwrap_or_else(PoisonError::into_inner));
+        let changed = change(&mut self.value.lock().unpoisoned());
         if changed {
             self.changed.notify_waiters();
         }
     }
 
     pub(super) fn replace(&self, new: T) -> T {
-        let mut value = self.value.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.value.lock().unpoisoned();
         let old = std::mem::replace(&mut *value, new);
         drop(value);
         self.changed.notify_waiters();

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -12,7 +12,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::sync::watch;
 use tracing::{debug, info};
 
-use crate::model::{BootEpoch, NodeId};
+use crate::model::{BootEpoch, NodeId, Unpoisoned as _};
 
 use super::{
     CloseCode, ConnectionEnded, Peer, debug_text::DebugText, hello::Mismatch, link::PeerLink,
@@ -106,7 +106,7 @@ impl PeerSlot {
     }
 
     fn state(&self) -> MutexGuard<'_, PeerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unpoisoned()
     }
 
     /// Sets the node's addresses. Returns true if no task keeps it connected yet; the caller must then start one.

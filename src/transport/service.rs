@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -16,7 +16,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::model::{BootEpoch, Format, NodeId};
+use crate::model::{BootEpoch, Format, NodeId, Unpoisoned as _};
 
 use super::{
     Addresses, CloseCode, ConnectionEnded, JoinHandler, PathQuality, Peer, Protocol,
@@ -134,7 +134,7 @@ impl Transport {
     /// All connected peers.
     #[must_use]
     pub fn connected(&self) -> Vec<Peer> {
-        let peers = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.shared.peers.lock().unpoisoned();
         peers.values().filter_map(|slot| slot.peers().borrow().clone()).collect()
     }
 
@@ -149,7 +149,7 @@ impl Transport {
     /// The network quality to each connected peer.
     #[must_use]
     pub fn paths(&self) -> Vec<(NodeId, PathQuality)> {
-        let peers = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.shared.peers.lock().unpoisoned();
         let links = peers.iter().filter_map(|(node, slot)| Some((*node, slot.link()?.path())));
         links.collect()
     }
@@ -256,7 +256,7 @@ impl Transport {
             tracing::warn!("the transport's tasks did not end in time");
         }
         self.shared.router.clear();
-        let mut peers = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.shared.peers.lock().unpoisoned();
         for slot in std::mem::take(&mut *peers).into_values() {
             slot.clear();
         }

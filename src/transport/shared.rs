@@ -3,13 +3,13 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::model::{BootEpoch, NodeId, Profile, UnixMillis};
+use crate::model::{BootEpoch, NodeId, Profile, UnixMillis, Unpoisoned as _};
 use crate::vital::vital;
 
 use super::{
@@ -58,7 +58,7 @@ impl fmt::Debug for Shared {
 impl Shared {
     /// The slot of `node`, created if there is none. `None` if the transport knows too many nodes.
     pub(super) fn slot(&self, node: NodeId) -> Option<Arc<PeerSlot>> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock().unpoisoned();
         if peers.len() >= PEERS_MAX && !peers.contains_key(&node) {
             return None;
         }
@@ -67,7 +67,7 @@ impl Shared {
 
     /// The slot of `node`, if it was ever added or seen.
     pub(super) fn known(&self, node: NodeId) -> Option<Arc<PeerSlot>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.peers.lock().unpoisoned().get(&node).cloned()
     }
 
     pub(super) fn hello(&self, purpose: ConnectionPurpose, serial: u64) -> NodeHello {

@@ -11,8 +11,8 @@ use std::{
 
 use apolo::http::{
     ChangeRequest, ChangeResult, HaltView, HttpOptions, HttpServer, KvAnswer, KvAsk, KvPage,
-    KvRequest, KvRow, KvScore, KvUsage, NodeStatus, Port, RequestError, ShardPhase, ShardRow,
-    Source, StatusView, Unhalted, bind,
+    KvRequest, KvRow, KvScore, KvUsage, NodeStatus, Operations, Port, RequestError, ShardPhase,
+    ShardRow, Source, StatusView, Unhalted, bind,
 };
 use apolo::state::kv::ValueKind;
 use apolo::{Format, HealthStatus, SessionNumber, ShardId, ShardStatus, SystemHealth, Token};
@@ -64,10 +64,6 @@ fn kept(ask: KvAsk) -> KvAnswer {
 }
 
 impl Source for Fake {
-    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
-        Box::pin(async move { Ok(kept(request.ask)) })
-    }
-
     fn view(&self) -> StatusView {
         let connected = ShardRow {
             status: ShardStatus::Ready,
@@ -122,6 +118,16 @@ impl Source for Fake {
 
     fn metrics(&self) -> String {
         String::new()
+    }
+
+    fn operations(&self) -> &dyn Operations {
+        self
+    }
+}
+
+impl Operations for Fake {
+    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
+        Box::pin(async move { Ok(kept(request.ask)) })
     }
 
     fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {

@@ -63,8 +63,8 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     ("timeline", &["model", "state"]),
-    ("api", &["model", "state", "timeline"]),
-    ("listener", &[]),
+    ("api", &["model", "state", "jobs", "timeline"]),
+    ("listener", &["model"]),
     ("http", &["model", "system", "vital", "state", "timeline", "api", "listener"]),
     ("groups", &["model", "gateway", "guilds", "lease", "bot", "api"]),
     (

@@ -1,9 +1,6 @@
 //! Feeds the shard's backlog, and keeps to the limits that it sets.
 
-use std::{
-    future::pending,
-    sync::{Arc, PoisonError},
-};
+use std::{future::pending, sync::Arc};
 
 use tokio::time::Instant;
 
@@ -11,7 +8,7 @@ use super::Deliverer;
 use crate::backlog::{Arrival, BacklogFeed};
 use crate::bot::EventPosition;
 use crate::gateway::EventName;
-use crate::model::{Checkpoint, Sequence};
+use crate::model::{Checkpoint, Sequence, Unpoisoned as _};
 
 impl Deliverer {
     /// Gives an event to the backlog.
@@ -38,7 +35,7 @@ impl Deliverer {
     pub(super) async fn commit_final_note(&mut self) {
         self.read_committed_checkpoint();
         let Some(backlog) = &self.backlog else { return };
-        let checkpoint = self.progress.lock().unwrap_or_else(PoisonError::into_inner).kept();
+        let checkpoint = self.progress.lock().unpoisoned().kept();
         let note = backlog.final_note(checkpoint.max(self.committed));
         if note.as_ref() != self.states.borrow().backlog_notes().get(&self.shared.shard) {
             self.log.note_backlog(note).await;

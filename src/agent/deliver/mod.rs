@@ -21,7 +21,7 @@ mod tracker;
 mod unacknowledged;
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -44,7 +44,7 @@ use crate::backlog::{BacklogFeed, BacklogLimits};
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, GatewayItem};
 use crate::guilds::GuildCopy;
-use crate::model::{Sequence, Session, SessionNumber};
+use crate::model::{Sequence, Session, SessionNumber, Unpoisoned as _};
 use crate::state::{State, claims::BacklogNote};
 use lanes::Lanes;
 use outcome::Outcomes;
@@ -398,7 +398,7 @@ impl Deliverer {
 
     fn count(&mut self, name: &EventName, json: &str, sequence: Sequence) {
         if let Some(counted) = self.live_counts.observe(name.as_str(), json, sequence) {
-            let mut uncommitted = self.uncommitted.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut uncommitted = self.uncommitted.lock().unpoisoned();
             uncommitted.note(self.session, sequence, counted);
         }
     }
@@ -409,7 +409,7 @@ impl Deliverer {
             self.read_committed_checkpoint();
         }
         let totals = self.live_counts.totals();
-        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = self.progress.lock().unpoisoned();
         *progress = Progress {
             session: self.session,
             handled,

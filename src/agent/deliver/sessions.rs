@@ -80,7 +80,7 @@ impl Deliverer {
         Ok(())
     }
 
-    pub(super) async fn send_notice(&self, notice: Notice) {
+    pub(super) async fn send_notice(&mut self, notice: Notice) {
         let position = EventPosition { session: self.session, ..EventPosition::default() };
         let context = Context::new(Arc::clone(&self.shared), position);
         // This fails only if the runtime is shutting down.

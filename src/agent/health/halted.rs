@@ -1,7 +1,10 @@
 //! Shards that a fatal close code has stopped. The node reports them as dead until they start again or another node
 //! owns them. Without these reports, the cluster would go on showing their last state.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep};
 use tracing::{error, warn};
@@ -21,23 +24,33 @@ const HALT_WITHIN: Duration = Duration::from_secs(30);
 /// The wait between two attempts.
 const HALT_RETRY: Duration = Duration::from_millis(500);
 
-/// The stopped shards, with their last observed state.
+/// What this node knows about halts.
 #[derive(Debug, Default)]
-pub(in crate::agent) struct HaltedShards(BTreeMap<ShardId, (Epoch, ObservedShard)>);
+pub(in crate::agent) struct Halts {
+    /// Shards that got a fatal close code and wait for the operator.
+    pub(in crate::agent) resting: BTreeSet<ShardId>,
+    /// Those of them that have stopped, with their last observed state.
+    stopped: BTreeMap<ShardId, (Epoch, ObservedShard)>,
+    /// Whether the last state that this node has seen halts identifies.
+    is_committed: bool,
+    /// When this node last asked for a halt. It may not be committed yet.
+    asked: Option<Instant>,
+}
 
-impl HaltedShards {
+impl Halts {
     pub(in crate::agent) fn add(&mut self, epoch: Epoch, seen: ObservedShard) {
-        self.0.insert(seen.shard, (epoch, ObservedShard { status: ShardStatus::Dead, ..seen }));
+        self.stopped
+            .insert(seen.shard, (epoch, ObservedShard { status: ShardStatus::Dead, ..seen }));
     }
 
     pub(in crate::agent) fn remove(&mut self, shard: ShardId) {
-        self.0.remove(&shard);
+        self.stopped.remove(&shard);
     }
 
     /// Removes the shards that this node no longer owns, and returns them.
     pub(super) fn forget_the_moved(&mut self, state: &State) -> Vec<ShardId> {
         let moved: Vec<_> = self
-            .0
+            .stopped
             .iter()
             .filter(|(shard, (epoch, _))| {
                 state.shards().get(shard).is_none_or(|held| held.epoch() != Some(*epoch))
@@ -55,7 +68,7 @@ impl HaltedShards {
         now: UnixMillis,
         interval: Duration,
     ) -> impl Iterator<Item = ShardReport> + 'a {
-        self.0.iter().filter_map(move |(shard, (epoch, seen))| {
+        self.stopped.iter().filter_map(move |(shard, (epoch, seen))| {
             let committed = state.shards().get(shard)?;
             let due = report::due(seen, committed, now, interval)?;
             (committed.epoch() == Some(*epoch)).then_some(due)
@@ -68,8 +81,8 @@ impl Agent {
     pub(in crate::agent) fn halt(&mut self, shard: ShardId, fatal: FatalClose) {
         error!(shard = shard.0, code = fatal.0, "{}", fatal.advice());
         metrics::counter!("apolo_halts_total", "code" => fatal.0.to_string()).increment(1);
-        self.resting.insert(shard);
-        self.halt_asked = Some(Instant::now());
+        self.halts.resting.insert(shard);
+        self.halts.asked = Some(Instant::now());
         if self.token.closed(fatal) {
             // Only this node's token is wrong. The node is about to stop, and others will run its shards.
             return;
@@ -91,17 +104,21 @@ impl Agent {
     pub(in crate::agent) fn note_halt(&mut self, state: &State) {
         match state.ledger().halted() {
             Some(halted) => {
-                self.halted = true;
-                self.resting.insert(halted.shard);
+                self.halts.is_committed = true;
+                self.halts.resting.insert(halted.shard);
             }
             // The halt was lifted. If this node has asked for one that may still be committed, it keeps waiting.
-            None if self.halt_asked.is_none_or(|at| self.halted || at.elapsed() > HALT_WITHIN) => {
-                (self.halted, self.halt_asked) = (false, None);
-                self.resting.clear();
+            None if self
+                .halts
+                .asked
+                .is_none_or(|at| self.halts.is_committed || at.elapsed() > HALT_WITHIN) =>
+            {
+                (self.halts.is_committed, self.halts.asked) = (false, None);
+                self.halts.resting.clear();
             }
             None => {}
         }
-        for shard in self.halted_shards.forget_the_moved(state) {
+        for shard in self.halts.forget_the_moved(state) {
             self.options.registry.remove(shard);
         }
     }
@@ -115,7 +132,7 @@ impl Agent {
     ) {
         let seen = held.seen(shard, Instant::now(), self.options.shard_timeout);
         self.options.registry.halt(shard);
-        self.halted_shards.add(held.epoch, seen);
+        self.halts.add(held.epoch, seen);
         self.tell_dead(held.shared, fatal.advice());
     }
 }

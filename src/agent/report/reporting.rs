@@ -1,13 +1,13 @@
 //! Reports the progress of the node's shards to the cluster.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::{guild_count_proposer, uncommitted_guild_counts};
 use crate::agent::{Agent, AgentOptions, lease_renewer};
-use crate::model::{ShardStatus, UnixMillis};
+use crate::model::{ShardStatus, UnixMillis, Unpoisoned as _};
 use crate::state::{Command, GuildCountReport, ShardReport, State};
 
 /// How often to try to commit the last checkpoints before the process ends.
@@ -76,7 +76,7 @@ impl Agent {
             let due = super::due(&seen, committed, UnixMillis::now(), health_check_interval);
             reports.extend(due.filter(|_| fits));
         }
-        let halted = self.halted_shards.reports(state, UnixMillis::now(), health_check_interval);
+        let halted = self.halts.reports(state, UnixMillis::now(), health_check_interval);
         reports.extend(halted);
         for (shared, reason) in dead {
             self.tell_dead(shared, reason);
@@ -92,7 +92,7 @@ impl Agent {
         let stopped = self.running.iter().filter_map(|(shard, held)| {
             let committed =
                 state.shards().get(shard).filter(|it| it.epoch() == Some(held.epoch))?;
-            let progress = *held.progress.lock().unwrap_or_else(PoisonError::into_inner);
+            let progress = *held.progress.lock().unpoisoned();
             super::stopped(*shard, &progress, committed)
         });
         let stopped: Vec<_> = stopped.collect();

@@ -4,7 +4,7 @@
 //! GUILD_CREATEs into the copy and is then closed. It costs one identify. The shard's own session is not affected, not
 //! even if the survey fails.
 //!
-//! Order of calls: the agent calls `Agent::survey` with every report. It first asks other nodes for a copy. `decide`
+//! Order of calls: with every report, the agent calls `Agent::fetch_missing_copies` and then `Agent::survey`. `decide`
 //! says which surveys are due, and [`Survey::run`] is the task of each.
 
 mod session;
@@ -50,16 +50,19 @@ struct Running {
 }
 
 impl Agent {
+    /// Asks the other nodes for the guilds that the copies lack, for example after a failover.
+    pub(super) fn fetch_missing_copies(&mut self, state: &State) {
+        let Some(copies) = &self.copies else { return };
+        for (shard, held) in &mut self.running {
+            let session = state.shards().get(shard).and_then(|it| it.session());
+            held.fetch(copies, state, *shard, session);
+        }
+    }
+
     /// Starts the surveys that are due, and handles those that have ended.
     pub(super) fn survey(&mut self, state: &State, now: Instant) {
         if self.options.guilds.is_none() {
             return;
-        }
-        if let Some(copies) = &self.copies {
-            for (shard, held) in &mut self.running {
-                let session = state.shards().get(shard).and_then(|it| it.session());
-                held.fetch(copies, state, *shard, session);
-            }
         }
         let seen: BTreeMap<ShardId, ShardObservation> = self
             .running

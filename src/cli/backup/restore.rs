@@ -21,6 +21,7 @@ use crate::cli::{
     output::{say, say_json, thousands},
 };
 use crate::config::ClientFlags;
+use crate::model::whole_millis;
 use crate::state::kv::{RESTORE_MS_MAX, RestoreId, RestorePlan, Restored};
 
 /// The default time limit of a restore.
@@ -201,7 +202,7 @@ impl<'a> RunningRestore<'a> {
             chunks: u32::try_from(chunks.len()).unwrap_or(u32::MAX),
             keys: header.counts.keys(),
             replace,
-            within_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
+            within_ms: whole_millis(within),
         };
         let until = Instant::now() + within;
         client.post::<Option<Restored>>(&["restore"], &plan).await?;

@@ -345,7 +345,7 @@ fn introduce(run: &DevRun, config: &Config, log: Option<PathBuf>) -> Result<(), 
     if let Some(address) = run.node.discord_addr() {
         let address = reached(address);
         say(format_args!(
-            "discord    http://{address}/api (the older port, which serves the guilds of one node)"
+            "discord    http://{address}/api (the per-node port, with the guilds of one node)"
         ))?;
     }
     say(format_args!("data       {}", config.data_dir.display()))?;

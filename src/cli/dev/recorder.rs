@@ -3,14 +3,14 @@
 use std::{
     collections::BTreeMap,
     ops::RangeInclusive,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use twilight_model::gateway::event::DispatchEvent;
 
 use crate::bot::{Bot, Context, Event, HandlerResult, LostRange, Notice};
 use crate::gateway::EventTypeFlags;
-use crate::model::{SessionNumber, ShardId};
+use crate::model::{SessionNumber, ShardId, Unpoisoned as _};
 
 /// The recorder. Clones share their counts.
 #[derive(Clone, Debug, Default)]
@@ -43,18 +43,18 @@ impl RecordedCounts {
 impl Recorder {
     /// A copy of all counts.
     pub(super) fn counts(&self) -> RecordedCounts {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().unpoisoned().clone()
     }
 
     /// The number of events by shard.
     pub(super) fn by_shard(&self) -> BTreeMap<ShardId, u64> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).by_shard.clone()
+        self.0.lock().unpoisoned().by_shard.clone()
     }
 }
 
 impl Bot for Recorder {
     async fn event(&self, context: Context, event: Event) -> HandlerResult {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock().unpoisoned();
         if let Some(DispatchEvent::Ready(ready)) = event.typed() {
             counts.sessions.insert(ready.session_id.clone(), context.session());
         }
@@ -71,7 +71,7 @@ impl Bot for Recorder {
 
     async fn notice(&self, context: Context, notice: Notice) {
         if let Notice::SessionLost(range) = notice {
-            let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut counts = self.0.lock().unpoisoned();
             counts.lost.push((context.shard(), range));
         }
     }

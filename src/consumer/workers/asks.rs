@@ -70,15 +70,6 @@ impl ConsumerConnection<'_> {
 
 impl From<JobsError> for RequestProblem {
     fn from(error: JobsError) -> Self {
-        let why = error.to_string();
-        Self::from(match error {
-            JobsError::Refused(_) | JobsError::Data(_) | JobsError::Schedule(_) => {
-                RequestError::Conflict(why)
-            }
-            JobsError::InDoubt => RequestError::InDoubt(why),
-            JobsError::Unavailable | JobsError::Busy | JobsError::OldNode | JobsError::Stopped => {
-                RequestError::Unavailable(why)
-            }
-        })
+        Self::from(RequestError::for_consumers(error))
     }
 }

@@ -20,7 +20,7 @@ mod tests;
 use std::{
     collections::BTreeMap,
     future::pending,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use futures_util::future::FutureExt as _;
@@ -34,6 +34,7 @@ use tracing::{debug, warn};
 use super::outgoing;
 use crate::groups::ConsumerId;
 use crate::jobs::{AssignedJob, FinishedRun, JobEnd, JobId, Jobs, JobsError, RunToken, Worker};
+use crate::model::Unpoisoned as _;
 use crate::state::{
     State,
     jobs::{JobStatus, RunEnd},
@@ -264,7 +265,7 @@ impl ConsumerWorkers {
     }
 
     fn known(&self) -> MutexGuard<'_, KnownWorkers> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unpoisoned()
     }
 }
 

@@ -7,6 +7,7 @@ use super::{
     super::*,
     interface::{data_dir, session, take},
 };
+use crate::guilds::change::apply;
 use crate::model::GuildId;
 
 /// A shard with guild 5, whose bot is user 1.

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     error::Error,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -28,7 +28,7 @@ use super::{
     traffic,
     wire::EVENT_MAX,
 };
-use crate::model::{BootEpoch, NodeId, ShardId, UnixMillis};
+use crate::model::{BootEpoch, NodeId, ShardId, UnixMillis, Unpoisoned as _};
 use crate::state::State;
 use crate::transport::Transport;
 
@@ -405,7 +405,7 @@ impl Ipc {
 
 impl ClientState {
     fn transport(&self) -> MutexGuard<'_, Option<Transport>> {
-        self.transport.lock().unwrap_or_else(PoisonError::into_inner)
+        self.transport.lock().unpoisoned()
     }
 }
 

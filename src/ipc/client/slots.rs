@@ -2,12 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use tokio::sync::Semaphore;
 
 use crate::ipc::message::Receiver;
+use crate::model::Unpoisoned as _;
 
 /// How many messages with a single receiver may be in progress to it. Further ones wait here. So if the handlers of two
 /// receivers hang, the connection to their node still has room for others.
@@ -45,13 +46,13 @@ impl Default for Slots {
 
 impl ReceiverSlots {
     pub(super) fn of(&self, receiver: Receiver) -> Slots {
-        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.0.lock().unpoisoned();
         slots.entry(receiver).or_default().clone()
     }
 
     /// Only the slots for messages on shared streams.
     pub(super) fn shared(&self, receiver: Receiver) -> Arc<Semaphore> {
-        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.0.lock().unpoisoned();
         Arc::clone(&slots.entry(receiver).or_default().shared)
     }
 }

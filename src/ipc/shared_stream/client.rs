@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -23,7 +23,7 @@ use crate::ipc::{
     message::Receiver,
     wire::{Failure, Json},
 };
-use crate::model::{BootEpoch, NodeId};
+use crate::model::{BootEpoch, NodeId, Unpoisoned as _};
 use crate::transport::{
     FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamRefused, StreamSender,
     Transport,
@@ -163,7 +163,7 @@ impl SharedStreams {
     }
 
     fn lock(&self) -> MutexGuard<'_, OpenStreams> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().unpoisoned()
     }
 }
 
@@ -319,7 +319,7 @@ impl SharedStream {
     }
 
     fn state(&self) -> MutexGuard<'_, StreamState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unpoisoned()
     }
 }
 

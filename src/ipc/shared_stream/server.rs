@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -32,6 +32,7 @@ use crate::ipc::{
     message::{MessageKind, Sender},
     wire::{Address, Failure, Json},
 };
+use crate::model::Unpoisoned as _;
 use crate::transport::{FrameBatch, Peer, Protocol, Stream, StreamError, Transport};
 
 /// Answers are sent once they have this many bytes, even if more requests have arrived. Their callers can then go on.
@@ -182,10 +183,10 @@ impl Answering {
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<u64, (Key, CancellationToken)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().unpoisoned()
     }
 
     fn batch(&self) -> MutexGuard<'_, FrameBatch> {
-        self.batch.lock().unwrap_or_else(PoisonError::into_inner)
+        self.batch.lock().unpoisoned()
     }
 }

@@ -4,12 +4,11 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::rows::millis;
 use crate::api::{
     BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
 };
 use crate::backlog::Backlogs;
-use crate::model::{BotShard, NodeId, ShardTotal};
+use crate::model::{BotShard, NodeId, ShardTotal, whole_millis};
 use crate::proxy::LastRefusal;
 use crate::state::State;
 use crate::state::claims::{BotProcess, Claim, ClaimStatus, Claims, Waiter, Wish};
@@ -76,7 +75,7 @@ impl OwnGateway {
             let part = BacklogView {
                 events: status.events,
                 bytes: status.bytes,
-                oldest_ms: status.oldest.map(millis),
+                oldest_ms: status.oldest.map(whole_millis),
                 dropped: status.dropped,
             };
             (bot_shard.total == total && part != BacklogView::default())

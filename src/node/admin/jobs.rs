@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -18,13 +18,13 @@ use crate::api::{
 use crate::backup::decode_jobs;
 use crate::jobs::{Jobs, JobsError, next_time};
 use crate::kv::{Consistency, Kv};
-use crate::model::{Format, JobId, UnixMillis};
+use crate::model::{Format, JobId, UnixMillis, Unpoisoned as _};
 use crate::raft::RaftHandle;
 use crate::state::{
     State,
     jobs::{
-        FAILED_BYTES_MAX, JOBS_BYTES_MAX, JobOutcome, JobRate, JobRecord, JobRefusal, JobSpec,
-        JobStatus, JobStep, MOVED_MAX, NewJob, QueueLimits, Schedule,
+        FAILED_BYTES_MAX, JOBS_BYTES_MAX, JobOutcome, JobRate, JobRecord, JobSpec, JobStatus,
+        JobStep, MOVED_MAX, NewJob, QueueLimits, Schedule,
     },
 };
 
@@ -89,11 +89,13 @@ impl JobsApi {
             }
             JobsRequest::Schedule { queue, name, pattern, zone, data } => {
                 let spec = JobSpec::new(queue.into(), name.into(), bytes_of(data));
-                self.jobs.schedule(spec.into(), &pattern, &zone).await.map_err(problem)?;
+                let done = self.jobs.schedule(spec.into(), &pattern, &zone).await;
+                done.map_err(RequestError::for_http)?;
                 Ok(JobsAnswer::Changed(JobsChanged { changed: 1, unchanged: 0 }))
             }
             JobsRequest::Unschedule { queue, name } => {
-                let done = self.jobs.queue(queue).unschedule(name).await.map_err(problem)?;
+                let done = self.jobs.queue(queue).unschedule(name).await;
+                let done = done.map_err(RequestError::for_http)?;
                 let (changed, unchanged) = (done.into(), (!done).into());
                 Ok(JobsAnswer::Changed(JobsChanged { changed, unchanged }))
             }
@@ -140,7 +142,7 @@ impl JobsApi {
                 "jobs can only be restored in format {}; update all nodes, and remove APOLO_FORMAT_MAX if it is set",
                 Format::JOB_EXTENSIONS
             ))),
-            Err(error) => Err(problem(error)),
+            Err(error) => Err(RequestError::for_http(error)),
         }
     }
 
@@ -204,7 +206,7 @@ impl JobsApi {
     }
 
     async fn submit(&self, step: JobStep) -> Result<JobOutcome, RequestError> {
-        self.jobs.submit(step).await.map_err(problem)
+        self.jobs.submit(step).await.map_err(RequestError::for_http)
     }
 
     /// Changes a queue's settings, and shows the queue.
@@ -234,7 +236,7 @@ impl JobsApi {
                     Ok(())
                 }
                 Ok(other) => unreachable!("jobs were changed, with the outcome {other:?}"),
-                Err(error) => Err(partly(done.changed, problem(error))),
+                Err(error) => Err(partly(done.changed, RequestError::for_http(error))),
             }
         };
         match selection {
@@ -297,7 +299,7 @@ struct LogicalClock(Mutex<Option<(u64, Instant)>>);
 impl LogicalClock {
     /// The logical time in milliseconds, or a little less, if the state's last one is `known_ms`.
     fn now_ms(&self, known_ms: u64, now: Instant) -> u64 {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock().unpoisoned();
         let (_, since) = seen.filter(|seen| seen.0 == known_ms).unwrap_or((known_ms, now));
         *seen = Some((known_ms, since));
         let passed = now.saturating_duration_since(since).as_millis();
@@ -378,20 +380,6 @@ fn limits(at_once: Option<u32>, rate: Option<JobRate>) -> Result<QueueLimits, Re
         return Err(RequestError::Malformed(why.to_owned()));
     }
     Ok(QueueLimits { at_once, rate })
-}
-
-fn problem(error: JobsError) -> RequestError {
-    let why = error.to_string();
-    match error {
-        JobsError::Refused(
-            JobRefusal::Length { .. } | JobRefusal::Delay(_) | JobRefusal::Long { .. },
-        )
-        | JobsError::Data(_)
-        | JobsError::Schedule(_) => RequestError::Malformed(why),
-        JobsError::Refused(_) | JobsError::OldNode => RequestError::Conflict(why),
-        JobsError::Unavailable | JobsError::Busy => RequestError::Unavailable(why),
-        JobsError::InDoubt | JobsError::Stopped => RequestError::InDoubt(why),
-    }
 }
 
 /// The problem with a request of which a part was done.

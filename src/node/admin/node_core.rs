@@ -3,9 +3,8 @@
 
 use tokio::sync::watch;
 
-use super::rows::millis;
 use crate::api::StatusView;
-use crate::model::{DiskSpace, NodeId};
+use crate::model::{DiskSpace, NodeId, whole_millis};
 use crate::node::{NodeError, monitors::ticks::Ticks};
 use crate::raft::{Leadership, RaftHandle};
 use crate::vital::VitalTasks;
@@ -24,8 +23,8 @@ impl NodeCore {
         let ended = || self.vital.panicked().map(|task| NodeError::Ended(task).to_string());
         StatusView {
             store_failure: self.raft.failure().map(|failure| failure.to_string()).or_else(ended),
-            write_under_way_ms: self.raft.write_under_way().map(millis),
-            silent_ms: millis(self.ticks.silent()),
+            write_under_way_ms: self.raft.write_under_way().map(whole_millis),
+            silent_ms: whole_millis(self.ticks.silent()),
             disk: *self.space.borrow(),
             ..StatusView::default()
         }

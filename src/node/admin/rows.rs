@@ -10,6 +10,7 @@ use crate::api::{self, HaltView, NodeSaid, ShardRow, StatusView};
 use crate::gateway;
 use crate::model::{
     Format, HealthStatus, LogIndex, NodeId, ShardId, ShardStatus, SystemHealth, UnixMillis,
+    whole_millis,
 };
 use crate::state::{IdentifyHalt, Shard, State};
 
@@ -114,7 +115,7 @@ pub(super) fn row(
         sequence: seen.received,
         guilds: seen.progress.totals.guilds,
         members: seen.progress.totals.members,
-        latency_ms: seen.status.latency.map(millis),
+        latency_ms: seen.status.latency.map(whole_millis),
         connects: seen.status.connects,
         connects_of_late: seen.connects_of_late,
         lacks_guilds: seen.lacks_guilds,
@@ -173,10 +174,6 @@ fn phase(status: &gateway::ConnectionStatus, now: Instant) -> (api::ShardPhase, 
 pub(super) fn halt(halted: IdentifyHalt) -> HaltView {
     let advice = gateway::FatalClose(halted.code).advice().to_owned();
     HaltView { code: halted.code, shard: halted.shard, advice }
-}
-
-pub(super) fn millis(span: std::time::Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

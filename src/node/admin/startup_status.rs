@@ -5,20 +5,13 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use tokio::{sync::watch, time::Instant};
 
-use super::{gauges, node_core::NodeCore, peer_status::OwnStatus, rows::millis, view::NodeView};
-use crate::api::{
-    self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
-    KvAnswer, KvRequest, RequestError, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
-};
+use super::{gauges, node_core::NodeCore, peer_status::OwnStatus, view::NodeView};
+use crate::api::{self, NotStarted, Operations, Source, StatusView};
 use crate::cluster::Waiting;
-use crate::model::{GuildId, UnixMillis};
+use crate::model::{UnixMillis, whole_millis};
 use crate::node::monitors::clocks::NodeClocks;
-use crate::state::kv::{RestoreStep, Restored};
 use crate::telemetry::Metrics;
 use crate::timeline::Timeline;
-
-/// The answer to requests that a node can't handle before it has started.
-const NOT_YET: &str = "this node has not started yet; `apolo status` says what it waits for";
 
 /// The source of the API's data. It works from the beginning, and passes requests on to the [`NodeView`] once there is
 /// one.
@@ -88,7 +81,7 @@ impl Source for StartupStatus {
             node: api::NodeStatus {
                 name: self.name.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
-                uptime_ms: millis(self.started.elapsed()),
+                uptime_ms: whole_millis(self.started.elapsed()),
                 ..api::NodeStatus::default()
             },
             waiting: Some(waiting.unwrap_or_else(|| {
@@ -119,69 +112,9 @@ impl Source for StartupStatus {
         }
     }
 
-    fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
-        match self.node.get() {
-            Some(node) => node.change(change),
-            None => not_yet(),
-        }
+    fn operations(&self) -> &dyn Operations {
+        self.node.get().map_or(&NotStarted, |node| node)
     }
-
-    fn tokens(&self, ask: TokenAsk) -> BoxFuture<'_, Result<TokenAnswer, String>> {
-        match self.node.get() {
-            Some(node) => node.tokens(ask),
-            None => not_yet(),
-        }
-    }
-
-    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
-        match self.node.get() {
-            Some(node) => node.kv(request),
-            None => unavailable(),
-        }
-    }
-
-    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, RequestError>> {
-        match self.node.get() {
-            Some(node) => node.jobs(request),
-            None => unavailable(),
-        }
-    }
-
-    fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
-        match self.node.get() {
-            Some(node) => node.guild(guild),
-            None => ready(Err(GuildProblem::Unavailable(NOT_YET.to_owned()))).boxed(),
-        }
-    }
-
-    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
-        match self.node.get() {
-            Some(node) => node.backup(),
-            None => unavailable(),
-        }
-    }
-
-    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
-        match self.node.get() {
-            Some(node) => node.restore(step),
-            None => unavailable(),
-        }
-    }
-
-    fn unhalt(&self) -> BoxFuture<'_, Result<Unhalted, String>> {
-        match self.node.get() {
-            Some(node) => node.unhalt(),
-            None => not_yet(),
-        }
-    }
-}
-
-fn not_yet<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
-    ready(Err(NOT_YET.to_owned())).boxed()
-}
-
-fn unavailable<T: Send + 'static>() -> BoxFuture<'static, Result<T, RequestError>> {
-    ready(Err(RequestError::Unavailable(NOT_YET.to_owned()))).boxed()
 }
 
 #[cfg(test)]

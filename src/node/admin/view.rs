@@ -17,19 +17,19 @@ use super::{
     node_core::NodeCore,
     peer_status::{OwnStatus, PeerStatus},
     respawn,
-    rows::{add, as_known_here, halt, millis, row},
+    rows::{add, as_known_here, halt, row},
     tokens,
 };
 use crate::agent::{ShardNow, ShardRegistry};
 use crate::api::{
     self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
-    KvAnswer, KvRequest, KvUsage, NodeRow, RaftRole, RequestError, ShardRow, Source, StatusView,
-    TokenAnswer, TokenAsk, Unhalted,
+    KvAnswer, KvRequest, KvUsage, NodeRow, Operations, RaftRole, RequestError, ShardRow, Source,
+    StatusView, TokenAnswer, TokenAsk, Unhalted,
 };
 use crate::control::AdminServer;
 use crate::kv::{Kv, TOTAL_BYTES_MAX};
 use crate::lease::OwnLease;
-use crate::model::{GuildId, NodeId, ShardId, UnixMillis};
+use crate::model::{GuildId, NodeId, ShardId, UnixMillis, whole_millis};
 use crate::node::{
     consumers::ShownPort,
     monitors::{clocks::NodeClocks, target},
@@ -118,7 +118,7 @@ impl NodeView {
                 id: self.me.to_string(),
                 name: self.name.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
-                uptime_ms: millis(self.started.elapsed()),
+                uptime_ms: whole_millis(self.started.elapsed()),
             },
             health: state.health().map(|health| as_known_here(health, self.lease.holds())),
             format: state.format(),
@@ -149,7 +149,7 @@ impl NodeView {
         let answers = self.peer_status.ask(&self.raft.states()).await;
         let state = self.state();
         let mut view = self.view_of(&state);
-        let own = (self.me, millis(self.started.elapsed()));
+        let own = (self.me, whole_millis(self.started.elapsed()));
         add(&mut view, &state, own, &answers, &self.raft.allowed_formats());
         view
     }
@@ -162,7 +162,11 @@ impl NodeView {
             Some(row(&state, seen.shard, shard, Some(&seen), now))
         };
         let rows = self.registry.shards().into_iter().filter_map(row).collect();
-        OwnStatus { uptime_ms: millis(self.started.elapsed()), applied: state.applied(), rows }
+        OwnStatus {
+            uptime_ms: whole_millis(self.started.elapsed()),
+            applied: state.applied(),
+            rows,
+        }
     }
 
     fn state(&self) -> Arc<State> {
@@ -204,7 +208,9 @@ impl Source for NodeView {
         }
         text
     }
+}
 
+impl Operations for NodeView {
     fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
         if let ChangeRequest::Respawn { shard } = change {
             let (state, registry) = (self.state(), &self.registry);

@@ -1,17 +1,13 @@
 //! The time of day that most voters agree on, for jobs with a date. One wrong clock starts nothing early, even if it is
 //! the leader's.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use tokio::sync::watch;
 
 use crate::jobs::ClusterClock;
 use crate::lease::{Clock, Moment};
-use crate::model::{NodeId, UnixMillis};
+use crate::model::{NodeId, UnixMillis, Unpoisoned as _, whole_millis};
 use crate::raft::ClusterMembers;
 use crate::transport::Clocks;
 
@@ -44,7 +40,7 @@ impl ClusterClock for ClusterTime {
     fn now(&self) -> Option<UnixMillis> {
         let (now, moment) = (UnixMillis::now(), Clock::Boottime.now());
         let is_known = {
-            let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut own = self.own.lock().unpoisoned();
             own.is_known(now, moment)
         };
         let mut ahead: BTreeMap<_, _> =
@@ -76,7 +72,7 @@ struct OwnClock {
 impl OwnClock {
     /// Whether the clock has been correct for long enough.
     fn is_known(&mut self, now: UnixMillis, moment: Moment) -> bool {
-        let up_ms = u64::try_from(moment.since(Moment::NEVER).as_millis()).unwrap_or(u64::MAX);
+        let up_ms = whole_millis(moment.since(Moment::NEVER));
         let started = now.0.saturating_sub(up_ms);
         match &mut self.started {
             None => {

@@ -85,6 +85,15 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) consumers: Option<Consumers>,
 }
 
+/// The services that the parts of a node share.
+#[derive(Debug)]
+pub(in crate::node) struct Services {
+    pub(in crate::node) registry: ShardRegistry,
+    pub(in crate::node) ipc: Ipc,
+    pub(in crate::node) kv: Kv,
+    pub(in crate::node) jobs: Jobs,
+}
+
 impl Parts {
     pub(in crate::node) async fn assemble(
         self,
@@ -114,30 +123,27 @@ impl Parts {
         let permits = ClusterPermits::new(raft.clone(), Some(member.transport.clone()), here);
         let registry = ShardRegistry::default();
         let ipc = self.ipc(&member, &registry);
-        let (kv, jobs, keeping) = self.data(&member, &stop.rest);
-        let shards = (registry.clone(), ipc.clone(), kv.clone(), jobs.clone());
+        let (kv, jobs, committing) = self.open_kv_and_jobs(&member, &stop.rest);
+        let services = Services { registry, ipc, kv, jobs };
         let token = discord.token();
-        let agent = self.agent(&member, gateway, permits.clone(), handles.reports, shards);
-        let relay = self.relay(&member, &registry, &stop.rest);
+        let agent = self.agent(&member, gateway, permits.clone(), handles.reports, &services);
+        let relay = self.relay(&member, &services.registry, &stop.rest);
         let backlogs = relay.as_ref().map(|it| it.backlogs().clone());
         let first_intents = first_intents::begin(&self.config, &raft, &stop.rest);
         let agent = agent.with_token(token.clone()).with_backlogs(backlogs.clone());
         let agent = agent.after(first_intents.as_ref().map(|first| first.committed.clone()));
         let (draining, leave) = (CancellationToken::new(), Arc::new(Notify::new()));
-        let mut view = self.view(&member, (&registry, &kv, &jobs), handles.admin.clone());
+        let mut view = self.view(&member, &services, handles.admin.clone());
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
         view.gateway.backlogs = backlogs;
         self.show(view, &member);
-        self.let_bots_in(&member, bot_token, (&registry, &ipc, &jobs), (relay, first_intents));
+        self.let_bots_in(&member, bot_token, &services, (relay, first_intents));
         let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
-        let upkeep = self.background(&member, join(keeping, asking).map(drop), &stop.rest);
+        let upkeep = self.background(&member, join(committing, asking).map(drop), &stop.rest);
         let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
         let permits = permits.run(stop.rest.clone());
         Ok(Node {
-            registry,
-            ipc,
-            kv,
-            jobs,
+            services,
             http: self.http,
             http_addr: self.http_addr,
             bot_port: self.bot_port,
@@ -175,12 +181,12 @@ impl Parts {
     }
 
     /// Opens the key-value store and the job queue. The returned future must run until `stop`.
-    fn data(
+    fn open_kv_and_jobs(
         &self,
         member: &ClusterMember,
         stop: &CancellationToken,
     ) -> (Kv, Jobs, impl Future<Output = ()> + Send + use<>) {
-        let (kv, keeping) = kv::open(member, stop.clone());
+        let (kv, committing) = kv::open(member, stop.clone());
         let heard = self.startup_status.clocks().heard;
         let options = jobs::Options {
             raft: member.raft.clone(),
@@ -190,7 +196,7 @@ impl Parts {
         };
         let (jobs, working) = Jobs::new(options, stop.clone());
         self.workers.start(&jobs, &kv, &runtime::Handle::current());
-        (kv, jobs, join(keeping, working).map(drop))
+        (kv, jobs, join(committing, working).map(drop))
     }
 
     /// This node's pod, if it may run on Kubernetes.
@@ -234,7 +240,7 @@ impl Parts {
     fn view(
         &self,
         member: &ClusterMember,
-        (registry, kv, jobs): (&ShardRegistry, &Kv, &Jobs),
+        Services { registry, kv, jobs, .. }: &Services,
         admin: AdminServer,
     ) -> NodeView {
         NodeView {
@@ -273,7 +279,7 @@ impl Parts {
     fn background(
         &self,
         member: &ClusterMember,
-        keeping: impl Future<Output = ()> + Send + 'static,
+        committing: impl Future<Output = ()> + Send + 'static,
         stop: &CancellationToken,
     ) -> JoinHandle<()> {
         let (raft, stop) = (member.raft.clone(), || stop.clone());
@@ -284,11 +290,14 @@ impl Parts {
             stop(),
         );
         let over = target::watch(raft, member.me, self.config.shards_per_pod, stop());
-        let keeping = AbortOnDropHandle::new(
-            self.threads.spawn(vital("the task that commits keys and jobs", keeping)),
+        let committing = AbortOnDropHandle::new(
+            self.threads.spawn(vital("the task that commits keys and jobs", committing)),
         );
         let upkeep = upkeep(self.metrics.clone(), self.config.data_dir.clone(), stop());
-        tokio::spawn(vital("the background task", join4(upkeep, over, keeping, telling).map(drop)))
+        tokio::spawn(vital(
+            "the background task",
+            join4(upkeep, over, committing, telling).map(drop),
+        ))
     }
 
     /// Shows the node over HTTP and to the other nodes.
@@ -313,12 +322,12 @@ impl Parts {
         &self,
         member: &ClusterMember,
         token: Option<Token>,
-        (registry, ipc, jobs): (&ShardRegistry, &Ipc, &Jobs),
+        services: &Services,
         (relay, first_intents): (Option<Relay>, Option<proxy::FirstIntents>),
     ) {
         let states = || member.raft.states();
         if let Some((port, token)) = self.bot_port.as_ref().zip(token) {
-            port.open(&self.config, self.hub(port, token, (registry, ipc, jobs), states()));
+            port.open(&self.config, self.hub(port, token, services, states()));
         }
         let Some((consumers, relay)) = self.consumers.as_ref().zip(relay) else { return };
         let presence = self.config.presence.as_ref().and_then(presence::json);
@@ -333,8 +342,13 @@ impl Parts {
         };
         let group = (consumers.all_groups().clone(), Group::new(GROUP_DEFAULT).expect("a name"));
         let states = (states(), member.raft.restored_state());
-        let per_node =
-            proxy::Hub::new(group, registry.clone(), states, member.me, self.token.clone());
+        let per_node = proxy::Hub::new(
+            group,
+            services.registry.clone(),
+            states,
+            member.me,
+            self.token.clone(),
+        );
         self.endpoints.open(gateway, per_node.with_presence(presence));
     }
 
@@ -364,7 +378,7 @@ impl Parts {
         &self,
         port: &BotPort,
         token: Token,
-        (registry, ipc, jobs): (&ShardRegistry, &Ipc, &Jobs),
+        Services { registry, ipc, jobs, .. }: &Services,
         states: watch::Receiver<Arc<State>>,
     ) -> ConsumerHub {
         ConsumerHub {
@@ -407,7 +421,7 @@ impl Parts {
         gateway: gateway::GatewayOptions,
         permits: ClusterPermits,
         local: agent::LocalReports,
-        (registry, ipc, kv, jobs): (ShardRegistry, Ipc, Kv, Jobs),
+        services: &Services,
     ) -> Agent {
         let options = agent::AgentOptions {
             me: member.me,
@@ -418,11 +432,11 @@ impl Parts {
             lease: member.lease.clone(),
             transport: Some(member.transport.clone()),
             local,
-            registry,
-            ipc,
+            registry: services.registry.clone(),
+            ipc: services.ipc.clone(),
             bots: runtime::Handle::current(),
-            kv,
-            jobs,
+            kv: services.kv.clone(),
+            jobs: services.jobs.clone(),
             guilds: self.guilds(),
             health_check_interval: self.config.health_check_interval,
             shard_timeout: self.config.shard_timeout,

@@ -1,4 +1,5 @@
-//! Starts a node, in this order:
+//! Starts a node. [`Node::start`](super::Node::start) opens the ports and serves HTTP, which shows from then on what the
+//! node waits for. Then:
 //!
 //! 1. `entry` opens the data directory, and joins or forms a cluster. `identity` and `enrol` provide its certificate.
 //!    The result is a `member`.

@@ -1,6 +1,11 @@
 //! Stops a node: hands its shards off or keeps their sessions, and decides whether it stays a member.
 //!
-//! `signals` asks for the stop, and `handoff` moves the shards. `leave` also removes the node from the cluster.
+//! 1. `signals` asks for the stop, and `handoff` moves the shards to other nodes.
+//! 2. The node delivers nothing more, lets handlers finish, commits the last checkpoints, and closes the connections in a
+//!    way that keeps the sessions.
+//! 3. It hands over the leadership, stops Raft, and closes the store.
+//!
+//! `leave` also removes the node from the cluster.
 
 mod handoff;
 pub(super) mod leave;
@@ -42,7 +47,7 @@ impl Node {
     pub(super) async fn leave(&self, stop: &CancellationToken) -> bool {
         let raft = &self.member.raft;
         let left = tokio::select! {
-            left = leave::leave(raft, &self.admin, &self.jobs, self.member.me) => left,
+            left = leave::leave(raft, &self.admin, &self.services.jobs, self.member.me) => left,
             () = stop.cancelled() => {
                 leave::stay(raft, self.member.me).await;
                 Err("the node was told to stop in the meantime".to_owned())
@@ -84,7 +89,7 @@ impl Node {
         let scaled_away = is_scaled_away(self.pod.as_ref()).await;
         if scaled_away {
             // This ends within the time limit of the handoff, so it needs no more of the pod's grace period.
-            self.jobs.close(JOBS_WITHIN.saturating_sub(began.elapsed())).await;
+            self.services.jobs.close(JOBS_WITHIN.saturating_sub(began.elapsed())).await;
         }
         scaled_away
     }
@@ -141,7 +146,7 @@ impl Node {
             self.member.lease.end();
         }
         // 2. Finish the messages of other shards, and disconnect the bots.
-        if timeout(MESSAGES_WITHIN, self.ipc.close()).await.is_err() {
+        if timeout(MESSAGES_WITHIN, self.services.ipc.close()).await.is_err() {
             warn!("handlers of messages are still running, and end with the process");
         }
         let goodbyes = async {
@@ -160,7 +165,7 @@ impl Node {
             }
         };
         let _ = tokio::join!(
-            timeout(MESSAGES_WITHIN, self.ipc.answered()),
+            timeout(MESSAGES_WITHIN, self.services.ipc.answered()),
             timeout(MESSAGES_WITHIN, goodbyes),
             timeout(MESSAGES_WITHIN, bots_goodbyes),
             timeout(RELEASES_WITHIN, releases),

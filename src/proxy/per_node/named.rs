@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::known::EventSummary;
 use crate::bot::DeliveryPoint;
 use crate::groups::TakenEvent;
-use crate::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId};
+use crate::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId, Unpoisoned as _};
 use crate::proxy::guilds::ready::{Availability, availability};
 
 /// The guilds in the last READY of each shard.
@@ -85,7 +85,7 @@ impl NamedGuilds {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ShardId, NamedByReady>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 }
 

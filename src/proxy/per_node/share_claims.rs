@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -16,7 +16,7 @@ use tokio::{
 
 use super::{session::Session, succession::Predecessor};
 use crate::bot::Suspects;
-use crate::model::ShardShare;
+use crate::model::{ShardShare, Unpoisoned as _};
 
 /// How long a session can be resumed after its connection has ended. Libraries try this within seconds.
 pub(super) const RESUMABLE_FOR: Duration = Duration::from_secs(60);
@@ -210,12 +210,12 @@ impl ShareClaims {
         share: ShardShare,
         look: impl FnOnce(&mut ShareRecord) -> T,
     ) -> T {
-        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.records.lock().unpoisoned();
         look(records.entry(share).or_default())
     }
 
     fn claims(&self) -> MutexGuard<'_, Vec<ShareClaim>> {
-        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claims.lock().unpoisoned()
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use serde::Deserialize;
@@ -16,7 +16,7 @@ use tracing::{debug, info};
 use uuid::Uuid;
 
 use crate::agent::ShardRegistry;
-use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use crate::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
 use crate::proxy::connection::bot_payload::Command;
 
 /// Stands for a process that has ended while the bot could not leave its voice channel.
@@ -78,7 +78,7 @@ impl VoiceCalls {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GuildId, Uuid>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 }
 

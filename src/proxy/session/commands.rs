@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use serde_json::{Value, json};
@@ -11,7 +11,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::presence::{in_full, is_empty};
 use crate::guilds::MemberRequest;
-use crate::model::{BotShard, GuildId, SessionNumber, ShardId, ShardTotal, shard_for_guild};
+use crate::model::{
+    BotShard, GuildId, SessionNumber, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
+};
 use crate::relay::{Relay, count_dropped_command};
 use crate::state::{
     State,
@@ -55,7 +57,7 @@ impl CommandQueues {
     }
 
     pub(super) fn send(&self, shard: ShardId, frame: String) {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock().unpoisoned();
         let queue = queues.entry(shard).or_insert_with(|| {
             let (queue, mut frames) = mpsc::channel::<String>(WAITING_MAX);
             let relay = self.relay.clone();

@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     task::{Context, Poll, Waker},
 };
 
@@ -19,6 +19,7 @@ use crate::transport::{
 };
 
 use super::SimulatedNetwork;
+use crate::model::Unpoisoned as _;
 
 #[derive(Debug)]
 pub(super) struct Channel {
@@ -58,7 +59,7 @@ impl Channel {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unpoisoned()
     }
 
     pub(super) fn wake(&self) {

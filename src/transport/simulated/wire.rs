@@ -2,7 +2,7 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use super::{
     SimulatedNetwork,
     pipe::{Channel, ends},
 };
+use crate::model::Unpoisoned as _;
 
 /// A stream that is being opened, with the time at which the other end sees it.
 pub(super) type Opened = (Instant, Pipe);
@@ -127,7 +128,7 @@ impl Wire {
     fn channel(&self, from: SocketAddr, to: SocketAddr, side: usize) -> Arc<Channel> {
         let ended = [self.watch(side), self.watch(1 - side)];
         let channel = Channel::new(self.network.clone(), from, to, ended);
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock().unpoisoned();
         channels.retain(|channel| channel.strong_count() > 0);
         channels.push(Arc::downgrade(&channel));
         channel
@@ -135,7 +136,7 @@ impl Wire {
 
     /// Wakes all tasks that wait on a stream, so that they check the state again.
     pub(super) fn wake(&self) {
-        let channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let channels = self.channels.lock().unpoisoned().clone();
         for channel in channels.iter().filter_map(Weak::upgrade) {
             channel.wake();
         }

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use crate::transport::{
 };
 
 use super::{SimulatedSocket, wire::Wire};
+use crate::model::Unpoisoned as _;
 
 /// Delay and packet loss on the way from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -159,7 +160,7 @@ impl SimulatedNetwork {
     }
 
     fn world(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap_or_else(PoisonError::into_inner)
+        self.world.lock().unpoisoned()
     }
 
     fn wires_of(&self, address: SocketAddr) -> Vec<Arc<Wire>> {

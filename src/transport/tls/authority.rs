@@ -14,7 +14,7 @@ use rustls::{
 use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::model::UnixMillis;
+use crate::model::{UnixMillis, whole_millis};
 
 use super::{
     AuthorityError, CertificateIdentity, Pin, TrustBundle, bundle::roots_of, certificate::millis,
@@ -135,7 +135,7 @@ impl CertificateAuthority {
         // The CA may sign node certificates, but no other CA.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.not_before = at(UnixMillis(now.0.saturating_sub(as_millis(BACKDATE))));
+        params.not_before = at(UnixMillis(now.0.saturating_sub(whole_millis(BACKDATE))));
         params.not_after = at(now.plus(AUTHORITY_LIFETIME));
         let certificate = params.self_signed(&key)?;
         Ok((certificate.pem(), key.serialize_pem()))
@@ -282,7 +282,7 @@ impl CertificateAuthority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        params.not_before = at(UnixMillis(now.0.saturating_sub(as_millis(BACKDATE))));
+        params.not_before = at(UnixMillis(now.0.saturating_sub(whole_millis(BACKDATE))));
         params.not_after = at(now.plus(lifetime));
         Ok(params.signed_by(key, &self.issuer)?.der().clone())
     }
@@ -312,8 +312,4 @@ fn random_serial() -> SerialNumber {
 fn at(time: UnixMillis) -> OffsetDateTime {
     let seconds = i64::try_from(time.0 / 1000).unwrap_or(i64::MAX);
     OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH)
-}
-
-fn as_millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }

@@ -38,7 +38,7 @@ impl DynBot for Leaving {
     }
 
     fn events(&self) -> EventTypeFlags {
-        self.0.events()
+        DynBot::events(&*self.0)
     }
 
     fn typed(&self) -> bool {
