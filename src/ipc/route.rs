@@ -101,3 +101,9 @@ pub(super) fn is_running(state: &State, location: Location) -> bool {
         .get(&location.node)
         .is_some_and(|node| node.presence == NodePresence::Present && node.boot == location.boot)
 }
+
+/// Whether this start of the node counts as lost. It may still be running.
+pub(super) fn is_lost(state: &State, location: Location) -> bool {
+    let node = state.nodes().get(&location.node);
+    node.is_some_and(|node| node.presence == NodePresence::Lost && node.boot == location.boot)
+}

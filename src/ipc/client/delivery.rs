@@ -69,8 +69,12 @@ impl Delivery {
         transport: Option<Transport>,
         (receiver_slots, closed): (Arc<ReceiverSlots>, CancellationToken),
     ) -> Self {
+        let mut progress = DeliveryProgress::new(local.handlers.is_idempotent(&header.event));
+        if header.kind == MessageKind::Broadcast {
+            progress.ask_lost_nodes();
+        }
         Self {
-            progress: DeliveryProgress::new(local.handlers.is_idempotent(&header.event)),
+            progress,
             header,
             local,
             states,

@@ -18,7 +18,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::ipc::{
     error::IpcError,
     message::Receiver,
-    route::{Location, is_running, locate},
+    route::{Location, is_lost, is_running, locate},
     wire::Address,
 };
 use crate::model::NodeId;
@@ -53,6 +53,8 @@ pub(super) enum Outcome {
 pub(super) struct DeliveryProgress {
     /// Whether the handler may run twice for the message.
     idempotent: bool,
+    /// Whether a node that counts as lost is still asked about a message that it may have got.
+    asks_lost_nodes: bool,
     open: BTreeMap<Receiver, ReceiverStage>,
     answers: Results,
 }
@@ -73,7 +75,13 @@ enum ReceiverStage {
 
 impl DeliveryProgress {
     pub(super) const fn new(idempotent: bool) -> Self {
-        Self { idempotent, open: BTreeMap::new(), answers: BTreeMap::new() }
+        Self { idempotent, asks_lost_nodes: false, open: BTreeMap::new(), answers: BTreeMap::new() }
+    }
+
+    /// For a message that no caller waits for. A node that was only paused counts as lost for a moment, but can still
+    /// say whether the handler has run.
+    pub(super) const fn ask_lost_nodes(&mut self) {
+        self.asks_lost_nodes = true;
     }
 
     /// Adds receivers that the message has not been sent to.
@@ -131,7 +139,14 @@ impl DeliveryProgress {
                 ReceiverStage::Ready { doubt, .. } => doubt.filter(|_| !idempotent),
                 ReceiverStage::NoSlot { .. } => None,
             };
-            let to = match next_location(state, receiver, earlier) {
+            let lost = earlier.filter(|earlier| self.asks_lost_nodes && is_lost(state, *earlier));
+            if lost.is_some() {
+                // The node may never answer, and other messages must not wait for that.
+                stage.release_slot();
+            }
+            let to =
+                lost.map_or_else(|| next_location(state, receiver, earlier), |it| Ok(Some(it)));
+            let to = match to {
                 Ok(Some(to)) => to,
                 Ok(None) => {
                     stage.set_unreached();
@@ -230,6 +245,13 @@ impl ReceiverStage {
         match self {
             Self::NoSlot { unreached, .. } | Self::Ready { unreached, .. } => *unreached = true,
             Self::Sent { .. } => {}
+        }
+    }
+
+    /// Lets another message have the slot. This one goes on without.
+    fn release_slot(&mut self) {
+        if let Self::Ready { slot, .. } = self {
+            drop(slot.split(slot.num_permits()));
         }
     }
 

@@ -213,3 +213,25 @@ proptest! {
         prop_assert_eq!(world.slots.available_permits(), 1, "its slot is free again");
     }
 }
+
+#[test]
+fn a_broadcast_in_doubt_asks_a_lost_node_and_then_goes_to_the_next_owner() {
+    let [paused, next, _] = NODES;
+    let mut world = World::new(false);
+    world.progress.ask_lost_nodes();
+    for event in [Event::Move(Some(paused)), Event::Grant, Event::Look] {
+        world.happen(event);
+    }
+    world.apply_attempt(Outcome::InDoubt);
+    let loss = crate::state::NodeLoss { node: paused, boot: BootEpoch(1), losses: 0 };
+    world.apply(Command::LoseNode { loss, reports: vec![], moves: vec![] });
+    world.happen(Event::Move(Some(next)));
+
+    world.happen(Event::Look);
+    assert_eq!(world.slots.available_permits(), 1, "it holds up no other message");
+    world.apply_attempt(Outcome::Moved);
+    world.happen(Event::Look);
+
+    let asked: Vec<_> = world.copies.iter().map(|(_, node, _)| *node).collect();
+    assert_eq!(asked, [paused, paused, next]);
+}
