@@ -24,13 +24,17 @@ use crate::{
 /// The size of each value.
 const BYTES: usize = 128;
 
+/// One writer, with values that are nearly as large as they may be.
+const LARGE: (usize, usize) = (1, 60_000);
+
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
-    eprintln!("puts of {BYTES} bytes, {rounds} rounds of {TURN:?} each");
+    eprintln!("puts, {rounds} rounds of {TURN:?} each");
     Runtime::new()?.block_on(async {
         let mut all = Contenders::start().await?;
         for writers in WRITERS {
-            all.compare(report, writers, rounds).await?;
+            all.compare(report, (writers, BYTES), rounds).await?;
         }
+        all.compare(report, LARGE, rounds).await?;
         all.read(report, rounds).await
     })
 }
@@ -74,7 +78,7 @@ impl Contenders {
     async fn compare(
         &mut self,
         report: &mut Report,
-        writers: usize,
+        (writers, bytes): (usize, usize),
         rounds: u32,
     ) -> Result<(), Failure> {
         let mut order = vec![Contender::Apolo];
@@ -82,17 +86,18 @@ impl Contenders {
         order.extend(self.redis.is_some().then_some(Contender::Redis));
         let mut turns: Vec<_> = order.iter().map(|it| (*it, Turns::default())).collect();
         for contender in &order {
-            self.put(*contender, writers, WARM_UP).await?;
+            self.put(*contender, (writers, bytes), WARM_UP).await?;
         }
         for _ in 0..rounds {
             for contender in &order {
-                let micros = self.put(*contender, writers, TURN).await?;
+                let micros = self.put(*contender, (writers, bytes), TURN).await?;
                 let own = turns.iter_mut().find(|(it, _)| it == contender);
                 own.ok_or("nobody of that name")?.1.add(&micros);
             }
             order.rotate_left(1);
         }
-        let name = format!("puts, {writers} writer{}", if writers == 1 { "" } else { "s" });
+        let name =
+            format!("puts of {bytes} B, {writers} writer{}", if writers == 1 { "" } else { "s" });
         let own = turns[0].1.rates.clone();
         for (contender, turns) in turns {
             let who = format!("{contender:?}").to_lowercase();
@@ -111,19 +116,21 @@ impl Contenders {
     async fn put(
         &mut self,
         contender: Contender,
-        writers: usize,
+        (writers, bytes): (usize, usize),
         span: Duration,
     ) -> Result<Vec<u32>, Failure> {
         match (contender, &self.etcd, &self.redis) {
             (Contender::Etcd, Some(etcd), _) => {
                 let leader = etcd.settled().await?;
-                etcd.write(leader, writers, BYTES, span).await
+                etcd.write(leader, writers, bytes, span).await
             }
-            (Contender::Redis, _, Some((_, connection))) => set(connection, writers, span).await,
+            (Contender::Redis, _, Some((_, connection))) => {
+                set(connection, (writers, bytes), span).await
+            }
             _ => {
                 let leader = self.apolo.settled().await?;
                 let for_ms = u64::try_from(span.as_millis())?;
-                let ask = Ask::Put { writers, bytes: BYTES, for_ms };
+                let ask = Ask::Put { writers, bytes, for_ms };
                 match self.apolo.ask(leader, ask).await? {
                     Answer::Wrote { micros } => Ok(micros),
                     other => Err(format!("a member answered {other:?}").into()),
@@ -152,7 +159,7 @@ impl Contenders {
 /// recommends.
 async fn set(
     connection: &MultiplexedConnection,
-    writers: usize,
+    (writers, bytes): (usize, usize),
     span: Duration,
 ) -> Result<Vec<u32>, Failure> {
     let until = Instant::now() + span;
@@ -160,7 +167,7 @@ async fn set(
     for writer in 0..writers {
         let mut connection = connection.clone();
         tasks.spawn(async move {
-            let (mut micros, value) = (Vec::new(), "A".repeat(BYTES));
+            let (mut micros, value) = (Vec::new(), "A".repeat(bytes));
             while Instant::now() < until {
                 let began = Instant::now();
                 let mut set = redis::cmd("SET");
