@@ -253,7 +253,7 @@ fn wrong_time(ms: u64) -> String {
             format!("`at` must be in milliseconds since 1970, but {ms} looks like seconds")
         }
         _ if ms > DATE_MS_MAX => format!(
-            "`at` and `delay` must be in milliseconds, but {ms} looks like microseconds or nanoseconds"
+            "`at` must be in milliseconds, as must `delay`, but {ms} looks like microseconds or nanoseconds"
         ),
         _ => format!("a delay of {ms} ms is longer than a year; keep such jobs in a database"),
     }
