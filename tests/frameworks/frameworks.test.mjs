@@ -6,6 +6,7 @@ import { Stage, TOKEN } from './stage.mjs';
 
 const node = process.execPath;
 const python = fileURLToPath(new URL('.venv/bin/python', import.meta.url));
+const rust = fileURLToPath(new URL('../../target/rust-bots/debug/', import.meta.url));
 const red = `-m redbot test --no-prompt --prefix ! --token ${TOKEN} --cog-path . --load-cogs red_cog`;
 
 /** An instance of Red that has run before, because Red loads no cogs at its first start. */
@@ -25,6 +26,7 @@ const BOTS = [
   { name: 'Seyfert', command: [node, 'seyfert.mjs'] },
   { name: 'Sapphire', command: [node, 'sapphire.mjs'] },
   { name: 'discord.js', command: [node, 'discordjs.mjs'] },
+  ...(process.env.RUST_BOTS ? ['serenity', 'twilight'] : []).map((name) => ({ name, command: [rust + name] })),
 ];
 
 // Each test waits for more than half of its time, so four of them suit two cores.
