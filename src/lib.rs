@@ -44,6 +44,8 @@
     expect(dead_code, unused_imports, reason = "some internal items serve only the commands")
 )]
 
+// Hidden modules are public only for the tests, the benchmarks and `chaos`. They may change in any release.
+
 // Words: ids, encoding, settings, logs and metrics.
 #[doc(hidden)]
 pub mod codec;
