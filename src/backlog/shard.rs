@@ -8,7 +8,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    Arrival, Delivery, Opening, Subscribe, SubscribeRefusal,
+    Arrival, Delivery, Needs, Opening, Subscribe, SubscribeRefusal,
     entry::{Entry, EntryKind, Stage},
     queue::{DropReason, EventQueue},
     send::{ReaderId, Sink},
@@ -231,7 +231,7 @@ impl ShardBacklog {
         self.readers += 1;
         let id = ReaderId(self.readers);
         let queue = self.queues.get_mut(&bot_shard.index).ok_or(SubscribeRefusal::NotNow)?;
-        if subscribe.handled < self.start.min(subscribe.written) {
+        if subscribe.needs == Needs::Nothing && subscribe.handled < self.start {
             sink(Delivery::BeginsAfter(self.start));
         }
         let mut opening =

@@ -51,7 +51,11 @@ impl Session<'_, '_> {
                 self.end_claim(Farewell::Release).await;
                 Ok(SessionEnd::Invalid)
             }
-            Interruption::ClaimLost => Err(BotDisconnect::Stopping),
+            Interruption::ClaimLost => {
+                self.count_read_as_handled();
+                self.count_gone();
+                Err(BotDisconnect::Stopping)
+            }
             Interruption::Disconnected(end) => {
                 self.disconnected(end).await;
                 Err(BotDisconnect::Gone)
@@ -86,11 +90,9 @@ impl Session<'_, '_> {
         while !self.gateway.lease.holds()
             && stop.run_until_cancelled(leases.changed()).await.is_some()
         {}
+        let is_resumable = self.has_all_guilds() && (is_read || self.journal.has_read_own());
         self.count_read_as_handled();
-        let is_resumable = self.has_all_guilds()
-            && (is_read || self.journal.has_read_own())
-            && self.count_gone(self.journal.unhandled()) == 0;
-        self.confirm(Farewell::Release).await;
+        let is_resumable = self.confirm(Farewell::Release).await == 0 && is_resumable;
         self.commit(ClaimChange::Release { is_resumable }).await;
     }
 
@@ -100,7 +102,10 @@ impl Session<'_, '_> {
         self.report(ClaimChange::Broken);
         loop {
             let within = match self.demand() {
-                Err(_) => return,
+                Err(_) => {
+                    self.count_gone();
+                    return;
+                }
                 Ok(Some(Demand::Resume(sequence))) => {
                     return self.release_for_resume(sequence).await;
                 }
@@ -134,13 +139,11 @@ impl Session<'_, '_> {
         let read = self.journal.read_through(sequence).filter(|_| self.has_all_guilds());
         let Some(read) = read else { return self.end_claim(Farewell::Release).await };
         self.handle(read);
-        if self.count_gone(self.journal.unhandled()) > 0 {
-            return self.end_claim(Farewell::Release).await;
-        }
-        self.journal.remove_if(|_| true);
+        // The process has not got these, so even interactions must come again.
+        self.journal.remove_if(|it| it.is_early);
         self.feeds.values_mut().for_each(|feed| feed.written = feed.handled);
-        self.confirm(Farewell::Release).await;
-        self.commit(ClaimChange::Release { is_resumable: true }).await;
+        let is_resumable = self.confirm(Farewell::Release).await == 0;
+        self.commit(ClaimChange::Release { is_resumable }).await;
     }
 
     async fn end_claim(&mut self, farewell: Farewell) {
@@ -228,20 +231,24 @@ impl Session<'_, '_> {
         self.handle(read);
     }
 
-    /// How many of these events can't be sent again, because their shard has moved since they were written.
-    fn count_gone<'e>(&self, events: impl Iterator<Item = &'e Written>) -> u64 {
+    /// Counts the unhandled events that can't be sent again, because their shard has moved. Returns their number.
+    fn count_gone(&self) -> u64 {
         let is_gone = |it: &&Written| {
             !it.is_early && self.feeds.get(&it.shard).is_some_and(|feed| it.position <= feed.gone)
         };
-        events.filter(is_gone).count() as u64
+        let gone = self.journal.unhandled().filter(is_gone).count() as u64;
+        if gone > 0 {
+            let backlogs = self.gateway.relay.backlogs();
+            backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Moved, gone);
+        }
+        gone
     }
 
-    /// Gives each owner the last acknowledgement, and waits until it has confirmed that.
-    async fn confirm(&mut self, farewell: Farewell) {
-        let unhandled: Vec<_> = self.journal.unhandled().copied().collect();
+    /// Gives each owner the last acknowledgement, and waits until it has confirmed that. Returns how many events are lost.
+    async fn confirm(&mut self, farewell: Farewell) -> u64 {
         // Interactions that have overtaken other events may be answered by now.
-        let early = self.journal.remove_if(|_| true).into_iter().filter(|it| it.is_early);
-        self.handle(early.collect());
+        let early = self.journal.remove_if(|it| it.is_early);
+        self.handle(early);
         (self.events, self.early_events) = Default::default();
         let late = Instant::now() + CONFIRMED_WITHIN;
         while !self.say_farewell(farewell) {
@@ -258,11 +265,9 @@ impl Session<'_, '_> {
         {
             (feed.channel, feed.stage) = (None, FeedStage::Released);
         }
-        let gone = self.count_gone(unhandled.iter());
-        if gone > 0 {
-            let backlogs = self.gateway.relay.backlogs();
-            backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Moved, gone);
-        }
+        let gone = self.count_gone();
+        self.journal.remove_if(|_| true);
+        gone
     }
 
     /// Tells the owners that have not been told. Returns whether all have confirmed it.
