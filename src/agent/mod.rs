@@ -298,7 +298,12 @@ impl Agent {
                     }
                 }
                 ShardAction::Stop(shard) => {
-                    if let Some(held) = self.running.get(&shard) {
+                    let is_handoff = state.shards().get(&shard).is_some_and(|it| {
+                        it.handoff().is_some() && it.is_owned_by(self.options.me)
+                    });
+                    if let Some(held) = self.running.get_mut(&shard)
+                        && !(is_handoff && held.delays_handoff(Instant::now()))
+                    {
                         held.stop.cancel();
                     }
                 }

@@ -10,7 +10,7 @@
 mod session;
 mod when;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::FutureExt as _;
 use metrics::{counter, gauge};
@@ -27,6 +27,9 @@ use crate::state::State;
 use session::{Permit, Survey, SurveyEnd};
 use when::{ShardObservation, Stage, Step, SurveyBudget, decide, waits_after};
 
+/// How long a handoff waits for the shard's guilds to arrive here. A fetch usually takes a fraction of a second.
+const HANDOFF_WAITS_MAX: Duration = Duration::from_secs(2);
+
 /// The state of a shard's surveys.
 #[derive(Debug, Default)]
 pub(super) struct Surveyed {
@@ -39,6 +42,8 @@ pub(super) struct Surveyed {
     fetching: Option<AbortOnDropHandle<bool>>,
     /// Whether the copy was incomplete at the last check.
     was_lacking: bool,
+    /// Since when a handoff has waited for the guilds.
+    handoff_waits_since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -114,6 +119,14 @@ impl Agent {
 }
 
 impl RunningShard {
+    /// Whether a handoff has to wait until the guilds are fetched. Only this node has the latest changes, and it can't
+    /// pass them on without the guilds. The next owner would need a survey.
+    pub(super) fn delays_handoff(&mut self, now: Instant) -> bool {
+        let Surveyed { was_lacking, fetching, handoff_waits_since, .. } = &mut self.surveyed;
+        let is_fetching = self.shared.guilds.is_lacking() && (!*was_lacking || fetching.is_some());
+        is_fetching && now < *handoff_waits_since.get_or_insert(now) + HANDOFF_WAITS_MAX
+    }
+
     /// Asks the other nodes for the guilds as soon as the copy becomes incomplete.
     fn fetch(&mut self, copies: &Copies, state: &State, shard: ShardId, session: Option<&Session>) {
         let (surveyed, guilds) = (&mut self.surveyed, &self.shared.guilds);
