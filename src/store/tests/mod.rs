@@ -9,14 +9,7 @@ mod promise;
 mod stall;
 mod twins;
 
-use std::{
-    fs,
-    io::{self, Write as _},
-    path::Path,
-    process::Command,
-    sync::mpsc,
-    time::Duration,
-};
+use std::{fs, path::Path, process::Command, sync::mpsc, time::Duration};
 
 use super::{
     Backend, Damage, DepartureMarker, LogPosition, OpenError, OpenStore, Record, Repair,
@@ -429,7 +422,7 @@ impl SmallDisk {
         mount.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(top.path());
         let mounted = mount.output().is_ok_and(|output| output.status.success());
         if !mounted {
-            writeln!(io::stderr(), "skipped: this process may not mount a tmpfs").unwrap();
+            skips::skip("this process may not mount a tmpfs");
         }
         mounted.then_some(Self(top))
     }

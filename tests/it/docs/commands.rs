@@ -97,16 +97,18 @@ fn binary(data: &Path) -> Command {
 }
 
 fn start(data: &Path) -> Node {
-    let mut node = binary(data);
+    let (mut node, http) = (binary(data), free_address().to_string());
     node.args(["dev", "--shards=4", "--guilds=40", "--event-rate=20", "--bot-addr=127.0.0.1:0"])
         .arg(format!("--data-dir={}", data.display()))
-        .arg(format!("--http-addr={}", free_address()))
+        .arg(format!("--http-addr={http}"))
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let node = Node(node.spawn().expect("the binary was built for this test"));
     let deadline = Instant::now() + DEADLINE;
-    let ready = || binary(data).args(["health", "--ready"]).output().expect("it runs").status;
-    while !ready().success() {
+    // Until the node has its socket, `health` asks the HTTP port. The default one may be another node's.
+    let mut health = binary(data);
+    health.args(["health", "--ready"]).env("APOLO_HTTP_ADDR", &http);
+    while !health.output().expect("it runs").status.success() {
         assert!(Instant::now() < deadline, "the node is not ready");
         thread::sleep(Duration::from_millis(50));
     }

@@ -35,7 +35,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 
 /// Below the ports that the system assigns by itself, so that a restarted node finds its own port free.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
+/// `apolo dev` and the client packages' tests choose theirs from 20,000 on, and know nothing of the reservations.
+const PORTS: std::ops::Range<u16> = 11_000..20_000;
 
 pub(crate) struct Cluster {
     pub(crate) discord: Simulator,

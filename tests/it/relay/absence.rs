@@ -51,7 +51,7 @@ async fn a_process_that_was_away_beyond_the_backlog_gets_the_newest_events_and_t
     let missed = messages.len() - got.len() + roles - process.count("GUILD_ROLE_CREATE");
     until("each is counted", async || nodes.metric(DROPPED).await == missed as f64).await;
     assert_eq!((process.count("repeated role"), nodes.identifies_spent()), (0, 0));
-    assert!(nodes.log(0).contains("events were dropped"));
+    until("the log says so", async || nodes.log(0).contains("events were dropped")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -89,6 +89,7 @@ async fn a_bot_moves_from_the_per_node_port_to_the_gateway_and_back_without_a_lo
 
     for address in [gateway, per_node] {
         let next = Process::identify(address, [0, 1]).await;
+        until("the log has the advice", async || nodes.log(0).contains("first stop those")).await;
         chat.goes_on(100).await;
         assert_eq!(next.count("READY"), 0, "the group has one kind of process at a time");
         all.last().expect("there is one").close().await;
@@ -97,6 +98,5 @@ async fn a_bot_moves_from_the_per_node_port_to_the_gateway_and_back_without_a_lo
     }
 
     repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await;
-    assert!(nodes.log(0).contains("first stop those"));
     assert_eq!(nodes.identifies_spent(), 0);
 }

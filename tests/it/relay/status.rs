@@ -70,8 +70,8 @@ async fn every_node_shows_each_bot_shard_with_its_process_and_the_backlog_of_all
     let metrics = nodes.get(2, "metrics").await.expect("it answers");
     assert!(metrics.contains("apolo_bot_shard_connected{bot_shard=\"1\"} 0\n"), "{metrics}");
     assert!(!metrics.contains("apolo_consumer_group_consumers{group=\"bot\"} 0"), "{metrics}");
-    let waiting = nodes.metric("apolo_bot_shard_backlog_events{bot_shard=\"1\"}").await;
-    assert_eq!(waiting as usize, unserved.len());
+    let waiting = async || nodes.metric("apolo_bot_shard_backlog_events{bot_shard=\"1\"}").await;
+    until("the metric has them", async || waiting().await as usize == unserved.len()).await;
 
     spare.kill().await;
     until("the spare is gone", async || gateway(&nodes, 2).await.waiting.is_empty()).await;
@@ -177,7 +177,8 @@ async fn a_bot_at_dev_outlives_its_entry_node_and_its_end_loses_no_event() {
         row.process.filter(|_| row.status == BotShardStatus::Connected).map(|it| it.node)
     };
     until("the bot has its guilds", async || entry().await.is_some()).await;
-    let victim = line(&entry().await.expect("it is connected")).rsplit(' ').next();
+    let lost = entry().await.expect("it is connected");
+    let victim = line(&lost).rsplit(' ').next();
 
     signal(victim.and_then(|pid| pid.parse().ok()).expect("a pid"), Signal::KILL);
 
@@ -188,6 +189,14 @@ async fn a_bot_at_dev_outlives_its_entry_node_and_its_end_loses_no_event() {
     bot.until("more messages", |got| got.messages.len() > before + 20).await;
     assert_eq!((bot.count("op 9"), bot.count("READY")), (0, 1));
     bot.kill().await;
+    let survivor = line(if lost == "node-1" { "node-2" } else { "node-1" });
+    let url = survivor.split_whitespace().nth(1).expect("its dashboard");
+    let waiting = async || {
+        let text = reqwest::get(format!("{url}/api/v1/status")).await.ok()?.text().await.ok()?;
+        let view: apolo::http::StatusView = serde_json::from_str(&text).ok()?;
+        view.gateway.map(|it| it.backlog.events)
+    };
+    until("events wait for the bot", async || waiting().await.is_some_and(|it| it > 0)).await;
     dev.says("was restarted").await;
     signal(dev.process.id().try_into().expect("a pid"), Signal::INT);
     dev.says("events were still waiting for it").await;
