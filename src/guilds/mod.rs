@@ -39,8 +39,8 @@
 //! The presences of other users and the last message of each channel change too often to be written. `volatile` keeps
 //! them in memory, and adds them when a guild is shown.
 //!
-//! A file is a sequence of records (`record`): whole guilds, and the events that have changed them since. Memory only
-//! has the positions of the records (`index`). Once the checkpoint has passed 16 changes of a guild, or 4 KiB, these
+//! A file is a sequence of records (`file/record`): whole guilds, and the events that have changed them since. Memory only
+//! has the positions of the records (`file/index`). Once the checkpoint has passed 16 changes of a guild, or 4 KiB, these
 //! are folded into a new whole guild. When a third of the file is obsolete, the file is rewritten. `file` has the
 //! format, and `change` the rules.
 

@@ -1,5 +1,5 @@
-//! The ports where bots that use any library connect as if the node were Discord: the cluster's gateway, and the older
-//! port for the node's own guilds.
+//! The ports where bots that use any library connect as if the node were Discord: the cluster's gateway, and the
+//! per-node port for the node's own guilds.
 
 use std::{io, net::SocketAddr};
 

@@ -1,6 +1,6 @@
 //! Opens the data directory and joins or forms a cluster. There is no time limit.
 //!
-//! Order of calls: [`NodeEntry::enter`] opens the store, `settle` finds the cluster, and `start` starts Raft. `begin`
+//! Order of calls: [`NodeEntry::enter`] opens the store, `find_cluster` finds the cluster, and `start` starts Raft. `begin`
 //! then waits until the cluster knows that this node runs.
 
 use std::{collections::BTreeSet, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
