@@ -8,7 +8,6 @@ use twilight_gateway::{
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let (token, node) = (env::var("DISCORD_TOKEN")?, env::var("APOLO_GATEWAY_URL")?);
     let address = node.trim_start_matches("http://");
     let http = twilight_http::Client::builder()
