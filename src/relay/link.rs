@@ -5,13 +5,14 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
 
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::sleep};
+use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::{
@@ -45,11 +46,17 @@ const SEND_WITHIN: Duration = Duration::from_secs(10);
 /// A stream may be quiet for as long as its connection lives, which is less than this.
 const QUIET_MAX: Duration = Duration::from_hours(24);
 
+/// How long a stream goes on after its connection was replaced, for example for a new certificate. A command whose answer
+/// is cut off is sent again, and would reach Discord twice.
+const RETIRED_FOR: Duration = Duration::from_millis(500);
+
 /// The entry node's side of a stream.
 #[derive(Debug)]
 pub(super) struct Link {
     outgoing: mpsc::UnboundedSender<Tagged<ToOwner>>,
     routes: Arc<Routes>,
+    /// Cancelled when the stream's connection is replaced. New channels then need a new link.
+    retired: Arc<OnceLock<CancellationToken>>,
     tags: u64,
 }
 
@@ -72,15 +79,19 @@ impl Link {
     pub(super) fn open(transport: Transport, node: NodeId, protocol: Protocol) -> Self {
         let (outgoing, to_send) = mpsc::unbounded_channel();
         let routes = Arc::new(Routes(Mutex::new(Some(HashMap::new()))));
-        let known = Arc::clone(&routes);
+        let retired = Arc::new(OnceLock::new());
+        let (known, opened) = (Arc::clone(&routes), Arc::clone(&retired));
         tokio::spawn(async move {
             match transport.open(node, protocol, OPEN_WITHIN).await {
-                Ok(stream) => run(stream, to_send, |message| known.route(message)).await,
+                Ok(stream) => {
+                    opened.get_or_init(|| stream.retired.clone());
+                    run(stream, to_send, |message| known.route(message)).await;
+                }
                 Err(error) => debug!(%node, %error, "could not open the relay to a node"),
             }
             *known.lock() = None;
         });
-        Self { outgoing, routes, tags: 0 }
+        Self { outgoing, routes, retired, tags: 0 }
     }
 
     /// Opens a channel. If the stream has ended, so does `replies`.
@@ -94,6 +105,7 @@ impl Link {
 
     pub(super) fn has_ended(&self) -> bool {
         self.routes.lock().is_none()
+            || self.retired.get().is_some_and(CancellationToken::is_cancelled)
     }
 }
 
@@ -130,7 +142,7 @@ pub(super) async fn serve(owner: Arc<Owner>, stream: Stream) {
     run(stream, to_send, take).await;
 }
 
-/// Sends and receives until the stream ends, or until its connection is replaced.
+/// Sends and receives until the stream ends, or until shortly after its connection was replaced.
 async fn run<S: Serialize, R: DeserializeOwned>(
     stream: Stream,
     to_send: Inbox<S>,
@@ -140,7 +152,7 @@ async fn run<S: Serialize, R: DeserializeOwned>(
     let ended = tokio::select! {
         ended = receive(receiver, take) => ended,
         ended = send(sender, to_send) => ended,
-        () = retired.cancelled() => Ok(()),
+        () = async { retired.cancelled().await; sleep(RETIRED_FOR).await } => Ok(()),
     };
     if let Err(error) = ended {
         debug!(%error, "a stream of the relay has ended");
