@@ -100,8 +100,19 @@ impl Process {
         let builder = ClientBuilder::new()
             .uri(&format!("ws://{address}/?v=10&encoding=json"))
             .expect("a URL");
+        // As libraries do: a balancer may lead to a node that is just being killed.
+        let connected = async {
+            loop {
+                match builder.connect().await {
+                    Err(tokio_websockets::Error::Io(_)) => {
+                        tokio::time::sleep(Duration::from_millis(20)).await
+                    }
+                    connected => return connected,
+                }
+            }
+        };
         let (mut socket, _) =
-            timeout(WITHIN, builder.connect()).await.expect("an answer").expect("it is let in");
+            timeout(WITHIN, connected).await.expect("an answer").expect("it is let in");
         let ((record, got), (orders, mut ordered)) =
             (watch::channel(got), mpsc::unbounded_channel());
         let task = tokio::spawn(async move {
