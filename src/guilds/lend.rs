@@ -295,6 +295,6 @@ mod tests {
         follower.acknowledged(now, Sequence(7));
         assert_eq!(follower.allows(now + WAITED_MAX, Sequence(7)), Sequence(7));
 
-        assert!(!follower.send_position(now, Sequence(8), Sequence(0)), "nobody takes what comes");
+        assert!(!follower.send_position(now, Sequence(8), Sequence(0)), "the channel is full");
     }
 }
