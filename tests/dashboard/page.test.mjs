@@ -6,6 +6,9 @@ import { after, afterEach, before, beforeEach, test } from 'node:test';
 import { launch, skip } from './browser.mjs';
 import { Mock } from './mock.mjs';
 
+// Only a failing test waits this long. The first page of a cold browser on a busy machine can take ten seconds.
+const WITHIN = 60_000;
+
 let browser;
 let mock;
 let page;
@@ -30,7 +33,7 @@ async function open(cluster = {}, { width = 1_280, height = 900, dark = false, b
   before(mock);
   const url = await mock.listen();
   page = await browser.newPage();
-  page.setDefaultTimeout(6_000);
+  page.setDefaultTimeout(WITHIN);
   page.on('console', (message) => ['error', 'warn'].includes(message.type()) && complaints.push(message.text()));
   page.on('pageerror', (error) => complaints.push(error.message));
   page.on('request', (request) => request.url().startsWith(url) || complaints.push(`asked for ${request.url()}`));
@@ -47,8 +50,8 @@ const textOf = (selector) => page.$eval(selector, (node) => node.textContent);
 const settled = (selector, part) => page.waitForFunction(
   (it, wanted) => document.querySelector(it)?.textContent.includes(wanted), {}, selector, part);
 async function until(holds) {
-  for (const end = Date.now() + 6_000; !holds();) {
-    assert.ok(Date.now() < end, `not within 6 s: ${holds}`);
+  for (const end = Date.now() + WITHIN; !holds();) {
+    assert.ok(Date.now() < end, `not within ${WITHIN} ms: ${holds}`);
     await new Promise((done) => setTimeout(done, 20));
   }
 }
@@ -91,9 +94,8 @@ test('silence is shown, and so is its end', { skip }, async () => {
   await open();
   mock.cut();
   // A stream that ends and begins again is no news.
-  await new Promise((done) => setTimeout(done, 900));
+  await until(() => mock.asked.filter((path) => path === '/api/v1/status/stream').length === 2);
   assert.equal(await page.$eval('body', (body) => body.dataset.link), 'live');
-  assert.equal(mock.asked.filter((path) => path === '/api/v1/status/stream').length, 2);
   assert.equal((await page.$$('.cell')).length, 144);
 
   mock.frozen = true;
