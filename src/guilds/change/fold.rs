@@ -71,7 +71,7 @@ pub(in crate::guilds) fn fold(
 pub(in crate::guilds) fn show(mut guild: String) -> String {
     if field(&guild, "unavailable").is_none() && guild.ends_with('}') {
         guild.pop();
-        guild.push_str(if guild.ends_with('{') { "" } else { "," });
+        guild.push_str(if guild.trim_end().ends_with('{') { "" } else { "," });
         guild.push_str(r#""unavailable":false}"#);
     }
     guild

@@ -44,3 +44,10 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_guild_without_fields_is_shown_as_json_even_with_white_space_in_it() {
+    let shown = crate::guilds::change::fold::show("{ }".to_owned());
+
+    assert_eq!(shown, r#"{ "unavailable":false}"#);
+}
