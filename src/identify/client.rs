@@ -150,9 +150,8 @@ impl PermitClientState {
             tokio::select! {
                 permit = permit => match permit {
                     Ok(permit) => return Ok(permit),
-                    // Another connection of the same shard has taken its place in the queue.
-                    Err(error) if leads => return Err(error),
-                    Err(_) => sleep(RETRY).await,
+                    // Another request for the same shard has taken its place in the queue, and may be withdrawn again.
+                    Err(PermitError) => sleep(RETRY).await,
                 },
                 changed = leadership.changed() => if changed.is_err() { return Err(PermitError) },
             }
@@ -170,5 +169,29 @@ impl PermitClientState {
 impl Permits for ClusterPermits {
     fn acquire(&self, shard: ShardId) -> BoxFuture<'static, Result<Permit, PermitError>> {
         Arc::clone(&self.0).acquire(shard).boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::identify::LocalPermits;
+    use crate::raft::tests::cluster::Cluster;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_of_the_leader_asks_again_when_another_request_has_displaced_its_own() {
+        let cluster = Cluster::formed(1, 1).await;
+        let (here, mut asks) = LocalPermits::new();
+        let permits = ClusterPermits::new(cluster.leader().await, None, Arc::new(here));
+        let waiting = tokio::spawn(permits.acquire(ShardId(1)));
+
+        drop(asks.recv().await);
+
+        let again = timeout(ASK_WITHIN, asks.recv()).await.expect("it asks again").unwrap();
+        let permit = Permit { expires: Instant::now(), sent: None, answered: None };
+        again.reply.send(permit).unwrap();
+        assert!(waiting.await.unwrap().is_ok());
     }
 }

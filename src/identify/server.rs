@@ -107,7 +107,10 @@ impl PermitServer {
     /// Makes exactly these shards of the node wait. Shards that already have a permit keep it until they ask for
     /// another.
     fn queue(&self, node: NodeId, shards: &[ShardId]) {
-        let named: BTreeSet<_> = shards.iter().copied().collect();
+        // A node that was cut off may still ask for shards that it has lost. It must not get their owners' permits.
+        let state = Arc::clone(&self.raft.states().borrow());
+        let is_own = |id: &ShardId| state.shards().get(id).is_some_and(|it| it.is_owned_by(node));
+        let named: BTreeSet<_> = shards.iter().copied().filter(is_own).collect();
         let mut nodes = self.nodes();
         let places = nodes.entry(node).or_default();
         places
@@ -178,5 +181,22 @@ impl PermitServer {
 
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, BTreeMap<ShardId, RemoteShard>>> {
         self.nodes.lock().unpoisoned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::tests::cluster::Cluster;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_gets_no_place_in_the_queue_for_a_shard_that_it_does_not_own() {
+        let cluster = Cluster::formed(1, 1).await;
+        let (local, asks) = LocalPermits::new();
+        let server = PermitServer::new(cluster.leader().await, local);
+
+        server.wait(NodeId(2), &[ShardId(1)], Instant::now()).await;
+
+        assert!(asks.is_empty());
     }
 }
