@@ -354,10 +354,11 @@ impl LeaderLoop {
         }
     }
 
-    /// Lets lost nodes own shards again once they renew their leases.
+    /// Lets lost nodes own shards again once they renew their leases. A lost node can also win an election, and then
+    /// renews no lease.
     async fn take_back(&mut self, proposer: &Proposer, state: &State) -> Result<(), ()> {
         let back = self.lease_server.term().as_mut().map(|term| std::mem::take(&mut term.back));
-        for id in back.unwrap_or_default() {
+        for id in back.into_iter().flatten().chain([self.me]) {
             let Some(node) = state.nodes().get(&id).filter(|it| it.presence == NodePresence::Lost)
             else {
                 continue;
@@ -367,5 +368,36 @@ impl LeaderLoop {
             proposer.propose(Command::ReturnNode(life)).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::lease::{Clock, Timing};
+    use crate::raft::tests::cluster::Cluster;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_was_lost_is_present_again_once_it_leads() {
+        let cluster = Cluster::formed(1, 1).await;
+        let raft = cluster.leader().await;
+        let (node, boot) = (raft.id(), BootEpoch(1));
+        let loss = NodeLoss { node, boot, losses: 0 };
+        raft.propose(Command::StartNode { node, name: "a".to_owned(), boot }).await.unwrap();
+        raft.propose(Command::LoseNode { loss, reports: Vec::new(), moves: Vec::new() })
+            .await
+            .unwrap();
+        let mut states = raft.states();
+        assert_eq!(states.borrow().nodes()[&node].presence, NodePresence::Lost);
+
+        let lease = OwnLease::new(Clock::Simulated(Instant::now()), Timing::LAN);
+        let options = ControlOptions { spawn_delay: Duration::ZERO, voters: 1 };
+        let (control, _handles) = LeaderLoop::new(raft, lease, None, options);
+        tokio::spawn(control.run(CancellationToken::new()));
+
+        let present = states.wait_for(|it| it.nodes()[&node].presence == NodePresence::Present);
+        assert!(timeout(Timing::LAN.ttl, present).await.is_ok());
     }
 }
