@@ -181,6 +181,10 @@ impl Deliverer {
         };
         // An event that was left unhandled comes again. If its session has ended, it does not, and counts as failed.
         if matches!(failure, Some(HandlerFailure::Unhandled)) && generation == self.generation {
+            if self.shared.stopping.is_cancelled() {
+                // The checkpoint stays before this event, so the later ones come again in any case.
+                self.lanes.clear_waiting();
+            }
             return;
         }
         if let Some(failure) = failure {

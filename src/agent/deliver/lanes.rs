@@ -72,10 +72,16 @@ impl<T> Lanes<T> {
 
     /// Drops the waiting events. Running handlers continue.
     pub(crate) fn clear_waiting(&mut self) {
-        for queue in self.busy.values_mut() {
-            queue.clear();
-        }
+        self.retain_waiting(|_| false);
+    }
+
+    /// Drops the waiting events that are not to be kept.
+    pub(crate) fn retain_waiting(&mut self, is_kept: impl Fn(&T) -> bool) {
         self.waiting = 0;
+        for queue in self.busy.values_mut() {
+            queue.retain(&is_kept);
+            self.waiting += queue.len();
+        }
     }
 }
 

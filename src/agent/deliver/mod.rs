@@ -89,6 +89,10 @@ const NOTICES_MAX: usize = 256;
 /// not written by then are delivered again.
 const FLUSH_WITHIN: Duration = Duration::from_secs(1);
 
+/// For how long after a stop handlers still start for events that others have overtaken. All other events of the shard
+/// wait meanwhile, and an interaction must be answered within 3 s.
+const OVERTAKEN_WITHIN: Duration = Duration::from_secs(2);
+
 /// Stores sessions, so that the next process or the next owner can resume them.
 pub(crate) trait SessionLog: Send + Sync {
     /// Returns when the session is durable, or `false` if this node no longer owns the shard.
@@ -119,6 +123,8 @@ pub(crate) struct Deliverer {
     /// Another process may have delivered events up to this one: up to its committed checkpoint, and [`AHEAD_MAX`]
     /// beyond it. RESUMED does not reset it, because earlier events may still follow in a replay.
     inherited: Sequence,
+    /// The last event of the first replay, once that has ended. No earlier owner can have delivered a later one.
+    replayed: Option<Sequence>,
     /// Whether the cluster does not know yet that the shard runs. Nothing is delivered before that. Otherwise, after a
     /// crash, the next owner would assume that the shard had stopped in an orderly way.
     unreported: bool,
@@ -205,6 +211,7 @@ impl Deliverer {
             } else {
                 Sequence::default()
             },
+            replayed: None,
             unreported,
             taken: handled,
             committed: handled,
@@ -294,19 +301,30 @@ impl Deliverer {
                 stop.cancel();
             }
         }
-        // 3. After a stop: drop the waiting events, and let running handlers finish.
+        // 3. After a stop: let running handlers finish, and leave the waiting events to the next owner.
         self.stop(grace).await;
         Ok(())
     }
 
     async fn stop(&mut self, grace: Duration) {
-        self.lanes.clear_waiting();
         let backlog = self.backlog.take();
-        let _ = timeout(grace, join(self.drain(), backlog::stop(backlog.as_ref()))).await;
+        let _ = timeout(grace, join(self.finish_handlers(), backlog::stop(backlog.as_ref()))).await;
         self.backlog = backlog;
         let _ = timeout(FLUSH_WITHIN, self.guilds.flush()).await;
         self.publish();
         let _ = timeout(FLUSH_WITHIN, self.commit_final_note()).await;
+    }
+
+    /// Events that others have overtaken are still delivered. The checkpoint can't pass them, so the next owner would
+    /// deliver those others again.
+    async fn finish_handlers(&mut self) -> Result<(), FenceClosed> {
+        let delivered = self.delivered;
+        self.lanes.retain_waiting(|pending| pending.position.sequence < delivered);
+        if let Ok(drained) = timeout(OVERTAKEN_WITHIN, self.drain()).await {
+            return drained;
+        }
+        self.lanes.clear_waiting();
+        self.drain().await
     }
 
     fn has_room(&self) -> bool {
@@ -362,6 +380,7 @@ impl Deliverer {
             FeedMarker::Connected { resumed } => {
                 // Comes after a replay, whose events have all been passed to handlers by then.
                 debug!(shard = self.shared.shard.0, resumed, "connected");
+                self.replayed.get_or_insert(self.taken);
                 self.send_notice(Notice::ShardReady { resumed }).await;
             }
             FeedMarker::Disconnected { reason } => {
@@ -415,6 +434,7 @@ impl Deliverer {
             handled,
             written: self.guilds.written(),
             delivered: self.delivered,
+            inherited: self.replayed.map_or(self.inherited, |last| last.min(self.inherited)),
             totals,
             open: self.tracker.open(),
             outcomes: self.outcomes.totals(),

@@ -16,6 +16,8 @@ pub struct Progress {
     pub written: Option<Sequence>,
     /// The highest sequence that was passed to the bot.
     pub delivered: Sequence,
+    /// The highest sequence that an earlier owner may have passed to the bot.
+    pub inherited: Sequence,
     /// Guilds and members after the last received event.
     pub totals: ShardGuildTotals,
     /// Received events that are not covered by `handled` yet.
@@ -29,6 +31,11 @@ impl Progress {
     pub(in crate::agent) fn at(checkpoint: Checkpoint, totals: ShardGuildTotals) -> Self {
         let Checkpoint { session, sequence: handled } = checkpoint;
         Self { session, handled, totals, ..Self::default() }
+    }
+
+    /// The highest sequence that the bot may have got from any owner.
+    pub(in crate::agent) fn maybe_delivered(&self) -> Sequence {
+        self.delivered.max(self.inherited)
     }
 
     /// How far the checkpoint may be committed: it must not pass the copy of the guilds.

@@ -68,7 +68,7 @@ pub(super) fn stopped(
     progress: &Progress,
     committed: &Shard,
 ) -> Option<ShardReport> {
-    let delivered = Checkpoint { session: progress.session, sequence: progress.delivered };
+    let delivered = Checkpoint { session: progress.session, sequence: progress.maybe_delivered() };
     let health = ShardHealth { last_check: None, ..committed.health() };
     let settled = committed.session().is_some() && committed.checkpoint() >= delivered;
     let report = ShardReport::new(shard, committed.epoch()?);
@@ -91,7 +91,7 @@ pub(super) fn final_report(
         member_count: totals.members,
         ready_at: committed.health().ready_at,
         // Empty if nothing after this checkpoint was delivered, as in `stopped`.
-        last_check: (progress.delivered > progress.kept()).then_some(now),
+        last_check: (progress.maybe_delivered() > progress.kept()).then_some(now),
     };
     let report = ShardReport::new(seen.shard, epoch).at(progress.session, progress.kept());
     ShardReport { health: Some(health), ..report }
@@ -200,6 +200,10 @@ mod tests {
             last_check(Some(final_report(&seen, committed, NOW)))
         };
         assert_eq!([word(7), word(8)], [None, Some(NOW)]);
+        let progress = Progress { inherited: Sequence(8), ..progress(7) };
+        assert_eq!(stopped(SHARD, &progress, committed), None);
+        let seen = ObservedShard { progress, ..seen(7) };
+        assert_eq!(last_check(Some(final_report(&seen, committed, NOW))), Some(NOW));
     }
 
     #[test]

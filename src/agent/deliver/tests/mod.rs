@@ -3,6 +3,7 @@
 mod begun;
 mod cost;
 mod leaving;
+mod stopping;
 
 use std::{
     sync::{
