@@ -50,6 +50,8 @@
 #[doc(hidden)]
 pub mod codec;
 pub mod config;
+#[doc(hidden)]
+pub mod hooks;
 pub mod model;
 mod system;
 pub mod telemetry;

@@ -11,6 +11,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use crate::hooks::{PausePoint, pause};
 use crate::lease::{self, LeaseAnswer, LeaseRefusal, LeaseRenewal, Moment, OwnLease, Translation};
 use crate::model::{BootEpoch, LogIndex, NodeId};
 use crate::raft::{Leadership, RaftHandle};
@@ -64,6 +65,7 @@ impl LeaseRenewer {
         loop {
             changes.mark_unchanged();
             let state = Arc::clone(&states.borrow_and_update());
+            pause(PausePoint::RenewerAfterState).await;
             // 1. Extend the lease: as a follower by a grant, as the leader by the quorum.
             self.take_effect(&mut granted, &state);
             let leadership = *self.raft.leadership().borrow();

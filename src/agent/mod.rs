@@ -55,6 +55,7 @@ use crate::backlog::{BacklogFeed, Backlogs};
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{self, Commands, FatalClose, Intents, Permits, ResumePoint, Supervisor};
 use crate::guilds::{GuildCopy, GuildReader, Guilds};
+use crate::hooks::{PausePoint, pause};
 use crate::ipc::Ipc;
 use crate::jobs::Jobs;
 use crate::kv::Kv;
@@ -225,6 +226,7 @@ impl Agent {
         loop {
             // 1. Start and stop shards, so that the node runs what it owns.
             let state = Arc::clone(&states.borrow_and_update());
+            pause(PausePoint::AgentAfterState).await;
             self.act(&state);
             // 2. Wait for something to do.
             tokio::select! {

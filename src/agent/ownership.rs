@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::hooks::{PlantedFault, is_planted};
 use crate::lease::{Fence, OwnLease};
 use crate::model::{Epoch, ShardId};
 use crate::state::{Shard, State};
@@ -21,7 +22,8 @@ pub(super) fn fence_of_owner(
     if fence.is_down() {
         return None;
     }
-    (latest().shards().get(&shard).and_then(Shard::epoch) == Some(epoch)).then_some(fence)
+    let is_owner = latest().shards().get(&shard).and_then(Shard::epoch) == Some(epoch);
+    (is_owner || is_planted(PlantedFault::StaleOwnership)).then_some(fence)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
 use tracing::warn;
 
+use crate::hooks::{PausePoint, pause};
 use crate::lease::{
     self, KnownNode, LeaderTerm, LeaseAnswer, LeaseRefusal, LeaseRenewal, NoGrant, OwnLease,
     Quorum, Translation,
@@ -67,8 +68,8 @@ impl LeaseServer {
         transport.register(
             Protocol::Lease,
             transport::answer(move |peer: Peer, request: Bytes| {
-                let answer = lease_server.renewal(peer.node, &request);
-                async move { answer }
+                let lease_server = lease_server.clone();
+                async move { lease_server.renewal(peer.node, &request).await }
             }),
         );
     }
@@ -104,7 +105,7 @@ impl LeaseServer {
         at.map_or(Quorum::Unknown, Quorum::Acknowledged)
     }
 
-    fn renewal(&self, node: NodeId, request: &[u8]) -> Result<Bytes, StreamRefused> {
+    async fn renewal(&self, node: NodeId, request: &[u8]) -> Result<Bytes, StreamRefused> {
         let LeaseRenewal { boot, reports } = lease::decode(request).map_err(|error| {
             warn!(%node, %error, "received a malformed lease renewal");
             StreamRefused::Failed
@@ -113,16 +114,18 @@ impl LeaseServer {
             // If the loop is busy, these are dropped, because the next reports contain the same.
             let _ = self.0.reports.try_send(reports);
         }
-        let answer = match *self.0.raft.leadership().borrow() {
-            Leadership::Leading { term } => self.grant(term, node, boot),
+        let leadership = *self.0.raft.leadership().borrow();
+        let answer = match leadership {
+            Leadership::Leading { term } => self.grant(term, node, boot).await,
             Leadership::Following { leader } => LeaseAnswer::NotLeader { leader },
         };
         Ok(lease::encode(&answer).into())
     }
 
-    fn grant(&self, term: u64, node: NodeId, boot: crate::model::BootEpoch) -> LeaseAnswer {
+    async fn grant(&self, term: u64, node: NodeId, boot: crate::model::BootEpoch) -> LeaseAnswer {
         let timing = *self.0.lease.timing();
         let now = self.0.lease.clock().now();
+        pause(PausePoint::LeaseServerAfterClock).await;
         let mut held = self.term();
         let Some(begun) = held.as_mut().filter(|begun| begun.leader_term.term() == term) else {
             return LeaseAnswer::Refused(LeaseRefusal::NotSure);

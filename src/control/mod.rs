@@ -44,6 +44,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+use crate::hooks::{PlantedFault, is_planted};
 use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
 use crate::lease::{LeaderTerm, OwnLease};
 use crate::model::{BootEpoch, NodeId, whole_millis};
@@ -337,6 +338,9 @@ impl LeaderLoop {
             found.map(|(id, node)| (id, node, leases.silence(now, id), leases.begin_loss(id)))
         };
         let Some((id, node, silence, is_new)) = silent else { return Ok(()) };
+        if !is_new && is_planted(PlantedFault::ForgottenLoss) {
+            return Ok(());
+        }
         let moves = placement::on_loss(state, id);
         let reports = self.reports.of(state, id);
         let shards = state.owned_by(id).count();

@@ -27,6 +27,8 @@ use twilight_gateway::{
 };
 
 use super::identify_gate::IdentifyGate;
+#[cfg(feature = "simulation")]
+use {super::twin::TwinLink, crate::hooks::DiscordFrame};
 
 /// What a poll of the socket returned.
 #[derive(Debug)]
@@ -50,15 +52,31 @@ pub(super) struct GatewayLink {
     opened: bool,
     closing: bool,
     ended: bool,
+    /// Is used instead of `shard` in the deterministic simulation.
+    #[cfg(feature = "simulation")]
+    twin: Option<TwinLink>,
 }
 
 impl GatewayLink {
     pub(super) fn new(id: ShardId, config: Config<IdentifyGate>) -> Self {
-        Self { shard: Shard::with_config(id, config), opened: false, closing: false, ended: false }
+        Self {
+            shard: Shard::with_config(id, config),
+            opened: false,
+            closing: false,
+            ended: false,
+            #[cfg(feature = "simulation")]
+            twin: TwinLink::dial(),
+        }
     }
 
     /// Reads the next message. Also sends what is due: heartbeats, RESUME, IDENTIFY and commands.
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<SocketRead> {
+        #[cfg(feature = "simulation")]
+        if let Some(twin) = &mut self.twin {
+            let read = std::task::ready!(twin.poll_read(&self.shard, cx));
+            (self.opened, self.ended) = (true, matches!(read, SocketRead::Closed(_)));
+            return Poll::Ready(read);
+        }
         // Unwind safe, because a shard that panicked is never polled again.
         let polled = catch_unwind(AssertUnwindSafe(|| Pin::new(&mut self.shard).poll_next(cx)));
         let connected = !matches!(self.shard.state(), ShardState::Disconnected { .. });
@@ -104,6 +122,10 @@ impl GatewayLink {
 
     /// Sends a command on the next poll.
     pub(super) fn send(&self, json: String) {
+        #[cfg(feature = "simulation")]
+        if let Some(twin) = &self.twin {
+            return twin.send(DiscordFrame::Text(json));
+        }
         self.shard.send(json);
     }
 
@@ -116,7 +138,12 @@ impl GatewayLink {
             return;
         }
         self.closing = true;
-        self.shard.close(if ends_session { CloseFrame::NORMAL } else { CloseFrame::RESUME });
+        let frame = if ends_session { CloseFrame::NORMAL } else { CloseFrame::RESUME };
+        #[cfg(feature = "simulation")]
+        if let Some(twin) = &self.twin {
+            twin.send(DiscordFrame::Close(frame.code));
+        }
+        self.shard.close(frame);
         let answered = future::poll_fn(|cx| {
             loop {
                 let read = match self.poll_read(cx) {

@@ -56,6 +56,8 @@ mod stop;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "simulation")]
+mod twin;
 
 pub use control::{
     COMMAND_BYTES_MAX, COMMANDS_WAITING_MAX, CommandError, Commands, ReplayRequests,

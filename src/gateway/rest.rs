@@ -263,6 +263,12 @@ impl DiscordRest {
     }
 
     async fn once<T: DeserializeOwned>(&self, path: &'static str) -> Result<T, RestRefusal> {
+        let malformed = RestError::Malformed { path, reason: "not the JSON that was expected" };
+        #[cfg(feature = "simulation")]
+        if let Some(simulation) = crate::hooks::installed() {
+            let body = simulation.discord_answer(path);
+            return serde_json::from_str(&body).map_err(|_| malformed.into());
+        }
         let url = format!("{}{path}", self.base.as_str().trim_end_matches('/'));
         let authorization = format!("Bot {}", self.token.expose());
         let answer = self
@@ -284,7 +290,6 @@ impl DiscordRest {
             return Err(RestRefusal { error, retry_after });
         }
         let body = read(path, answer).await?;
-        let malformed = RestError::Malformed { path, reason: "not the JSON that was expected" };
         serde_json::from_slice(&body).map_err(|_| malformed.into())
     }
 }

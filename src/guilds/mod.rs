@@ -175,6 +175,11 @@ impl WriterHandle {
     fn new(folder: PathBuf, free_bytes: FreeBytes) -> io::Result<Self> {
         let queue = Arc::new(WorkQueue::default());
         let work = Arc::clone(&queue);
+        #[cfg(feature = "simulation")]
+        if crate::hooks::installed().is_some() {
+            tokio::spawn(CopyWriter::run_simulated(folder, work));
+            return Ok(Self { queue, thread: None });
+        }
         let write = vital_thread("the thread that writes guilds", move || {
             // Closes the queue even after a panic, so that nothing waits for this thread.
             let _closing = Closing(&work);

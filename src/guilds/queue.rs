@@ -267,14 +267,16 @@ impl WorkQueue {
     /// Returns the waiting work. Waits up to `patience` for the first item, and then a moment for more. Returns `None`
     /// once the queue is closed and empty.
     pub(super) fn next(&self, patience: Duration) -> Option<Vec<(CopyId, CopyWork)>> {
-        let waiting = self.lock();
+        let mut waiting = self.lock();
         // All earlier work is done by now.
         if waiting.bytes <= BEHIND_BYTES {
             self.behind_since.send_if_modified(|since| since.take().is_some());
         }
-        let mut waiting = self.wait(waiting, patience, |waiting| waiting.work.is_empty());
-        if !waiting.work.is_empty() && !patience.is_zero() {
-            waiting = self.wait(waiting, GATHERED_FOR, |waiting| !waiting.is_urgent);
+        if !patience.is_zero() {
+            waiting = self.wait(waiting, patience, |waiting| waiting.work.is_empty());
+            if !waiting.work.is_empty() {
+                waiting = self.wait(waiting, GATHERED_FOR, |waiting| !waiting.is_urgent);
+            }
         }
         if waiting.is_closed && waiting.work.is_empty() {
             return None;
@@ -293,6 +295,18 @@ impl WorkQueue {
         let goes_on = |waiting: &mut QueuedWork| !waiting.is_closed && goes_on(waiting);
         let waited = self.bell.wait_timeout_while(waiting, patience, goes_on);
         waited.unpoisoned().0
+    }
+
+    /// Whether the waiting work must not wait for more.
+    #[cfg(feature = "simulation")]
+    pub(super) fn is_urgent(&self) -> bool {
+        let waiting = self.lock();
+        waiting.is_urgent || waiting.is_closed
+    }
+
+    #[cfg(feature = "simulation")]
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().work.is_empty()
     }
 
     /// Lets the thread end after it has finished the waiting work.

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
+use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{Epoch, ShardId};
 use crate::state::{IdentifyLedger, IdentifyPurpose};
 
@@ -90,11 +91,11 @@ impl IdentifyRateLimiter {
 
     /// What can be done at `now`. In each bucket, the lowest shard is next.
     pub fn steps(&mut self, now: Instant, ledger: &IdentifyLedger) -> IdentifySteps {
+        let wait =
+            if is_planted(PlantedFault::ForgottenBuckets) { Duration::ZERO } else { TAKEOVER_WAIT };
         for bucket in ledger.taken() {
             // A bucket taken under another leader, or before a restart.
-            self.closed
-                .entry(bucket)
-                .or_insert(UsedBucket { by: None, until: now + TAKEOVER_WAIT });
+            self.closed.entry(bucket).or_insert(UsedBucket { by: None, until: now + wait });
         }
         let mut ahead = ledger.clone();
         let reopen: Vec<u32> = ledger.taken().filter(|bucket| self.is_open(*bucket, now)).collect();

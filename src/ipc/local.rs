@@ -26,6 +26,7 @@ use super::{
     traffic,
     wire::{Address, Failure},
 };
+use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{BootEpoch, Epoch, NodeId, ShardId, Unpoisoned as _};
 
 /// How many handlers may run for one receiver at once. Further messages for it wait, and other receivers are not
@@ -185,7 +186,9 @@ impl Local {
     ) -> Result<StartedJob, Failure> {
         let (deadline, cancelled) = (job.deadline, job.call.cancelled.clone());
         let arrival = Arc::new(Arrival { answer: SetOnce::new(), cancelled });
-        if let Some(earlier) = self.begin(&job, Arc::clone(&arrival))? {
+        if let Some(earlier) = self.begin(&job, Arc::clone(&arrival))?
+            && !is_planted(PlantedFault::RepeatedMessage)
+        {
             let pass = PassCancellation { from: job.call.cancelled, to: earlier.cancelled.clone() };
             return Ok(StartedJob { arrival: earlier, deadline, _pass_cancellation: Some(pass) });
         }

@@ -20,6 +20,7 @@ use super::{
     Jobs,
     assigned::{AssignedJob, RunGuard},
 };
+use crate::hooks::{PausePoint, pause};
 use crate::lease::OwnLease;
 use crate::model::{BootEpoch, Format, JobId, NodeId, RunToken};
 use crate::state::{
@@ -298,6 +299,7 @@ impl Dispatcher {
             }
             // The lease first: a state from before it may show jobs that other nodes have taken over.
             let had_lease = !fence.is_down();
+            pause(PausePoint::DispatcherAfterLease).await;
             let state = Arc::clone(&states.borrow_and_update());
             let has_lease = had_lease && !fence.is_down();
             let actions = self.runs.find_new_jobs(&state, has_lease);

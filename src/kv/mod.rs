@@ -52,6 +52,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::batcher::{BatchQueue, DueWork};
+use crate::hooks::{PlantedFault, is_planted};
 use crate::lease::Clock;
 use crate::model::{BootEpoch, NodeId};
 use crate::raft::RaftHandle;
@@ -166,7 +167,7 @@ impl Kv {
     ///
     /// [`KvError::Unavailable`] if no leader answers in time, and [`KvError::Stopped`]. A local read never fails.
     pub async fn read(&self, consistency: Consistency) -> Result<Arc<State>, KvError> {
-        if consistency == Consistency::Local {
+        if consistency == Consistency::Local || is_planted(PlantedFault::StaleRead) {
             return Ok(Arc::clone(&self.states.borrow()));
         }
         let deadline = Instant::now() + self.within.min(WITHIN_MAX);

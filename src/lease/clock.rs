@@ -10,6 +10,7 @@ use std::{
 
 use tokio::time::Instant;
 
+use crate::hooks;
 use crate::system;
 
 /// A point in time on one machine, counted from when the machine was started.
@@ -75,7 +76,7 @@ impl Clock {
     #[must_use]
     pub fn now(self) -> Moment {
         match self {
-            Self::Boottime => Moment(nanos(system::uptime())),
+            Self::Boottime => Moment(nanos(hooks::uptime().unwrap_or_else(system::uptime))),
             Self::Simulated(base) => Moment(nanos(SIMULATION_BEGINS + base.elapsed())),
         }
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{BootEpoch, NodeId};
 
 use super::{Moment, Timing};
@@ -125,7 +126,7 @@ impl LeaderTerm {
             None if self.predecessor == Some(node) => (self.since, timing.dead_leader),
             None => (self.since, timing.ttl + timing.margin),
         };
-        now >= from + span
+        now >= from + if is_planted(PlantedFault::EarlyTakeover) { span / 2 } else { span }
     }
 
     /// How long ago `node` was last granted a lease, or given time for its first.

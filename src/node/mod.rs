@@ -3,14 +3,20 @@
 //! - `start` has the steps of [`Node::start`], and `stop` those of [`Node::shutdown`].
 //! - `admin` answers the API, and `monitors` watch the running node.
 //! - `endpoint` and `consumers` open the ports for bots, and `threads` are the node's own runtime.
+//! - `host` is the machine below a node. `simulated` lets the deterministic simulation replace it.
 //! - `recover` works offline, on the directory of a node that does not run.
 
 mod admin;
 mod consumers;
 mod endpoint;
 mod error;
+#[doc(hidden)]
+pub mod host;
 mod monitors;
 mod recover;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub mod simulated;
 mod start;
 mod stop;
 #[cfg(test)]
@@ -44,13 +50,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use crate::agent::{ShardRegistry, TokenStanding};
-use crate::api;
 use crate::bot::DynBot;
-use crate::cluster::{Candidates, Resolution, Waiting};
+use crate::cluster::{Candidates, Resolution};
 use crate::config::Config;
 use crate::consumer::Consumers;
 use crate::control::AdminServer;
-use crate::gateway::{DiscordRest, RestError, RestLimits};
+use crate::gateway::RestError;
 use crate::http;
 use crate::ipc::{Handlers, Ipc};
 use crate::jobs::{Jobs, Workers};
@@ -60,13 +65,10 @@ use crate::model::{NodeId, SystemHealth};
 use crate::state::State;
 use crate::telemetry::Metrics;
 
-use admin::startup_status::StartupStatus;
 use consumers::BotPort;
 use endpoint::Endpoints;
-use monitors::clocks::NodeClocks;
-use start::assemble::{Parts, Services};
-use start::discord::DiscordApi;
-use start::entry::NodeEntry;
+use host::RealHost;
+use start::assemble::Services;
 use start::member::ClusterMember;
 use threads::Threads;
 
@@ -158,73 +160,7 @@ impl Node {
     ///
     /// [`NodeError`].
     pub async fn start(options: Options) -> Result<Self, NodeError> {
-        install_crypto_provider();
-        let Options { config, bot, handlers, workers, .. } = options;
-        let Options { consumers, metrics, listener, reshard, .. } = options;
-        let token = config.require_token()?.clone();
-        let candidates = candidates(&config)?;
-        let listener = match listener {
-            Some(listener) => listener,
-            None => http::bind(http::Port::Http, config.http_addr).await?,
-        };
-        let http_addr = listener.local_addr().map_err(NodeError::Socket)?;
-        let endpoints = match consumers {
-            Some(_) => Endpoints::listen(options.discord_listener, &config).await?,
-            None => Endpoints::default(),
-        };
-        let bot_port = consumers::listen(consumers.clone(), options.bot_listener, &config).await?;
-        let discord = DiscordApi::new(rest_client(&config)?, &config, reshard);
-        let waiting = watch::Sender::new(Some(Waiting::Opening));
-        let core = watch::Sender::new(None);
-        let (name, waits) = (config.name.clone(), waiting.subscribe());
-        let clocks = NodeClocks::new(name.clone());
-        let shown = clocks.clone();
-        let startup_status =
-            Arc::new(StartupStatus::new(name, metrics.clone(), waits, core.subscribe(), shown));
-        let serve = http::HttpOptions { listener, data_dir: None, token: config.api_token.clone() };
-        let http =
-            http::HttpServer::start(serve, Arc::clone(&startup_status) as Arc<dyn api::Source>)
-                .map_err(NodeError::Socket)?;
-        let (opened, mut is_open) = watch::channel(false);
-        // From now on this process owns the data directory. `apolo status` can connect to the socket in it, and see
-        // what the node waits for.
-        let socket = async {
-            match is_open.wait_for(|open| *open).await {
-                Ok(_) => http.serve_socket(&config.data_dir).map_err(NodeError::Socket),
-                Err(_never_opened) => Ok(()),
-            }
-        };
-
-        let stop = CancellationToken::new();
-        let _stopped_if_dropped = stop.clone().drop_guard();
-        let threads = Threads::start().map_err(NodeError::Threads)?;
-        let (told, vital, own) = (waiting.clone(), threads.vital_tasks(), config.clone());
-        let entry =
-            NodeEntry { config: own, candidates, waiting, opened, core, clocks, vital, stop };
-        let entered = threads.run(Box::pin(async move { entry.enter().await }));
-        let member = match tokio::try_join!(entered, socket) {
-            Ok((member, ())) => member,
-            Err(error) => {
-                http.stop().await;
-                return Err(error);
-            }
-        };
-        let parts = Parts {
-            threads,
-            config,
-            bot,
-            handlers,
-            workers,
-            metrics,
-            token,
-            startup_status,
-            http,
-            http_addr,
-            bot_port,
-            endpoints,
-            consumers,
-        };
-        Box::pin(parts.assemble(member, discord, &told)).await
+        Box::pin(start::start(options, Arc::new(RealHost))).await
     }
 
     /// The node's id.
@@ -367,12 +303,6 @@ enum NodeEvent {
     Failed(NodeError),
 }
 
-/// The client for Discord's API. It tries each call once, so that the result can be shown before the next attempt.
-fn rest_client(config: &Config) -> Result<DiscordRest, NodeError> {
-    let limits = RestLimits { attempts: 1, ..RestLimits::default() };
-    Ok(DiscordRest::new(&config.discord_api, config.require_token()?.clone(), limits)?)
-}
-
 /// Where other nodes may be, according to the configuration.
 fn candidates(config: &Config) -> Result<Candidates, NodeError> {
     let peers = config.peers.iter().map(|peer| peer.parse());
@@ -387,10 +317,4 @@ fn candidates(config: &Config) -> Result<Candidates, NodeError> {
 /// [`NodeError`] if a peer's address is invalid.
 pub async fn resolve(config: &Config) -> Result<Resolution, NodeError> {
     Ok(candidates(config)?.resolve().await)
-}
-
-/// Installs rustls's cryptography provider for the process. Another provider may already be installed, and works as
-/// well.
-fn install_crypto_provider() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
 }

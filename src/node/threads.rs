@@ -6,6 +6,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::host::Host;
 use crate::vital::VitalTasks;
 
 /// The number of threads. The work is short but urgent, so a second thread should be free while the first encrypts.
@@ -17,32 +18,35 @@ const COUNT: usize = 2;
 /// delays the node's shards, but does not cost the node its lease or the cluster its leader. This works because the
 /// operating system shares the processor fairly between threads, while the tasks of one runtime wait for each other.
 #[derive(Debug)]
-pub(super) struct Threads(Option<Runtime>);
+pub(super) struct Threads {
+    handle: Handle,
+    /// `None` if the host provides the runtime.
+    own: Option<Runtime>,
+}
 
 impl Threads {
-    pub(super) fn start() -> io::Result<Self> {
+    pub(super) fn start(host: &dyn Host) -> io::Result<Self> {
+        if let Some(handle) = host.core_runtime() {
+            return Ok(Self { handle, own: None });
+        }
         let runtime = Builder::new_multi_thread()
             .worker_threads(COUNT)
             .thread_name("apolo-core")
             .enable_all()
             .build()?;
-        Ok(Self(Some(runtime)))
+        Ok(Self { handle: runtime.handle().clone(), own: Some(runtime) })
     }
 
     /// Begins to watch the vital tasks on these threads and on the caller's runtime.
     pub(super) fn vital_tasks(&self) -> VitalTasks {
-        VitalTasks::on([self.runtime().handle().id(), Handle::current().id()])
-    }
-
-    fn runtime(&self) -> &Runtime {
-        self.0.as_ref().expect("it is there until it is dropped")
+        VitalTasks::on([self.handle.id(), Handle::current().id()])
     }
 
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        self.runtime().spawn(task)
+        self.handle.spawn(task)
     }
 
     /// Runs a task on these threads, and aborts it if this future is dropped.
@@ -60,7 +64,7 @@ impl Threads {
 impl Drop for Threads {
     /// Shuts down in the background, because a runtime must not block on the end of another.
     fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
+        if let Some(runtime) = self.own.take() {
             runtime.shutdown_background();
         }
     }

@@ -31,6 +31,8 @@ mod session;
 mod traffic;
 
 pub use server::Server;
+#[cfg(feature = "simulation")]
+pub(crate) use server::SimulatedPort;
 pub(crate) use {
     first_intents::FirstIntents, gateway::Gateway, last_refusal::LastRefusal, per_node::Hub,
 };

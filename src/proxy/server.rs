@@ -12,6 +12,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use reqwest::Body;
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::watch,
     time::{sleep, timeout},
@@ -161,14 +162,51 @@ impl Drop for Server {
     }
 }
 
+/// Accepts connections in memory, for the deterministic simulation.
+#[cfg(feature = "simulation")]
+#[derive(Debug)]
+pub(crate) struct SimulatedPort(Arc<EndpointState>, tokio::runtime::Handle);
+
+#[cfg(feature = "simulation")]
+impl Server {
+    /// Its connections are served on the caller's runtime.
+    pub(crate) fn simulated_port(&self) -> SimulatedPort {
+        SimulatedPort(Arc::clone(&self.shared), tokio::runtime::Handle::current())
+    }
+}
+
+#[cfg(feature = "simulation")]
+impl SimulatedPort {
+    /// As many bytes as a socket buffers by default.
+    const BUFFER_BYTES: usize = 128 * 1024;
+
+    /// Returns the client's end of a new connection.
+    pub(crate) fn connect(&self, from: IpAddr) -> tokio::io::DuplexStream {
+        let (near, far) = tokio::io::duplex(Self::BUFFER_BYTES);
+        let serving = serve_requests(far, from, Arc::clone(&self.0), Busy::default());
+        self.1.spawn(self.0.stop.clone().run_until_cancelled_owned(serving));
+        near
+    }
+}
+
 async fn serve(stream: TcpStream, shared: Arc<EndpointState>, busy: Busy) {
     // Small frames are sent at once.
     let _ = stream.set_nodelay(true);
-    let Ok(from) = stream.peer_addr() else { return };
+    if let Ok(from) = stream.peer_addr() {
+        serve_requests(stream, from.ip(), shared, busy).await;
+    }
+}
+
+async fn serve_requests(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    from: IpAddr,
+    shared: Arc<EndpointState>,
+    busy: Busy,
+) {
     let service = service_fn(|request| {
         let (shared, working) = (Arc::clone(&shared), busy.begin());
         async move {
-            let answer = shared.answer(request, from.ip()).await;
+            let answer = shared.answer(request, from).await;
             drop(working);
             Ok::<_, Infallible>(answer)
         }

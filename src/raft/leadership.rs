@@ -7,6 +7,7 @@ use openraft::{
 use thiserror::Error;
 use tokio::sync::watch;
 
+use crate::hooks::{PausePoint, pause};
 use crate::{model::NodeId, store::WriteError};
 
 use super::{members::ClusterMembers, types::Types};
@@ -59,6 +60,7 @@ pub(super) async fn observe(
             *known = belong;
             changed
         });
+        pause(PausePoint::BetweenMembersAndLeadership).await;
         leadership.send_if_modified(|known| std::mem::replace(known, seen) != seen);
         let broken = store.borrow_and_update().clone().map(RaftFailure::Store);
         if let Some(why) = broken.or_else(|| stopped.map(RaftFailure::Core)) {

@@ -17,6 +17,7 @@ use openraft::{
 };
 use tokio::sync::{oneshot, watch};
 
+use crate::hooks::{PlantedFault, is_planted};
 use crate::{
     codec::CodecError,
     model::NodeId,
@@ -218,7 +219,12 @@ impl RaftLogStorage<Types> for RaftLog {
         if let Some(on_vote) = &self.on_vote {
             on_vote(vote.leader_id.term, vote.leader_id.voted_for == self.node);
         }
-        self.durably(StoreWrite::Vote(encode_vote(vote))).await?;
+        let write = StoreWrite::Vote(encode_vote(vote));
+        if is_planted(PlantedFault::EarlyVote) {
+            self.eventually(write);
+        } else {
+            self.durably(write).await?;
+        }
         self.tail().vote = Some(*vote);
         Ok(())
     }
@@ -251,6 +257,11 @@ impl RaftLogStorage<Types> for RaftLog {
         let counted = records.iter().map(|record| record.bytes.len().max(ENTRY_BYTES) as u64);
         let bytes: u64 = counted.sum();
         self.appended.send_modify(|appended| *appended += bytes);
+        if is_planted(PlantedFault::EarlyAppend) {
+            self.eventually(StoreWrite::Append(records));
+            flushed.io_completed(Ok(()));
+            return Ok(());
+        }
         let appends = self.appends.clone();
         appends.note_submitted();
         self.store.submit(

@@ -10,8 +10,9 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
-use tokio::{sync::watch, task::spawn_blocking};
+use tokio::sync::watch;
 
+use crate::hooks::{PausePoint, pause, spawn_blocking};
 use crate::vital::vital;
 use crate::{
     model::LogIndex,
@@ -78,9 +79,10 @@ impl Machine {
 
     /// Publishes the whole state first. So a reader that was woken by the smaller one finds at least as much in the
     /// whole state.
-    fn publish(&self, is_cluster: bool) {
+    async fn publish(&self, is_cluster: bool) {
         self.states.send_replace(self.state.clone());
         if is_cluster {
+            pause(PausePoint::BetweenStateViews).await;
             self.cluster.send_replace(Arc::new(self.state.without_user()));
         }
     }
@@ -123,7 +125,7 @@ impl RaftStateMachine<Types> for Machine {
                 let outcome = self.apply_entry(entry);
                 outcomes.extend(responder.map(|responder| (responder, outcome)));
             }
-            self.publish(is_cluster);
+            self.publish(is_cluster).await;
             for (responder, outcome) in outcomes {
                 responder.send(outcome);
             }
@@ -160,7 +162,7 @@ impl RaftStateMachine<Types> for Machine {
         self.state = state;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership;
-        self.publish(true);
+        self.publish(true).await;
         Ok(())
     }
 

@@ -29,6 +29,7 @@ use super::{
     standing::LogStandings,
     types::Types,
 };
+use crate::hooks::log_bytes;
 use crate::model::{NodeId, Profile, Unpoisoned as _};
 use crate::state::State;
 use crate::store::{Backend, Recovered};
@@ -42,7 +43,7 @@ const SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024;
 
 /// How much of the log is kept although a snapshot covers it. The unit is that of [`RaftLog::appended`]. A node that
 /// was away only briefly gets these entries instead of the whole state. At 450 entries a second, this lasts for 9 s.
-const KEPT_BYTES: usize = 4 * 1024 * 1024;
+const KEPT_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Called before this node votes. The arguments are the term, and whether the node votes for itself.
 pub type OnVote = Arc<dyn Fn(u64, bool) + Send + Sync>;
@@ -211,7 +212,8 @@ async fn bound_log(
     mut failure: watch::Receiver<Option<RaftFailure>>,
 ) {
     let mut seen = appended.subscribe();
-    let is_much = |bytes: &u64| *bytes >= SNAPSHOT_BYTES.max(states.borrow().held_bytes());
+    let is_much =
+        |bytes: &u64| *bytes >= log_bytes(SNAPSHOT_BYTES).max(states.borrow().held_bytes());
     loop {
         tokio::select! {
             _ = failure.wait_for(Option::is_some) => return,
@@ -235,7 +237,7 @@ async fn bound_purged(raft: Raft<Types, Machine>, log: Weak<Mutex<Tail>>) {
         let Some(log) = log.upgrade() else { return };
         let purgeable = {
             let log = log.lock().unpoisoned();
-            log.purgeable(at.index, KEPT_BYTES)
+            log.purgeable(at.index, log_bytes(KEPT_BYTES) as usize)
         };
         if let Some(index) = purgeable
             && raft.trigger().purge_log(index).await.is_err()

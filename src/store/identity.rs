@@ -61,7 +61,8 @@ pub struct DirectoryIdentity {
 
 impl DirectoryIdentity {
     /// The identity of a new directory.
-    pub(super) const fn new(node: NodeId, cluster: Option<ClusterId>) -> Self {
+    #[must_use]
+    pub const fn new(node: NodeId, cluster: Option<ClusterId>) -> Self {
         Self {
             cluster,
             node,

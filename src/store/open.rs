@@ -59,9 +59,9 @@ impl Default for StoreOptions {
 
 /// An open data directory.
 #[derive(Debug)]
-pub struct OpenStore {
+pub struct OpenStore<S = DiskStore> {
     /// The store for new writes.
-    pub store: DiskStore,
+    pub store: S,
     /// The identity of the directory. Its boot epoch is that of this start.
     pub identity: DirectoryIdentity,
     /// What the directory held.

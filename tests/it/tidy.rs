@@ -13,6 +13,8 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("codec", &[]),
     ("vital", &[]),
     ("system", &[]),
+    // Every module may import this one.
+    ("hooks", &[]),
     // For the names of a node's files in its data directory.
     ("config", &["model", "store"]),
     ("telemetry", &["model", "config"]),
@@ -247,8 +249,9 @@ fn imports_point_downward() {
             let module = &source.module;
             return Some(format!("`{module}` imports `{import}`, and has no row in MAY_IMPORT"));
         };
-        let import = paths_after(line, "crate::")
-            .find(|import| *import != source.module && !allowed.contains(import))?;
+        let import = paths_after(line, "crate::").find(|import| {
+            ![&source.module, "hooks"].contains(import) && !allowed.contains(import)
+        })?;
         Some(format!("`{}` must not import `{import}`", source.module))
     });
 

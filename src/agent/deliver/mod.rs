@@ -44,6 +44,7 @@ use crate::backlog::{BacklogFeed, BacklogLimits};
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, GatewayItem};
 use crate::guilds::GuildCopy;
+use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{Sequence, Session, SessionNumber, Unpoisoned as _};
 use crate::state::{State, claims::BacklogNote};
 use lanes::Lanes;
@@ -399,7 +400,8 @@ impl Deliverer {
         if LiveGuildCounts::counts(&name) {
             self.count(&name, &raw, sequence);
         }
-        let redelivered = sequence <= self.delivered.max(self.inherited);
+        let redelivered = sequence <= self.delivered.max(self.inherited)
+            && !is_planted(PlantedFault::UnmarkedRedelivery);
         let position = EventPosition { session: self.session, sequence, redelivered };
         self.keep(position, &name, &raw);
         let work = HandlerWork::Event { name, raw };

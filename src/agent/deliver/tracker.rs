@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::hooks::{PlantedFault, is_planted};
 use crate::model::Sequence;
 
 /// Computes the checkpoint: the highest sequence up to which every handler has finished.
@@ -49,6 +50,9 @@ impl Tracker {
     pub(crate) fn finish(&mut self, sequence: Sequence) {
         if let Ok(at) = self.find(sequence) {
             self.begun[at].1 = true;
+            if is_planted(PlantedFault::EarlyCheckpoint) {
+                self.begun.drain(..at);
+            }
         }
         while let Some((sequence, true)) = self.begun.front() {
             self.handled = *sequence;

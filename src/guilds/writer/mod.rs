@@ -3,6 +3,8 @@
 //! It suspends the copies while the disk is nearly full or can't be written, and `check` looks for damaged files.
 
 mod check;
+#[cfg(feature = "simulation")]
+mod simulated;
 #[cfg(test)]
 mod tests;
 
@@ -68,6 +70,9 @@ pub(super) struct CopyWriter {
     member_bytes: u64,
     unknown: BTreeSet<Box<str>>,
     cleanup: CleanupSchedule,
+    /// When everything that was collected was last written, and whether work has come since.
+    tidied: Instant,
+    is_tidy: bool,
 }
 
 pub(super) fn free_bytes(folder: &Path) -> io::Result<u64> {
@@ -89,40 +94,52 @@ impl CopyWriter {
             member_bytes: 0,
             unknown: BTreeSet::new(),
             cleanup: CleanupSchedule::new(Instant::now()),
+            tidied: Instant::now(),
+            is_tidy: true,
         }
     }
 
     /// Works until the queue is closed.
     pub(super) fn run(mut self, queue: &WorkQueue) {
-        self.find_files();
-        FileKind::start_counters();
-        gauge!("apolo_guild_copies_given_up").set(0.0);
-        let (mut tidied, mut is_tidy) = (Instant::now(), true);
+        self.begin();
         loop {
-            let is_idle = is_tidy && !self.copies.values().any(OpenCopy::awaits_standby);
-            let patience = if is_idle { CHECK_EVERY } else { GATHERED_FOR };
-            let cleanup = self.cleanup.due_in(Instant::now());
-            let work = queue.next(cleanup.map_or(patience, |due| due.min(patience)));
-            let is_over = work.is_none();
-            let is_much = work.as_ref().is_some_and(|work| work.len() >= GATHERED_ITEMS_MAX);
-            for (id, work) in work.into_iter().flatten() {
-                self.work(id, work);
-            }
-            // Not after every item, because then each request would cost a write of every file.
-            is_tidy = cleanup == Some(Duration::ZERO)
-                || is_over
-                || is_much
-                || tidied.elapsed() >= GATHERED_FOR;
-            if is_tidy {
-                self.check_files(Instant::now());
-                self.look_at_disk();
-                self.tidy();
-                tidied = Instant::now();
-            }
-            if is_over {
+            let patience = self.patience();
+            if !self.turn(queue.next(patience), patience) {
                 return;
             }
         }
+    }
+
+    fn begin(&mut self) {
+        self.find_files();
+        FileKind::start_counters();
+        gauge!("apolo_guild_copies_given_up").set(0.0);
+    }
+
+    /// How long to wait for work. Zero if the cleanup is due.
+    fn patience(&self) -> Duration {
+        let is_idle = self.is_tidy && !self.copies.values().any(OpenCopy::awaits_standby);
+        let patience = if is_idle { CHECK_EVERY } else { GATHERED_FOR };
+        self.cleanup.due_in(Instant::now()).map_or(patience, |due| due.min(patience))
+    }
+
+    /// Does the work that has come within `patience`. Returns `false` once the queue is closed.
+    fn turn(&mut self, work: Option<Vec<(CopyId, CopyWork)>>, patience: Duration) -> bool {
+        let is_over = work.is_none();
+        let is_much = work.as_ref().is_some_and(|work| work.len() >= GATHERED_ITEMS_MAX);
+        for (id, work) in work.into_iter().flatten() {
+            self.work(id, work);
+        }
+        // Not after every item, because then each request would cost a write of every file.
+        self.is_tidy =
+            patience.is_zero() || is_over || is_much || self.tidied.elapsed() >= GATHERED_FOR;
+        if self.is_tidy {
+            self.check_files(Instant::now());
+            self.look_at_disk();
+            self.tidy();
+            self.tidied = Instant::now();
+        }
+        !is_over
     }
 
     fn work(&mut self, id: CopyId, work: CopyWork) {

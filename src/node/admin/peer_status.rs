@@ -13,7 +13,6 @@ use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Mutex, watch},
-    task::spawn_blocking,
     time::{Instant, timeout},
 };
 use tracing::info;
@@ -21,6 +20,7 @@ use tracing::info;
 use super::bot_shards::{NodeBacklogs, OwnGateway};
 use crate::agent::ShardRegistry;
 use crate::api::ShardRow;
+use crate::hooks::spawn_blocking;
 use crate::model::{LogIndex, NodeId, ShardId, ShardTotal};
 use crate::node::monitors::groups::OwnGroups;
 use crate::placement::NodeGroups;

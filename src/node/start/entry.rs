@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, io, net::SocketAddr, path::PathBuf, sync::Arc, 
 use futures_util::future::join;
 use tokio::{
     sync::{oneshot, watch},
-    task::{JoinHandle, spawn_blocking},
+    task::JoinHandle,
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -23,8 +23,10 @@ use crate::cluster::{
     Candidates, Directory, FormationStanding, Seek, SeekOutcome as Found, Waiting, directory,
 };
 use crate::config::Config;
-use crate::lease::{Clock, OwnLease, Timing};
+use crate::hooks::spawn_blocking;
+use crate::lease::{OwnLease, Timing};
 use crate::model::{BootEpoch, ClusterId, Formats, NodeId};
+use crate::node::host::Host;
 use crate::node::{
     NodeError,
     admin::node_core::NodeCore,
@@ -33,8 +35,7 @@ use crate::node::{
 use crate::raft::{self, LogStandings, RaftFailure, RaftHandle};
 use crate::store::{self, Backend, OpenError, OpenStore, Promise, StoreWrite};
 use crate::transport::{
-    CertificateIdentity, Credentials, LocalHello, StoredCertificate, Transport, TransportOptions,
-    TransportStartError,
+    CertificateIdentity, Credentials, LocalHello, StoredCertificate, Transport, TransportStartError,
 };
 use crate::vital::{VitalTasks, vital};
 
@@ -46,6 +47,7 @@ const PORT_EVERY: Duration = Duration::from_millis(20);
 
 /// What a node needs to become a member.
 pub(in crate::node) struct NodeEntry {
+    pub(in crate::node) host: Arc<dyn Host>,
     pub(in crate::node) config: Config,
     pub(in crate::node) candidates: Candidates,
     /// Publishes what the node waits for.
@@ -103,16 +105,19 @@ impl NodeEntry {
         self.start(settled, proof).await
     }
 
-    async fn open(&self, join: Option<ClusterId>) -> Result<OpenStore, NodeError> {
-        let directory = self.config.data_dir.clone();
+    async fn open(
+        &self,
+        join: Option<ClusterId>,
+    ) -> Result<OpenStore<Arc<dyn Backend>>, NodeError> {
+        let (host, directory) = (Arc::clone(&self.host), self.config.data_dir.clone());
         let options = store::StoreOptions { join, ..store::StoreOptions::default() };
-        let opened = spawn_blocking(move || store::open(&directory, &options)).await;
+        let opened = spawn_blocking(move || host.open_store(&directory, &options)).await;
         Ok(opened.expect("opening a store does not panic")?)
     }
 
     /// Opens a directory whose data is lost or quarantined. The node may only join the cluster that it belonged to, and
     /// does so under a new id.
-    async fn recover(&self, error: OpenError) -> Result<OpenStore, NodeError> {
+    async fn recover(&self, error: OpenError) -> Result<OpenStore<Arc<dyn Backend>>, NodeError> {
         let Some(lost) = error.tombstone().and_then(|tombstone| tombstone.cluster) else {
             return Err(error.into());
         };
@@ -139,11 +144,10 @@ impl NodeEntry {
     /// Finds out which cluster this node belongs to.
     async fn find_cluster(
         &self,
-        opened: OpenStore,
+        opened: OpenStore<Arc<dyn Backend>>,
         trust: Trust,
     ) -> Result<(OpenedNode, Proof), NodeError> {
         let OpenStore { store, identity, recovered, .. } = opened;
-        let store: Arc<dyn Backend> = Arc::new(store);
         let standing = FormationStanding::of(&identity, &recovered);
         let mut settled = OpenedNode {
             cluster: identity.cluster.unwrap_or_else(ClusterId::mint),
@@ -203,7 +207,7 @@ impl NodeEntry {
         local: Arc<dyn LocalHello>,
     ) -> Result<Transport, NodeError> {
         let options = || {
-            let quic = TransportOptions::quic(self.config.quic_addr, Arc::clone(credentials), boot);
+            let quic = self.host.transport(self.config.quic_addr, Arc::clone(credentials), boot);
             let quic = quic.with_profile(self.config.profile).with_local(Arc::clone(&local));
             quic.with_clocks(self.clocks.heard.clone())
         };
@@ -269,7 +273,7 @@ impl NodeEntry {
             met = self.find_members(&transport).await?;
         }
         // 2. Start Raft.
-        let lease = OwnLease::new(Clock::Boottime, Timing::of(self.config.profile));
+        let lease = self.host.lease(Timing::of(self.config.profile));
         let promised = lease.clone();
         let raft = RaftHandle::start(raft::RaftOptions {
             node: me,

@@ -1,5 +1,4 @@
-//! Starts a node. [`Node::start`](super::Node::start) opens the ports and serves HTTP, which shows from then on what the
-//! node waits for. Then:
+//! Starts a node. `steps` opens the ports and serves HTTP, which shows from then on what the node waits for. Then:
 //!
 //! 1. `entry` opens the data directory, and joins or forms a cluster. `identity` and `enrol` provide its certificate.
 //!    The result is a `member`.
@@ -22,3 +21,6 @@ mod local_shards;
 pub(super) mod member;
 mod presence;
 pub(super) mod preview;
+mod steps;
+
+pub(super) use steps::start;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use super::{Claim, ClaimOrigin, ClaimStatus, Claims, TakeoverPause, Ticket, Waiter, Wish};
+use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{BotShard, Epoch};
 
 impl Claims {
@@ -28,6 +29,7 @@ impl Claims {
                 Wish::Resume(_) => self.may_resume(waiter),
                 // The bot shards that are free now are meant for another total.
                 _ if taking_over.is_some_and(|total| total != wanted.total) => false,
+                Wish::Takeover if is_planted(PlantedFault::EarlyClaim) => true,
                 Wish::Takeover => self.rivals(wanted).all(|claim| !claim.is_at_its_node()),
                 Wish::Fallback | Wish::Spare => {
                     let lowest = lowest_waits.get(&waiter.process.address);

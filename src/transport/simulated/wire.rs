@@ -52,7 +52,7 @@ impl Wire {
         let idle = idle[0].min(idle[1]);
         for side in 0..2 {
             let (watched, ended) = (Arc::downgrade(&wire), wire.watch(side));
-            tokio::spawn(notice_silence(watched, network.clone(), side, ended, idle));
+            network.spawn(notice_silence(watched, network.clone(), side, ended, idle));
         }
         wire
     }
@@ -102,8 +102,7 @@ impl Wire {
         self.end(side, &ConnectionEnded::ByUs);
         let ended = ConnectionEnded::ByPeer { code: code as u64, reason: reason.to_owned() };
         let (wire, from, to) = (self.clone(), self.ends[side], self.ends[1 - side]);
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        runtime.spawn(async move {
+        self.network.spawn(async move {
             sleep(wire.network.transit(from, to)).await;
             if !wire.network.is_blocked(from, to) {
                 wire.end(1 - side, &ended);

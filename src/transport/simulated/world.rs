@@ -8,6 +8,7 @@ use std::{
 };
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::transport::{
@@ -46,6 +47,8 @@ const LOSSES_MAX: u32 = 8;
 pub struct SimulatedNetwork {
     world: Arc<Mutex<World>>,
     changed: Arc<DebugText<u64>>,
+    /// The runtime on which it was created. Its tasks must not end with the runtime of a node.
+    runtime: Option<Handle>,
 }
 
 #[derive(Debug)]
@@ -81,7 +84,11 @@ impl SimulatedNetwork {
             blocked: BTreeSet::new(),
             wires: Vec::new(),
         };
-        Self { world: Arc::new(Mutex::new(world)), changed: Arc::default() }
+        Self {
+            world: Arc::new(Mutex::new(world)),
+            changed: Arc::default(),
+            runtime: Handle::try_current().ok(),
+        }
     }
 
     /// Adds a node at `address` with this `identity`. The result is for
@@ -179,6 +186,13 @@ impl SimulatedNetwork {
         let wires: Vec<_> = self.world().wires.iter().filter_map(Weak::upgrade).collect();
         for wire in wires {
             wire.wake();
+        }
+    }
+
+    /// Runs a task of the network itself. Does nothing if there is no runtime any more.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Some(runtime) = self.runtime.clone().or_else(|| Handle::try_current().ok()) {
+            runtime.spawn(task);
         }
     }
 

@@ -6,6 +6,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::hooks::spawn_blocking;
 use crate::model::UnixMillis;
 
 use super::{AuthorityError, CertificateAuthority, Credentials, NODE_CERTIFICATE_LIFETIME};
@@ -47,8 +48,7 @@ pub async fn renew(
     while stop.run_until_cancelled(sleep(renewal.check_every)).await.is_some() {
         let directory = renewal.directory.clone();
         let now = UnixMillis::now();
-        let read =
-            tokio::task::spawn_blocking(move || CertificateAuthority::load(&directory, now)).await;
+        let read = spawn_blocking(move || CertificateAuthority::load(&directory, now)).await;
         let Ok(read) = read else { continue };
         match read.and_then(|found| renew_if_due(&renewal, &credentials, &mut used, found, now)) {
             Ok(()) => complained = None,

@@ -1,0 +1,60 @@
+//! The conditions that must hold in every run. Those about keys, jobs and messages are checked beside their load.
+
+pub(crate) mod events;
+pub(crate) mod owners;
+pub(crate) mod states;
+pub(crate) mod votes;
+
+use crate::record;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Condition {
+    OneOwner,
+    Checkpoints,
+    RepeatsAreMarked,
+    OnlyCrashesRepeat,
+    GuildOrder,
+    SessionsAreKept,
+    IdentifyBuckets,
+    DurableVotes,
+    EqualStates,
+    Linearizable,
+    JobsEndOnce,
+    MessagesRunOnce,
+    BroadcastsReachAll,
+    NodesKeepRunning,
+    Recovery,
+    EventsArrive,
+    GuildsAreRight,
+}
+
+impl Condition {
+    pub(crate) const ALL: [(&str, Self); 17] = [
+        ("no node acts for a shard after a later owner", Self::OneOwner),
+        ("no checkpoint passes an unhandled event", Self::Checkpoints),
+        ("a repeated event is marked", Self::RepeatsAreMarked),
+        ("only a crash repeats an event", Self::OnlyCrashesRepeat),
+        ("a guild's events come in order, and to its shard", Self::GuildOrder),
+        ("only Discord ends a session", Self::SessionsAreKept),
+        ("no IDENTIFY exceeds its bucket", Self::IdentifyBuckets),
+        ("a leader's votes are durable", Self::DurableVotes),
+        ("nodes have equal states at equal indexes", Self::EqualStates),
+        ("key-value data is linearizable", Self::Linearizable),
+        ("an accepted job ends, and only once", Self::JobsEndOnce),
+        ("a message runs at most once, as its sender is told", Self::MessagesRunOnce),
+        ("a broadcast reaches each shard, or says why not", Self::BroadcastsReachAll),
+        ("no node ends with an error", Self::NodesKeepRunning),
+        ("a healthy quorum works again within ten seconds", Self::Recovery),
+        ("each event is delivered, or counted as dropped", Self::EventsArrive),
+        ("the bot's guilds equal Discord's in the end", Self::GuildsAreRight),
+    ];
+}
+
+/// Counts a check, and fails the run unless it `holds`.
+pub(crate) fn check(condition: Condition, holds: bool, what_happened: impl FnOnce() -> String) {
+    let (name, _) = Condition::ALL.iter().find(|(_, it)| *it == condition).expect("all are listed");
+    record::count(name);
+    if !holds {
+        record::fail(format!("\"{name}\" is broken: {}", what_happened()));
+    }
+}

@@ -1,0 +1,337 @@
+//! A small Discord: guilds with roles, sessions that can be resumed, and identify buckets.
+//!
+//! Each event is a message or a new role, and has a number that is unique in the run. It goes to every session of its
+//! guild's shard. Roles are only added, so a copy of a guild that has missed an event differs for good.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use apolo::{
+    GuildId, ShardId,
+    hooks::{DiscordFrame, DiscordSocket},
+};
+use rand::seq::IteratorRandom as _;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use crate::checks::{Condition, check};
+use crate::plan::{Plan, millis};
+use crate::record;
+use crate::system::now;
+use crate::world::World;
+
+/// Nothing is ever sent there, because the hooks answer first.
+pub(crate) const API: &str = "http://discord.invalid/api/v10";
+const GATEWAY: &str = "ws://discord.invalid";
+pub(crate) const TOKEN: &str = "simulated";
+const BOT_ID: &str = "7";
+
+const GUILDS_PER_SHARD: u32 = 2;
+const IDENTIFIES_A_DAY: u32 = 1_000;
+const BUCKET_PERIOD: Duration = Duration::from_secs(5);
+const HEARTBEAT_EVERY_MS: u64 = 41_250;
+
+/// The part of the events that are new roles.
+const ROLE_SHARE: f64 = 0.2;
+
+/// The role ids of each guild.
+pub(crate) type GuildRoles = BTreeMap<GuildId, BTreeSet<u64>>;
+
+#[derive(Debug)]
+pub(crate) struct Discord {
+    shards: u32,
+    buckets: u32,
+    events_per_second: f64,
+    pub(crate) guilds: GuildRoles,
+    /// A session's id is its position.
+    pub(crate) sessions: Vec<Session>,
+    connections: BTreeMap<u64, Connection>,
+    connections_opened: u64,
+    /// When each bucket was last used.
+    identified_at: BTreeMap<u32, Duration>,
+    pub(crate) events: u64,
+    next_event_at: Duration,
+}
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    pub(crate) shard: ShardId,
+    /// The sequence number of each is its position plus one.
+    pub(crate) dispatches: Vec<Dispatch>,
+    pub(crate) connection: Option<u64>,
+    pub(crate) has_ended: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Dispatch {
+    /// `None` for READY and RESUMED, which a RESUME does not bring again.
+    json: Option<String>,
+    /// The number of a message or a role.
+    pub(crate) event: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    machine: usize,
+    latency: Duration,
+    shard: mpsc::UnboundedSender<DiscordFrame>,
+    /// The frames on their way, each with the time at which it arrives.
+    to_shard: VecDeque<(Duration, DiscordFrame)>,
+    to_discord: VecDeque<(Duration, DiscordFrame)>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct Login {
+    shard: Option<[u32; 2]>,
+    session_id: Option<String>,
+    seq: Option<usize>,
+}
+
+impl Login {
+    /// Reads an IDENTIFY or a RESUME.
+    fn of(frame: &DiscordFrame) -> Option<Self> {
+        let DiscordFrame::Text(json) = frame else { return None };
+        let mut payload: Value = serde_json::from_str(json).ok()?;
+        matches!(payload["op"].as_u64(), Some(2 | 6)).then_some(())?;
+        serde_json::from_value(payload["d"].take()).ok()
+    }
+
+    fn session(&self) -> Option<usize> {
+        self.session_id.as_ref()?.parse().ok()
+    }
+}
+
+/// Opens a connection from a machine. A RESUME is checked when it is sent, because the way takes time.
+pub(crate) fn dial(world: &'static World, machine: usize) -> DiscordSocket {
+    let (shard, received) = mpsc::unbounded_channel();
+    let id = world.discord.lock().accept(machine, shard);
+    let send = move |frame| {
+        let mut discord = world.discord.lock();
+        if let Some(session) = Login::of(&frame).and_then(|login| login.session()) {
+            let shard = discord.sessions[session].shard;
+            let epoch = world.node(machine).and_then(|node| node.registry.epoch(shard));
+            world.owners.lock().act(shard, epoch, "resumes it");
+        }
+        if let Some(connection) = discord.connections.get_mut(&id) {
+            connection.to_discord.push_back((now() + connection.latency, frame));
+        }
+    };
+    DiscordSocket { send: Box::new(send), received }
+}
+
+impl Discord {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let guilds = (1..=u64::from(plan.shards * GUILDS_PER_SHARD)).map(|nth| GuildId(nth << 22));
+        Self {
+            shards: plan.shards,
+            buckets: plan.identify_buckets,
+            events_per_second: plan.events_per_second,
+            guilds: guilds.map(|guild| (guild, BTreeSet::new())).collect(),
+            sessions: Vec::new(),
+            connections: BTreeMap::new(),
+            connections_opened: 0,
+            identified_at: BTreeMap::new(),
+            events: 0,
+            next_event_at: Duration::ZERO,
+        }
+    }
+
+    /// The answer of the REST API.
+    pub(crate) fn answer(&self, path: &str) -> Value {
+        if path != "/gateway/bot" {
+            return json!({ "id": BOT_ID, "approximate_guild_count": self.guilds.len() });
+        }
+        let reset_after = Duration::from_hours(24).saturating_sub(now()).as_millis() as u64;
+        let limit = json!({
+            "total": IDENTIFIES_A_DAY,
+            "remaining": IDENTIFIES_A_DAY - self.sessions.len() as u32,
+            "reset_after": reset_after,
+            "max_concurrency": self.buckets,
+        });
+        json!({ "url": GATEWAY, "shards": self.shards, "session_start_limit": limit })
+    }
+
+    /// Passes on the frames that are due, and lets events happen if `has_events`.
+    pub(crate) fn advance(&mut self, has_events: bool) {
+        let (now, mut arrived) = (now(), Vec::new());
+        let is_due = |(due, _): &mut (Duration, DiscordFrame)| *due <= now;
+        self.connections.retain(|id, connection| {
+            while let Some((_, frame)) = connection.to_shard.pop_front_if(is_due) {
+                let _ = connection.shard.send(frame);
+            }
+            while let Some((_, frame)) = connection.to_discord.pop_front_if(is_due) {
+                arrived.push((*id, frame));
+            }
+            !connection.shard.is_closed() || !connection.to_discord.is_empty()
+        });
+        for (id, frame) in arrived {
+            self.receive(id, &frame);
+        }
+        if has_events && now >= self.next_event_at {
+            let pause = rand::random_range(0.0..2.0) / self.events_per_second;
+            self.next_event_at = now + Duration::from_secs_f64(pause);
+            let guild = *self.guilds.keys().choose(&mut rand::rng()).expect("there are guilds");
+            self.happen(guild);
+        }
+    }
+
+    /// Causes an event in a guild, and returns its number.
+    pub(crate) fn happen(&mut self, guild: GuildId) -> u64 {
+        self.events += 1;
+        let (event, id) = (self.events, guild.0);
+        let (name, data) = if rand::random_bool(ROLE_SHARE) {
+            self.guilds.entry(guild).or_default().insert(event);
+            let role = format!(r#"{{"id":"{event}","permissions":"0"}}"#);
+            ("GUILD_ROLE_CREATE", format!(r#"{{"guild_id":"{id}","role":{role}}}"#))
+        } else {
+            ("MESSAGE_CREATE", format!(r#"{{"id":"{event}","channel_id":"1","guild_id":"{id}"}}"#))
+        };
+        for session in 0..self.sessions.len() {
+            let Session { shard, has_ended, .. } = self.sessions[session];
+            if !has_ended && shard == self.shard_of(guild) {
+                self.dispatch(session, name, &data, Some(event));
+            }
+        }
+        event
+    }
+
+    pub(crate) const fn shard_of(&self, guild: GuildId) -> ShardId {
+        ShardId(((guild.0 >> 22) % self.shards as u64) as u32)
+    }
+
+    pub(crate) fn is_connected(&self, session: usize) -> bool {
+        self.sessions[session].connection.is_some_and(|it| self.connections.contains_key(&it))
+    }
+
+    /// Ends a machine's connections without a close frame. What it has sent is lost.
+    pub(crate) fn cut_machine(&mut self, machine: usize) {
+        self.connections.retain(|_, connection| connection.machine != machine);
+    }
+
+    /// Closes one of a machine's connections, and keeps its session.
+    pub(crate) fn disconnect(&mut self, machine: usize) {
+        if let Some(session) = self.choose_session(machine) {
+            self.close(session, 4000);
+        }
+    }
+
+    pub(crate) fn end_a_session(&mut self, machine: usize) {
+        if let Some(session) = self.choose_session(machine) {
+            self.close(session, 4009);
+            self.sessions[session].has_ended = true;
+        }
+    }
+
+    fn choose_session(&self, machine: usize) -> Option<usize> {
+        let is_there = |id| self.connections.get(&id).is_some_and(|it| it.machine == machine);
+        let all = 0..self.sessions.len();
+        all.filter(|it| self.sessions[*it].connection.is_some_and(is_there))
+            .choose(&mut rand::rng())
+    }
+
+    fn accept(&mut self, machine: usize, shard: mpsc::UnboundedSender<DiscordFrame>) -> u64 {
+        self.connections_opened += 1;
+        let (id, latency) = (self.connections_opened, millis(2, 60));
+        let (to_shard, to_discord) = Default::default();
+        self.connections.insert(id, Connection { machine, latency, shard, to_shard, to_discord });
+        let hello = format!(r#"{{"op":10,"d":{{"heartbeat_interval":{HEARTBEAT_EVERY_MS}}}}}"#);
+        self.send(id, DiscordFrame::Text(hello));
+        id
+    }
+
+    fn receive(&mut self, id: u64, frame: &DiscordFrame) {
+        match (frame, Login::of(frame)) {
+            (_, Some(Login { shard: Some([shard, _]), .. })) => self.identify(id, ShardId(shard)),
+            (_, Some(login)) => self.resume(id, &login),
+            (DiscordFrame::Close(code), _) => {
+                self.send(id, frame.clone());
+                for session in self.sessions.iter_mut().filter(|it| it.connection == Some(id)) {
+                    session.connection = None;
+                    session.has_ended |= *code == 1000;
+                }
+            }
+            (DiscordFrame::Text(json), _) if json.contains(r#""op":1"#) => {
+                self.send(id, DiscordFrame::Text(r#"{"op":11}"#.to_owned()));
+            }
+            (DiscordFrame::Text(_), _) => {}
+        }
+    }
+
+    fn identify(&mut self, id: u64, shard: ShardId) {
+        let session = self.sessions.len();
+        record::trace(&format!("Discord: shard {shard} begins session {session}"));
+        let before = self.identified_at.insert(shard.0 % self.buckets, now());
+        let since = before.map_or(Duration::MAX, |before| now() - before);
+        check(Condition::IdentifyBuckets, since >= BUCKET_PERIOD, || {
+            format!("shard {shard} identifies {since:?} after the last shard of its bucket")
+        });
+        let dispatches = Vec::new();
+        self.sessions.push(Session { shard, dispatches, connection: Some(id), has_ended: false });
+        let own: Vec<_> =
+            self.guilds.keys().copied().filter(|it| self.shard_of(*it) == shard).collect();
+        let listed = own.iter().map(|it| json!({ "id": it.0.to_string(), "unavailable": true }));
+        let ready = json!({
+            "v": 10,
+            "user": { "id": BOT_ID, "username": "bot", "discriminator": "0", "avatar": null },
+            "application": { "id": BOT_ID, "flags": 0 },
+            "guilds": listed.collect::<Value>(),
+            "session_id": session.to_string(),
+            "resume_gateway_url": GATEWAY,
+            "shard": [shard.0, self.shards],
+        });
+        self.dispatch(session, "READY", &ready.to_string(), None);
+        for guild in own {
+            let roles = self.guilds[&guild].iter();
+            let roles = roles.map(|id| json!({ "id": id.to_string(), "permissions": "0" }));
+            let guild = json!({
+                "id": guild.0.to_string(),
+                "unavailable": false,
+                "member_count": 1,
+                "roles": roles.collect::<Value>(),
+                "channels": [],
+                "members": [],
+            });
+            self.dispatch(session, "GUILD_CREATE", &guild.to_string(), None);
+        }
+    }
+
+    fn resume(&mut self, id: u64, login: &Login) {
+        let Some(session) = login.session().filter(|it| !self.sessions[*it].has_ended) else {
+            return self.send(id, DiscordFrame::Text(r#"{"op":9,"d":false}"#.to_owned()));
+        };
+        let after = login.seq.unwrap_or_default();
+        record::trace(&format!("Discord: session {session} is resumed after {after}"));
+        self.close(session, 4000);
+        self.sessions[session].connection = Some(id);
+        let missed = self.sessions[session].dispatches[after..].iter();
+        for json in missed.filter_map(|it| it.json.clone()).collect::<Vec<_>>() {
+            self.send(id, DiscordFrame::Text(json));
+        }
+        self.dispatch(session, "RESUMED", "{}", None);
+    }
+
+    fn dispatch(&mut self, session: usize, name: &str, data: &str, event: Option<u64>) {
+        let Session { dispatches, connection, .. } = &mut self.sessions[session];
+        let json = format!(r#"{{"t":"{name}","s":{},"op":0,"d":{data}}}"#, dispatches.len() + 1);
+        let is_kept = !matches!(name, "READY" | "RESUMED");
+        dispatches.push(Dispatch { json: is_kept.then(|| json.clone()), event });
+        if let Some(id) = *connection {
+            self.send(id, DiscordFrame::Text(json));
+        }
+    }
+
+    fn close(&mut self, session: usize, code: u16) {
+        if let Some(id) = self.sessions[session].connection.take() {
+            self.send(id, DiscordFrame::Close(code));
+        }
+    }
+
+    fn send(&mut self, id: u64, frame: DiscordFrame) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.to_shard.push_back((now() + connection.latency, frame));
+        }
+    }
+}

@@ -1,0 +1,357 @@
+//! The faults of a run: when each begins, whom it hits, and how long it lasts.
+
+use std::time::Duration;
+
+use apolo::{
+    control::AdminRequest,
+    lease::Timing,
+    state::{Command, Drain, State},
+    transport::limits::IDLE,
+};
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+
+use crate::cluster::{Cluster, Effect};
+use crate::load::process::Fleet;
+use crate::machine::Drift;
+use crate::plan::{BotKind, Plan, any_span};
+use crate::record;
+use crate::system::now;
+use crate::world::{Phase, World};
+
+/// The longest fault.
+const SPAN_MAX: Duration = Duration::from_secs(8);
+
+/// The longest freeze during which no broadcast may be missed.
+const SHORT_FREEZE_MAX: Duration = Duration::from_secs(5);
+
+/// How much faster or slower a clock runs. Two clocks then drift apart by less than `Timing::margin` within a lease.
+const DRIFT_MAX: f64 = 0.02;
+
+/// A shard that keeps losing its sessions waits for minutes on purpose.
+const LOST_SESSIONS_MAX: usize = 3;
+
+/// How often the operator repeats a request that has not had its effect yet.
+const REPEAT_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Fault {
+    Kill,
+    KillAll,
+    Restart,
+    Freeze,
+    FreezeAll,
+    StalledCore,
+    StalledBot,
+    Isolation,
+    Partition,
+    CutConnections,
+    SlowNetwork,
+    SlowDisk,
+    ClockDrift,
+    Drain,
+    Transfer,
+    Leave,
+    LostDisk,
+    Disconnect,
+    LostSession,
+    Deploy,
+    ProcessCrash,
+}
+
+impl Fault {
+    pub(crate) const ALL: [(&str, Self); 21] = [
+        ("kill", Self::Kill),
+        ("kill of all nodes", Self::KillAll),
+        ("orderly restart", Self::Restart),
+        ("freeze", Self::Freeze),
+        ("freeze of all nodes", Self::FreezeAll),
+        ("stall of the core's threads", Self::StalledCore),
+        ("stall of the bot's threads", Self::StalledBot),
+        ("isolation", Self::Isolation),
+        ("partial partition", Self::Partition),
+        ("cut of connections", Self::CutConnections),
+        ("slow network", Self::SlowNetwork),
+        ("slow disk", Self::SlowDisk),
+        ("clock drift", Self::ClockDrift),
+        ("drain", Self::Drain),
+        ("transfer of the leadership", Self::Transfer),
+        ("leave and join", Self::Leave),
+        ("loss of a disk", Self::LostDisk),
+        ("close by Discord", Self::Disconnect),
+        ("loss of a session", Self::LostSession),
+        ("deploy of a process", Self::Deploy),
+        ("crash of a process", Self::ProcessCrash),
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        Self::ALL.iter().find(|(_, it)| *it == self).expect("all are listed").0
+    }
+
+    pub(crate) const fn is_possible(self, plan: &Plan) -> bool {
+        match self {
+            Self::Deploy | Self::ProcessCrash => matches!(plan.bot, BotKind::Processes { .. }),
+            Self::Isolation
+            | Self::Partition
+            | Self::CutConnections
+            | Self::SlowNetwork
+            | Self::Drain
+            | Self::Transfer
+            | Self::Leave
+            | Self::LostDisk => plan.nodes > 1,
+            _ => true,
+        }
+    }
+
+    /// Whether no event may come twice because of it.
+    pub(crate) const fn is_orderly(self) -> bool {
+        matches!(
+            self,
+            Self::Restart | Self::Drain | Self::Transfer | Self::Disconnect | Self::Deploy
+        )
+    }
+}
+
+/// Causes the faults, and plays the operator.
+#[derive(Debug)]
+pub(crate) struct Faults {
+    world: &'static World,
+    /// Each effect, and when it ends.
+    lasting: Vec<(Effect, Duration)>,
+    next_at: Duration,
+    repeat_at: Duration,
+    has_changed_members: bool,
+    lost_sessions: usize,
+}
+
+impl Faults {
+    pub(crate) fn new(world: &'static World) -> Self {
+        let (lasting, zero) = (Vec::new(), Duration::ZERO);
+        Self {
+            world,
+            lasting,
+            next_at: zero,
+            repeat_at: zero,
+            has_changed_members: false,
+            lost_sessions: 0,
+        }
+    }
+
+    /// Begins and ends the faults that are due. `state` is the newest one of any node.
+    pub(crate) fn act(&mut self, cluster: &mut Cluster, fleet: &mut Fleet, state: &State) {
+        if self.world.phase() == Phase::Faults && now() >= self.next_at {
+            let plan = &self.world.plan;
+            self.next_at = now() + plan.fault_every.mul_f64(-(1.0 - rand::random::<f64>()).ln());
+            let fault = *plan.faults.choose(&mut rand::rng()).expect("a plan has faults");
+            self.begin(fault, cluster, fleet, state);
+            self.apply(cluster);
+        }
+        if self.lasting.extract_if(.., |(_, until)| *until <= now()).count() > 0 {
+            self.apply(cluster);
+        }
+        if now() >= self.repeat_at {
+            self.repeat_at = now() + REPEAT_EVERY;
+            self.repeat_requests(cluster, state);
+        }
+    }
+
+    /// Ends the faults, but may leave one node dead, frozen or isolated for good. Returns its machine.
+    pub(crate) fn heal(&mut self, cluster: &mut Cluster) -> Option<usize> {
+        let Plan { nodes, misses_no_broadcast, .. } = self.world.plan;
+        let may_stay =
+            nodes > 1 && !misses_no_broadcast && !self.has_changed_members && rand::random();
+        let broken = self.lasting.iter().find_map(|(effect, _)| match *effect {
+            Effect::Down(it) if cluster.machines[it].process.is_none() => Some((it, vec![*effect])),
+            Effect::Frozen(it) => Some((it, vec![*effect])),
+            Effect::Blocked(it, _) => Some((it, self.isolate(it))),
+            _ => None,
+        });
+        let (machine, effects) = broken.filter(|_| may_stay).unzip();
+        self.lasting = effects.into_iter().flatten().map(|it| (it, Duration::MAX)).collect();
+        self.apply(cluster);
+        record::tell(&match machine {
+            Some(machine) => format!("the faults end, but node{machine} stays broken"),
+            None => "the faults end".to_owned(),
+        });
+        machine
+    }
+
+    fn apply(&self, cluster: &mut Cluster) {
+        cluster.impair(self.lasting.iter().map(|(effect, _)| *effect).collect());
+    }
+
+    fn begin(&mut self, fault: Fault, cluster: &mut Cluster, fleet: &mut Fleet, state: &State) {
+        let (machine, mut span) = (self.choose_machine(), choose_span());
+        if self.world.plan.misses_no_broadcast {
+            span = span.min(SHORT_FREEZE_MAX);
+        }
+        if !self.may_begin(fault, machine, cluster, state) {
+            return;
+        }
+        let effects = self.strike(fault, machine, span, cluster, fleet);
+        let has_target = !matches!(
+            fault,
+            Fault::KillAll
+                | Fault::FreezeAll
+                | Fault::SlowNetwork
+                | Fault::Deploy
+                | Fault::ProcessCrash
+        );
+        let target = if has_target { format!(": node{machine}") } else { String::new() };
+        let lasts = if effects.is_empty() { String::new() } else { format!(", for {span:.2?}") };
+        record::count(fault.name());
+        record::tell(&format!("{}{target}{lasts}", fault.name()));
+        if !fault.is_orderly() {
+            self.world.events.lock().allow_repeats(now() + span);
+        }
+        self.lasting.extend(effects.into_iter().map(|effect| (effect, now() + span)));
+    }
+
+    fn may_begin(&self, fault: Fault, machine: usize, cluster: &Cluster, state: &State) -> bool {
+        let own = &cluster.machines[machine];
+        match fault {
+            // One at a time, as an operator would. The cluster must not lose the disks of a quorum.
+            Fault::Restart | Fault::Leave | Fault::LostDisk => self.is_whole(cluster, state),
+            Fault::Freeze if self.world.plan.misses_no_broadcast => {
+                !cluster.machines.iter().any(|machine| machine.is_frozen)
+            }
+            Fault::LostSession => self.lost_sessions < LOST_SESSIONS_MAX,
+            Fault::ClockDrift => own.drift.is_none_or(|drift| drift.until <= now()),
+            _ => true,
+        }
+    }
+
+    /// Does what happens at once, and returns what lasts.
+    fn strike(
+        &mut self,
+        fault: Fault,
+        machine: usize,
+        span: Duration,
+        cluster: &mut Cluster,
+        fleet: &mut Fleet,
+    ) -> Vec<Effect> {
+        let all = 0..cluster.machines.len();
+        let own = &mut cluster.machines[machine];
+        if matches!(fault, Fault::Leave | Fault::LostDisk) {
+            self.has_changed_members = true;
+            self.world.votes.lock().forget_quorum();
+        }
+        match fault {
+            Fault::Kill => own.kill(),
+            Fault::KillAll => cluster.machines.iter_mut().for_each(|machine| machine.kill()),
+            Fault::Restart => own.process.iter().for_each(|process| process.stop.cancel()),
+            Fault::LostDisk => {
+                own.kill();
+                own.wipe();
+            }
+            Fault::Leave => own.is_leaving = true,
+            Fault::ClockDrift => {
+                let rate = if rand::random() { DRIFT_MAX } else { -DRIFT_MAX };
+                own.drift = Some(Drift { from: now(), until: now() + span, rate });
+            }
+            Fault::Transfer => self.transfer(machine, cluster),
+            Fault::CutConnections => {
+                all.clone().filter(|it| *it != machine).for_each(|it| cluster.cut(machine, it));
+            }
+            Fault::Disconnect => self.world.discord.lock().disconnect(machine),
+            Fault::LostSession => {
+                self.lost_sessions += 1;
+                self.world.discord.lock().end_a_session(machine);
+            }
+            Fault::Deploy => fleet.deploy(),
+            Fault::ProcessCrash => fleet.crash(span),
+            _ => {}
+        }
+        match fault {
+            Fault::Kill | Fault::Restart | Fault::LostDisk => vec![Effect::Down(machine)],
+            Fault::KillAll => all.map(Effect::Down).collect(),
+            Fault::Freeze => vec![Effect::Frozen(machine)],
+            Fault::FreezeAll => all.map(Effect::Frozen).collect(),
+            Fault::StalledCore => vec![Effect::StalledCore(machine)],
+            Fault::StalledBot => vec![Effect::StalledBot(machine)],
+            Fault::Isolation => self.isolate(machine),
+            Fault::Partition => {
+                self.isolate(machine).into_iter().filter(|_| rand::random()).collect()
+            }
+            Fault::SlowNetwork => vec![Effect::SlowNetwork],
+            Fault::SlowDisk => vec![Effect::SlowDisk(machine)],
+            Fault::Drain => vec![Effect::Drained(machine)],
+            _ => Vec::new(),
+        }
+    }
+
+    fn isolate(&self, machine: usize) -> Vec<Effect> {
+        let others = (0..self.world.plan.nodes).filter(|other| *other != machine);
+        others.flat_map(|it| [Effect::Blocked(machine, it), Effect::Blocked(it, machine)]).collect()
+    }
+
+    fn transfer(&self, asked_at: usize, cluster: &Cluster) {
+        let Some(node) = self.world.node(asked_at) else { return };
+        cluster.machines[asked_at].spawn(async move {
+            // A refusal is no failure.
+            let _ = node.probe.admin.ask(AdminRequest::TransferLeader { to: None }).await;
+        });
+    }
+
+    /// Asks for the drains and departures that are wanted now, and ends the other drains.
+    fn repeat_requests(&self, cluster: &Cluster, state: &State) {
+        for machine in &cluster.machines {
+            let Some(own) = self.world.node(machine.number) else { continue };
+            let node = own.probe.raft.id();
+            let wanted = cluster.effects.contains(&Effect::Drained(machine.number));
+            let is_drained = state.nodes().get(&node).map(|it| it.drain == Drain::Wanted);
+            if machine.is_leaving {
+                own.probe.leave.notify_one();
+            } else if is_drained == Some(!wanted) {
+                machine.spawn(async move {
+                    let _ = own.probe.raft.propose(Command::DrainNode { node, wanted }).await;
+                });
+            }
+        }
+    }
+
+    /// Whether all nodes run and are members, and enough of them vote.
+    fn is_whole(&self, cluster: &Cluster, state: &State) -> bool {
+        let (plan, nodes) = (&self.world.plan, self.world.nodes.lock());
+        let stays = |machine: &crate::machine::Machine| {
+            !machine.is_leaving
+                && machine.process.as_ref().is_some_and(|it| !it.stop.is_cancelled())
+        };
+        let ids: Vec<_> = nodes.values().map(|node| node.probe.raft.id()).collect();
+        let agree = nodes.values().all(|node| {
+            let members = node.probe.raft.members().borrow().clone();
+            let voters = members.voters.iter().filter(|voter| ids.contains(voter)).count();
+            members.changing.is_none() && members.voters.len() == voters && voters >= plan.voters
+        });
+        let are_known =
+            ids.len() == plan.nodes && ids.iter().all(|it| state.nodes().contains_key(it));
+        cluster.machines.iter().all(stays) && are_known && agree
+    }
+
+    /// The leader in half of the cases.
+    fn choose_machine(&self) -> usize {
+        let nodes = self.world.nodes.lock();
+        let leaders = nodes.iter().filter(|(_, node)| node.probe.raft.is_leader());
+        let leader = leaders.map(|(machine, _)| *machine).choose(&mut rand::rng());
+        leader
+            .filter(|_| rand::random())
+            .unwrap_or_else(|| rand::random_range(0..self.world.plan.nodes))
+    }
+}
+
+/// Half of the spans are close to one of the lease protocol, because its races are there.
+fn choose_span() -> Duration {
+    if rand::random() {
+        return any_span(Duration::from_millis(100), SPAN_MAX);
+    }
+    let Timing { ttl, renews_others, leader_owns, election, dead_leader, margin, .. } = Timing::LAN;
+    let spans = [
+        ttl,
+        ttl + margin,
+        ttl + leader_owns,
+        renews_others,
+        leader_owns,
+        election + dead_leader,
+        IDLE,
+    ];
+    spans.choose(&mut rand::rng()).expect("there are some").mul_f64(rand::random_range(0.85..1.25))
+}

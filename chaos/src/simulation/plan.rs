@@ -1,0 +1,150 @@
+//! What a seed chooses before its run: the cluster, the load and the kinds of faults.
+//!
+//! Each seed uses only some faults and some pause points, because a rare bug needs the same few of them many times.
+
+use std::{fmt, time::Duration};
+
+use apolo::hooks::{PausePoint, PlantedFault};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+
+use crate::faults::Fault;
+
+pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 6] = [
+    ("between the views of the state", PausePoint::BetweenStateViews),
+    ("between members and leadership", PausePoint::BetweenMembersAndLeadership),
+    ("the agent has read the state", PausePoint::AgentAfterState),
+    ("the renewer has read the state", PausePoint::RenewerAfterState),
+    ("the dispatcher has checked the lease", PausePoint::DispatcherAfterLease),
+    ("the lease server has read the clock", PausePoint::LeaseServerAfterClock),
+];
+
+pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 11] = [
+    ("stale-ownership", PlantedFault::StaleOwnership),
+    ("early-vote", PlantedFault::EarlyVote),
+    ("early-append", PlantedFault::EarlyAppend),
+    ("early-takeover", PlantedFault::EarlyTakeover),
+    ("forgotten-loss", PlantedFault::ForgottenLoss),
+    ("early-checkpoint", PlantedFault::EarlyCheckpoint),
+    ("unmarked-redelivery", PlantedFault::UnmarkedRedelivery),
+    ("forgotten-buckets", PlantedFault::ForgottenBuckets),
+    ("early-claim", PlantedFault::EarlyClaim),
+    ("stale-read", PlantedFault::StaleRead),
+    ("repeated-message", PlantedFault::RepeatedMessage),
+];
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) nodes: usize,
+    pub(crate) voters: usize,
+    pub(crate) shards: u32,
+    pub(crate) identify_buckets: u32,
+    pub(crate) bot: BotKind,
+    pub(crate) events_per_second: f64,
+    pub(crate) loads: Vec<Load>,
+    pub(crate) faults: Vec<Fault>,
+    /// The mean time from one fault to the next.
+    pub(crate) fault_every: Duration,
+    /// Whether the run has only drains and short freezes of one node, so that no broadcast may be missed.
+    pub(crate) misses_no_broadcast: bool,
+    /// The pause points that are on, each with the probability of a pause.
+    pub(crate) pauses: Vec<(PausePoint, f64)>,
+    pub(crate) has_small_log: bool,
+    /// The most time that passes between two turns of a thread.
+    pub(crate) step_max: Duration,
+    pub(crate) planted: Option<PlantedFault>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum BotKind {
+    /// Handlers in each node.
+    Rust { wants_guilds: bool },
+    /// Processes on the cluster's gateway.
+    Processes { bot_shards: u32 },
+}
+
+/// What the bot does beside its events.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Load {
+    Keys,
+    Jobs,
+    Messages,
+}
+
+impl Plan {
+    pub(crate) fn draw(seed: u64, planted: Option<PlantedFault>) -> Self {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let nodes = one_of(random, &[1, 3, 3, 3, 3, 3, 3, 3, 5, 5]);
+        let bot = match random.random_range(0..3) {
+            0 => BotKind::Processes { bot_shards: random.random_range(1..=3) },
+            kind => BotKind::Rust { wants_guilds: kind == 1 },
+        };
+        let mut plan = Self {
+            nodes,
+            voters: one_of(random, &[3, 5]).min(nodes),
+            shards: random.random_range(3..=6),
+            identify_buckets: one_of(random, &[1, 2, 16]),
+            bot,
+            events_per_second: random.random_range(3.0..12.0),
+            loads: some_of(random, &[Load::Keys, Load::Jobs, Load::Messages], 0.4),
+            faults: Vec::new(),
+            fault_every: Duration::from_millis(random.random_range(1_000..4_000)),
+            misses_no_broadcast: false,
+            pauses: Vec::new(),
+            has_small_log: random.random(),
+            step_max: Duration::from_millis(one_of(random, &[5, 10, 20])),
+            planted,
+        };
+        plan.draw_faults(random);
+        plan
+    }
+
+    fn draw_faults(&mut self, random: &mut StdRng) {
+        let possible: Vec<_> =
+            Fault::ALL.iter().map(|(_, it)| *it).filter(|it| it.is_possible(self)).collect();
+        match random.random_range(0..10) {
+            0 => self.faults = possible.into_iter().filter(|it| it.is_orderly()).collect(),
+            1 if self.nodes > 1 => {
+                self.faults = vec![Fault::Drain, Fault::Freeze];
+                (self.loads, self.misses_no_broadcast) = (vec![Load::Messages], true);
+            }
+            _ => {
+                while self.faults.is_empty() {
+                    self.faults = some_of(random, &possible, 0.25);
+                }
+                let points = some_of(random, &PAUSE_POINTS.map(|(_, point)| point), 0.25);
+                let chance = |point| (point, one_of(random, &[0.005, 0.05, 0.5]));
+                self.pauses = points.into_iter().map(chance).collect();
+            }
+        }
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { nodes, voters, shards, bot, loads, faults, pauses, .. } = self;
+        let faults: Vec<_> = faults.iter().map(|fault| fault.name()).collect();
+        writeln!(
+            f,
+            "{nodes} nodes, {voters} voters, {shards} shards; bot: {bot:?}; load: {loads:?}"
+        )?;
+        write!(f, "faults: {}\npause points: {pauses:?}", faults.join(", "))
+    }
+}
+
+fn one_of<T: Copy>(random: &mut StdRng, all: &[T]) -> T {
+    *all.choose(random).expect("there is a choice")
+}
+
+fn some_of<T: Copy>(random: &mut StdRng, all: &[T], chance: f64) -> Vec<T> {
+    all.iter().copied().filter(|_| random.random_bool(chance)).collect()
+}
+
+/// A duration of which every order of magnitude is equally likely.
+pub(crate) fn any_span(least: Duration, most: Duration) -> Duration {
+    least.mul_f64(most.div_duration_f64(least).powf(rand::random()))
+}
+
+/// A duration between two numbers of milliseconds.
+pub(crate) fn millis(least: u64, most: u64) -> Duration {
+    Duration::from_millis(rand::random_range(least..=most))
+}

@@ -1,0 +1,274 @@
+//! One run: the cluster starts, suffers faults for a minute, recovers, and finishes its work.
+
+use std::{
+    io,
+    path::Path,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
+
+use apolo::{GuildId, hooks::PlantedFault, state::NodePresence};
+
+use crate::checks::{
+    Condition, check,
+    events::{self, DropCounter, Reader},
+    states::{States, session_of},
+};
+use crate::cluster::Cluster;
+use crate::faults::Faults;
+use crate::load::process::Fleet;
+use crate::machine::Machine;
+use crate::plan::{BotKind, Load, Plan, millis};
+use crate::record::{self, Outcome};
+use crate::system::{self, now};
+use crate::world::{Phase, World};
+
+const START_WITHIN: Duration = Duration::from_secs(20);
+const FAULTS_FOR: Duration = Duration::from_secs(60);
+
+/// How long the nodes that stop or leave at the end of the faults may take for that.
+const DEPARTURES_WITHIN: Duration = Duration::from_secs(120);
+
+const RECOVERY_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long the last work may take. A process needs two heartbeats to give up a frozen node, and each shard that has
+/// lost its session or its guilds waits for a bucket.
+const SETTLING_WITHIN: Duration = Duration::from_secs(180);
+
+/// How often a run looks whether what it waits for has happened.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// If simulated time stands still for this much real time, a task spins or blocks.
+const HANG_AFTER: Duration = Duration::from_secs(60);
+
+/// Futures of debug builds are large.
+const STACK_BYTES: usize = 64 << 20;
+
+/// Runs a seed. A process can do that only once.
+pub(crate) fn run(
+    seed: u64,
+    planted: Option<PlantedFault>,
+    trace: Option<&Path>,
+) -> io::Result<Outcome> {
+    record::begin(trace)?;
+    metrics::set_global_recorder(DropCounter).map_err(io::Error::other)?;
+    // The copies of guilds are real files, which need no disk.
+    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+    let (path, (running, ended)) = (folder.path().to_owned(), mpsc::channel::<()>());
+    thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
+        system::begin(seed);
+        let plan = Plan::draw(seed, planted);
+        record::describe_run(format!("seed {seed}: {plan}\n"));
+        // It is leaked, because its nodes are not stopped.
+        Box::leak(Box::new(Run::new(World::install(plan), &path))).play();
+        drop(running);
+    })?;
+    let mut seen = None;
+    while ended.recv_timeout(HANG_AFTER) == Err(RecvTimeoutError::Timeout) {
+        if seen.replace(now()) == Some(now()) {
+            record::fail("a task never lets the time pass".to_owned());
+            break;
+        }
+    }
+    record::finish()
+}
+
+/// A condition that does not hold yet, and why.
+type Problem = (Condition, String);
+
+struct Run {
+    world: &'static World,
+    cluster: Cluster,
+    fleet: Fleet,
+    faults: Faults,
+    states: States,
+    /// The machine that stays broken after the faults.
+    broken: Option<usize>,
+}
+
+impl Run {
+    fn new(world: &'static World, folder: &Path) -> Self {
+        let cluster = Cluster::new(world, folder);
+        let fleet = Fleet::start(world, cluster.outside().clone());
+        Self {
+            world,
+            cluster,
+            fleet,
+            faults: Faults::new(world),
+            states: States::default(),
+            broken: None,
+        }
+    }
+
+    fn play(&mut self) {
+        self.wait(START_WITHIN, |run| run.node_problem().map(|why| (Condition::Recovery, why)));
+
+        *self.world.phase.lock() = Phase::Faults;
+        self.pass(FAULTS_FOR);
+
+        *self.world.phase.lock() = Phase::Recovery;
+        if !record::has_failed() {
+            self.broken = self.faults.heal(&mut self.cluster);
+        }
+        self.wait(DEPARTURES_WITHIN, Self::departure_problem);
+        let events = self.cause_an_event_in_each_session();
+        let recovered_by = now() + RECOVERY_WITHIN;
+        self.wait(RECOVERY_WITHIN, |run| {
+            let why = run.node_problem().or_else(|| run.shard_problem(&events))?;
+            Some((Condition::Recovery, why))
+        });
+        // Some more work shows whether the cluster stays healthy.
+        self.pass(recovered_by.saturating_sub(now()).min(Duration::from_secs(3)));
+
+        *self.world.phase.lock() = Phase::Settling;
+        self.wait(SETTLING_WITHIN, Self::settling_problem);
+        if !record::has_failed() {
+            self.count_last_checks();
+            record::tell(&format!(
+                "all work has ended, after {} events",
+                self.world.discord.lock().events
+            ));
+        }
+    }
+
+    /// Lets time pass, until the end of `span` or a failure.
+    fn pass(&mut self, span: Duration) {
+        let (until, step_max_ms) = (now() + span, self.world.plan.step_max.as_millis() as u64);
+        while now() < until && !record::has_failed() {
+            system::advance(millis(1, step_max_ms));
+            self.faults.act(&mut self.cluster, &mut self.fleet, &self.states.newest);
+            self.world.discord.lock().advance(self.world.phase() < Phase::Settling);
+            self.cluster.run();
+            self.states.look(self.world);
+        }
+    }
+
+    /// Lets time pass until there is no problem. Fails the run if that takes too long.
+    fn wait(&mut self, within: Duration, problem: impl Fn(&Self) -> Option<Problem>) {
+        let until = now() + within;
+        while !record::has_failed() {
+            match problem(self) {
+                None => return,
+                Some((condition, why)) if now() >= until => check(condition, false, || why),
+                Some(_) => self.pass(LOOK_EVERY),
+            }
+        }
+    }
+
+    fn healthy_machines(&self) -> impl Iterator<Item = &Machine> {
+        self.cluster.machines.iter().filter(|machine| Some(machine.number) != self.broken)
+    }
+
+    fn departure_problem(&self) -> Option<Problem> {
+        let stops = |it: &Machine| it.process.as_ref().is_none_or(|it| it.stop.is_cancelled());
+        let machine = self.healthy_machines().find(|it| it.is_leaving || stops(it))?;
+        Some((Condition::Recovery, format!("{} does not finish its stop", machine.name())))
+    }
+
+    fn node_problem(&self) -> Option<String> {
+        self.healthy_machines().find_map(|machine| {
+            let id = self.world.node(machine.number).map(|node| node.probe.raft.id());
+            let presence =
+                id.and_then(|id| self.states.newest.nodes().get(&id)).map(|it| it.presence);
+            let problem = match presence {
+                None => "has not started",
+                Some(NodePresence::Present) if machine.has_lease() => return None,
+                Some(NodePresence::Present) => "has no lease",
+                Some(_) => "is not present",
+            };
+            Some(format!("{} {problem}", machine.name()))
+        })
+    }
+
+    /// Returns each session that is committed and alive, with its new event.
+    fn cause_an_event_in_each_session(&self) -> Vec<(usize, u64)> {
+        let mut discord = self.world.discord.lock();
+        let mut events = Vec::new();
+        for (id, shard) in self.states.newest.shards() {
+            let guild = discord.guilds.keys().copied().find(|it| discord.shard_of(*it) == *id);
+            let session = session_of(shard).filter(|it| !discord.sessions[*it].has_ended);
+            if let Some((session, guild)) = session.zip(guild) {
+                events.push((session, discord.happen(guild)));
+            }
+        }
+        events
+    }
+
+    /// Whether a process gets an event also depends on its library's timers, so only the connection is checked for it.
+    fn shard_problem(&self, events: &[(usize, u64)]) -> Option<String> {
+        let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
+        let is_rust = matches!(self.world.plan.bot, BotKind::Rust { .. });
+        let (session, _) = events.iter().find(|(session, event)| {
+            !discord.is_connected(*session) || is_rust && !ledger.was_delivered(*event)
+        })?;
+        Some(format!("shard {} delivers no events", discord.sessions[*session].shard))
+    }
+
+    fn settling_problem(&self) -> Option<Problem> {
+        let (world, state) = (self.world, &self.states.newest);
+        let lacks_reads =
+            world.plan.loads.contains(&Load::Keys) && !world.keys.lock().has_last_reads;
+        let of = |condition| move |why| (condition, why);
+        (self.event_problem().map(of(Condition::EventsArrive)))
+            .or_else(|| self.guild_problem().map(of(Condition::GuildsAreRight)))
+            .or_else(|| world.jobs.lock().problem(state).map(of(Condition::JobsEndOnce)))
+            .or_else(|| world.messages.lock().problem().map(of(Condition::BroadcastsReachAll)))
+            .or_else(|| lacks_reads.then(|| (Condition::Recovery, "no key can be read".to_owned())))
+    }
+
+    /// Every shard must have a session. The events of a session that Discord has ended may be lost.
+    fn event_problem(&self) -> Option<String> {
+        let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
+        let mut missing = Vec::new();
+        for (id, shard) in self.states.newest.shards() {
+            let Some(session) = session_of(shard).filter(|it| discord.is_connected(*it)) else {
+                return Some(format!("shard {id} has no connected session"));
+            };
+            let events = discord.sessions[session].dispatches.iter().filter_map(|it| it.event);
+            missing.extend(events.filter(|event| !ledger.is_handled(*event)));
+        }
+        let dropped = events::dropped();
+        (missing.len() as u64 > dropped)
+            .then(|| format!("the events {missing:?} are missing, and {dropped} are counted"))
+    }
+
+    fn guild_problem(&self) -> Option<String> {
+        if self.world.plan.bot == (BotKind::Rust { wants_guilds: false }) {
+            return None;
+        }
+        let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
+        let owner = |guild: GuildId| {
+            let shard = self.states.newest.shards().get(&discord.shard_of(guild))?;
+            let nodes = self.world.nodes.lock();
+            let (machine, _) =
+                nodes.iter().find(|(_, it)| shard.is_owned_by(it.probe.raft.id()))?;
+            Some(Reader::Node(*machine))
+        };
+        discord.guilds.iter().find_map(|(guild, roles)| {
+            let reader = self.fleet.reader_of(*guild).or_else(|| owner(*guild));
+            let known = reader.and_then(|reader| ledger.caches.get(&reader)?.get(guild));
+            (known != Some(roles)).then(|| {
+                format!("guild {guild} has the roles {roles:?}; {reader:?} knows {known:?}")
+            })
+        })
+    }
+
+    /// Counts the conditions that were waited for, and checks the keys.
+    fn count_last_checks(&self) {
+        let plan = &self.world.plan;
+        let waited_for = [
+            (Condition::Recovery, true),
+            (Condition::EventsArrive, true),
+            (Condition::GuildsAreRight, plan.bot != BotKind::Rust { wants_guilds: false }),
+            (Condition::JobsEndOnce, plan.loads.contains(&Load::Jobs)),
+            (Condition::BroadcastsReachAll, plan.misses_no_broadcast),
+        ];
+        for (condition, _) in waited_for.into_iter().filter(|(_, applies)| *applies) {
+            check(condition, true, String::new);
+        }
+        if plan.loads.contains(&Load::Keys) {
+            self.world.keys.lock().check();
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Replaces twilight in the deterministic simulation, because twilight can only use real sockets.
+//!
+//! Like twilight, it sends only while it is polled: RESUME or IDENTIFY after HELLO, heartbeats, commands and the close
+//! frame. It asks the same gate for permission to identify.
+
+use std::{
+    pin::Pin,
+    sync::Mutex,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use serde_json::{Value, json};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, Interval, MissedTickBehavior, interval_at},
+};
+use twilight_gateway::{Shard, queue::Queue as _};
+
+use super::{identify_gate::IdentifyGate, link::SocketRead, payload::PayloadEnvelope};
+use crate::hooks::{self, DiscordFrame, DiscordSocket};
+use crate::model::Unpoisoned as _;
+
+const HELLO: u8 = 10;
+
+/// A connection to the simulation's Discord.
+#[derive(Debug)]
+pub(super) struct TwinLink {
+    socket: DiscordSocket,
+    /// The frames for the next poll.
+    waiting: Mutex<Vec<DiscordFrame>>,
+    permission: Option<oneshot::Receiver<()>>,
+    heartbeats: Option<Interval>,
+    sequence: Option<u64>,
+}
+
+impl TwinLink {
+    /// Connects, if this process is a simulation.
+    pub(super) fn dial() -> Option<Self> {
+        let socket = hooks::installed()?.dial_discord();
+        Some(Self {
+            socket,
+            waiting: Mutex::default(),
+            permission: None,
+            heartbeats: None,
+            sequence: None,
+        })
+    }
+
+    /// Sends a frame on the next poll.
+    pub(super) fn send(&self, frame: DiscordFrame) {
+        self.waiting.lock().unpoisoned().push(frame);
+    }
+
+    /// Reads the next message, and sends what is due. `shard` is never polled, and only provides the settings.
+    pub(super) fn poll_read(
+        &mut self,
+        shard: &Shard<IdentifyGate>,
+        cx: &mut Context<'_>,
+    ) -> Poll<SocketRead> {
+        self.send_what_is_due(shard, cx);
+        self.socket.received.poll_recv(cx).map(|frame| match frame {
+            Some(DiscordFrame::Text(json)) => {
+                self.note(shard, &json);
+                SocketRead::Text(json)
+            }
+            Some(DiscordFrame::Close(code)) => SocketRead::Closed(Some(code)),
+            None => SocketRead::Closed(None),
+        })
+    }
+
+    fn send_what_is_due(&mut self, shard: &Shard<IdentifyGate>, cx: &mut Context<'_>) {
+        if self.heartbeats.as_mut().is_some_and(|it| it.poll_tick(cx).is_ready()) {
+            self.send_payload(1, &json!(self.sequence));
+        }
+        if let Some(Poll::Ready(answer)) = self.permission.as_mut().map(|it| Pin::new(it).poll(cx))
+        {
+            // If the gate has dropped its sender, twilight asks again.
+            self.permission = answer.is_err().then(|| ask_gate(shard));
+            if answer.is_ok() {
+                self.send_payload(
+                    2,
+                    &json!({ "shard": [shard.id().number(), shard.id().total()] }),
+                );
+            }
+        }
+        self.waiting.lock().unpoisoned().drain(..).for_each(&self.socket.send);
+    }
+
+    fn note(&mut self, shard: &Shard<IdentifyGate>, json: &str) {
+        let Some(envelope) = PayloadEnvelope::of(json) else { return };
+        self.sequence = envelope.sequence.or(self.sequence);
+        if envelope.op != HELLO {
+            return;
+        }
+        let hello: Value = serde_json::from_str(json).unwrap_or_default();
+        self.heartbeats = hello["d"]["heartbeat_interval"].as_u64().map(|every_ms| {
+            let every = Duration::from_millis(every_ms);
+            let mut heartbeats = interval_at(Instant::now() + every.mul_f64(rand::random()), every);
+            heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            heartbeats
+        });
+        match shard.session() {
+            Some(it) => {
+                self.send_payload(6, &json!({ "session_id": it.id(), "seq": it.sequence() }))
+            }
+            None => self.permission = Some(ask_gate(shard)),
+        }
+    }
+
+    fn send_payload(&self, op: u8, data: &Value) {
+        self.send(DiscordFrame::Text(json!({ "op": op, "d": data }).to_string()));
+    }
+}
+
+fn ask_gate(shard: &Shard<IdentifyGate>) -> oneshot::Receiver<()> {
+    shard.config().queue().enqueue(shard.id().number())
+}

@@ -1,0 +1,121 @@
+//! The places where the deterministic simulation (`chaos/simulation`) steers the product's own code.
+//!
+//! Without the feature `simulation`, each hook does nothing, and the compiler removes it. With it, a hook does nothing
+//! until a process has called `install`.
+//!
+//! - `pause` stands where another thread could run between two reads or writes that must agree.
+//! - `is_planted` turns on a known bug, to show that the simulation finds it.
+//! - `spawn_blocking`, `uptime` and `log_bytes` replace a thread, a clock, and a limit that a short run would not reach.
+
+#[cfg(feature = "simulation")]
+mod simulation;
+
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+#[cfg(feature = "simulation")]
+pub(crate) use simulation::installed;
+#[cfg(feature = "simulation")]
+pub use simulation::{DiscordFrame, DiscordSocket, Simulation, install};
+
+/// A place where the simulation may let a task wait, as if the system had taken its thread's processor.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum PausePoint {
+    /// The whole state is published, and its smaller view is not yet.
+    BetweenStateViews,
+    /// The members are published, and the leadership is not yet.
+    BetweenMembersAndLeadership,
+    /// The agent has read the state, and has not used the lease yet.
+    AgentAfterState,
+    /// The lease renewer has read the state, and has not extended the lease yet.
+    RenewerAfterState,
+    /// The dispatcher of jobs has checked the lease, and has not read the state yet.
+    DispatcherAfterLease,
+    /// The lease server has read the clock, and has not taken its lock yet.
+    LeaseServerAfterClock,
+}
+
+/// A bug that the simulation can turn on.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum PlantedFault {
+    /// A shard starts by a state that is older than the lease.
+    StaleOwnership,
+    /// A vote is acknowledged before it is durable.
+    EarlyVote,
+    /// Log entries are acknowledged before they are durable.
+    EarlyAppend,
+    /// A node's shards are taken before its lease has ended.
+    EarlyTakeover,
+    /// The loss of a node is proposed only once, even if that fails.
+    ForgottenLoss,
+    /// A checkpoint passes a running handler.
+    EarlyCheckpoint,
+    /// An event that an earlier owner may have delivered is not marked.
+    UnmarkedRedelivery,
+    /// A new leader opens the identify buckets of its predecessor at once.
+    ForgottenBuckets,
+    /// A claim moves before it is released.
+    EarlyClaim,
+    /// A read of key-value data does not ask the leader.
+    StaleRead,
+    /// A message that is sent again runs its handler again.
+    RepeatedMessage,
+}
+
+/// Lets other tasks run for as long as the simulation wants. Hold no lock across it.
+#[cfg_attr(
+    not(feature = "simulation"),
+    expect(clippy::unused_async, reason = "only a simulation waits")
+)]
+pub(crate) async fn pause(point: PausePoint) {
+    #[cfg(feature = "simulation")]
+    if let Some(span) = installed().and_then(|simulation| simulation.pause(point)) {
+        tokio::time::sleep(span).await;
+    }
+    let _ = point;
+}
+
+/// Whether the simulation has turned this bug on.
+#[inline]
+pub(crate) fn is_planted(fault: PlantedFault) -> bool {
+    #[cfg(feature = "simulation")]
+    if let Some(simulation) = installed() {
+        return simulation.planted() == Some(fault);
+    }
+    let _ = fault;
+    false
+}
+
+/// tokio's `spawn_blocking`. A simulation has no other threads, so there a task does the work after a delay.
+pub(crate) fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    #[cfg(feature = "simulation")]
+    if let Some(delay) = installed().map(Simulation::blocking_delay) {
+        return tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
+            work()
+        });
+    }
+    tokio::task::spawn_blocking(work)
+}
+
+/// The uptime of the simulated machine, if there is one.
+#[inline]
+pub(crate) fn uptime() -> Option<Duration> {
+    #[cfg(feature = "simulation")]
+    if let Some(simulation) = installed() {
+        return Some(simulation.uptime());
+    }
+    None
+}
+
+/// A limit on the size of Raft's log. A simulation may lower it, so that a short run has snapshots.
+pub(crate) fn log_bytes(limit: u64) -> u64 {
+    #[cfg(feature = "simulation")]
+    if let Some(simulation) = installed() {
+        return simulation.log_bytes(limit);
+    }
+    limit
+}

@@ -1,0 +1,52 @@
+//! What the deterministic simulation needs of a node beyond its public interface.
+
+use std::{net::IpAddr, sync::Arc};
+
+use tokio::{io::DuplexStream, sync::Notify};
+
+use super::{Node, NodeError, Options, host::Host};
+use crate::bot::{Bot, DynBot, Erased};
+use crate::control::AdminServer;
+use crate::proxy::SimulatedPort;
+use crate::raft::RaftHandle;
+
+/// Reaches into a node while [`Node::run`] owns it.
+#[derive(Debug)]
+pub struct NodeProbe {
+    /// Its Raft.
+    pub raft: RaftHandle,
+    /// Takes an operator's requests.
+    pub admin: AdminServer,
+    /// Lets it leave the cluster.
+    pub leave: Arc<Notify>,
+    gateway: Option<SimulatedPort>,
+}
+
+impl NodeProbe {
+    /// Connects a bot's process at the address `from` to the cluster's gateway, if the node has opened it.
+    #[must_use]
+    pub fn connect(&self, from: IpAddr) -> Option<DuplexStream> {
+        self.gateway.as_ref().map(|port| port.connect(from))
+    }
+}
+
+/// Starts a node on a simulated host.
+///
+/// # Errors
+///
+/// As [`Node::start`].
+pub async fn start(options: Options, host: Arc<dyn Host>) -> Result<(Node, NodeProbe), NodeError> {
+    let node = Box::pin(super::start::start(options, host)).await?;
+    let probe = NodeProbe {
+        raft: node.member.raft.clone(),
+        admin: node.admin.clone(),
+        leave: Arc::clone(&node.leave),
+        gateway: node.endpoints.gateway.as_ref().map(|it| it.server.simulated_port()),
+    };
+    Ok((node, probe))
+}
+
+/// A bot in the form that [`Options`] takes.
+pub fn erased(bot: impl Bot) -> Arc<dyn DynBot> {
+    Arc::new(Erased::new(bot))
+}
