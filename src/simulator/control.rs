@@ -19,6 +19,7 @@ use super::{
     http::error,
     inject,
     injection::{BURST_MAX, Injection},
+    rest::RestLimits,
     truth::Truth,
 };
 use crate::model::ShardTotal;
@@ -29,6 +30,7 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
         .route("/truth", get(truth))
         .route("/faults", get(faults).post(add_fault).delete(clear_faults))
         .route("/settings", get(settings).patch(change))
+        .route("/rest", get(rest).put(limit_rest))
         .merge(guilds::router())
 }
 
@@ -48,6 +50,9 @@ GET    /simulator/settings   the settings
 PATCH  /simulator/settings   change them: {"event_rate":500.0,"recommended_shards":32,
                              "session_start_remaining":3,"max_concurrency":1,
                              "replay_ready":true}
+PUT    /simulator/rest       give the REST API rate limits, or none with null; {} has those of a small bot:
+                             {"global":1200,"is_sliding":true,"latency_ms":80,"forbidden_channels":[17]}
+GET    /simulator/rest       these limits with all their fields, and the requests since they were set
 GET    /simulator/guilds     ids of the guilds that the bot is in; ?shard=3&total=16 for one shard's
 GET    /simulator/guilds/ID  a guild as it is now: what GUILD_CREATE would say
 POST   /simulator/guilds/ID/events
@@ -108,6 +113,24 @@ async fn add_fault(
 async fn clear_faults(State(core): State<Arc<SimulatorCore>>) -> StatusCode {
     inject::clear(&core);
     StatusCode::NO_CONTENT
+}
+
+async fn rest(State(core): State<Arc<SimulatorCore>>) -> Json<Value> {
+    let gate = lock(&core.rest.gate);
+    Json(json!({ "limits": gate.limits(), "requests": gate.records() }))
+}
+
+async fn limit_rest(
+    State(core): State<Arc<SimulatorCore>>,
+    limits: Result<Json<Option<RestLimits>>, JsonRejection>,
+) -> Response {
+    match limits {
+        Ok(Json(limits)) => {
+            lock(&core.rest.gate).set(limits);
+            StatusCode::NO_CONTENT.into_response()
+        }
+        Err(rejection) => error(StatusCode::BAD_REQUEST, 0, &rejection.body_text()),
+    }
 }
 
 async fn settings(State(core): State<Arc<SimulatorCore>>) -> Json<Value> {

@@ -9,6 +9,7 @@ use axum::{
     Json, Router,
     extract::{DefaultBodyLimit, State},
     http::{HeaderMap, StatusCode, header},
+    middleware::from_fn_with_state,
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -32,7 +33,8 @@ pub(super) fn router(core: &Arc<SimulatorCore>) -> Router {
         .route("/applications/@me", get(application))
         .route("/oauth2/applications/@me", get(application))
         .route("/users/@me", get(user))
-        .merge(rest::router(core));
+        .merge(rest::router(core))
+        .layer(from_fn_with_state(core.clone(), rest::limit));
     Router::new()
         .nest("/api/v10", api.clone())
         .nest("/api/v9", api)

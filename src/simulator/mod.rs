@@ -54,6 +54,9 @@ use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration}
 pub use fault::{Fault, Garbage, GatewayBot, Url, When};
 pub use injection::{InjectError, Injection};
 pub use options::Options;
+#[cfg(test)]
+pub(crate) use rest::RestRules;
+pub use rest::{RestLimits, RestRecord};
 pub use rules::Rule;
 pub use scenario::{Scenario, ScenarioError};
 use serde_json::Value;
@@ -65,7 +68,7 @@ pub use truth::{
 };
 
 use self::{
-    core::SimulatorCore,
+    core::{SimulatorCore, lock},
     guilds::Happening,
     world::{EventKind, HappenError, WorldEvent},
 };
@@ -196,6 +199,17 @@ impl Simulator {
     /// Sets the number of events a second over all shards.
     pub fn set_event_rate(&self, per_second: f64) {
         self.core.set_rate(Some(per_second));
+    }
+
+    /// Gives the REST API these rate limits, or none. Counts, bans and the record of requests begin anew.
+    pub fn set_rest_limits(&self, limits: Option<RestLimits>) {
+        lock(&self.core.rest.gate).set(limits);
+    }
+
+    /// The last 100,000 requests to the REST API since its rate limits were set.
+    #[must_use]
+    pub fn rest_records(&self) -> Vec<RestRecord> {
+        lock(&self.core.rest.gate).records()
     }
 
     /// Cuts every connection and stops, within [`STOP_TIMEOUT`].

@@ -3,6 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::Router;
+use hyper::{
+    Request,
+    body::Incoming,
+    service::{Service as _, service_fn},
+};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -12,7 +17,7 @@ use tokio::{
 
 use super::{
     connection,
-    core::SimulatorCore,
+    core::{SimulatorCore, lock},
     fault::{Step, Url},
 };
 
@@ -71,11 +76,18 @@ async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, router: Router) {
         let query = query.to_owned();
         return connection::serve(core, stream, url, query).await;
     }
-    // No keep-alive: only the first request of a connection is checked for an upgrade, and some libraries would reuse
+    // No keep-alive by default: only the first request of a connection is checked for an upgrade, and some libraries would reuse
     // the connection for one.
+    let keeps_alive = lock(&core.rest.gate).limits().is_some_and(|limits| limits.keeps_alive);
+    let Ok(from) = stream.peer_addr() else { return };
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(from.ip());
+        router.call(request)
+    });
     let connection = hyper::server::conn::http1::Builder::new()
-        .keep_alive(false)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+        .keep_alive(keeps_alive)
+        .serve_connection(TokioIo::new(stream), service);
     tokio::select! {
         served = connection => if let Err(error) = served {
             tracing::debug!(%error, "an HTTP connection failed");

@@ -4,12 +4,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     Router,
-    body::Bytes,
+    body::{Body, Bytes},
     extract::{Path, State},
     http::{HeaderMap, StatusCode},
     response::Response,
     routing::{get, post, put},
 };
+use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
 use super::{
@@ -73,8 +74,14 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
         .route("/channels/{channel}/messages", get(latest).post(create))
         .route("/channels/{channel}/messages/{message}", get(read).patch(change).delete(remove))
         .route(reaction, put(async || no_content()).delete(async || no_content()))
-        .route("/channels/{channel}/typing", post(async || no_content()))
+        .route("/channels/{channel}/typing", post(typing))
         .route("/users/@me/channels", post(open_direct))
+}
+
+/// Reads a body of any size and drops it, so that uploads can be measured.
+async fn typing(mut body: Body) -> Response {
+    while let Some(Ok(_)) = body.frame().await {}
+    no_content()
 }
 
 async fn create(

@@ -4,10 +4,14 @@
 //! It answers the calls of a small bot as Discord does, whichever library sends them, and the bot's messages come back
 //! to it as events. It keeps the bot's latest messages and its slash commands. Everything else shows the simulated
 //! guilds as they are now, and can't be changed over REST: no call creates a channel or bans a member.
+//!
+//! It has no rate limits until they are set: `limits` has the rules, and `gate` applies them.
 
 mod commands;
+mod gate;
 mod guilds;
 mod interactions;
+mod limits;
 mod messages;
 
 use std::{
@@ -34,10 +38,16 @@ use super::{
 use crate::model::{GuildId, shard_for_guild};
 
 pub(super) use commands::offer;
+pub use gate::RestRecord;
+pub(super) use gate::limit;
+pub use limits::RestLimits;
+#[cfg(test)]
+pub(crate) use limits::RestRules;
 
 /// The state of the REST API.
 #[derive(Debug, Default)]
 pub(super) struct RestMemory {
+    pub(super) gate: Mutex<gate::RestGate>,
     messages: Mutex<messages::Messages>,
     commands: Mutex<commands::Commands>,
     /// The guilds of channels that were requested before. Finding a channel's guild means searching all guilds.

@@ -1,0 +1,121 @@
+//! Applies the rate limits to the REST API, and records every request. Both begin when limits are set.
+
+use std::{collections::VecDeque, net::IpAddr, sync::Arc, time::Duration};
+
+use axum::{
+    body::Body,
+    extract::{Request, State},
+    http::{StatusCode, header},
+    middleware::Next,
+    response::Response,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::limits::{RestLimits, RestRules, Ruling};
+use crate::model::UnixMillis;
+use crate::simulator::{
+    core::{SimulatorCore, lock},
+    world::bot_id,
+};
+
+/// The most requests that are recorded, which take about 20 MB. Older ones are forgotten.
+const RECORDS_MAX: usize = 100_000;
+
+/// A request to the REST API.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct RestRecord {
+    /// When it arrived, in milliseconds since the simulator's start.
+    pub at_ms: u64,
+    /// The address that it came from.
+    pub address: IpAddr,
+    /// Its method and its path below `/api/v10`, such as `GET /users/@me`.
+    pub request: String,
+    /// The status of the answer.
+    pub status: u16,
+    /// For a 429, the limit: `user`, `global` or `shared`. `None` for a ban.
+    pub scope: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::simulator) struct RestGate {
+    rules: Option<RestRules>,
+    records: VecDeque<RestRecord>,
+}
+
+impl RestGate {
+    /// Begins anew with these limits, or with none.
+    pub(in crate::simulator) fn set(&mut self, limits: Option<RestLimits>) {
+        *self = Self { rules: limits.map(RestRules::new), records: VecDeque::new() };
+    }
+
+    pub(in crate::simulator) fn limits(&self) -> Option<&RestLimits> {
+        self.rules.as_ref().map(|rules| &rules.limits)
+    }
+
+    pub(in crate::simulator) fn records(&self) -> Vec<RestRecord> {
+        self.records.iter().cloned().collect()
+    }
+
+    fn record(&mut self, record: RestRecord) {
+        if let Some(rules) = self.rules.as_mut().filter(|_| record.status == 401) {
+            rules.count_invalid(record.address, Instant::now());
+        }
+        if self.records.len() >= RECORDS_MAX {
+            self.records.pop_front();
+        }
+        self.records.push_back(record);
+    }
+}
+
+/// Answers a request of the API within the limits. Its path has no `/api/v10`, and its extensions have its address.
+pub(in crate::simulator) async fn limit(
+    State(core): State<Arc<SimulatorCore>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let latency_ms = lock(&core.rest.gate).limits().map(|limits| limits.latency_ms);
+    let address = request.extensions().get::<IpAddr>().copied();
+    let Some((latency_ms, address)) = latency_ms.zip(address) else {
+        return next.run(request).await;
+    };
+    let travel = async || {
+        if latency_ms > 0 {
+            sleep(Duration::from_millis(latency_ms.into()) / 2).await;
+        }
+    };
+    travel().await;
+    let (at_ms, mut ruling) = (core.now_ms(), judge(&core, &request, address));
+    ruling.add_reset_time(UnixMillis::now());
+    let line = format!("{} {}", request.method(), request.uri().path());
+    let mut response = match ruling.refusal {
+        Some((status, body)) => refuse(status, body),
+        None => next.run(request).await,
+    };
+    let scope = ruling.headers.get("x-ratelimit-scope");
+    let scope = scope.and_then(|it| it.to_str().ok()).map(str::to_owned);
+    let status = response.status().as_u16();
+    lock(&core.rest.gate).record(RestRecord { at_ms, address, request: line, status, scope });
+    response.headers_mut().extend(ruling.headers);
+    travel().await;
+    response
+}
+
+fn judge(core: &SimulatorCore, request: &Request, address: IpAddr) -> Ruling {
+    let (path, now) = (request.uri().path(), Instant::now());
+    let is_interaction = path.starts_with("/interactions/")
+        || path.starts_with(&format!("/webhooks/{}/", bot_id(core.options.seed)));
+    let has_token = request.headers().contains_key(header::AUTHORIZATION);
+    let mut gate = lock(&core.rest.gate);
+    let rules = gate.rules.as_mut().filter(|it| !is_interaction || it.is_banned(address, now));
+    rules.map_or_else(Ruling::default, |rules| {
+        rules.judge(request.method().as_str(), path, (address, has_token), now)
+    })
+}
+
+fn refuse(status: StatusCode, body: String) -> Response {
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = status;
+    response
+}
