@@ -1,6 +1,11 @@
 //! The entry point of the library.
 
-use std::{future::Future, sync::Arc};
+use std::{
+    future::Future,
+    io,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    sync::Arc,
+};
 
 use serde::{Serialize, de::DeserializeOwned};
 use tokio_util::sync::CancellationToken;
@@ -37,6 +42,7 @@ pub struct Apolo {
     bot: ClosureBot,
     handlers: Handlers,
     workers: Workers,
+    rest_proxy: Option<TcpListener>,
 }
 
 impl Apolo {
@@ -59,6 +65,7 @@ impl Apolo {
             bot: ClosureBot::default(),
             handlers: Handlers::default(),
             workers: Workers::default(),
+            rest_proxy: None,
         }
     }
 
@@ -191,18 +198,30 @@ impl Apolo {
         self
     }
 
+    /// Opens a port on this machine that forwards requests to Discord's REST API, within one rate limit for the whole
+    /// cluster. Returns its address: the API is at `http://ADDRESS/api/v10`.
+    ///
+    /// The port answers only once the node is starting. Don't wait for a request before you call [`Apolo::run`].
+    ///
+    /// # Errors
+    ///
+    /// If the system refuses a port.
+    pub fn rest_proxy(&mut self) -> io::Result<SocketAddr> {
+        if let Some(listener) = &self.rest_proxy {
+            return listener.local_addr();
+        }
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        listener.set_nonblocking(true)?;
+        self.rest_proxy.insert(listener).local_addr()
+    }
+
     /// Starts the node, and returns once it is a member of its cluster.
     ///
     /// # Errors
     ///
     /// [`NodeError`] says what is wrong and what to do.
     pub async fn start(self) -> Result<Node, NodeError> {
-        Box::pin(Node::start(options(
-            self.config,
-            Arc::new(self.bot),
-            (self.handlers, self.workers),
-        )))
-        .await
+        Box::pin(Node::start(self.options(None)?)).await
     }
 
     /// Runs the node until SIGTERM or SIGINT. Then it lets handlers finish, commits their checkpoints, and returns. A
@@ -212,7 +231,7 @@ impl Apolo {
     ///
     /// [`NodeError`] if the node could not start, or had to stop.
     pub async fn run(self) -> Result<(), NodeError> {
-        run(options(self.config, Arc::new(self.bot), (self.handlers, self.workers))).await
+        run(self.options(None)?).await
     }
 
     /// Like [`Apolo::run`], with your own implementation of [`Bot`].
@@ -221,7 +240,7 @@ impl Apolo {
     ///
     /// See [`Apolo::run`].
     pub async fn run_bot(self, bot: impl Bot) -> Result<(), NodeError> {
-        run(options(self.config, Arc::new(Erased::new(bot)), (self.handlers, self.workers))).await
+        run(self.options(Some(Arc::new(Erased::new(bot))))?).await
     }
 
     /// Like [`Apolo::start`], with your own implementation of [`Bot`].
@@ -230,23 +249,19 @@ impl Apolo {
     ///
     /// See [`Apolo::start`].
     pub async fn start_bot(self, bot: impl Bot) -> Result<Node, NodeError> {
-        Box::pin(Node::start(options(
-            self.config,
-            Arc::new(Erased::new(bot)),
-            (self.handlers, self.workers),
-        )))
-        .await
+        Box::pin(Node::start(self.options(Some(Arc::new(Erased::new(bot))))?)).await
     }
-}
 
-fn options(
-    config: Config,
-    bot: Arc<dyn DynBot>,
-    (handlers, workers): (Handlers, Workers),
-) -> Options {
-    // A bot that has a recorder of its own keeps it.
-    let metrics = Metrics::start().ok();
-    Options { handlers, workers, metrics, ..Options::new(config, bot) }
+    /// The node's options, with this bot or with the closures.
+    fn options(self, bot: Option<Arc<dyn DynBot>>) -> Result<Options, NodeError> {
+        let Self { config, bot: closures, handlers, workers, rest_proxy } = self;
+        let bot = bot.unwrap_or_else(|| Arc::new(closures));
+        let listener = rest_proxy.map(tokio::net::TcpListener::from_std).transpose();
+        let discord_listener = listener.map_err(NodeError::Socket)?;
+        // A bot that has a recorder of its own keeps it.
+        let metrics = Metrics::start().ok();
+        Ok(Options { handlers, workers, metrics, discord_listener, ..Options::new(config, bot) })
+    }
 }
 
 async fn run(options: Options) -> Result<(), NodeError> {

@@ -116,6 +116,7 @@ pub mod node;
 #[doc(hidden)]
 pub mod proxy;
 mod relay;
+mod rest_limit;
 #[doc(hidden)]
 pub mod timeline;
 

@@ -15,6 +15,7 @@ mod kv;
 mod kv_write;
 mod notes;
 mod ready;
+mod rest;
 mod source;
 mod tokens;
 mod view;
@@ -35,6 +36,10 @@ pub use kv::{
 };
 pub(crate) use ready::gateway_readiness;
 pub use ready::{Readiness, ReadinessCondition, readiness};
+#[cfg(test)]
+pub(crate) use rest::tests::rest as sample_rest;
+pub(crate) use rest::{INVALID_BANNED, INVALID_NEAR};
+pub use rest::{RestRouteRow, RestStatusCount, RestView};
 pub use source::{
     BackupStream, ChangeRequest, ChangeResult, GuildProblem, NotStarted, Operations, Source,
 };

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    BotShardRow, GatewayView, NodeRow, StatusView,
+    BotShardRow, GatewayView, NodeRow, RestView, StatusView,
     ready::{list, list_numbers},
 };
 
@@ -45,6 +45,7 @@ pub(super) fn notes(view: &StatusView) -> Vec<String> {
         .map(|clock| format!("{clock}; set it right, for example with an NTP client"));
     clocks
         .chain(view.gateway.iter().flat_map(of_the_gateway))
+        .chain(view.rest.iter().flat_map(RestView::notes))
         .chain(over)
         .chain(old)
         .chain(missed)

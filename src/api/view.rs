@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{GatewayView, QueuesView};
+use super::{GatewayView, QueuesView, RestView};
 use crate::model::{
     DiskSpace, Format, Sequence, SessionNumber, ShardId, ShardStatus, SystemHealth, UnixMillis,
     WrongClock,
@@ -85,6 +85,9 @@ pub struct StatusView {
     /// The cluster's gateway. `None` if the bot does not use it and this node has not opened its port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<GatewayView>,
+    /// The bot's REST requests and their rate limit. `None` until the node has started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rest: Option<RestView>,
     /// The queues with their jobs, without the age of the oldest ones. `None` if there are no queues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<QueuesView>,
@@ -484,6 +487,7 @@ pub(super) mod tests {
             kept: KvUsage::default(),
             consumers: None,
             gateway: None,
+            rest: None,
             jobs: None,
             shards: (0..shards).map(connected).collect(),
         }

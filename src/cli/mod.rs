@@ -35,6 +35,7 @@ mod leave;
 mod man;
 mod output;
 mod recover;
+mod rest;
 mod run;
 mod shards;
 #[cfg(feature = "simulator")]
@@ -88,6 +89,8 @@ enum Command {
     Guild(guild::Arguments),
     /// Show what happened in the cluster, such as failovers and how long they took
     Events(events::Arguments),
+    /// Show the bot's REST requests by route, their rate limit, and how near Discord's ban is
+    Rest(rest::Arguments),
     /// Hand off a node's shards, and give it none until `undrain`
     #[command(after_help = changes::DRAIN)]
     Drain(changes::NodeArguments),
@@ -204,6 +207,7 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         Command::Shards(arguments) => wait_for(shards::run(arguments)),
         Command::Guild(arguments) => wait_for(guild::run(arguments)),
         Command::Events(arguments) => wait_for(events::run(arguments)),
+        Command::Rest(arguments) => wait_for(rest::run(arguments)),
         Command::Respawn(arguments) => wait_for(changes::respawn(arguments)),
         Command::Config(arguments) => config::run(arguments),
         Command::Doctor(arguments) => wait_for(doctor::run(arguments)),

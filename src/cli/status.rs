@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use crate::api::{GatewayView, NodeRow, RaftRole, StatusView, readiness};
+use crate::api::{GatewayView, NodeRow, RaftRole, RestView, StatusView, readiness};
 use crate::config::ClientFlags;
 use crate::model::{HealthStatus, UnixMillis, escaped};
 
@@ -11,6 +11,7 @@ use super::{
     client::ApiClient,
     configure::{configure, warn},
     output::{redraw, say, say_json, say_line_of_json, table, thousands},
+    rest,
 };
 
 /// How often `--watch` refreshes.
@@ -80,6 +81,7 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     match view.health {
         Some(health) => {
             let is_degraded = gateway.is_some_and(GatewayView::is_degraded)
+                || view.rest.as_ref().is_some_and(RestView::is_degraded)
                 || view.shards.iter().any(|row| row.guilds_suspended);
             let verdict = match health.status {
                 HealthStatus::Healthy if is_degraded => "degraded",
@@ -102,6 +104,9 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     }
     if let Some(gateway) = gateway {
         let _ = writeln!(text, "{}", bot_shards::summary(gateway));
+    }
+    if let Some(rest) = view.rest.as_ref().filter(|rest| !rest.routes.is_empty()) {
+        let _ = writeln!(text, "{}", rest::summary(rest));
     }
     if let Some(limits) = view.identifies {
         let resets = Duration::from_secs(limits.resets_at.since(now).as_secs());

@@ -20,6 +20,7 @@ pub(crate) mod fuzz;
 mod intents;
 mod load;
 mod presence;
+mod rest_limit;
 mod secret;
 mod settings;
 mod sources;
@@ -33,6 +34,7 @@ pub use intents::{INTENTS, Intents, NamedIntent};
 pub(crate) use load::{GATEWAY_URL_VARIABLE, host_name};
 pub use load::{Loaded, SECRETS, load};
 pub use presence::{Activity, ActivityKind, OnlineStatus, Presence};
+pub(crate) use rest_limit::RestLimit;
 pub use settings::{SETTINGS, Scope, Setting};
 pub use sources::{Environment, Origin, Sources};
 
@@ -122,6 +124,8 @@ pub struct Config {
     pub api_token: Option<Token>,
     /// Address of the node that a command asks, if not the one in the data directory.
     pub endpoint: Option<Url>,
+    /// How the bot's REST requests are limited.
+    pub(crate) rest_limit: RestLimit,
     /// Whether a new cluster gets the intents of its bot's first IDENTIFY, and an existing one keeps its own.
     pub(crate) takes_bots_intents: bool,
     /// Where each setting and each secret came from, by its key or variable; without those that are the default.
@@ -215,6 +219,7 @@ impl Default for Config {
             log_level: String::new(),
             api_token: None,
             endpoint: None,
+            rest_limit: RestLimit::Auto,
             takes_bots_intents: false,
             origins: BTreeMap::new(),
         };

@@ -4,7 +4,7 @@ use url::Url;
 
 use crate::model::ShardTotal;
 
-use super::{Config, Intents, Invalid, Presence, value};
+use super::{Config, Intents, Invalid, Presence, RestLimit, value};
 
 /// A setting: its names, its help, its default, and how its value is read and shown.
 #[derive(Debug)]
@@ -144,6 +144,17 @@ pub const SETTINGS: &[Setting] = &[
             value::size(text, 1 << 20..=4 << 30).map(|bytes| config.backlog_size = bytes)
         },
         show: |config| Some(value::shown_size(config.backlog_size)),
+    },
+    Setting {
+        key: "rest-limit",
+        env: &["APOLO_REST_LIMIT"],
+        placeholder: "LIMIT",
+        help: "REST requests a second for the whole bot; auto learns the limit from Discord, off forwards every request at once",
+        expected: "auto, off, or a number from 1 to 100000",
+        default: Some("auto"),
+        scope: Scope::Node,
+        set: |config, text| RestLimit::parse(text).map(|limit| config.rest_limit = limit),
+        show: |config| Some(config.rest_limit.to_string()),
     },
     Setting {
         key: "discord-addr",

@@ -100,8 +100,9 @@ pub(super) fn backups() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn messages() -> Vec<Vec<u8>> {
-    let folders =
-        ["cluster", "guilds", "identify", "invite", "ipc", "lease", "node", "raft", "relay"];
+    let folders = [
+        "cluster", "guilds", "identify", "invite", "ipc", "lease", "node", "raft", "relay", "rest",
+    ];
     let mut seeds = recorded(&folders);
     let framed = |seed: &Vec<u8>| [&(seed.len() as u32).to_be_bytes()[..], seed].concat();
     seeds.push(recorded(&["relay"]).iter().flat_map(framed).collect());

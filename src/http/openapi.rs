@@ -28,7 +28,7 @@ mod tests {
     use crate::api::{
         ConsumerGroup, ConsumersView, ExcessShards, HaltView, HealthBody, NodeRow, NodeSaid,
         QueueRow, QueuesView, RaftRole, ShardHistory, ShardTarget, StatusView, WaitingProcess,
-        readiness, sample_gateway, sample_view,
+        readiness, sample_gateway, sample_rest, sample_view,
     };
     use crate::http::status_cache::without_shards;
     use crate::model::{DiskSpace, Format, ShardId, UnixMillis, WrongClock};
@@ -149,6 +149,7 @@ mod tests {
         gateway.waiting.push(WaitingProcess::default());
         StatusView {
             gateway: Some(gateway),
+            rest: Some(sample_rest()),
             jobs: Some(QueuesView { queues: vec![queue], ..QueuesView::default() }),
             never_started: vec!["cd".to_owned()],
             disk: Some(DiskSpace { free_bytes: 1 << 30, reserve_in_use: false }),

@@ -13,6 +13,9 @@ const FRESH: Duration = Duration::from_millis(500);
 /// The most bot shards, and the most waiting processes, in a status without shards. The stream sends it every second.
 const BOT_SHARDS_LISTED_MAX: usize = 64;
 
+/// The most REST routes in a status without shards.
+const ROUTES_LISTED_MAX: usize = 32;
+
 /// The node's status at one moment.
 #[derive(Debug)]
 pub(super) struct StatusSnapshot {
@@ -55,11 +58,14 @@ impl StatusCache {
     }
 }
 
-/// The status as JSON, without the shards, and with only some of many bot shards.
+/// The status as JSON, without the shards, and with only some of many bot shards and routes.
 pub(super) fn without_shards(mut view: StatusView) -> Value {
     view.shards.clear();
     if let Some(gateway) = &mut view.gateway {
         gateway.abridge(BOT_SHARDS_LISTED_MAX);
+    }
+    if let Some(rest) = &mut view.rest {
+        rest.routes.truncate(ROUTES_LISTED_MAX);
     }
     let mut value = serde_json::to_value(view).unwrap_or_default();
     if let Some(fields) = value.as_object_mut() {

@@ -3,19 +3,23 @@
 
 use std::{io, net::SocketAddr};
 
+use futures_util::future::join_all;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
-use super::NodeError;
+use super::{NodeError, rest::RestService};
 use crate::config::{Config, Origin};
 use crate::http::{self, Port};
-use crate::proxy::{Gateway, Hub, Server};
+use crate::proxy::{Gateway, Hub, PortKind, Server};
 
-/// The two ports, as far as they are open.
-#[derive(Debug, Default)]
+/// The ports, as far as they are open, and the rate limit of their REST requests.
+#[derive(Debug)]
 pub(super) struct Endpoints {
     pub(super) gateway: Option<Endpoint>,
     pub(super) per_node: Option<Endpoint>,
+    /// The port for the REST requests of a bot in Rust.
+    pub(super) rest_only: Option<Endpoint>,
+    pub(super) rest: RestService,
 }
 
 /// An open port.
@@ -36,16 +40,37 @@ impl Endpoints {
             None => bind(Port::Discord, "discord-addr", config.discord_addr, config).await?,
         };
         let gateway = bind(Port::Gateway, "gateway-addr", gateway_address(config), config).await?;
-        let serve = |listener: TcpListener| {
+        Self::serve([gateway, per_node, None], config)
+    }
+
+    /// For a node that handles its events itself. If there is a port, it forwards REST requests.
+    pub(super) fn for_rest(bound: Option<TcpListener>, config: &Config) -> Result<Self, NodeError> {
+        Self::serve([None, None, bound], config)
+    }
+
+    fn serve(
+        [gateway, per_node, rest_only]: [Option<TcpListener>; 3],
+        config: &Config,
+    ) -> Result<Self, NodeError> {
+        let rest = RestService::start(config);
+        let serve = |listener: TcpListener, kind| {
             let address = listener.local_addr().map_err(NodeError::Socket)?;
-            let server =
-                Server::start(listener, &config.discord_api, config.require_token()?.clone())?;
+            let token = config.require_token()?.clone();
+            let server = Server::start(listener, &config.discord_api, token, rest.port(kind))?;
             Ok::<_, NodeError>(Endpoint { address, server })
         };
         Ok(Self {
-            gateway: gateway.map(serve).transpose()?,
-            per_node: per_node.map(serve).transpose()?,
+            gateway: gateway.map(|it| serve(it, PortKind::Gateway)).transpose()?,
+            per_node: per_node.map(|it| serve(it, PortKind::PerNode)).transpose()?,
+            rest_only: rest_only.map(|it| serve(it, PortKind::RestOnly)).transpose()?,
+            rest,
         })
+    }
+
+    /// Completes when all ports have stopped, and their last REST requests have their answers.
+    pub(super) fn requests_finished(&self) -> impl Future<Output = Vec<()>> + use<> {
+        let open = [&self.gateway, &self.per_node, &self.rest_only].into_iter().flatten();
+        join_all(open.map(|it| it.server.requests_finished()).collect::<Vec<_>>())
     }
 
     /// Starts to accept bots.

@@ -2,7 +2,8 @@
 //!
 //! - `start` has the steps of [`Node::start`], and `stop` those of [`Node::shutdown`].
 //! - `admin` answers the API, and `monitors` watch the running node.
-//! - `endpoint` and `consumers` open the ports for bots, and `threads` are the node's own runtime.
+//! - `endpoint` and `consumers` open the ports for bots, and `rest` limits their requests. `threads` are the node's
+//!   own runtime.
 //! - `recover` works offline, on the directory of a node that does not run.
 
 mod admin;
@@ -11,6 +12,7 @@ mod endpoint;
 mod error;
 mod monitors;
 mod recover;
+mod rest;
 mod start;
 mod stop;
 #[cfg(test)]
@@ -87,7 +89,8 @@ pub struct Options {
     pub metrics: Option<Metrics>,
     /// The port for consumers, if it is already open.
     pub bot_listener: Option<TcpListener>,
-    /// The port for bots that connect to the node as if it were Discord, if it is already open.
+    /// The port for bots that connect to the node as if it were Discord, if it is already open. Without `consumers`,
+    /// it only forwards REST requests.
     pub discord_listener: Option<TcpListener>,
     /// The HTTP port, if it is already open. Otherwise, the node opens the one in `config`.
     pub listener: Option<TcpListener>,
@@ -170,7 +173,7 @@ impl Node {
         let http_addr = listener.local_addr().map_err(NodeError::Socket)?;
         let endpoints = match consumers {
             Some(_) => Endpoints::listen(options.discord_listener, &config).await?,
-            None => Endpoints::default(),
+            None => Endpoints::for_rest(options.discord_listener, &config)?,
         };
         let bot_port = consumers::listen(consumers.clone(), options.bot_listener, &config).await?;
         let discord = DiscordApi::new(rest_client(&config)?, &config, reshard);

@@ -11,7 +11,7 @@
 //! ```text
 //!  bot ── HTTP ──▶ server ── upgrade ──▶ connection ── claim ──▶ session ◀──▶ relay ◀──▶ the shards' owners
 //!                    │                                             └── guilds (what the process knows)
-//!                    └── other requests ──▶ rest ──▶ Discord's API
+//!                    └── other requests ──▶ rest ──▶ Discord's API, with a permit of `rest_limit`
 //! ```
 //!
 //! `per_node` is the per-node port (`--discord-addr`), where a process gets the guilds of its own node. Neither port is
@@ -32,5 +32,9 @@ mod traffic;
 
 pub use server::Server;
 pub(crate) use {
-    first_intents::FirstIntents, gateway::Gateway, last_refusal::LastRefusal, per_node::Hub,
+    first_intents::FirstIntents,
+    gateway::Gateway,
+    last_refusal::LastRefusal,
+    per_node::Hub,
+    rest::{PortKind, RestPort},
 };

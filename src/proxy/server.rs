@@ -3,6 +3,7 @@
 use std::{
     convert::Infallible,
     net::IpAddr,
+    pin::pin,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -28,7 +29,7 @@ use super::{
         serve::{Accepted, GatewayConnection},
     },
     per_node::{Connection, Hub},
-    rest::{NO_HOST, NOT_READY, Rest, gateway_url, refuse},
+    rest::{NO_HOST, NOT_READY, PortKind, Rest, RestPort, gateway_url, refuse},
     traffic,
 };
 use crate::gateway::RefusedUrl;
@@ -55,12 +56,17 @@ const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a connection waits until the node is a member of its cluster. Bot and node often start together.
 const MEMBER_WITHIN: Duration = Duration::from_secs(10);
 
+/// How long requests that were sent to Discord may take to finish when the node stops.
+const FINISH_WITHIN: Duration = Duration::from_secs(5);
+
 /// A port for bots in any library. It is open from the node's start.
 #[derive(Debug)]
 pub struct Server {
     shared: Arc<EndpointState>,
     stop: CancellationToken,
     tasks: TaskTracker,
+    /// The connections for HTTP requests.
+    requests: TaskTracker,
 }
 
 #[derive(Debug)]
@@ -90,6 +96,7 @@ impl Server {
         listener: TcpListener,
         api: &Url,
         token: Token,
+        port: RestPort,
     ) -> Result<Self, RefusedUrl> {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let is_member = watch::Sender::new(false);
@@ -101,7 +108,8 @@ impl Server {
             }
             _ => 1,
         };
-        let rest = Rest::new(api, token, is_member.subscribe())?.recommending(shards);
+        let rest = Rest::new(api, token, is_member.subscribe(), (port, stop.clone()))?
+            .recommending(shards);
         let gateways = ConnectionPlaces::new(GATEWAYS_MAX, || traffic::refused("silent"));
         let shared = EndpointState {
             behind,
@@ -114,13 +122,15 @@ impl Server {
         let shared = Arc::new(shared);
         let (serving, stopped) = (Arc::clone(&shared), stop.clone());
         let places = ConnectionPlaces::new(CONNECTIONS_MAX, || traffic::refused("silent"));
-        let connections = (stop.clone(), tasks.clone());
+        // These connections watch `stop` themselves, so that they can finish their requests.
+        let requests = TaskTracker::new();
+        let connections = (CancellationToken::new(), requests.clone());
         tasks.spawn(async move {
             let serve = |stream, busy| serve(stream, Arc::clone(&serving), busy);
             let listening = accept_each(listener, places, connections, serve);
             stopped.run_until_cancelled(vital("the port for bots", listening)).await;
         });
-        Ok(Self { shared, stop, tasks })
+        Ok(Self { shared, stop, tasks, requests })
     }
 
     /// Lets bots connect. Call it once the node is a member of its cluster.
@@ -147,7 +157,17 @@ impl Server {
         self.shared.rest.last_refusal.clone()
     }
 
-    /// Closes all connections with a code that lets bots reconnect.
+    /// Completes when the port has stopped, and its last requests have their answers.
+    pub(crate) fn requests_finished(&self) -> impl Future<Output = ()> + use<> {
+        let (stop, requests) = (self.stop.clone(), self.requests.clone());
+        async move {
+            stop.cancelled().await;
+            requests.close();
+            requests.wait().await;
+        }
+    }
+
+    /// Closes all gateway connections with a code that lets bots reconnect. Waiting REST requests get 429.
     pub async fn stop(self) {
         self.stop.cancel();
         self.tasks.close();
@@ -178,8 +198,12 @@ async fn serve(stream: TcpStream, shared: Arc<EndpointState>, busy: Busy) {
         .header_read_timeout(HEADER_TIME_MAX)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
+    let mut served = pin!(served);
     // Errors of a connection are ignored.
-    let _ = served.await;
+    if shared.stop.run_until_cancelled(served.as_mut()).await.is_none() {
+        served.as_mut().graceful_shutdown();
+        let _ = timeout(FINISH_WITHIN, served).await;
+    }
 }
 
 impl EndpointState {
@@ -188,7 +212,8 @@ impl EndpointState {
         mut request: Request<Incoming>,
         from: IpAddr,
     ) -> Response<Body> {
-        let Some(accept) = accept_upgrade(&request) else {
+        let has_gateway = self.rest.port.kind != PortKind::RestOnly;
+        let Some(accept) = accept_upgrade(&request).filter(|_| has_gateway) else {
             return self.rest.answer(request).await;
         };
         let mut is_member = self.is_member.subscribe();

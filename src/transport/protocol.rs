@@ -39,6 +39,8 @@ pub enum Protocol {
     Relay = 13,
     /// Guilds and members for the bot's processes at other nodes.
     RelayGuilds = 14,
+    /// Permits for the bot's REST requests.
+    Rest = 15,
 }
 
 /// Streams of one class share a limit, and don't count towards that of another class.
@@ -52,7 +54,7 @@ pub(super) enum Class {
 
 impl Protocol {
     /// Every protocol, in the order of its number.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Raft,
         Self::Lease,
         Self::Permit,
@@ -67,6 +69,7 @@ impl Protocol {
         Self::IpcShared,
         Self::Relay,
         Self::RelayGuilds,
+        Self::Rest,
     ];
 
     /// The protocol's label in metrics and log lines.
@@ -87,6 +90,7 @@ impl Protocol {
             Self::IpcShared => "ipc_shared",
             Self::Relay => "relay",
             Self::RelayGuilds => "relay_guilds",
+            Self::Rest => "rest",
         }
     }
 
@@ -107,7 +111,8 @@ impl Protocol {
             | Self::Guilds
             | Self::IpcShared
             | Self::Relay
-            | Self::RelayGuilds => limits::FRAME_MAX,
+            | Self::RelayGuilds
+            | Self::Rest => limits::FRAME_MAX,
         }
     }
 
@@ -116,7 +121,7 @@ impl Protocol {
         match self {
             Self::Raft => 10,
             Self::Lease | Self::Permit | Self::Propose => 9,
-            Self::Join | Self::AdminRequest | Self::Sign => 5,
+            Self::Join | Self::AdminRequest | Self::Sign | Self::Rest => 5,
             Self::Ipc | Self::IpcShared | Self::Relay => 0,
             Self::Neighbour | Self::RelayGuilds => -5,
             Self::Snapshot => -10,
@@ -132,7 +137,8 @@ impl Protocol {
             | Self::Join
             | Self::Propose
             | Self::AdminRequest
-            | Self::Sign => Class::Control,
+            | Self::Sign
+            | Self::Rest => Class::Control,
             Self::Ipc | Self::IpcShared => Class::Messages,
             Self::Snapshot | Self::Neighbour | Self::Guilds => Class::Bulk,
             Self::Relay | Self::RelayGuilds => Class::Relay,
@@ -171,6 +177,7 @@ pub const fn allowed(role: CertificateRole, protocol: Protocol) -> bool {
                 | Protocol::IpcShared
                 | Protocol::Relay
                 | Protocol::RelayGuilds
+                | Protocol::Rest
         ) | (CertificateRole::Joiner, Protocol::Join)
     )
 }
@@ -180,7 +187,7 @@ mod tests {
     use super::*;
 
     /// The whole table, written out, so that each new role or protocol needs a decision here.
-    const TABLE: [(CertificateRole, Protocol, bool); 28] = [
+    const TABLE: [(CertificateRole, Protocol, bool); 30] = [
         (CertificateRole::Server, Protocol::Raft, true),
         (CertificateRole::Server, Protocol::Lease, true),
         (CertificateRole::Server, Protocol::Permit, true),
@@ -195,6 +202,7 @@ mod tests {
         (CertificateRole::Server, Protocol::IpcShared, true),
         (CertificateRole::Server, Protocol::Relay, true),
         (CertificateRole::Server, Protocol::RelayGuilds, true),
+        (CertificateRole::Server, Protocol::Rest, true),
         (CertificateRole::Joiner, Protocol::Raft, false),
         (CertificateRole::Joiner, Protocol::Lease, false),
         (CertificateRole::Joiner, Protocol::Permit, false),
@@ -209,6 +217,7 @@ mod tests {
         (CertificateRole::Joiner, Protocol::IpcShared, false),
         (CertificateRole::Joiner, Protocol::Relay, false),
         (CertificateRole::Joiner, Protocol::RelayGuilds, false),
+        (CertificateRole::Joiner, Protocol::Rest, false),
     ];
 
     #[test]
@@ -235,6 +244,6 @@ mod tests {
         }
         assert_eq!(Protocol::from_byte(HELLO), None);
         let numbers = Protocol::ALL.map(|protocol| protocol as u8);
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
     }
 }

@@ -111,6 +111,7 @@ impl Source for Fake {
             kept: KvUsage::default(),
             consumers: None,
             gateway: None,
+            rest: None,
             jobs: None,
             shards: vec![connected, halted],
         }

@@ -90,11 +90,28 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "rest_limit",
+        // Its tests run against the simulator's rate limits.
+        &["model", "codec", "lease", "raft", "transport", "api", "simulator"],
+    ),
+    (
         "proxy",
         // For the names of intents in messages to the operator.
         &[
-            "model", "vital", "config", "state", "gateway", "guilds", "bot", "agent", "listener",
-            "groups", "lease", "backlog", "relay",
+            "model",
+            "vital",
+            "config",
+            "state",
+            "gateway",
+            "guilds",
+            "bot",
+            "agent",
+            "listener",
+            "groups",
+            "lease",
+            "backlog",
+            "relay",
+            "rest_limit",
         ],
     ),
     (
@@ -125,6 +142,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "groups",
             "backlog",
             "relay",
+            "rest_limit",
             "backup",
             "cluster",
             "lease",
@@ -157,6 +175,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "standby",
             "consumer",
             "relay",
+            "rest_limit",
             "proxy",
             "node",
             "simulator",

@@ -20,7 +20,7 @@ use tracing::info;
 
 use super::bot_shards::{NodeBacklogs, OwnGateway};
 use crate::agent::ShardRegistry;
-use crate::api::ShardRow;
+use crate::api::{RestView, ShardRow};
 use crate::model::{LogIndex, NodeId, ShardId, ShardTotal};
 use crate::node::monitors::groups::OwnGroups;
 use crate::placement::NodeGroups;
@@ -75,6 +75,9 @@ struct StatusPage {
     rows: Vec<ShardRow>,
     /// The first shard of the next page, if there is one.
     next: Option<ShardId>,
+    /// The node's REST requests. Only the first page has them, and older nodes leave them out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rest: Option<RestView>,
 }
 
 /// The status of a node, as it reports it.
@@ -89,6 +92,7 @@ pub(super) struct PeerReport {
     pub(in crate::node) rows: BTreeMap<ShardId, ShardRow>,
     /// The number of bot shards that the node was asked about, and its answer.
     pub(in crate::node) backlogs: Option<(ShardTotal, NodeBacklogs)>,
+    pub(super) rest: Option<RestView>,
 }
 
 /// The answers of the other nodes.
@@ -165,7 +169,7 @@ impl PeerStatus {
             else {
                 return None;
             };
-            let StatusPage { version, uptime_ms, applied, rows, next } = *page;
+            let StatusPage { version, uptime_ms, applied, rows, next, rest } = *page;
             let round_trip = sent.elapsed();
             let known = said.get_or_insert_with(|| PeerReport {
                 version,
@@ -175,6 +179,7 @@ impl PeerStatus {
                 at: sent,
                 rows: BTreeMap::new(),
                 backlogs: None,
+                rest,
             });
             known.rows.extend(rows.into_iter().map(|row| (row.shard, row)));
             match next {
@@ -268,10 +273,11 @@ pub(in crate::node) struct OwnStatus {
     pub(in crate::node) applied: LogIndex,
     /// The shards that run here, in order.
     pub(in crate::node) rows: Vec<ShardRow>,
+    pub(super) rest: Option<RestView>,
 }
 
 fn page(own_status: OwnStatus, from: ShardId) -> StatusPage {
-    let OwnStatus { uptime_ms, applied, rows } = own_status;
+    let OwnStatus { uptime_ms, applied, rows, rest } = own_status;
     let mut rows = rows.into_iter().filter(|row| row.shard >= from);
     let page = rows.by_ref().take(ROWS_MAX).collect();
     let next = rows.next().map(|row| row.shard);
@@ -281,6 +287,7 @@ fn page(own_status: OwnStatus, from: ShardId) -> StatusPage {
         applied,
         rows: page,
         next,
+        rest: rest.filter(|_| from == ShardId(0)),
     }
 }
 
@@ -298,7 +305,7 @@ mod tests {
 
     fn own_status(shards: u32) -> OwnStatus {
         let rows = (0..shards).map(|shard| ShardRow::new(ShardId(shard))).collect();
-        OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows }
+        OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows, rest: None }
     }
 
     #[test]
@@ -357,7 +364,7 @@ mod tests {
     fn status_messages_of_version_1_are_still_read() {
         let recorded = include_str!("../../../tests/data/node/neighbours-v1.txt");
         let rows = vec![ShardRow::new(ShardId(3))];
-        let own_status = OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows };
+        let own_status = OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows, rest: None };
         let page = StatusPage { version: "0.1.0".to_owned(), ..page(own_status, ShardId(0)) };
         let asks =
             [StatusRequest::How { from: ShardId(3) }, StatusRequest::Respawn(vec![ShardId(3)])];

@@ -53,6 +53,13 @@ pub(in crate::node) fn add(
         };
         row.said = Some(said);
     }
+    if let Some(rest) = &mut view.rest {
+        answers
+            .nodes
+            .values()
+            .filter_map(|said| said.rest.as_ref())
+            .for_each(|it| rest.include(it));
+    }
     if let Some(gateway) = &mut view.gateway {
         for (id, node) in state.nodes() {
             let said = answers.nodes.get(id).and_then(|said| said.backlogs.as_ref());

@@ -33,10 +33,12 @@ use crate::model::{GuildId, NodeId, ShardId, UnixMillis, whole_millis};
 use crate::node::{
     consumers::ShownPort,
     monitors::{clocks::NodeClocks, target},
+    rest::OwnRest,
     start::member::without_leader,
     stop::leave,
 };
 use crate::raft::RaftHandle;
+use crate::rest_limit;
 use crate::state::kv::{RestoreStep, Restored};
 use crate::state::{self, Command, Drain, NodePresence, Outcome, Shard, State};
 use crate::telemetry::Metrics;
@@ -65,6 +67,7 @@ pub(in crate::node) struct NodeView {
     pub(in crate::node) shards_per_pod: Option<u32>,
     pub(in crate::node) bot_port: Option<ShownPort>,
     pub(in crate::node) gateway: OwnGateway,
+    pub(in crate::node) rest: OwnRest,
 }
 
 impl fmt::Debug for NodeView {
@@ -138,6 +141,7 @@ impl NodeView {
             kept: KvUsage { bytes: state.kv().bytes(), limit: TOTAL_BYTES_MAX },
             consumers: self.bot_port.as_ref().map(|port| port.view(is_served)),
             gateway,
+            rest: Some(self.rest.view(&self.name)),
             jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
             shards: self.rows(state),
             ..self.core.pulse()
@@ -166,6 +170,7 @@ impl NodeView {
             uptime_ms: whole_millis(self.started.elapsed()),
             applied: state.applied(),
             rows,
+            rest: Some(self.rest.view(&self.name)),
         }
     }
 
@@ -195,6 +200,7 @@ impl Source for NodeView {
         };
         let view = self.view();
         gauges::publish(&view, more);
+        view.rest.iter().for_each(rest_limit::publish);
         let state = self.state();
         gauges::publish_paths(&state, self.me, &self.peer_status.paths());
         self.jobs.publish(&state);

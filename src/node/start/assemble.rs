@@ -137,6 +137,7 @@ impl Parts {
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
         view.gateway.backlogs = backlogs;
         self.show(view, &member);
+        self.endpoints.rest.share(&member, &stop.rest);
         self.let_bots_in(&member, bot_token, &services, (relay, first_intents));
         let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
         let upkeep = self.background(&member, join(committing, asking).map(drop), &stop.rest);
@@ -267,6 +268,7 @@ impl Parts {
             draining: CancellationToken::new(),
             shards_per_pod: self.config.shards_per_pod,
             bot_port: self.bot_port.as_ref().map(BotPort::shown),
+            rest: self.endpoints.rest.own.clone(),
             gateway: OwnGateway {
                 address: self.endpoints.gateway.as_ref().map(|it| it.address),
                 last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),

@@ -149,6 +149,8 @@ impl Node {
         if timeout(MESSAGES_WITHIN, self.services.ipc.close()).await.is_err() {
             warn!("handlers of messages are still running, and end with the process");
         }
+        let requests = self.endpoints.requests_finished();
+        drop(self.endpoints.rest_only);
         let goodbyes = async {
             if let Some(port) = self.bot_port {
                 port.server.stop().await;
@@ -169,6 +171,7 @@ impl Node {
             timeout(MESSAGES_WITHIN, goodbyes),
             timeout(MESSAGES_WITHIN, bots_goodbyes),
             timeout(RELEASES_WITHIN, releases),
+            timeout(RELEASES_WITHIN, requests),
         );
         // 3. Stop the leader's loop and the background tasks.
         self.stop.rest.cancel();

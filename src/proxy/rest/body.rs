@@ -1,6 +1,8 @@
 //! Forwards a body in parts, with a limit for pauses.
 
 use std::{
+    collections::VecDeque,
+    future::poll_fn,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
@@ -33,6 +35,9 @@ pub(super) enum BodyError {
 #[derive(Debug)]
 pub(super) struct ForwardedBody<B> {
     inner: B,
+    /// What was read before the receiver has asked for it.
+    ahead: VecDeque<Result<Frame<Bytes>, BodyError>>,
+    has_ended: bool,
     /// Runs while we wait for the sender, but not while the receiver is slow.
     pause: Option<Pin<Box<Sleep>>>,
     /// Dropped with the body.
@@ -41,12 +46,65 @@ pub(super) struct ForwardedBody<B> {
 
 impl<B> ForwardedBody<B> {
     pub(super) fn new(inner: B) -> Self {
-        Self { inner, pause: None, _taken: None }
+        Self { inner, ahead: VecDeque::new(), has_ended: false, pause: None, _taken: None }
     }
 
     /// Drops `taken` when the body was forwarded or has failed.
     pub(super) fn telling(self, taken: oneshot::Sender<()>) -> Self {
         Self { _taken: Some(taken), ..self }
+    }
+}
+
+impl<B> ForwardedBody<B>
+where
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    /// Reads until the end, or until about `bytes` are kept for the receiver. Dropping the future loses nothing.
+    pub(super) async fn read_ahead(&mut self, bytes: usize) -> Result<(), BodyError> {
+        let mut kept = self.bytes_ahead();
+        while kept < bytes
+            && let Some(frame) = poll_fn(|context| self.poll_inner(context)).await.transpose()?
+        {
+            kept += frame.data_ref().map_or(0, Bytes::len);
+            self.ahead.push_back(Ok(frame));
+        }
+        Ok(())
+    }
+
+    /// Reads the first part, for [`Self::beginning`]. An error is kept for the receiver.
+    pub(super) async fn peek(&mut self) {
+        let first = poll_fn(|context| self.poll_inner(context)).await;
+        self.ahead.extend(first);
+    }
+
+    /// The first part, if it was read ahead.
+    pub(super) fn beginning(&self) -> &[u8] {
+        self.parts_ahead().next().map_or(&[], |part| part)
+    }
+
+    fn parts_ahead(&self) -> impl Iterator<Item = &Bytes> {
+        self.ahead.iter().flatten().filter_map(Frame::data_ref)
+    }
+
+    fn bytes_ahead(&self) -> usize {
+        self.parts_ahead().map(Bytes::len).sum()
+    }
+
+    fn poll_inner(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        if let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) {
+            (self.pause, self.has_ended) = (None, frame.is_none());
+            let broken = |error: B::Error| BodyError::Broken(error.into());
+            return Poll::Ready(frame.map(|frame| frame.map_err(broken)));
+        }
+        let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(PAUSE_MAX)));
+        pause.as_mut().poll(context).map(|()| Some(Err(BodyError::Stalled)))
     }
 }
 
@@ -62,21 +120,20 @@ where
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let this = &mut *self;
-        if let Poll::Ready(frame) = Pin::new(&mut this.inner).poll_frame(context) {
-            this.pause = None;
-            let broken = |error: B::Error| BodyError::Broken(error.into());
-            return Poll::Ready(frame.map(|frame| frame.map_err(broken)));
+        match self.ahead.pop_front() {
+            Some(frame) => Poll::Ready(Some(frame)),
+            None => self.poll_inner(context),
         }
-        let pause = this.pause.get_or_insert_with(|| Box::pin(sleep(PAUSE_MAX)));
-        pause.as_mut().poll(context).map(|()| Some(Err(BodyError::Stalled)))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
+        self.ahead.is_empty() && (self.has_ended || self.inner.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.inner.size_hint()
+        let rest = self.inner.size_hint().exact();
+        rest.map_or_else(SizeHint::new, |rest| {
+            SizeHint::with_exact(rest + self.bytes_ahead() as u64)
+        })
     }
 }

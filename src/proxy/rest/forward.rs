@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderName, Request, Response, header};
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
+use hyper::body::Body as HttpBody;
 use reqwest::{Body, redirect::Policy, retry};
 use thiserror::Error;
 use tokio::{sync::oneshot, time::sleep};
@@ -57,6 +58,17 @@ pub(super) enum ForwardError {
     Broken(String),
 }
 
+impl ForwardError {
+    /// The status that the bot gets.
+    pub(super) const fn status(&self) -> StatusCode {
+        match self {
+            Self::Path => StatusCode::BAD_REQUEST,
+            Self::Body(_) => StatusCode::REQUEST_TIMEOUT,
+            _ => StatusCode::BAD_GATEWAY,
+        }
+    }
+}
+
 impl Forward {
     /// A client for the host of the API at `api`.
     ///
@@ -81,9 +93,12 @@ impl Forward {
 
     /// Returns Discord's answer unchanged, except for headers of the connection. Dropping the future cancels the
     /// request.
-    pub(super) async fn send<B>(&self, request: Request<B>) -> Result<Response<Body>, ForwardError>
+    pub(super) async fn send<B>(
+        &self,
+        request: Request<ForwardedBody<B>>,
+    ) -> Result<Response<ForwardedBody<Body>>, ForwardError>
     where
-        B: hyper::body::Body<Data = bytes::Bytes> + Send + Sync + Unpin + 'static,
+        B: HttpBody<Data = bytes::Bytes> + Send + Sync + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let (mut parts, body) = request.into_parts();
@@ -96,7 +111,7 @@ impl Forward {
         if body.is_end_stream() {
             drop(taken);
         } else {
-            *request.body_mut() = Some(Body::wrap(ForwardedBody::new(body).telling(taken)));
+            *request.body_mut() = Some(Body::wrap(body.telling(taken)));
         }
 
         let too_late = async {
@@ -110,7 +125,7 @@ impl Forward {
         };
         let (mut parts, body) = Response::<Body>::from(answer).into_parts();
         drop_connection_headers(&mut parts.headers);
-        Ok(Response::from_parts(parts, Body::wrap(ForwardedBody::new(body))))
+        Ok(Response::from_parts(parts, ForwardedBody::new(body)))
     }
 
     /// The URL with the same path and query at Discord's host. The path begins with a slash, so it can't change the

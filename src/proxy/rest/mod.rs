@@ -2,6 +2,7 @@
 
 mod body;
 mod forward;
+mod limit;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -16,13 +17,15 @@ use tokio::{
     sync::{broadcast, watch},
     time::timeout,
 };
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use url::Url;
 
 use super::{LastRefusal, connection::admission::OTHER_TOKEN};
 use crate::{gateway::RefusedUrl, model::Token};
+pub(crate) use limit::{PortKind, RestPort};
 use {
-    forward::{Forward, ForwardError},
+    forward::Forward,
     route::{Route, answered_interaction},
 };
 
@@ -63,6 +66,9 @@ impl fmt::Debug for Recommendation {
 #[derive(Debug)]
 pub(super) struct Rest {
     forward: Forward,
+    pub(super) port: RestPort,
+    /// Ends the wait of requests that have no permit yet.
+    stop: CancellationToken,
     token: Token,
     is_member: watch::Receiver<bool>,
     answered: broadcast::Sender<u64>,
@@ -81,11 +87,13 @@ impl Rest {
         api: &Url,
         token: Token,
         is_member: watch::Receiver<bool>,
+        (port, stop): (RestPort, CancellationToken),
     ) -> Result<Self, RefusedUrl> {
         let (answered, _) = broadcast::channel(ANSWERED_MAX);
         let shards = Recommendation(Box::new(|| 1));
         let last_refusal = LastRefusal::default();
-        Ok(Self { forward: Forward::new(api)?, token, is_member, answered, shards, last_refusal })
+        let forward = Forward::new(api)?;
+        Ok(Self { forward, port, stop, token, is_member, answered, shards, last_refusal })
     }
 
     /// Recommends this number of shards to bots, instead of one.
@@ -103,7 +111,13 @@ impl Rest {
     /// cancels the request to Discord.
     pub(super) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let headers = request.headers();
-        match Route::of(&request) {
+        let route = match Route::of(&request) {
+            Route::Gateway | Route::GatewayBot if self.port.kind == PortKind::RestOnly => {
+                Route::Discord
+            }
+            route => route,
+        };
+        match route {
             Route::Gateway => self.gateway(headers, |url| json!({ "url": url })).await,
             Route::GatewayBot if !self.is_bot(headers) => self.unauthorized(),
             Route::GatewayBot => {
@@ -134,7 +148,7 @@ impl Rest {
 
     async fn forward(&self, request: Request<Incoming>) -> Response<Body> {
         let interaction = answered_interaction(&request);
-        match self.forward.send(request).await {
+        match self.send(request).await {
             Ok(answer) => {
                 if let Some(id) = interaction.filter(|_| answer.status().is_success()) {
                     // Without a connected bot, there is no receiver.
@@ -144,12 +158,7 @@ impl Rest {
             }
             Err(error) => {
                 warn!(%error, "could not forward a bot's request to Discord");
-                let status = match error {
-                    ForwardError::Path => StatusCode::BAD_REQUEST,
-                    ForwardError::Body(_) => StatusCode::REQUEST_TIMEOUT,
-                    _ => StatusCode::BAD_GATEWAY,
-                };
-                refuse(status, &error.to_string())
+                refuse(error.status(), &error.to_string())
             }
         }
     }

@@ -44,7 +44,7 @@ pub(super) fn answered_interaction<B>(request: &Request<B>) -> Option<u64> {
 }
 
 /// The parts of the path, without a leading `/api/v10`, `/api` or `/v10`.
-fn segments(uri: &Uri) -> Vec<&str> {
+pub(super) fn segments(uri: &Uri) -> Vec<&str> {
     let mut segments = uri.path().trim_matches('/').split('/').peekable();
     segments.next_if_eq(&"api");
     segments.next_if(|segment| is_version(segment));

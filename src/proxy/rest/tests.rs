@@ -15,10 +15,13 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
+use tokio_util::sync::CancellationToken;
 use url::Url;
 
-use super::Rest;
+use super::{PortKind, Rest, RestPort};
 use crate::model::Token;
+use crate::proxy::Server;
+use crate::rest_limit::RestLimiter;
 
 /// A time limit that is never reached on loopback if the test works.
 const SOON: Duration = Duration::from_secs(20);
@@ -35,7 +38,10 @@ async fn endpoint(discord: &str) -> Endpoint {
     drop(rustls::crypto::ring::default_provider().install_default());
     let (join, is_member) = watch::channel(true);
     let token = Token::parse("s3cret").unwrap();
-    let rest = Rest::new(&Url::parse(discord).unwrap(), token, is_member).unwrap();
+    let port =
+        RestPort { kind: PortKind::Gateway, limiter: RestLimiter::new(None), needs_permits: true };
+    let port = (port, CancellationToken::new());
+    let rest = Rest::new(&Url::parse(discord).unwrap(), token, is_member, port).unwrap();
     let rest = Arc::new(rest);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -367,6 +373,90 @@ async fn a_bot_that_goes_away_ends_its_request() {
 
     let end = timeout(SOON, discord.read(&mut [0; 16])).await.expect("the request ends");
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
+}
+
+/// A port whose first request to a channel has reached Discord, and whose second one waits for that answer.
+struct Queue {
+    server: Server,
+    limiter: RestLimiter,
+    discord: TcpStream,
+    /// Where further connections of the node arrive.
+    scripted: TcpListener,
+    bots: [TcpStream; 2],
+}
+
+impl Queue {
+    async fn start() -> Self {
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let ((url, scripted), (_, listener)) = (scripted().await, scripted().await);
+        let (address, limiter) = (listener.local_addr().unwrap(), RestLimiter::new(None));
+        let port =
+            RestPort { kind: PortKind::Gateway, limiter: limiter.clone(), needs_permits: true };
+        let token = Token::parse("s3cret").unwrap();
+        let server = Server::start(listener, &Url::parse(&url).unwrap(), token, port).unwrap();
+        let send = async || {
+            // A body in several parts, of which the server reads only one by itself.
+            let request = format!(
+                "POST /api/v10/channels/1/messages HTTP/1.1\r\nhost: {address}\r\nauthorization: Bot s3cret\r\n\
+                 transfer-encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n1\r\nc\r\n0\r\n\r\n"
+            );
+            let mut bot = TcpStream::connect(address).await.unwrap();
+            bot.write_all(request.as_bytes()).await.unwrap();
+            bot
+        };
+        let sent = send().await;
+        let (mut discord, _) = timeout(SOON, scripted.accept()).await.unwrap().unwrap();
+        read_until(&mut discord, "\r\n0\r\n\r\n").await;
+        let queue = Self { server, limiter, discord, scripted, bots: [sent, send().await] };
+        until_waiting(&queue.limiter, 1).await;
+        queue
+    }
+}
+
+async fn until_waiting(limiter: &RestLimiter, count: u64) {
+    let waiting = async {
+        while limiter.view("").waiting != count {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(SOON, waiting).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_waiting_request_whose_client_has_gone_is_withdrawn() {
+    let Queue { server: _server, limiter, discord: _discord, bots: [_sent, waiting], .. } =
+        Queue::start().await;
+
+    drop(waiting);
+
+    until_waiting(&limiter, 0).await;
+    let row = &limiter.view("").routes[0];
+    assert_eq!((row.permits, row.refused), (1, 0), "it has neither been sent nor timed out");
+}
+
+#[tokio::test]
+async fn a_request_that_has_waited_arrives_with_its_whole_body() {
+    let Queue { server: _server, mut discord, scripted, bots: _bots, .. } = Queue::start().await;
+    discord.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
+
+    let (mut discord, _) = timeout(SOON, scripted.accept()).await.unwrap().unwrap();
+    let request = read_until(&mut discord, "\r\n0\r\n\r\n").await;
+
+    assert!(request.ends_with("\r\n\r\n1\r\na\r\n1\r\nb\r\n1\r\nc\r\n0\r\n\r\n"), "{request}");
+}
+
+#[tokio::test]
+async fn a_port_that_stops_refuses_waiting_requests_and_lets_sent_ones_finish() {
+    let Queue { server, mut discord, bots: [mut sent, mut waiting], .. } = Queue::start().await;
+    let finished = server.requests_finished();
+
+    server.stop().await;
+
+    let refusal = read_until(&mut waiting, "retry_after").await;
+    assert!(refusal.starts_with("HTTP/1.1 429") && refusal.contains("stopping"), "{refusal}");
+    discord.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\ndone").await.unwrap();
+    read_until(&mut sent, "done").await;
+    timeout(SOON, finished).await.unwrap();
 }
 
 #[test]

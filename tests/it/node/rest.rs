@@ -168,3 +168,28 @@ async fn a_token_that_api_and_gateway_refuse_ends_its_node_and_does_not_halt_the
     assert_eq!(discord.truth().identifies_accepted, 2, "the sessions were resumed");
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_in_rust_sends_requests_through_its_node_within_the_limits() {
+    let (discord, directory) = (discord(1).await, TempDir::new().expect("a directory"));
+    let mut apolo = apolo::Apolo::new(config(&discord, directory.path()));
+    let proxy = apolo.rest_proxy().expect("a port");
+    let node = apolo.start().await.expect("it starts");
+    let mut limits = simulator::RestLimits::default();
+    (limits.bucket_size, limits.bucket_ms) = (1, 3_600_000);
+    discord.set_rest_limits(Some(limits));
+    let typing = async || {
+        let request =
+            reqwest::Client::new().post(format!("http://{proxy}/api/v10/channels/1/typing"));
+        request.header("authorization", "Bot any").send().await.expect("the node answers")
+    };
+
+    let (first, second) = (typing().await, typing().await);
+
+    assert_eq!(first.status(), 204);
+    assert_eq!(second.headers()["x-apolo-refused"], "bucket");
+    let gateway =
+        reqwest::get(format!("http://{proxy}/api/v10/gateway")).await.expect("it answers");
+    assert!(gateway.text().await.expect("a body").contains(&discord.gateway_url()));
+    node.shutdown().await;
+}

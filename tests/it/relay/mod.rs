@@ -8,6 +8,7 @@ mod long_absence;
 mod moves;
 pub(crate) mod nodes;
 mod process;
+mod rest;
 mod sessions;
 mod status;
 mod voice;

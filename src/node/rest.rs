@@ -1,0 +1,83 @@
+//! Runs the node's part of the REST rate limit. Every node has one, because any node may lead.
+
+use futures_util::future::{BoxFuture, FutureExt as _, join};
+use tokio::sync::mpsc;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::start::member::ClusterMember;
+use crate::api::RestView;
+use crate::config::{Config, RestLimit};
+use crate::proxy::{PortKind, RestPort};
+use crate::rest_limit::{RestCluster, RestLimiter};
+use crate::vital::vital;
+
+/// The limiter with its task. It works from the start, because bots may send requests before the node is a member.
+#[derive(Debug)]
+pub(super) struct RestService {
+    pub(super) own: OwnRest,
+    /// Takes the work that begins with the membership.
+    sharing: mpsc::Sender<BoxFuture<'static, ()>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// The limiter with its setting, for the API.
+#[derive(Clone, Debug)]
+pub(super) struct OwnRest {
+    limiter: RestLimiter,
+    setting: RestLimit,
+}
+
+impl RestService {
+    pub(super) fn start(config: &Config) -> Self {
+        let limiter = RestLimiter::new(config.rest_limit.fixed());
+        let own = OwnRest { limiter: limiter.clone(), setting: config.rest_limit };
+        let (sharing, mut shared) = mpsc::channel::<BoxFuture<'static, ()>>(1);
+        let task = tokio::spawn(vital("the REST rate limiter", async move {
+            let sharing = async {
+                if let Some(sharing) = shared.recv().await {
+                    sharing.await;
+                }
+            };
+            join(limiter.run(), sharing).await;
+        }));
+        Self { own, sharing, _task: AbortOnDropHandle::new(task) }
+    }
+
+    /// How a port of this kind forwards requests.
+    pub(super) fn port(&self, kind: PortKind) -> RestPort {
+        let needs_permits = match self.own.setting {
+            RestLimit::Auto => kind != PortKind::PerNode,
+            RestLimit::Fixed(_) => true,
+            RestLimit::Off => false,
+        };
+        RestPort { kind, limiter: self.own.limiter.clone(), needs_permits }
+    }
+
+    /// Shares the limit with the cluster, until `stop`.
+    pub(super) fn share(&self, member: &ClusterMember, stop: &CancellationToken) {
+        let (limiter, mut states) = (self.own.limiter.clone(), member.raft.cluster_states());
+        let cluster = RestCluster {
+            me: member.me,
+            transport: member.transport.clone(),
+            leadership: member.raft.leadership(),
+            timing: *member.lease.timing(),
+        };
+        let sharing = async move {
+            let known = states.wait_for(|state| state.cluster_config().is_some()).await;
+            if let Some(config) = known.ok().and_then(|state| state.cluster_config()) {
+                limiter.set_application(config.application);
+            }
+            drop(states);
+            limiter.share(cluster).await;
+        };
+        let sharing = stop.clone().run_until_cancelled_owned(sharing).map(drop);
+        let _sent_once = self.sharing.try_send(sharing.boxed());
+    }
+}
+
+impl OwnRest {
+    /// The view of the node with this name.
+    pub(super) fn view(&self, name: &str) -> RestView {
+        RestView { setting: self.setting.to_string(), ..self.limiter.view(name) }
+    }
+}

@@ -1,0 +1,112 @@
+//! Forwards a request within Discord's rate limits, or answers it as Discord would.
+
+use std::time::Duration;
+
+use http::{HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use reqwest::Body;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::{Rest, body::ForwardedBody, forward::ForwardError, is_oauth, reply, route::segments};
+use crate::rest_limit::{Caller, Refusal, RefusalReason, RestLimiter, UNKNOWN_WEBHOOK};
+
+/// How many bytes of a waiting request are read. Only after the end of a body is it noticed that the client has gone.
+const READ_AHEAD_MAX: usize = 64 * 1024;
+
+/// How long the body of a refused request is read and dropped. A client that is still sending would miss the answer.
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The kinds of ports that forward REST requests.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum PortKind {
+    /// The cluster's gateway.
+    Gateway,
+    /// The per-node port.
+    PerNode,
+    /// The port of a bot in Rust, which has no gateway.
+    RestOnly,
+}
+
+/// How a port forwards requests.
+#[derive(Debug)]
+pub(crate) struct RestPort {
+    pub(crate) kind: PortKind,
+    pub(crate) limiter: RestLimiter,
+    /// Without permits, requests are only counted.
+    pub(crate) needs_permits: bool,
+}
+
+impl Rest {
+    /// Returns Discord's answer, or the node's own if the request gets no permit.
+    pub(super) async fn send(
+        &self,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, ForwardError> {
+        let caller = match request.headers().get(header::AUTHORIZATION) {
+            _ if !self.port.needs_permits => None,
+            Some(value) if is_oauth(value) => None,
+            Some(_) => Some(Caller::Bot),
+            None => Some(Caller::Anonymous),
+        };
+        let mut call = self.port.limiter.call(request.method(), &segments(request.uri()), caller);
+        let mut request = request.map(ForwardedBody::new);
+        // 1. Wait for a permit.
+        let waited = tokio::select! {
+            biased;
+            waited = call.wait_for_permit() => Some(waited),
+            () = self.stop.cancelled() => None,
+            Err(error) = request.body_mut().read_ahead(READ_AHEAD_MAX) => {
+                return Err(ForwardError::Body(error.to_string()));
+            }
+        };
+        if let Err(refusal) = waited.unwrap_or_else(|| Err(call.interruption())) {
+            call.refused(refusal);
+            let discard = async { while let Some(Ok(_)) = request.body_mut().frame().await {} };
+            let _ = timeout(DISCARD_TIME_MAX, discard).await;
+            return Ok(answer_to(refusal));
+        }
+        // 2. Send the request, and report what Discord says about its limits.
+        match self.forward.send(request).await {
+            Ok(answer) => {
+                let (parts, mut body) = answer.into_parts();
+                if matches!(parts.status, StatusCode::NOT_FOUND | StatusCode::TOO_MANY_REQUESTS) {
+                    body.peek().await;
+                }
+                call.answered(parts.status, &parts.headers, body.beginning());
+                Ok(Response::from_parts(parts, Body::wrap(body)))
+            }
+            Err(error) => {
+                let is_unsent = matches!(error, ForwardError::Path | ForwardError::Unreachable(_));
+                call.failed(error.status(), !is_unsent);
+                Err(error)
+            }
+        }
+    }
+}
+
+fn answer_to(Refusal { reason, retry_ms }: Refusal) -> Response<Body> {
+    // A deleted webhook does not come back. After a 429, the bot would only wait and try again.
+    let mut response = if reason == RefusalReason::UnknownWebhook {
+        reply(
+            StatusCode::NOT_FOUND,
+            &json!({ "message": "Unknown Webhook", "code": UNKNOWN_WEBHOOK }),
+        )
+    } else {
+        let body = json!({
+            "message": "You are being rate limited.",
+            "retry_after": f64::from(retry_ms) / 1_000.0,
+            "global": false,
+        });
+        let mut response = reply(StatusCode::TOO_MANY_REQUESTS, &body);
+        // JDA reads only whole seconds.
+        response.headers_mut().insert(header::RETRY_AFTER, retry_ms.div_ceil(1_000).into());
+        response
+    };
+    let headers = response.headers_mut();
+    // discord.py and JDA take a 429 without this header for a ban.
+    headers.insert(header::VIA, HeaderValue::from_static("1.1 apolo"));
+    headers.insert("x-apolo-refused", HeaderValue::from_static(reason.as_str()));
+    response
+}

@@ -1,0 +1,134 @@
+//! One request of the bot, from its arrival to its answer.
+
+use std::{mem, time::Duration};
+
+use http::{HeaderMap, StatusCode};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    RestLimiter,
+    limiter::{Refusal, RefusalReason, WAIT_MAX},
+    outcome::{LimitScope, Outcome, OutcomeKind, millis},
+    route::{RequestKey, RestRoute},
+};
+
+/// How long after its grant a permit may be used. The global limit leaves this much room.
+const PERMIT_FRESH_FOR: Duration = Duration::from_millis(100);
+
+/// How much longer than [`WAIT_MAX`] the node waits for the leader's verdict.
+const VERDICT_LATE_MAX: Duration = Duration::from_secs(1);
+
+/// A request of the bot. If it is dropped, the limiter is told that the client has gone.
+#[derive(Debug)]
+pub(crate) struct RestCall {
+    limiter: RestLimiter,
+    route: RestRoute,
+    stage: CallStage,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum CallStage {
+    /// The limiter does not know of the request, or no longer.
+    Unknown,
+    /// The request with this number waits.
+    Asked(u64),
+    /// It has a permit, and may have reached Discord.
+    Sent(u64, RequestKey),
+}
+
+impl RestCall {
+    pub(super) const fn new(limiter: RestLimiter, route: RestRoute) -> Self {
+        Self { limiter, route, stage: CallStage::Unknown }
+    }
+
+    /// Waits until the request may be sent, which must then happen at once. Interactions don't wait.
+    pub(crate) async fn wait_for_permit(&mut self) -> Result<(), Refusal> {
+        let Some(key) = self.route.key else { return Ok(()) };
+        let began = Instant::now();
+        if let Some(left) = self.limiter.stats().ban_left(began) {
+            return Err(Refusal::new(RefusalReason::Banned, left, 0));
+        }
+        let (mut number, granted) = self.ask(key, began + WAIT_MAX).await?;
+        // The node has stalled. It asks again only once, so that a node that is always slow still sends requests.
+        if granted.is_some_and(|at| at.elapsed() > PERMIT_FRESH_FOR) {
+            self.withdraw();
+            (number, _) = self.ask(key, began + WAIT_MAX).await?;
+        }
+        self.stage = CallStage::Sent(number, key);
+        self.limiter.stats().waited(&self.route.label, began.elapsed());
+        Ok(())
+    }
+
+    async fn ask(
+        &mut self,
+        key: RequestKey,
+        deadline: Instant,
+    ) -> Result<(u64, Option<Instant>), Refusal> {
+        let (number, decision) =
+            self.limiter.change(|permits, now| permits.ask(key, deadline, now));
+        self.stage = CallStage::Asked(number);
+        match timeout_at(deadline + VERDICT_LATE_MAX, decision).await {
+            Ok(Ok(decision)) => Ok((number, decision?)),
+            _ => Err(Refusal::new(RefusalReason::NoVerdict, Duration::ZERO, number)),
+        }
+    }
+
+    /// The refusal for a request that still waits when its node stops.
+    pub(crate) fn interruption(&self) -> Refusal {
+        let number = if let CallStage::Asked(number) = self.stage { number } else { 0 };
+        Refusal::new(RefusalReason::Stopping, Duration::ZERO, number)
+    }
+
+    /// The node answers the request itself.
+    pub(crate) fn refused(self, refusal: Refusal) {
+        self.limiter.stats().refused(&self.route.label, refusal.reason, Instant::now());
+    }
+
+    /// Discord has answered. `body` is the beginning of the body, if the status is 404 or 429.
+    pub(crate) fn answered(mut self, status: StatusCode, headers: &HeaderMap, body: &[u8]) {
+        let (outcome, now) = (Outcome::of(status, headers, body), Instant::now());
+        {
+            let mut stats = self.limiter.stats();
+            stats.answered(&self.route.label, status, outcome.is_invalid(), now);
+            if let OutcomeKind::Limited { scope: LimitScope::Address, retry_ms } = outcome.kind {
+                stats.banned(millis(retry_ms), now);
+            }
+        }
+        // This comes first, because the report may let the next request go.
+        if outcome.is_invalid() {
+            self.limiter.change(|permits, now| permits.count_invalid(now));
+        }
+        self.report(outcome);
+    }
+
+    /// Discord has not answered, and the node answers with `status`.
+    pub(crate) fn failed(mut self, status: StatusCode, may_have_arrived: bool) {
+        self.limiter.stats().answered(&self.route.label, status, false, Instant::now());
+        if !may_have_arrived {
+            self.withdraw();
+        }
+    }
+
+    fn report(&mut self, outcome: Outcome) {
+        if let CallStage::Sent(number, key) = mem::replace(&mut self.stage, CallStage::Unknown) {
+            self.limiter.change(|permits, now| permits.report(number, key, outcome, now));
+        }
+    }
+
+    fn withdraw(&mut self) {
+        if let CallStage::Asked(number) | CallStage::Sent(number, _) =
+            mem::replace(&mut self.stage, CallStage::Unknown)
+        {
+            self.limiter.change(|permits, now| permits.cancel(number, now));
+        }
+    }
+}
+
+impl Drop for RestCall {
+    fn drop(&mut self) {
+        match self.stage {
+            CallStage::Sent(..) => self.report(Outcome::LOST),
+            CallStage::Asked(_) | CallStage::Unknown => self.withdraw(),
+        }
+    }
+}

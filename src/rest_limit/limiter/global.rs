@@ -1,0 +1,148 @@
+//! A global limit, which is either set or learned from Discord's refusals.
+
+use std::{collections::VecDeque, time::Duration};
+
+use tokio::time::Instant;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The limit is kept within this span instead of a second, because some requests reach Discord sooner than others.
+pub(super) const WINDOW: Duration = Duration::from_millis(1_100);
+
+/// The limit that Discord gives to every bot.
+const LEARNED_MIN: u32 = 50;
+
+/// A learned limit grows after it has delayed requests within this time, and Discord has refused none.
+const GROWS_EVERY: Duration = Duration::from_secs(60);
+
+/// How long grants are remembered: for as long as a permit lasts, and for the second before it.
+const GRANTS_KEPT_FOR: Duration = Duration::from_secs(7);
+
+/// The most grants that are remembered. This is more than the highest limit that can be set.
+const GRANTS_MAX: usize = 1 << 17;
+
+/// The requests a second of one [`Caller`](crate::rest_limit::Caller).
+#[derive(Debug)]
+pub(super) struct GlobalLimit {
+    fixed: Option<u32>,
+    learned: Option<u32>,
+    /// The times of recent grants, in order, without those that Discord has refused.
+    grants: VecDeque<Instant>,
+    /// Spreads a high limit over the second. A burst would need as many new connections as it has requests.
+    paced_until: Option<Instant>,
+    paused_until: Instant,
+    overrun: Option<Overrun>,
+    /// Since when the limit has neither changed nor been exceeded.
+    calm_since: Instant,
+    has_delayed: bool,
+}
+
+/// The last time that the limit was exceeded. All requests that were on their way then belong to it.
+#[derive(Clone, Copy, Debug)]
+struct Overrun {
+    /// When the first refused request was granted.
+    first: Instant,
+    /// When the last request before the pause was granted.
+    last: Instant,
+    /// The learned limit before.
+    before: Option<u32>,
+}
+
+impl GlobalLimit {
+    pub(super) const fn new(fixed: Option<u32>, now: Instant) -> Self {
+        Self {
+            fixed,
+            learned: None,
+            grants: VecDeque::new(),
+            paced_until: None,
+            paused_until: now,
+            overrun: None,
+            calm_since: now,
+            has_delayed: false,
+        }
+    }
+
+    pub(super) fn limit(&self) -> Option<u32> {
+        self.fixed.or(self.learned)
+    }
+
+    /// Replaces the learned limit with one that another node knows.
+    pub(super) fn adopt(&mut self, limit: Option<u32>) {
+        self.learned = limit.map(|limit| limit.max(1));
+    }
+
+    pub(super) const fn paused_until(&self) -> Instant {
+        self.paused_until
+    }
+
+    pub(super) fn pause(&mut self, until: Instant) {
+        self.paused_until = self.paused_until.max(until);
+    }
+
+    /// The earliest time of the next grant.
+    pub(super) fn opens_at(&self) -> Instant {
+        let Some(limit) = self.limit() else { return self.paused_until };
+        let oldest = self.grants.len().checked_sub(limit as usize);
+        let free = oldest.map(|nth| self.grants[nth] + WINDOW);
+        free.max(self.paced_until).map_or(self.paused_until, |at| at.max(self.paused_until))
+    }
+
+    pub(super) fn grant(&mut self, now: Instant) {
+        while self.grants.front().is_some_and(|at| *at + GRANTS_KEPT_FOR < now)
+            || self.grants.len() >= GRANTS_MAX
+        {
+            self.grants.pop_front();
+        }
+        self.grants.push_back(now);
+        if let Some(limit) = self.limit() {
+            let (gap, burst) = (SECOND / limit, LEARNED_MIN.max(limit / 10));
+            let rested = now.checked_sub(gap * (burst - 1));
+            self.paced_until = self.paced_until.max(rested).map(|at| at + gap);
+        }
+    }
+
+    /// Takes back a grant whose request Discord has not counted.
+    pub(super) fn refund(&mut self, granted: Instant) {
+        let after = self.grants.partition_point(|at| *at <= granted);
+        if after > 0 && self.grants[after - 1] == granted {
+            self.grants.remove(after - 1);
+        }
+    }
+
+    /// Learns from a global 429 for the request that was granted at `granted`.
+    pub(super) fn learn(&mut self, granted: Instant, now: Instant) {
+        let last = self.grants.back().copied().unwrap_or(granted);
+        let known = self.overrun.filter(|overrun| granted <= overrun.last);
+        let overrun = known.unwrap_or(Overrun { first: granted, last, before: self.learned });
+        self.overrun = Some(overrun);
+        self.refund(granted);
+        // Requests overtake each other, so the second that Discord has counted ends somewhere between these two.
+        let accepted = self.second_before(overrun.first).max(self.second_before(overrun.last));
+        // A new leader has not seen all requests of the last second. So one overrun takes away a quarter at most.
+        let limit = overrun.before.map_or(accepted, |it| accepted.clamp(it - it / 4, it));
+        self.learned = Some(limit.max(LEARNED_MIN));
+        (self.calm_since, self.has_delayed) = (now, false);
+    }
+
+    fn second_before(&self, end: Instant) -> u32 {
+        let from = self.grants.partition_point(|at| *at + SECOND <= end);
+        let to = self.grants.partition_point(|at| *at <= end);
+        u32::try_from(to - from).unwrap_or(u32::MAX)
+    }
+
+    /// Notes that a request waits only for this limit.
+    pub(super) fn note_delay(&mut self, now: Instant) {
+        self.has_delayed |= self.paused_until <= now;
+    }
+
+    /// Tries a higher limit from time to time, because Discord may have raised it.
+    pub(super) fn grow(&mut self, now: Instant) {
+        if now < self.calm_since + GROWS_EVERY {
+            return;
+        }
+        if self.has_delayed {
+            self.learned = self.learned.map(|limit| limit.saturating_add(limit.div_ceil(10)));
+        }
+        (self.calm_since, self.has_delayed) = (now, false);
+    }
+}

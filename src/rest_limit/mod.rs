@@ -1,0 +1,182 @@
+//! One rate limit on Discord's REST API for all processes of a bot.
+//!
+//! The leader grants permits from memory, and each node sends its own requests. It promises:
+//!
+//! - A request gets a permit or a refusal within 5 s. Interactions need no permit.
+//! - Without a leader, or with one of an older version, a node grants its own permits.
+//! - Neither bodies nor tokens travel between nodes, and nothing enters the Raft log.
+//!
+//! It sends no request, and never repeats one: `proxy/rest` talks to the bot and to Discord.
+//!
+//! ```text
+//!  proxy/rest ─▶ call ─▶ permits ─┬─▶ limiter (pure), on the leader or without one
+//!   route, outcome │              └─▶ link ══ wire ══▶ link ─▶ permits ─▶ limiter, on the leader
+//!                  └─▶ stats
+//! ```
+//!
+//! [`RestLimiter::run`] must run from the start, and [`RestLimiter::share`] once the node is a member. Each request
+//! begins with [`RestLimiter::call`].
+
+mod call;
+mod limiter;
+mod link;
+mod outcome;
+mod permits;
+mod route;
+mod stats;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
+    time::Duration,
+};
+
+use http::Method;
+use metrics::{counter, gauge};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+use tracing::{info, warn};
+
+use crate::api::{INVALID_NEAR, RestView};
+use crate::model::{ApplicationId, Unpoisoned as _};
+use call::RestCall;
+use limiter::{INVALID_THROTTLED, Limiter};
+pub(crate) use limiter::{Refusal, RefusalReason};
+pub(crate) use link::RestCluster;
+pub(crate) use outcome::UNKNOWN_WEBHOOK;
+use permits::Permits;
+pub(crate) use route::Caller;
+use route::RestRoute;
+use stats::RestStats;
+#[cfg(any(test, fuzzing))]
+pub(crate) use wire::fuzz;
+
+/// The longest time between two looks at the limiter, to forget what is old and to log what has changed.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// A node's part of the rate limit. Clones share everything.
+#[derive(Clone, Debug)]
+pub(crate) struct RestLimiter(Arc<SharedLimiter>);
+
+#[derive(Debug)]
+struct SharedLimiter {
+    /// With the time until which [`RestLimiter::run`] sleeps.
+    permits: Mutex<(Permits, Instant)>,
+    wake: Notify,
+    stats: Mutex<RestStats>,
+    application: OnceLock<ApplicationId>,
+}
+
+impl RestLimiter {
+    /// A limiter with this global limit. Without one, it learns the limit from Discord.
+    pub(crate) fn new(global: Option<u32>) -> Self {
+        // An alert on the increase of a counter misses its first value.
+        for reason in RefusalReason::ALL {
+            counter!("apolo_rest_refused_total", "reason" => reason.as_str()).increment(0);
+        }
+        let now = Instant::now();
+        let permits = Permits::new(Limiter::new(global, rand::random(), now));
+        Self(Arc::new(SharedLimiter {
+            permits: Mutex::new((permits, now)),
+            wake: Notify::new(),
+            stats: Mutex::default(),
+            application: OnceLock::new(),
+        }))
+    }
+
+    /// Names the bot, so that the webhooks of its interactions can be told from others.
+    pub(crate) fn set_application(&self, application: ApplicationId) {
+        let _set_once = self.0.application.set(application);
+    }
+
+    /// Begins a request for a path below `/api/v10`. Without a `caller`, it is only counted, and needs no permit.
+    pub(crate) fn call(&self, method: &Method, path: &[&str], caller: Option<Caller>) -> RestCall {
+        let route = RestRoute::of(method, path, caller, self.0.application.get().copied());
+        RestCall::new(self.clone(), route)
+    }
+
+    /// Lets waiting requests go when their time has come. It never ends.
+    pub(crate) async fn run(&self) {
+        let mut logged = (None, 0);
+        loop {
+            let (wake, limit, invalid) = {
+                let (mut locked, now) = (self.0.permits.lock().unpoisoned(), Instant::now());
+                let (permits, wake) = &mut *locked;
+                permits.settle(now);
+                let look = now + LOOK_EVERY;
+                *wake = permits.limiter.next_wake().map_or(look, |at| at.min(look));
+                (*wake, permits.limiter.limits()[0], permits.limiter.invalid.total())
+            };
+            logged = log_changes(logged, limit, invalid);
+            let _ = timeout_at(wake, self.0.wake.notified()).await;
+        }
+    }
+
+    /// The limits as this node knows them, with its own requests. `name` is the node's.
+    pub(crate) fn view(&self, name: &str) -> RestView {
+        let mut view = self.change(|permits, _| {
+            let [own, anonymous_limit] = permits.limiter.limits();
+            let is_shared = permits.is_shared();
+            RestView {
+                limit: if is_shared { permits.cluster_limits[0] } else { own },
+                anonymous_limit,
+                waiting: permits.waiting() as u64,
+                invalid: permits.limiter.invalid.total(),
+                alone: Vec::from_iter((!is_shared).then(|| name.to_owned())),
+                ..RestView::default()
+            }
+        });
+        let (mut stats, now) = (self.stats(), Instant::now());
+        view.banned.extend(stats.ban_left(now).map(|_| name.to_owned()));
+        view.routes = stats.rows(now);
+        view.sort();
+        view
+    }
+
+    /// Changes the permits, and passes on the verdicts that follow.
+    fn change<T>(&self, change: impl FnOnce(&mut Permits, Instant) -> T) -> T {
+        // The clock is read under the lock, so that the limiter's time never goes back.
+        let (mut locked, now) = (self.0.permits.lock().unpoisoned(), Instant::now());
+        let (permits, wake) = &mut *locked;
+        let result = change(permits, now);
+        permits.settle(now);
+        if let Some(sooner) = permits.limiter.next_wake().filter(|at| at < wake) {
+            *wake = sooner;
+            self.0.wake.notify_one();
+        }
+        result
+    }
+
+    fn stats(&self) -> MutexGuard<'_, RestStats> {
+        self.0.stats.lock().unpoisoned()
+    }
+}
+
+/// Sets the gauges from a node's own view.
+pub(crate) fn publish(view: &RestView) {
+    gauge!("apolo_rest_limit").set(view.limit.map_or(f64::INFINITY, f64::from));
+    gauge!("apolo_rest_waiting").set(view.waiting as f64);
+    gauge!("apolo_rest_invalid_answers").set(view.invalid as f64);
+    gauge!("apolo_rest_alone").set(view.alone.len() as f64);
+    gauge!("apolo_rest_banned").set(view.banned.len() as f64);
+}
+
+/// Logs a new global limit, and each threshold of invalid answers that is reached. Returns what is logged by now.
+fn log_changes(logged: (Option<u32>, u64), limit: Option<u32>, invalid: u64) -> (Option<u32>, u64) {
+    if let Some(per_second) = limit.filter(|_| limit != logged.0) {
+        info!(per_second, "the global limit of REST requests has changed");
+    }
+    let reached = [INVALID_THROTTLED, INVALID_NEAR].into_iter().find(|it| invalid >= *it);
+    if reached > Some(logged.1) {
+        warn!(
+            invalid,
+            "Discord bans an address at 10,000 answers of 401, 403 or 429 in ten minutes; `apolo rest` shows their routes"
+        );
+    }
+    // A count that hovers around a threshold is logged once.
+    (limit, if invalid < INVALID_NEAR / 2 { 0 } else { logged.1.max(reached.unwrap_or(0)) })
+}

@@ -1,0 +1,119 @@
+//! The REST rate limit, from the bot's side of real nodes.
+
+use std::{cell::Cell, net::SocketAddr, process::Command};
+
+use apolo::simulator::RestLimits;
+use serde_json::Value;
+
+use super::nodes::{Nodes, PATIENT, TOKEN, until};
+
+/// Buckets of this size that are not reset during a test. The webhook 9 is deleted.
+fn limit(nodes: &Nodes, bucket_size: u32) {
+    let mut limits = RestLimits::default();
+    (limits.bucket_size, limits.bucket_ms) = (bucket_size, 3_600_000);
+    limits.deleted_webhooks = vec![9];
+    nodes.discord.set_rest_limits(Some(limits));
+}
+
+async fn post(port: SocketAddr, path: &str) -> reqwest::Response {
+    let request = reqwest::Client::new().post(format!("http://{port}/api/v10/{path}"));
+    let request = request.header("authorization", format!("Bot {TOKEN}")).body("{}");
+    request.send().await.expect("the node answers")
+}
+
+/// The statuses with which Discord has answered requests for this path.
+fn statuses(nodes: &Nodes, path: &str) -> Vec<u16> {
+    let records = nodes.discord.rest_records().into_iter();
+    records.filter(|it| it.request.ends_with(path)).map(|it| it.status).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_share_a_bucket_and_any_of_them_shows_all_requests() {
+    let nodes = Nodes::start(3, &[PATIENT]).await;
+    limit(&nodes, 1);
+    let rounds = Cell::new(0_u64);
+
+    // A node that has not reached the leader yet sends a request of its own, so each try has a new channel.
+    until("one request for three", async || {
+        let path = format!("channels/{}/typing", rounds.replace(rounds.get() + 1));
+        for nth in 0..3 {
+            post(nodes.gateway(nth), &path).await;
+        }
+        statuses(&nodes, &path) == [204]
+    })
+    .await;
+
+    until("`apolo rest` counts them", async || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
+        let endpoint = format!("--endpoint=http://{}", nodes.addresses[0].http);
+        let output = command.env_clear().args(["rest", "--json", &endpoint]).output();
+        let rest: Value =
+            serde_json::from_slice(&output.expect("it runs").stdout).unwrap_or_default();
+        let row = &rest["routes"][0];
+        let statuses = row["statuses"].as_array().into_iter().flatten();
+        let counts = statuses.map(|it| &it["count"]).chain([&row["refused"]]);
+        row["route"] == "POST /channels/:id/typing"
+            && counts.filter_map(Value::as_u64).sum::<u64>() == 3 * rounds.get()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_looks_like_discords_and_is_reported() {
+    let nodes = Nodes::start(1, &[]).await;
+    limit(&nodes, 1);
+    post(nodes.gateway(0), "channels/1/typing").await;
+
+    let refused = post(nodes.gateway(0), "channels/1/typing").await;
+
+    let headers = refused.headers().clone();
+    assert_eq!(refused.status(), 429);
+    let body: Value = refused.json().await.expect("JSON");
+    let seconds = body["retry_after"].as_f64().expect("a number");
+    assert!(seconds > 3_000.0 && body["global"] == false, "{body}");
+    assert_eq!(headers["retry-after"], seconds.ceil().to_string());
+    assert!(headers.contains_key("via") && !headers.contains_key("x-ratelimit-global"));
+    assert_eq!(statuses(&nodes, "channels/1/typing"), [204]);
+    until("the status, the metrics and the log say so", async || {
+        nodes.view(0).await.is_some_and(|view| {
+            let notes = apolo::api::readiness(&view).notes;
+            notes.iter().any(|note| note.contains("refused 1 REST"))
+        }) && nodes.metric(r#"apolo_rest_refused_total{reason="bucket""#).await == 1.0
+            && nodes.log(0).contains("REST requests are refused")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_setting_says_which_ports_need_permits() {
+    for (setting, at_gateway, per_node) in [("auto", 1, 2), ("50", 1, 1), ("off", 2, 2)] {
+        let nodes = Nodes::start(1, &["--rest-limit", setting]).await;
+        limit(&nodes, 1);
+
+        for _ in 0..2 {
+            post(nodes.gateway(0), "channels/1/typing").await;
+            post(nodes.addresses[0].per_node, "channels/2/typing").await;
+        }
+
+        let arrived = [1, 2].map(|id| statuses(&nodes, &format!("channels/{id}/typing")).len());
+        assert_eq!(arrived, [at_gateway, per_node], "{setting}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_webhook_stays_a_404_without_reaching_discord_again() {
+    let nodes = Nodes::start(1, &[]).await;
+    limit(&nodes, 1_000);
+
+    until("the node answers itself", async || {
+        let answer = post(nodes.gateway(0), "webhooks/9/s3cret").await;
+        let is_own = answer.headers().contains_key("x-apolo-refused");
+        assert_eq!(answer.json::<Value>().await.expect("JSON")["code"], 10_015);
+        is_own
+    })
+    .await;
+
+    let shown = async || nodes.get(0, "metrics").await.unwrap_or_default();
+    until("the route has a label", async || shown().await.contains("/webhooks/:id/:token")).await;
+    assert!(!shown().await.contains("s3cret") && !nodes.log(0).contains("s3cret"));
+}
