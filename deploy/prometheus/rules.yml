@@ -214,6 +214,25 @@ groups:
         annotations:
           summary: "the events of {{ $labels.instance }} don't reach the bot's processes on the gateway"
           action: "Stop the processes that are connected to this node's --discord-addr, or to its --bot-addr in the group `bot`."
+      - alert: ApoloRestNearBan
+        expr: max by (job, namespace) (apolo_rest_invalid_answers) >= 5000
+        labels: { severity: page }
+        annotations:
+          summary: "Discord has answered {{ $value }} REST requests with 401, 403 or 429 in ten minutes, and bans at 10,000"
+          action: "Run `apolo rest`: the routes that cause them come first. Fix the bot's permissions, or the code that repeats these requests."
+      - alert: ApoloRestBanned
+        expr: apolo_rest_banned == 1
+        labels: { severity: page }
+        annotations:
+          summary: "Discord has banned the address of {{ $labels.instance }} from its REST API"
+          action: "The ban ends by itself, usually after an hour. Run `apolo rest`, and look for programs at this address that call Discord directly."
+      - alert: ApoloRestRefused
+        expr: sum by (job, namespace, reason) (rate(apolo_rest_refused_total{reason!="stopping"}[5m])) > 0.1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "the nodes keep refusing REST requests, for the reason `{{ $labels.reason }}`"
+          action: "Run `apolo rest` to see the routes. The bot sends more than Discord allows: send less, or ask Discord for a higher limit."
       - alert: ApoloKvFull
         expr: max by (job, namespace) (apolo_kv_bytes) / max by (job, namespace) (apolo_kv_limit_bytes) > 0.9
         for: 10m

@@ -705,3 +705,46 @@ tests:
             exp_annotations:
               summary: "5 % of the requests between shards take longer than 75ms"
               action: "Look for slow handlers and busy processors on the receiving nodes. `apolo_ipc_requests_total` counts errors by outcome."
+
+  - name: ApoloRestNearBan
+    interval: 1m
+    input_series:
+      - { series: 'apolo_rest_invalid_answers{instance="a"}', values: "0+1000x10" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: ApoloRestNearBan, exp_alerts: [] }
+      - eval_time: 5m
+        alertname: ApoloRestNearBan
+        exp_alerts:
+          - exp_labels: { severity: page }
+            exp_annotations:
+              summary: "Discord has answered 5000 REST requests with 401, 403 or 429 in ten minutes, and bans at 10,000"
+              action: "Run `apolo rest`: the routes that cause them come first. Fix the bot's permissions, or the code that repeats these requests."
+
+  - name: ApoloRestBanned
+    interval: 1m
+    input_series:
+      - { series: 'apolo_rest_banned{instance="a"}', values: "0 0 1 1" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: ApoloRestBanned, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: ApoloRestBanned
+        exp_alerts:
+          - exp_labels: { severity: page, instance: a }
+            exp_annotations:
+              summary: "Discord has banned the address of a from its REST API"
+              action: "The ban ends by itself, usually after an hour. Run `apolo rest`, and look for programs at this address that call Discord directly."
+
+  - name: ApoloRestRefused
+    interval: 1m
+    input_series:
+      - { series: 'apolo_rest_refused_total{instance="a",reason="global"}', values: "0+60x20" }
+      - { series: 'apolo_rest_refused_total{instance="a",reason="bucket"}', values: "0+1x20" }
+    alert_rule_test:
+      - { eval_time: 9m, alertname: ApoloRestRefused, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: ApoloRestRefused
+        exp_alerts:
+          - exp_labels: { severity: ticket, reason: global }
+            exp_annotations:
+              summary: "the nodes keep refusing REST requests, for the reason `global`"
+              action: "Run `apolo rest` to see the routes. The bot sends more than Discord allows: send less, or ask Discord for a higher limit."

@@ -55,6 +55,7 @@ const PARTS: &[(&str, &str, &str)] = &[
     ("keys.js", JS, include_str!("dashboard/keys.js")),
     ("map.js", JS, include_str!("dashboard/map.js")),
     ("nodes.js", JS, include_str!("dashboard/nodes.js")),
+    ("rest.js", JS, include_str!("dashboard/rest.js")),
     ("shards.js", JS, include_str!("dashboard/shards.js")),
     ("states.js", JS, include_str!("dashboard/states.js")),
     ("stream.js", JS, include_str!("dashboard/stream.js")),

@@ -301,6 +301,22 @@ test('a bot shard without a process is shown, and the cluster is not healthy', {
   assert.deepEqual(complaints, []);
 });
 
+test('REST requests are shown by route, and the cluster is not healthy near the ban', { skip }, async () => {
+  const route = { route: 'PUT /guilds/:id/bans/:id', statuses: [{ status: 204, count: 20 }, { status: 403, count: 4_000 }],
+    refused: 3, recentlyRefused: 0, recentlyInvalid: 4_000, permits: 4_020, waitUsSum: 8_040_000, waitUsMax: 90_000 };
+  const rest = { setting: 'auto', limit: 1_200, waiting: 0, invalid: 4_000, alone: [], banned: [], routes: [route] };
+  await open({}, { before: (node) => Object.assign(node.view, { rest }) });
+  await settled('#verdict-title', 'Healthy');
+  await settled('#rest-under', '1,200 requests a second, learned');
+  assert.match(await textOf('#routes tbody tr'), /bans\/:id4,023204:\s20 · 403:\s4,00034,0002\sms90\sms$/);
+
+  rest.invalid = 5_000;
+
+  await settled('#verdict-title', 'Degraded');
+  assert.match(await textOf('#reasons'), /near Discord's ban/);
+  assert.deepEqual(complaints, []);
+});
+
 test('nodes are sorted by name', { skip }, async () => {
   await open({ names: (n) => ['apolo-10', 'apolo-2', 'apolo-1'][n] });
   await settled('#verdict-title', 'Healthy');

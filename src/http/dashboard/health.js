@@ -2,6 +2,7 @@
 
 import { troubles } from './gateway.js';
 import { silent } from './nodes.js';
+import { restTroubles } from './rest.js';
 import { STATES } from './states.js';
 import { number, plural } from './words.js';
 
@@ -43,7 +44,7 @@ export function verdict(status, ready, counts) {
     notes.push(`${name} is handing off its shards, and will stop.`);
   }
 
-  for (const text of troubles(status.gateway)) add('degraded', text);
+  for (const text of [...troubles(status.gateway), ...restTroubles(status.rest)]) add('degraded', text);
 
   const health = status.health;
   if (!health) add('degraded', 'The number of shards is not known yet.');
