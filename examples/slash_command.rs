@@ -11,6 +11,7 @@
 
 use std::{
     collections::HashMap,
+    net::SocketAddr,
     sync::{Mutex, PoisonError},
 };
 
@@ -33,9 +34,9 @@ struct Counter {
 }
 
 impl Counter {
-    fn new() -> Self {
-        let api = std::env::var("DISCORD_API")
-            .unwrap_or_else(|_| "https://discord.com/api/v10".to_owned());
+    /// Sends its REST requests through the node's `proxy`, which keeps Discord's rate limits.
+    fn new(proxy: SocketAddr) -> Self {
+        let api = format!("http://{proxy}/api/v10");
         Self { api, client: reqwest::Client::new(), events: Mutex::default() }
     }
 
@@ -84,6 +85,8 @@ impl Bot for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    Apolo::from_env()?.run_bot(Counter::new()).await?;
+    let mut apolo = Apolo::from_env()?;
+    let proxy = apolo.rest_proxy()?;
+    apolo.run_bot(Counter::new(proxy)).await?;
     Ok(())
 }

@@ -1,10 +1,10 @@
-// Answers slash commands with discord.js's own REST packages. Events come from apolo, REST calls go to Discord.
+// Answers slash commands with discord.js's own REST packages. Events come from apolo, and REST calls go through it.
 // `npm ci; DISCORD_TOKEN=… APOLO_BOT_TOKEN=… node discordjs.mjs`, beside `apolo run`.
 import { API, GatewayDispatchEvents, InteractionType } from "@discordjs/core/http-only";
-import { DefaultRestOptions, REST } from "@discordjs/rest";
+import { REST } from "@discordjs/rest";
 import { connect } from "apolo-client";
 
-const rest = new REST({ api: process.env.DISCORD_REST_API ?? DefaultRestOptions.api });
+const rest = new REST({ api: process.env.DISCORD_REST_API ?? "http://127.0.0.1:7420/api" });
 const api = new API(rest.setToken(process.env.DISCORD_TOKEN));
 const apolo = await connect();
 

@@ -1,4 +1,4 @@
-"""Answers "!ping" with discord.py's REST client. Events come from apolo, REST calls go to Discord.
+"""Answers "!ping" with discord.py's REST client. Events come from apolo, and REST calls go through it.
 
 pip install discord.py ./clients/python; DISCORD_TOKEN=… APOLO_BOT_TOKEN=… python discordpy.py, beside `apolo run`.
 """
@@ -11,6 +11,7 @@ import discord
 
 import apolo_client
 
+discord.http.Route.BASE = os.environ.get("DISCORD_REST_API", "http://127.0.0.1:7420/api") + "/v10"
 client = discord.Client(intents=discord.Intents.none())  # for REST only: it never connects to the gateway
 
 

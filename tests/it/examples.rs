@@ -101,7 +101,7 @@ async fn shards_update_what_they_share_and_lose_nothing() {
 async fn beside_a_node(example: &mut Command, wanted: &str) {
     let discord = discord().await;
     let directory = tempfile::tempdir().expect("a directory");
-    let [bots, node] = [free_address(), free_address()];
+    let [bots, node, gateway] = [(); 3].map(|()| free_address());
     let apolo = Command::new(env!("CARGO_BIN_EXE_apolo"))
         .arg("run")
         .env_clear()
@@ -109,7 +109,7 @@ async fn beside_a_node(example: &mut Command, wanted: &str) {
         .env("DISCORD_TOKEN", "any")
         .env("APOLO_BOT_TOKEN", "s3cret")
         .args([format!("--bot-addr={bots}"), format!("--http-addr={node}")])
-        .arg(format!("--quic-addr={node}"))
+        .args([format!("--quic-addr={node}"), format!("--gateway-addr={gateway}")])
         .arg("--data-dir")
         .arg(directory.path())
         .stderr(Stdio::null())
@@ -118,7 +118,7 @@ async fn beside_a_node(example: &mut Command, wanted: &str) {
     example
         .env("APOLO_BOT_URL", format!("ws://{bots}/bot/v1"))
         .env("APOLO_BOT_TOKEN", "s3cret")
-        .env("DISCORD_REST_API", discord.api_url().trim_end_matches("/v10"))
+        .env("DISCORD_REST_API", format!("http://{gateway}/api"))
         .env("DISCORD_TOKEN", "any");
     // Until the node listens, the example says that it can't connect, and tries again.
     let deadline = Instant::now() + WITHIN;

@@ -99,10 +99,14 @@ fn end(job: &RunningJob, next: Reminder) -> Result<JobEnd, JobsError> {
 #[test]
 fn the_rust_of_the_page_is_what_compiles() {
     let read = |file: &str| fs::read_to_string(root().join(file)).expect("a file");
-    let compiled =
-        ["tests/it/docs/snippets.rs", "examples/smallest.rs", "examples/postgres/src/ledger.rs"]
-            .map(read)
-            .concat();
+    let compiled = [
+        "tests/it/docs/snippets.rs",
+        "examples/smallest.rs",
+        "examples/slash_command.rs",
+        "examples/postgres/src/ledger.rs",
+    ]
+    .map(read)
+    .concat();
     let page = read("docs/rust-bots.md") + &read("docs/jobs.md");
     let blocks = page.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next());
     let code = blocks.flat_map(str::lines).filter_map(|line| line.split("//").next());
