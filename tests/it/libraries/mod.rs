@@ -14,6 +14,7 @@ mod pair;
 mod placement;
 mod presences;
 mod processes;
+mod rest;
 mod restarts;
 mod trial;
 mod voice;

@@ -302,7 +302,7 @@ async fn goes_on_for_long(script: Script) {
     say(&format!("{} messages, none lost", trial.messages));
 }
 
-fn say(line: &str) {
+pub(super) fn say(line: &str) {
     // Writes to stderr directly, so that the line appears even if the tests' output is captured.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
