@@ -134,6 +134,15 @@ impl Cluster {
         self.nodes[node].gateway
     }
 
+    pub(crate) fn per_node(&self, node: usize) -> SocketAddr {
+        self.nodes[node].discord
+    }
+
+    pub(crate) async fn leader(&self) -> Option<usize> {
+        let leader = self.view().await?.leader?;
+        self.nodes.iter().position(|node| node.name == leader)
+    }
+
     /// Moves all shards to one node that does not lead, and returns this node.
     pub(crate) async fn gather(&self) -> Result<usize, Failure> {
         let deadline = Instant::now() + WELL_WITHIN;

@@ -32,6 +32,7 @@ mod process;
 mod recording;
 mod replay;
 mod report;
+mod rest;
 mod resume;
 mod scale;
 mod server;
@@ -114,6 +115,8 @@ enum Group {
     Libraries,
     /// Latency, events a second and memory on the cluster's gateway, beside a client that is connected directly.
     Gateway,
+    /// Latency, requests a second and memory of REST requests through a node, beside direct ones.
+    Rest,
     /// Resident memory of an idle shard, and with a full key-value store.
     Memory,
     /// From start to READY, and from a kill to RESUMED, with 64 shards.
@@ -190,6 +193,9 @@ fn measure(options: &Options) -> Result<Report, Failure> {
     }
     if wanted(Group::Gateway) {
         gateway::measure(&mut report, rounds)?;
+    }
+    if wanted(Group::Rest) {
+        rest::measure(&mut report, rounds)?;
     }
     if wanted(Group::Starts) {
         starts::measure(&mut report, rounds)?;
