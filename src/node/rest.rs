@@ -1,7 +1,5 @@
 //! Runs the node's part of the REST rate limit. Every node has one, because any node may lead.
 
-use futures_util::future::{BoxFuture, FutureExt as _, join};
-use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::start::member::ClusterMember;
@@ -15,8 +13,6 @@ use crate::vital::vital;
 #[derive(Debug)]
 pub(super) struct RestService {
     pub(super) own: OwnRest,
-    /// Takes the work that begins with the membership.
-    sharing: mpsc::Sender<BoxFuture<'static, ()>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -31,16 +27,8 @@ impl RestService {
     pub(super) fn start(config: &Config) -> Self {
         let limiter = RestLimiter::new(config.rest_limit.fixed());
         let own = OwnRest { limiter: limiter.clone(), setting: config.rest_limit };
-        let (sharing, mut shared) = mpsc::channel::<BoxFuture<'static, ()>>(1);
-        let task = tokio::spawn(vital("the REST rate limiter", async move {
-            let sharing = async {
-                if let Some(sharing) = shared.recv().await {
-                    sharing.await;
-                }
-            };
-            join(limiter.run(), sharing).await;
-        }));
-        Self { own, sharing, _task: AbortOnDropHandle::new(task) }
+        let task = tokio::spawn(vital("the REST rate limiter", async move { limiter.run().await }));
+        Self { own, _task: AbortOnDropHandle::new(task) }
     }
 
     /// How a port of this kind forwards requests.
@@ -53,8 +41,13 @@ impl RestService {
         RestPort { kind, limiter: self.own.limiter.clone(), needs_permits }
     }
 
-    /// Shares the limit with the cluster, until `stop`.
-    pub(super) fn share(&self, member: &ClusterMember, stop: &CancellationToken) {
+    /// Shares the limit with the cluster, until `stop`. It belongs on the node's own threads: among a flood of
+    /// requests, its heartbeats would be late, and the node would take the leader for lost.
+    pub(super) fn share(
+        &self,
+        member: &ClusterMember,
+        stop: &CancellationToken,
+    ) -> impl Future<Output = Option<()>> + use<> {
         let (limiter, mut states) = (self.own.limiter.clone(), member.raft.cluster_states());
         let cluster = RestCluster {
             me: member.me,
@@ -70,8 +63,8 @@ impl RestService {
             drop(states);
             limiter.share(cluster).await;
         };
-        let sharing = stop.clone().run_until_cancelled_owned(sharing).map(drop);
-        let _sent_once = self.sharing.try_send(sharing.boxed());
+        let sharing = vital("the task that gets REST permits", sharing);
+        stop.clone().run_until_cancelled_owned(sharing)
     }
 }
 

@@ -137,7 +137,7 @@ impl Parts {
         (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
         view.gateway.backlogs = backlogs;
         self.show(view, &member);
-        self.endpoints.rest.share(&member, &stop.rest);
+        self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
         self.let_bots_in(&member, bot_token, &services, (relay, first_intents));
         let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
         let upkeep = self.background(&member, join(committing, asking).map(drop), &stop.rest);
