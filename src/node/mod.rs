@@ -2,7 +2,8 @@
 //!
 //! - `start` has the steps of [`Node::start`], and `stop` those of [`Node::shutdown`].
 //! - `admin` answers the API, and `monitors` watch the running node.
-//! - `endpoint` and `consumers` open the ports for bots, and `threads` are the node's own runtime.
+//! - `endpoint` and `consumers` open the ports for bots, and `rest` limits their requests. `threads` are the node's
+//!   own runtime.
 //! - `host` is the machine below a node. `simulated` lets the deterministic simulation replace it.
 //! - `recover` works offline, on the directory of a node that does not run.
 
@@ -14,6 +15,7 @@ mod error;
 pub mod host;
 mod monitors;
 mod recover;
+mod rest;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulated;
@@ -89,7 +91,8 @@ pub struct Options {
     pub metrics: Option<Metrics>,
     /// The port for consumers, if it is already open.
     pub bot_listener: Option<TcpListener>,
-    /// The port for bots that connect to the node as if it were Discord, if it is already open.
+    /// The port for bots that connect to the node as if it were Discord, if it is already open. Without `consumers`,
+    /// it only forwards REST requests.
     pub discord_listener: Option<TcpListener>,
     /// The HTTP port, if it is already open. Otherwise, the node opens the one in `config`.
     pub listener: Option<TcpListener>,

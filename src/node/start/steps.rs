@@ -104,7 +104,7 @@ impl Ports {
         let http_addr = listener.local_addr().map_err(NodeError::Socket)?;
         let endpoints = match consumers {
             Some(_) => Endpoints::listen(discord_listener.take(), config).await?,
-            None => Endpoints::default(),
+            None => Endpoints::for_rest(discord_listener.take(), config)?,
         };
         let bot_port = consumers::listen(consumers.clone(), bot_listener.take(), config).await?;
         Ok(Self { listener, http_addr, endpoints, bot_port })
