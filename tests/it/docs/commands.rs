@@ -19,6 +19,7 @@ use crate::operate::support::{DEADLINE, free_address};
 const OTHERS: &[(&[&str], &str)] = &[
     (&["cargo", ".ci/run", "apolo-chaos"], "builds for minutes; `.ci/run` does the same"),
     (&["tests/fuzz/run"], "runs for hours; `fuzz::tests` gives each target its seeds"),
+    (&["chaos/simulation"], "makes a release build; chaos/tests/simulation.rs runs its program"),
     (&["npm", "pip", "node", "python"], "tests/it/examples.rs runs the examples"),
     (&["docker", "deploy/image/build", "deploy/image/test"], "deploy/image/test needs Docker"),
     (&["kubectl", "helm", "openssl", "base64", "sed"], "deploy/kubernetes/check reads them"),
