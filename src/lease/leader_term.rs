@@ -111,7 +111,7 @@ impl LeaderTerm {
         if known.lost || self.losing.contains(&node) {
             return Err(NoGrant::Lost);
         }
-        self.granted.insert(node, now);
+        self.met(now, node);
         Ok(())
     }
 
@@ -148,7 +148,9 @@ impl LeaderTerm {
 
     /// Gives `node` time for its first renewal, because it has just started or returned.
     pub fn met(&mut self, now: Moment, node: NodeId) {
-        self.granted.insert(node, now);
+        // A caller that was delayed after it had read the clock must not undo a later grant.
+        let granted = self.granted.entry(node).or_insert(now);
+        *granted = now.max(*granted);
     }
 
     /// Grants no more renewals, and declares no node lost, because another node is about to lead.
@@ -190,6 +192,16 @@ mod tests {
             leader_term.grant(TIMING, at(0), Quorum::Unknown, NODE, BOOT, KNOWN),
             Err(NoGrant::NoQuorum)
         );
+    }
+
+    #[test]
+    fn a_delayed_grant_does_not_shorten_the_wait_for_a_later_one() {
+        let mut leader_term = LeaderTerm::new(1, None, at(0));
+
+        assert_eq!(grant(&mut leader_term, at(1_000)), Ok(()));
+        assert_eq!(grant(&mut leader_term, at(0)), Ok(()));
+
+        assert!(!leader_term.is_silent(TIMING, at(1_000) + TIMING.ttl, NODE));
     }
 
     #[test]
