@@ -129,7 +129,11 @@ impl PermitIssuer {
         for (WaitingShard { shard, .. }, outcome) in requests.iter().zip(outcomes) {
             match (outcome, state.ledger().bucket(*shard)) {
                 (Ok(Outcome::Applied), Some(bucket)) => self.hand_over(asked, bucket, *shard),
-                (Ok(outcome), _) if is_over(&outcome) => self.limiter.withdraw(*shard),
+                (Ok(outcome), _) if is_over(&outcome) => {
+                    self.limiter.withdraw(*shard);
+                    // The shard may be back on the same node under a later epoch. Without its channel, it asks again.
+                    self.waiting.retain(|(waiting, _)| waiting != shard);
+                }
                 // The ledger has changed in the meantime. The shard continues to wait.
                 (Ok(_), _) => {}
                 (Err(()), _) => done = Err(()),
@@ -194,7 +198,24 @@ const fn is_over(outcome: &Outcome) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::UnixMillis;
+    use crate::model::{Epoch, UnixMillis};
+    use crate::raft::{Leadership, tests::cluster::Cluster};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_under_an_old_epoch_is_ended_so_that_its_shard_asks_again() {
+        let cluster = Cluster::formed(1, 1).await;
+        let raft = cluster.leader().await;
+        let Leadership::Leading { term } = *raft.leadership().borrow() else { panic!("it leads") };
+        let mut issuer = PermitIssuer::new(mpsc::channel(1).1, std::time::Duration::ZERO);
+        let (shard, (reply, mut permit)) = (ShardId(0), oneshot::channel());
+        issuer.waiting.push((shard, reply));
+        let request =
+            WaitingShard { shard, epoch: Epoch::default(), purpose: IdentifyPurpose::Start };
+
+        issuer.grant(&Proposer::new(raft, term), &State::default(), &[request]).await.unwrap();
+
+        assert_eq!(permit.try_recv().unwrap_err(), oneshot::error::TryRecvError::Closed);
+    }
 
     #[test]
     fn a_shard_keeps_waiting_after_any_refusal_of_the_ledger() {
