@@ -54,6 +54,9 @@ const PEERS_MAX: usize = 256;
 /// If the cluster is still not formed after this time, the operator is told what to do if the founder is gone for good.
 const FOUNDER_PATIENCE: Duration = Duration::from_secs(30);
 
+/// How long a node may wait to be admitted before it looks for more members than those that it has met.
+const ADMISSION_PATIENCE: Duration = Duration::from_secs(1);
+
 /// The options with which a directory is started.
 #[derive(Clone, Debug)]
 pub struct DirectoryOptions {
@@ -86,6 +89,8 @@ struct DirectoryState {
     members: watch::Receiver<BTreeSet<NodeId>>,
     promise: Option<Promise>,
     book: Mutex<AddressBook>,
+    /// The members that this node has heard of while it waits to be admitted. One of them is the leader.
+    heard_of: Mutex<BTreeSet<NodeId>>,
     foreign: AtomicU64,
 }
 
@@ -103,6 +108,7 @@ impl Directory {
             members: options.members,
             promise: options.promise,
             book: Mutex::default(),
+            heard_of: Mutex::default(),
             foreign: AtomicU64::new(0),
         });
         let serving = shared.clone();
@@ -145,10 +151,15 @@ impl DirectoryState {
     fn others(&self) -> BTreeSet<NodeId> {
         let mut others = match self.unformed() {
             Some(promise) => promise.members.keys().copied().collect(),
+            None if self.awaits_admission() => self.heard_of.lock().unpoisoned().clone(),
             None => self.members.borrow().clone(),
         };
         others.remove(&self.me);
         others
+    }
+
+    fn awaits_admission(&self) -> bool {
+        self.promise.is_none() && self.members.borrow().is_empty()
     }
 
     async fn keep(self: Arc<Self>) {
@@ -164,7 +175,8 @@ impl DirectoryState {
             self.name(&mut named);
             // 2. Search for members that are not connected, with growing pauses.
             let missing = self.missing(&named);
-            if missing.is_empty() {
+            let is_outside = self.awaits_admission() && began.elapsed() >= ADMISSION_PATIENCE;
+            if missing.is_empty() && !is_outside {
                 wait = SEARCH_EVERY_MIN;
             } else if searched.is_none_or(|at| at.elapsed() >= wait) {
                 self.search(&missing).await;
@@ -227,7 +239,7 @@ impl DirectoryState {
         }
         let asking = iter(asked).buffer_unordered(ASKED_MAX).for_each(|answered| {
             if let Some(answer) = answered.ok().and_then(|bytes| PeerAnswer::decode(&bytes).ok()) {
-                self.learn(&answer);
+                self.learn(&answer, None);
             }
             std::future::ready(())
         });
@@ -239,8 +251,8 @@ impl DirectoryState {
             for (address, reply) in ask_all(&self.transport, addresses, &question).await {
                 match reply {
                     QuestionOutcome::Answer(node, answer) => {
+                        self.learn(&answer, Some(node));
                         self.book().met(node, address);
-                        self.learn(&answer);
                     }
                     QuestionOutcome::Foreign => self.note_foreign(address),
                     QuestionOutcome::Silent
@@ -262,11 +274,17 @@ impl DirectoryState {
     }
 
     /// Records the addresses that a member of this cluster has reported.
-    fn learn(&self, answer: &PeerAnswer) {
+    fn learn(&self, answer: &PeerAnswer, from: Option<NodeId>) {
         if let PeerAnswer::Member { cluster, peers, .. } = answer
             && *cluster == self.cluster
         {
             let mut book = self.book();
+            if self.awaits_admission() {
+                let mut heard_of = self.heard_of.lock().unpoisoned();
+                let room = PEERS_MAX.saturating_sub(heard_of.len());
+                heard_of.extend(from.into_iter().chain(peers.iter().map(|it| it.node)).take(room));
+                book.keep(&heard_of);
+            }
             peers.iter().for_each(|peer| book.told(peer.node, peer.address));
         }
     }

@@ -94,7 +94,11 @@ impl ClusterMember {
     async fn ask_admission(&self, others: Vec<NodeId>) {
         loop {
             sleep(ADMISSION_AFTER).await;
-            self.raft.ask_admission(others.iter().copied()).await;
+            // The members that this node met first may be gone by now.
+            let connected = self.transport.connected().into_iter().map(|peer| peer.node);
+            self.raft
+                .ask_admission(connected.chain(others.iter().copied()).collect::<BTreeSet<_>>())
+                .await;
         }
     }
 

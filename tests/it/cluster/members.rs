@@ -90,6 +90,18 @@ async fn members_find_each_other_and_know_where_they_are() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_is_not_admitted_connects_to_all_members_because_one_of_them_leads() {
+    let mut members: Vec<_> = pods(3, 3).into_iter().map(|pod| pod.member_of(X)).collect();
+    let joiner = members.pop().unwrap();
+    joiner.members.send_replace(BTreeSet::new());
+    tell(&members);
+
+    until("it reaches both", || members.iter().all(|member| joiner.sees(member.pod.id))).await;
+
+    assert_eq!(joiner.directory.address(NodeId(members[0].pod.id)), Some(at(members[0].pod.host)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn all_restart_with_new_addresses_and_find_each_other() {
     let mut members: Vec<_> = pods(5, 3).into_iter().map(|pod| pod.member_of(X)).collect();
     tell(&members);
