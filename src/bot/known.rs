@@ -62,17 +62,18 @@ impl KnownGuilds {
         before: Sequence,
         typed: bool,
     ) -> Option<Event> {
-        if !self.learn(context, guild) {
+        let copy = context.guilds();
+        let (was_outdated, revision) = (copy.is_outdated(), copy.revision());
+        let known = self.with_guilds(context, |guilds| guilds.get(&guild).copied());
+        if known.is_some_and(|is_outdated| !is_outdated || was_outdated) {
             return None;
         }
-        let Some(data) = context.guilds().guild(guild, before).await else {
-            // There is no copy yet. One may still come from another node or from a survey.
-            self.change(context, |guilds| guilds.remove(&guild));
-            return None;
-        };
-        if context.guilds().is_outdated() {
-            self.change(context, |guilds| guilds.insert(guild, true));
-        }
+        // If there is no copy yet, one may still come from another node or from a survey.
+        let data = copy.guild(guild, before).await?;
+        // Noted only now, because the shard may stop meanwhile. The copy may also be filled just after the read.
+        let is_filled = copy.revision().is_some_and(|now| now != revision.unwrap_or_default());
+        let is_outdated = was_outdated || is_filled || copy.is_outdated();
+        self.change(context, |guilds| guilds.insert(guild, is_outdated));
         let sequence = context.sequence();
         let raw = format!(r#"{{"t":"{WHOLE}","s":{sequence},"op":0,"d":{data}}}"#);
         let (name, raw) = (EventName::new(WHOLE), Arc::new(raw));
@@ -80,18 +81,6 @@ impl KnownGuilds {
             return Some(Event::undecoded(name, raw));
         }
         Some(Event::decode(name, raw).unwrap_or_else(|(event, _)| event))
-    }
-
-    /// Notes that the bot knows a guild. Returns false if it was already known.
-    fn learn(&self, context: &Context, guild: GuildId) -> bool {
-        self.with_guilds(context, |guilds| {
-            let is_new = |is_outdated: &bool| *is_outdated && !context.guilds().is_outdated();
-            let is_new = guilds.get(&guild).is_none_or(is_new);
-            if is_new {
-                guilds.insert(guild, false);
-            }
-            is_new
-        })
     }
 
     /// Uses the guilds of the context's epoch. Those of another epoch are forgotten.

@@ -26,7 +26,7 @@ pub struct GuildReader {
 }
 
 /// Identifies a period in which a copy was complete and up to date.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Revision(u32);
 
 #[derive(Clone, Debug)]

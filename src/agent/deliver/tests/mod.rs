@@ -2,6 +2,7 @@
 
 mod begun;
 mod cost;
+mod known;
 mod leaving;
 mod stopping;
 
