@@ -12,7 +12,7 @@ use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use crate::cluster::{Cluster, Effect};
 use crate::load::process::Fleet;
-use crate::machine::Drift;
+use crate::machine::{Drift, Machine};
 use crate::plan::{BotKind, Plan, any_span};
 use crate::record;
 use crate::system::now;
@@ -29,6 +29,8 @@ const DRIFT_MAX: f64 = 0.02;
 
 /// A shard that keeps losing its sessions waits for minutes on purpose.
 const LOST_SESSIONS_MAX: usize = 3;
+
+const TRANSFER_WITHIN: Duration = Duration::from_secs(2);
 
 /// How often the operator repeats a request that has not had its effect yet.
 const REPEAT_EVERY: Duration = Duration::from_millis(500);
@@ -121,6 +123,8 @@ pub(crate) struct Faults {
     repeat_at: Duration,
     has_changed_members: bool,
     lost_sessions: usize,
+    /// Until when a transfer of the leadership may be in progress.
+    transfers_until: Duration,
 }
 
 impl Faults {
@@ -133,6 +137,7 @@ impl Faults {
             repeat_at: zero,
             has_changed_members: false,
             lost_sessions: 0,
+            transfers_until: zero,
         }
     }
 
@@ -210,7 +215,10 @@ impl Faults {
         let own = &cluster.machines[machine];
         match fault {
             // One at a time, as an operator would. The cluster must not lose the disks of a quorum.
-            Fault::Restart | Fault::Leave | Fault::LostDisk => self.is_whole(cluster, state),
+            Fault::Leave | Fault::LostDisk => self.is_whole(cluster, state),
+            // A leader that hands over to a node which then stops loses its lease, so events would come twice.
+            Fault::Restart => self.is_whole(cluster, state) && now() >= self.transfers_until,
+            Fault::Transfer => !cluster.machines.iter().any(Machine::is_stopping),
             Fault::Freeze if self.world.plan.misses_no_broadcast => {
                 !cluster.machines.iter().any(|machine| machine.is_frozen)
             }
@@ -248,7 +256,10 @@ impl Faults {
                 let rate = if rand::random() { DRIFT_MAX } else { -DRIFT_MAX };
                 own.drift = Some(Drift { from: now(), until: now() + span, rate });
             }
-            Fault::Transfer => self.transfer(machine, cluster),
+            Fault::Transfer => {
+                self.transfers_until = now() + TRANSFER_WITHIN;
+                self.transfer(machine, cluster);
+            }
             Fault::CutConnections => {
                 all.clone().filter(|it| *it != machine).for_each(|it| cluster.cut(machine, it));
             }
@@ -312,10 +323,6 @@ impl Faults {
     /// Whether all nodes run and are members, and enough of them vote.
     fn is_whole(&self, cluster: &Cluster, state: &State) -> bool {
         let (plan, nodes) = (&self.world.plan, self.world.nodes.lock());
-        let stays = |machine: &crate::machine::Machine| {
-            !machine.is_leaving
-                && machine.process.as_ref().is_some_and(|it| !it.stop.is_cancelled())
-        };
         let ids: Vec<_> = nodes.values().map(|node| node.probe.raft.id()).collect();
         let agree = nodes.values().all(|node| {
             let members = node.probe.raft.members().borrow().clone();
@@ -324,7 +331,7 @@ impl Faults {
         });
         let are_known =
             ids.len() == plan.nodes && ids.iter().all(|it| state.nodes().contains_key(it));
-        cluster.machines.iter().all(stays) && are_known && agree
+        !cluster.machines.iter().any(|it| it.is_leaving || it.is_stopping()) && are_known && agree
     }
 
     /// The leader in half of the cases.

@@ -184,6 +184,10 @@ impl Machine {
         }
     }
 
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.stop.is_cancelled())
+    }
+
     pub(crate) fn has_lease(&self) -> bool {
         let lease = self.process.as_ref().and_then(Process::lease);
         lease.is_some_and(|lease| self.inside(|| lease.holds()))

@@ -161,7 +161,7 @@ impl Run {
     }
 
     fn departure_problem(&self) -> Option<Problem> {
-        let stops = |it: &Machine| it.process.as_ref().is_none_or(|it| it.stop.is_cancelled());
+        let stops = |it: &Machine| it.process.is_none() || it.is_stopping();
         let machine = self.healthy_machines().find(|it| it.is_leaving || stops(it))?;
         Some((Condition::Recovery, format!("{} does not finish its stop", machine.name())))
     }
