@@ -143,7 +143,7 @@ impl Machine {
         let Some(process) = self.process.as_ref().filter(|_| !self.is_frozen) else { return false };
         let mut threads =
             [(&process.core, self.is_core_stalled), (&process.bot, self.is_bot_stalled)];
-        if now().subsec_millis() % 2 == 0 {
+        if now().subsec_millis().is_multiple_of(2) {
             threads.reverse();
         }
         self.inside(|| {

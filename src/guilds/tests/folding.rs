@@ -47,7 +47,7 @@ proptest! {
 
 #[test]
 fn a_guild_without_fields_is_shown_as_json_even_with_white_space_in_it() {
-    let shown = crate::guilds::change::fold::show("{ }".to_owned());
+    let shown = show("{ }".to_owned());
 
     assert_eq!(shown, r#"{ "unavailable":false}"#);
 }
