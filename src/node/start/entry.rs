@@ -289,7 +289,7 @@ impl NodeEntry {
         // 3. Start the tasks that keep the member connected and observe it.
         let authority = proof.directory();
         let stop = CancellationToken::new();
-        let (mut tasks, named) = self.keep_finding(&raft, &transport, promise.as_ref(), met, &stop);
+        let mut tasks = self.keep_finding(&raft, &transport, promise.as_ref(), met, &stop);
         let NodeCore { ticks, space, .. } =
             self.observe((&raft, &transport, &lease), &mut tasks, &stop);
         let data_dir = self.config.data_dir.clone();
@@ -318,7 +318,7 @@ impl NodeEntry {
             told,
             vital: self.vital,
         };
-        self.begin(member, founder && empty, promise, named, authority).await
+        self.begin(member, founder && empty, promise, authority).await
     }
 
     /// Starts the tasks that observe Raft's loop, the disk, the clocks and the lease, and publishes what they see.
@@ -352,7 +352,7 @@ impl NodeEntry {
         promise: Option<&Promise>,
         met: Vec<(NodeId, SocketAddr)>,
         stop: &CancellationToken,
-    ) -> (Vec<JoinHandle<()>>, BTreeSet<NodeId>) {
+    ) -> Vec<JoinHandle<()>> {
         let (members, known) = watch::channel(BTreeSet::new());
         let options = directory::DirectoryOptions {
             transport: transport.clone(),
@@ -362,10 +362,6 @@ impl NodeEntry {
             promise: promise.cloned(),
         };
         let (_directory, keeping) = Directory::start(options, stop.clone());
-        let named: BTreeSet<_> = match promise {
-            Some(promise) => promise.members.keys().copied().collect(),
-            None => met.iter().map(|(node, _)| *node).collect(),
-        };
         for (node, address) in met {
             transport.peer(node, address);
         }
@@ -373,7 +369,7 @@ impl NodeEntry {
             "the search for peers",
             name_members(raft.clone(), members, stop.clone()),
         ));
-        (vec![keeping, naming], named)
+        vec![keeping, naming]
     }
 
     /// Waits until the cluster knows that this node runs.
@@ -382,10 +378,9 @@ impl NodeEntry {
         member: ClusterMember,
         forms: bool,
         promise: Option<Promise>,
-        named: BTreeSet<NodeId>,
         authority: Option<PathBuf>,
     ) -> Result<ClusterMember, NodeError> {
-        let entered = member.take_place(self, forms, promise, named);
+        let entered = member.take_place(self, forms, promise);
         let entered = tokio::select! {
             entered = entered => entered,
             ended = member.ended() => Err(ended),

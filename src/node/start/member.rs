@@ -61,7 +61,6 @@ impl ClusterMember {
         entry: &NodeEntry,
         forms: bool,
         promise: Option<Promise>,
-        named: BTreeSet<NodeId>,
     ) -> Result<(), NodeError> {
         let (raft, cluster) = (&self.raft, self.cluster);
         // 1. The founder initialises the cluster.
@@ -72,11 +71,10 @@ impl ClusterMember {
         // 2. Wait until this node is a member. Ask for it if necessary.
         let mut members = raft.members();
         let is_member = members.wait_for(|members| members.contains(self.me));
-        let others = named.iter().copied().filter(|node| *node != self.me);
         tokio::select! {
             // Nodes that have promised to form a cluster become members as soon as the founder has initialised it.
             known = is_member => drop(known),
-            () = self.ask_admission(others.collect()) => unreachable!("it asks until it is dropped"),
+            () = self.ask_admission() => unreachable!("it asks until it is dropped"),
         }
         // 3. Commit the node's start, once there is a leader.
         tokio::select! {
@@ -91,14 +89,12 @@ impl ClusterMember {
     }
 
     /// Asks to be admitted until the future is dropped.
-    async fn ask_admission(&self, others: Vec<NodeId>) {
+    async fn ask_admission(&self) {
         loop {
             sleep(ADMISSION_AFTER).await;
-            // The members that this node met first may be gone by now.
-            let connected = self.transport.connected().into_iter().map(|peer| peer.node);
-            self.raft
-                .ask_admission(connected.chain(others.iter().copied()).collect::<BTreeSet<_>>())
-                .await;
+            // Only connected members, because a request to one that is gone takes seconds to fail.
+            let connected: Vec<_> = self.transport.connected().iter().map(|it| it.node).collect();
+            self.raft.ask_admission(connected).await;
         }
     }
 
