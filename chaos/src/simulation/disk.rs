@@ -28,7 +28,7 @@ pub(crate) struct Disk {
 
 struct WaitingWrite {
     write: StoreWrite,
-    /// For a write that must be durable: when it is, and whom to tell.
+    /// The time at which the write is durable, and its callback. `None` if it need not be durable.
     done: Option<(Duration, WriteDone)>,
 }
 

@@ -1,4 +1,4 @@
-//! The faults of a run: when each begins, whom it hits, and how long it lasts.
+//! Chooses the time, the node and the duration of each fault, and causes it.
 
 use std::time::Duration;
 

@@ -34,7 +34,7 @@ async fn a_stop_still_delivers_an_event_that_another_guilds_event_has_overtaken(
 }
 
 #[tokio::test]
-async fn what_an_earlier_owner_may_have_delivered_counts_until_the_replay_has_ended() {
+async fn an_owner_reports_possible_repeats_until_its_replay_has_ended() {
     for has_ended in [false, true] {
         let rig = Rig::new(|bot| bot.on_event(|_, _| async {}));
         let progress = Arc::clone(&rig.progress);
