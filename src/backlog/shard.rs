@@ -99,13 +99,17 @@ impl ShardBacklog {
 
     /// Counts the events that the last owner has taken with it.
     fn inherit(&mut self, note: &BacklogNote) {
-        let is_same = note.counted.session == self.taken.session;
-        let since = self.taken.sequence.0.saturating_sub(note.counted.sequence.0);
-        // After a crash, the note is up to a second old. The later events are divided evenly among the losers.
+        // After a crash, the note is up to a second older than the checkpoint, or a little newer. The events between
+        // the two are divided evenly among the losers.
         let has_lost = note.behind.iter().any(|(_, events)| *events > 0);
         let is_loser = |events: u32| events > 0 || !has_lost;
         let losers = note.behind.iter().filter(|(_, events)| is_loser(*events)).count().max(1);
-        let since = if is_same { since / losers as u64 } else { 0 };
+        let is_same = note.counted.session == self.taken.session;
+        let between = |from: Checkpoint, to: Checkpoint| {
+            if is_same { to.sequence.0.saturating_sub(from.sequence.0) / losers as u64 } else { 0 }
+        };
+        let (since, repeated) =
+            (between(note.counted, self.taken), between(self.taken, note.counted));
         for (bot_shard, events) in &note.behind {
             // If the total has changed since, the first bot shard gets the blame.
             let mut queues = self.queues.values_mut();
@@ -114,7 +118,7 @@ impl ShardBacklog {
                 continue;
             };
             queue.gap = Some(self.taken);
-            let lost = u64::from(*events) + since;
+            let lost = (u64::from(*events) + since).saturating_sub(repeated);
             if is_loser(*events) && lost > 0 {
                 queue.count_dropped(DropReason::Moved, lost);
             }

@@ -267,3 +267,12 @@ fn events_on_which_each_process_crashes_are_skipped_in_the_end_and_counted() {
     assert_eq!((survivor, rig.backlog.bytes()), (Some(4), 0));
     assert!(matches!(rig.dropped()[..], [(DropReason::Crashes, 1..=25)]), "{:?}", rig.dropped());
 }
+
+#[test]
+fn a_new_owner_counts_the_events_up_to_the_checkpoint_whether_the_note_is_older_or_newer() {
+    let note = BacklogNote { counted: at(3_000), behind: vec![(bot_shard(0), 2_900)] };
+    let lost = |checkpoint| Rig::after(checkpoint, Some(&note)).backlog.queues[&0].dropped.clone();
+
+    assert_eq!(lost(3_400), [(DropReason::Moved, 3_300)]);
+    assert_eq!(lost(2_600), [(DropReason::Moved, 2_500)]);
+}
