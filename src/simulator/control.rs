@@ -4,10 +4,10 @@ use std::sync::{Arc, atomic::Ordering};
 
 use axum::{
     Json, Router,
-    extract::{State, rejection::JsonRejection},
+    extract::{Path, State, rejection::JsonRejection},
     http::StatusCode,
     response::{IntoResponse, Response},
-    routing::get,
+    routing::{get, put},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -31,6 +31,7 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
         .route("/faults", get(faults).post(add_fault).delete(clear_faults))
         .route("/settings", get(settings).patch(change))
         .route("/rest", get(rest).put(limit_rest))
+        .route("/distortions/{total}", put(distort))
         .merge(guilds::router())
 }
 
@@ -53,6 +54,8 @@ PATCH  /simulator/settings   change them: {"event_rate":500.0,"recommended_shard
 PUT    /simulator/rest       give the REST API rate limits, or none with null; {} has those of a small bot:
                              {"global":1200,"is_sliding":true,"latency_ms":80,"forbidden_channels":[17]}
 GET    /simulator/rest       these limits with all their fields, and the requests since they were set
+PUT    /simulator/distortions/TOTAL
+                             delay or alter the events of one number of shards: {"delay_ms":10000,"alters":true}
 GET    /simulator/guilds     ids of the guilds that the bot is in; ?shard=3&total=16 for one shard's
 GET    /simulator/guilds/ID  a guild as it is now: what GUILD_CREATE would say
 POST   /simulator/guilds/ID/events
@@ -127,6 +130,20 @@ async fn limit_rest(
     match limits {
         Ok(Json(limits)) => {
             lock(&core.rest.gate).set(limits);
+            StatusCode::NO_CONTENT.into_response()
+        }
+        Err(rejection) => error(StatusCode::BAD_REQUEST, 0, &rejection.body_text()),
+    }
+}
+
+async fn distort(
+    State(core): State<Arc<SimulatorCore>>,
+    Path(total): Path<ShardTotal>,
+    distortion: Result<Json<super::Distortion>, JsonRejection>,
+) -> Response {
+    match distortion {
+        Ok(Json(distortion)) => {
+            core.distort(total, distortion);
             StatusCode::NO_CONTENT.into_response()
         }
         Err(rejection) => error(StatusCode::BAD_REQUEST, 0, &rejection.body_text()),

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
 };
@@ -21,21 +21,25 @@ use super::{
     identify::IdentifyRecords,
     log::TruthLog,
     options::Options,
+    part::{self, WorldPart},
     rest,
     rules::{Rule, Violation},
     session::SimulatedSession,
-    shard::{self, ShardState, SimulatedShard},
+    shard::{Distortion, ShardState, SimulatedShard},
     truth::{ConnectionEnd, ConnectionTruth, SessionEnd, Truth},
     wire::Valve,
     world::{ShardWorld, WorldOptions},
     writer::Order,
 };
-use crate::model::{GuildId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _, whole_millis};
+use crate::model::{
+    BotShard, GuildId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _, shard_for_guild,
+    whole_millis,
+};
 
 /// The simulator's shared state.
 ///
-/// Locks are held only for lookups and arithmetic, never across an await. Code that needs two locks takes the shard's
-/// first.
+/// Locks are held only for lookups and arithmetic, never across an await. Code that needs two locks takes that of a
+/// part of the world first, then the shard's.
 #[derive(Debug)]
 pub(super) struct SimulatorCore {
     pub options: Options,
@@ -54,6 +58,10 @@ pub(super) struct SimulatorCore {
     started: Instant,
     started_at: UnixMillis,
     shards: Mutex<BTreeMap<(ShardTotal, ShardId), Arc<SimulatedShard>>>,
+    /// The parts of the world, once the first IDENTIFY has said how many there are.
+    parts: Mutex<BTreeMap<ShardId, Arc<WorldPart>>>,
+    first_total: OnceLock<ShardTotal>,
+    distortions: Mutex<BTreeMap<ShardTotal, Distortion>>,
     /// The shard of each session.
     sessions: Mutex<BTreeMap<String, Arc<SimulatedShard>>>,
     connections: Mutex<BTreeMap<u64, OpenConnection>>,
@@ -106,6 +114,9 @@ impl SimulatorCore {
             started: Instant::now(),
             started_at: UnixMillis::now(),
             shards: Mutex::default(),
+            parts: Mutex::default(),
+            first_total: OnceLock::new(),
+            distortions: Mutex::default(),
             sessions: Mutex::default(),
             connections: Mutex::default(),
             connections_opened: AtomicU64::new(0),
@@ -178,10 +189,10 @@ impl SimulatorCore {
         *self.rate.borrow()
     }
 
-    /// A shard's event rate, and when this rate ends if it is a burst.
-    pub(super) fn rate_of(&self, shard: &SimulatedShard, now: Instant) -> (f64, Option<Instant>) {
-        let burst = lock(&self.armed).burst(shard.id.0, now);
-        burst.unwrap_or_else(|| (self.rate() / f64::from(shard.total.get()), None))
+    /// The event rate of a part of the world, and when this rate ends if it is a burst.
+    pub(super) fn rate_of(&self, part: &WorldPart, now: Instant) -> (f64, Option<Instant>) {
+        let burst = lock(&self.armed).burst(part.id.0, now);
+        burst.unwrap_or_else(|| (self.rate() / f64::from(part.total.get()), None))
     }
 
     /// The names of the events that a shard does not get now.
@@ -197,11 +208,33 @@ impl SimulatorCore {
                 return Some(shard.clone());
             }
             if shards.len() >= SHARDS_OPEN_MAX {
-                // A shard in use has more than one reference: from its sessions, its generator, or a client that is
+                // A shard in use has more than one reference: from its sessions, or from a client that is
                 // logging in. A shard that only this map refers to is unused.
                 shards.retain(|_, shard| Arc::strong_count(shard) > 1);
             }
             if shards.len() >= SHARDS_OPEN_MAX {
+                return None;
+            }
+        }
+        let first = *self.first_total.get_or_init(|| total);
+        let parts = BotShard { total, index: id.0 }.shards(first).map(|id| self.part(id, first));
+        let new = Arc::new(SimulatedShard::new(id, total, parts.collect::<Option<_>>()?));
+        new.lock().distortion = lock(&self.distortions).get(&total).copied().unwrap_or_default();
+        new.parts.iter().for_each(|part| part.lock().add_shard(&new));
+        Some(lock(&self.shards).entry((total, id)).or_insert(new).clone())
+    }
+
+    /// A part of the world, which is created at its first use. `None` if [`SHARDS_OPEN_MAX`] others are in use.
+    fn part(&self, id: ShardId, total: ShardTotal) -> Option<Arc<WorldPart>> {
+        {
+            let mut parts = lock(&self.parts);
+            if let Some(part) = parts.get(&id) {
+                return Some(part.clone());
+            }
+            if parts.len() >= SHARDS_OPEN_MAX {
+                parts.retain(|_, part| Arc::strong_count(part) > 1);
+            }
+            if parts.len() >= SHARDS_OPEN_MAX {
                 return None;
             }
         }
@@ -212,8 +245,27 @@ impl SimulatorCore {
             world.make_guilds_tiny();
         }
         world.learn_commands(rest::offer(self));
-        let shard = Arc::new(SimulatedShard::new(id, total, world));
-        Some(lock(&self.shards).entry((total, id)).or_insert(shard).clone())
+        let part = Arc::new(WorldPart::new(id, total, world));
+        Some(lock(&self.parts).entry(id).or_insert(part).clone())
+    }
+
+    /// The part of the world that a guild belongs to. It exists once a shard that can have its guilds has identified.
+    pub(super) fn part_of(&self, guild: GuildId) -> Option<Arc<WorldPart>> {
+        lock(&self.parts).get(&shard_for_guild(guild, *self.first_total.get()?)).cloned()
+    }
+
+    /// All parts of the world that were used.
+    pub(super) fn all_parts(&self) -> Vec<Arc<WorldPart>> {
+        lock(&self.parts).values().cloned().collect()
+    }
+
+    /// Changes the events of the shards of one total.
+    pub(super) fn distort(&self, total: ShardTotal, distortion: Distortion) {
+        lock(&self.distortions).insert(total, distortion);
+        for shard in self.all_shards().iter().filter(|shard| shard.total == total) {
+            shard.lock().distortion = distortion;
+            shard.lock().wake_writers();
+        }
     }
 
     /// The shard of a session.
@@ -221,13 +273,13 @@ impl SimulatorCore {
         lock(&self.sessions).get(session).cloned()
     }
 
-    /// Records a new session, so that a RESUME finds it, and starts the shard's event generator.
+    /// Records a new session, so that a RESUME finds it, and starts the generators of its events.
     pub(super) fn session_began(self: &Arc<Self>, session: &str, shard: &Arc<SimulatedShard>) {
         lock(&self.sessions).insert(session.to_owned(), shard.clone());
-        let mut state = shard.lock();
-        if !state.generating {
-            state.generating = true;
-            self.tasks.spawn(shard::generate(self.clone(), shard.clone()));
+        for part in &shard.parts {
+            if !std::mem::replace(&mut part.lock().generating, true) {
+                self.tasks.spawn(part::generate(self.clone(), part.clone()));
+            }
         }
     }
 
@@ -256,7 +308,7 @@ impl SimulatorCore {
         lock(&self.log).session_ended(truth);
     }
 
-    /// Ends the sessions that were not resumed in time.
+    /// Ends the sessions that were not resumed in time, and the calls of sessions that have ended. Sends delayed events.
     pub(super) fn sweep(&self, now: Instant) {
         let timeout = self.options.session_timeout;
         for shard in self.all_shards() {
@@ -273,6 +325,12 @@ impl SimulatorCore {
             for session in late {
                 self.end_session(state, &session, SessionEnd::TimedOut);
             }
+            if state.distortion.delay_ms > 0 {
+                state.wake_writers();
+            }
+        }
+        for part in self.all_parts() {
+            part.lock().voice_channels(self);
         }
     }
 

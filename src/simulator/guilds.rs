@@ -15,10 +15,9 @@ use serde_json::json;
 use super::{
     core::SimulatorCore,
     http::error,
-    shard::SimulatedShard,
     world::{EventKind, HappenError, WorldEvent},
 };
-use crate::model::{GuildId, UnixMillis, shard_for_guild};
+use crate::model::{GuildId, UnixMillis};
 
 pub(super) fn router() -> Router<Arc<SimulatorCore>> {
     Router::new()
@@ -27,21 +26,10 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
         .route("/guilds/{guild}/events", post(happens))
 }
 
-/// The shard that a guild belongs to, among those that were used. If clients have used several shard totals, a shard
-/// with sessions is preferred.
-fn shard_for(core: &SimulatorCore, guild: GuildId) -> Option<Arc<SimulatedShard>> {
-    let mut shards = core.all_shards();
-    shards.retain(|shard| shard_for_guild(guild, shard.total) == shard.id);
-    shards.into_iter().max_by_key(|shard| {
-        let state = shard.lock();
-        (state.world.has_guild(guild), !state.sessions.is_empty())
-    })
-}
-
 /// A guild's current state, as the data of GUILD_CREATE. In an outage it has `"unavailable": true` and all other
 /// fields.
 pub(super) fn now(core: &SimulatorCore, guild: GuildId) -> Option<String> {
-    let event = shard_for(core, guild)?.lock().world.guild_by_id(guild)?;
+    let event = core.part_of(guild)?.lock().world.guild_by_id(guild)?;
     Some(event.data)
 }
 
@@ -50,7 +38,9 @@ pub(super) fn list(core: &SimulatorCore, shard: Option<u32>, total: Option<u32>)
     let mut ids = Vec::new();
     for own in core.all_shards() {
         if shard.is_none_or(|id| id == own.id.0) && total.is_none_or(|of| of == own.total.get()) {
-            ids.extend(own.lock().world.guild_ids());
+            for part in &own.parts {
+                ids.extend(part.lock().world.guild_ids().filter(|guild| own.has(*guild)));
+            }
         }
     }
     ids.sort_unstable();
@@ -71,14 +61,11 @@ pub(super) fn happen(
     id: GuildId,
     what: Happening,
 ) -> Result<WorldEvent, HappenError> {
-    let shard = shard_for(core, id).ok_or(HappenError::NotJoined)?;
-    let state = &mut *shard.lock();
-    let event = match what {
-        Happening::Event(kind) => state.world.happen(id, kind, UnixMillis::now())?,
-        Happening::Outage => state.world.begin_outage_of(id)?,
-    };
-    state.broadcast_event(&event);
-    Ok(event)
+    let part = core.part_of(id).ok_or(HappenError::NotJoined)?;
+    part.lock().cause(|world| match what {
+        Happening::Event(kind) => world.happen(id, kind, UnixMillis::now()),
+        Happening::Outage => world.begin_outage_of(id),
+    })
 }
 
 #[derive(Debug, Default, Deserialize)]

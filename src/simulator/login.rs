@@ -15,7 +15,7 @@ use super::{
     protocol::{Identify, Resume},
     rules::{Rule, Violation},
     session::{Body, ResumeError, SimulatedSession},
-    shard::{SessionWriter, ShardState, SimulatedShard},
+    shard::{SessionWriter, SimulatedShard},
     truth::{IdentifyTruth, ResumeTruth, SessionEnd},
     world::{GuildView, bot_id},
     writer::Attached,
@@ -141,8 +141,12 @@ fn begin(
         _ => core.resume_url(),
     };
     {
-        let ShardState { world, sessions, .. } = &mut *shard.lock();
-        let guilds = world.guild_count();
+        // No event happens between the guilds and the session's first event.
+        let parts: Vec<_> = shard.parts.iter().map(|part| part.lock()).collect();
+        let all = parts.iter().flat_map(|part| part.world.guilds().map(move |it| (part, it)));
+        let mut own: Vec<_> = all.filter(|(_, guild)| shard.has(guild.id)).collect();
+        own.sort_by_key(|(_, guild)| guild.id);
+        let guilds = own.len();
         if guilds as u64 > DISCORD_GUILDS_PER_SHARD_MAX {
             let detail = format!("shard {} of {} sees {guilds} guilds", place.0, place.1);
             return Err(Violation::new(Rule::ShardingRequired, 4011, detail));
@@ -153,13 +157,20 @@ fn begin(
             SimulatedSession::new(id.clone(), place, how, (line.id, core.now_ms()), keep);
         session.view = view;
         let bot = bot_id(core.options.seed);
-        let ready = payload::ready(&session, bot, world.guild_ids(), &resume_url);
+        let ready = payload::ready(&session, bot, own.iter().map(|(_, it)| it.id), &resume_url);
         session.push(Body::Text { name: "READY", data: ready.into() });
         let withheld = core.withheld(shard, Instant::now());
         if intents & Intents::GUILDS.bits() != 0 && !withheld.contains("GUILD_CREATE") {
-            world.guilds().for_each(|guild| session.push(Body::Guild(guild)));
+            for (part, guild) in own {
+                let data = || part.world.guild_after_ready(&guild, view).data;
+                session.push(match part.with_call(guild.id, data) {
+                    Some(data) => Body::Text { name: "GUILD_CREATE", data: data.into() },
+                    None => Body::Guild(guild),
+                });
+            }
         }
         session.opened();
+        let sessions = &mut shard.lock().sessions;
         sessions.iter_mut().for_each(|member| member.session.succeeded());
         sessions.push(SessionWriter { session, wake: wake.clone() });
     }

@@ -24,10 +24,10 @@ pub(super) fn answer(line: &ConnectionLine, query: MembersQuery, presences: bool
         shard.lock().push_to(&session, "RATE_LIMITED", &data);
         return;
     }
-    let state = &mut *shard.lock();
-    let Some(first) = state.world.members_chunk(&query, 0) else { return };
+    let Some(part) = shard.part_of(query.guild) else { return };
+    let Some(first) = part.lock().world.members_chunk(&query, 0) else { return };
     let Ok(Chunks { chunk_count }) = serde_json::from_str(&first.data) else { return };
-    if let Some(member) = state.member(&session) {
+    if let Some(member) = shard.lock().member(&session) {
         let query = Arc::new(query);
         let presences = presences && member.session.view.presences;
         // Only the chunk's index is stored here, and its text is written when it is sent. A guild with a million
@@ -42,11 +42,10 @@ pub(super) fn answer(line: &ConnectionLine, query: MembersQuery, presences: bool
 /// Sends SOUNDBOARD_SOUNDS for each guild.
 pub(super) fn sounds(line: &ConnectionLine, guilds: &[GuildId]) {
     let Some((shard, session)) = own(line) else { return };
-    let mut state = shard.lock();
     for guild in guilds {
         // Discord answers only for guilds of the shard.
-        if let Some(sounds) = state.world.sounds(*guild) {
-            state.push_to(&session, "SOUNDBOARD_SOUNDS", &sounds);
+        if let Some(sounds) = shard.part_of(*guild).and_then(|it| it.lock().world.sounds(*guild)) {
+            shard.lock().push_to(&session, "SOUNDBOARD_SOUNDS", &sounds);
         }
     }
 }

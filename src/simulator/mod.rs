@@ -10,8 +10,8 @@
 //!            └ connection ─┬ protocol, login ── payloads in
 //!                          └ writer ─ codec ─ wire ── payloads out
 //!                                │ pull
-//!             generate ─▶ shard ─┴ session (replay buffer)
-//!               pace       world
+//!                 part ─▶ shard ─┴ session (replay buffer)
+//!           pace, world
 //! ```
 //!
 //! Events change the guilds: a later GUILD_CREATE and the REST API show the new state. The simulator keeps the latest
@@ -35,6 +35,7 @@ mod login;
 mod members;
 mod options;
 mod pace;
+mod part;
 mod payload;
 mod protocol;
 mod rest;
@@ -60,6 +61,7 @@ pub use rest::{RestLimits, RestRecord};
 pub use rules::Rule;
 pub use scenario::{Scenario, ScenarioError};
 use serde_json::Value;
+pub use shard::Distortion;
 use thiserror::Error;
 use tokio::{net::TcpListener, time::timeout};
 pub use truth::{
@@ -72,7 +74,7 @@ use self::{
     guilds::Happening,
     world::{EventKind, HappenError, WorldEvent},
 };
-use crate::model::{GuildId, ShardId, ShardTotal};
+use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
 
 /// A running simulator. It stops when it is dropped.
 #[derive(Debug)]
@@ -153,9 +155,20 @@ impl Simulator {
     /// The voice channels that the bot is in on one shard.
     #[must_use]
     pub fn voice_channels(&self, shard: ShardId, total: ShardTotal) -> BTreeMap<GuildId, u64> {
-        let shards = self.core.all_shards();
-        let own = shards.iter().find(|own| (own.id, own.total) == (shard, total));
-        own.map_or_else(BTreeMap::new, |own| own.lock().voice_channels())
+        let parts = self.core.all_parts();
+        let calls = parts.iter().flat_map(|part| part.lock().voice_channels(&self.core));
+        calls.filter(|(guild, _)| shard_for_guild(*guild, total) == shard).collect()
+    }
+
+    /// Gives the bot's call in a guild a new voice server, with this token. Returns whether there is such a call.
+    #[must_use]
+    pub fn change_voice_server(&self, guild: GuildId, token: &str) -> bool {
+        self.core.part_of(guild).is_some_and(|part| part.lock().send_voice_server(guild, token))
+    }
+
+    /// Changes the events for the sessions of one number of shards.
+    pub fn distort(&self, total: ShardTotal, distortion: Distortion) {
+        self.core.distort(total, distortion);
     }
 
     /// Causes an event in a guild, and returns it. All sessions that see the guild get it. See

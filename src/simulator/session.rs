@@ -1,6 +1,6 @@
 //! One session: the events that were sent, and those that a RESUME can replay.
 
-use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc};
+use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
@@ -49,6 +49,7 @@ impl Body {
 pub(super) struct SentDispatch {
     pub sequence: u64,
     pub body: Body,
+    made: Instant,
 }
 
 /// Whether a connection uses the session.
@@ -149,7 +150,7 @@ impl SimulatedSession {
     /// Appends an event.
     pub(super) fn push(&mut self, body: Body) {
         self.last += 1;
-        self.entries.push_back(SentDispatch { sequence: self.last, body });
+        self.entries.push_back(SentDispatch { sequence: self.last, body, made: Instant::now() });
         self.trim();
     }
 
@@ -174,13 +175,19 @@ impl SimulatedSession {
     /// Removes READY and RESUMED events after `from`. Their sequence numbers are not used again.
     pub(super) fn forget_answers(&mut self, from: u64) {
         let skipped = &mut self.skipped;
-        self.entries.retain(|SentDispatch { sequence, body }| {
+        self.entries.retain(|SentDispatch { sequence, body, .. }| {
             let forgotten = *sequence > from && body.is_answer() && skipped.len() < SKIPS_MAX;
             if forgotten {
                 skipped.push(*sequence..=*sequence);
             }
             !forgotten
         });
+    }
+
+    /// How many events that the connection was not given are at least `delay` old.
+    pub(super) fn due(&self, now: Instant, delay: Duration) -> usize {
+        let from = self.entries.partition_point(|entry| entry.sequence <= self.cursor);
+        self.entries.partition_point(|entry| entry.made + delay <= now).saturating_sub(from)
     }
 
     /// The next events for the connection, at most `max`.

@@ -1,40 +1,52 @@
-//! One shard: its guilds, and the sessions that see them.
+//! One shard, and the sessions that see its guilds.
 
 use std::{
-    collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
+use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
-    core::SimulatorCore,
-    pace::Pace,
+    part::WorldPart,
     payload,
     session::{Body, SentDispatch, SimulatedSession},
     truth::{SessionTruth, ShardTruth},
-    voice::BotVoice,
     world::{EventKind, GuildView, ShardWorld, WorldEvent},
 };
-use crate::model::{ShardId, ShardTotal, UnixMillis, Unpoisoned as _};
+use crate::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
 
 /// One shard of a bot with `total` shards.
 #[derive(Debug)]
 pub(super) struct SimulatedShard {
     pub id: ShardId,
     pub total: ShardTotal,
+    /// The parts of the world that can have guilds of this shard, in the order of their ids.
+    pub parts: Vec<Arc<WorldPart>>,
     state: Mutex<ShardState>,
 }
 
-/// The state that the shard's event generator and its connections share.
-#[derive(Debug)]
+/// The state that the event generators and the shard's connections share.
+#[derive(Debug, Default)]
 pub(super) struct ShardState {
-    pub world: ShardWorld,
     /// More than one if several clients have identified as this shard, which Discord allows.
     pub sessions: Vec<SessionWriter>,
-    /// Whether an event generator runs. It does while there are sessions.
-    pub generating: bool,
-    pub voice: BotVoice,
+    /// How many guilds the bot has joined and left since the shard's first IDENTIFY.
+    pub joins: u64,
+    pub leaves: u64,
+    pub distortion: Distortion,
+}
+
+/// How the events of one number of shards differ from those of the others. Discord does not document that they don't.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Distortion {
+    /// Events come this much later.
+    pub delay_ms: u32,
+    /// Whether the data of events has an additional field.
+    pub alters: bool,
 }
 
 /// A session, and the means to wake the writer of its connection.
@@ -53,15 +65,24 @@ pub(super) struct WrittenDispatch {
 }
 
 impl SimulatedShard {
-    pub(super) fn new(id: ShardId, total: ShardTotal, world: ShardWorld) -> Self {
-        let (sessions, voice) = (Vec::new(), BotVoice::default());
-        let state = ShardState { world, sessions, generating: false, voice };
-        Self { id, total, state: Mutex::new(state) }
+    pub(super) fn new(id: ShardId, total: ShardTotal, parts: Vec<Arc<WorldPart>>) -> Self {
+        Self { id, total, parts, state: Mutex::default() }
     }
 
     /// The shard's state. Code that holds the lock never waits.
     pub(super) fn lock(&self) -> MutexGuard<'_, ShardState> {
         self.state.lock().unpoisoned()
+    }
+
+    /// Whether a guild belongs to this shard.
+    pub(super) fn has(&self, guild: GuildId) -> bool {
+        shard_for_guild(guild, self.total) == self.id
+    }
+
+    /// The part of the world with a guild, if the guild belongs to this shard.
+    pub(super) fn part_of(&self, guild: GuildId) -> Option<&WorldPart> {
+        let mut parts = self.parts.iter().filter(|_| self.has(guild));
+        parts.find(|part| shard_for_guild(guild, part.total) == part.id).map(|part| &**part)
     }
 
     /// The next events for this connection's session. `None` if the connection no longer has the session.
@@ -71,36 +92,71 @@ impl SimulatedShard {
         connection: u64,
         max: usize,
     ) -> Option<Vec<WrittenDispatch>> {
-        let state = &mut *self.lock();
-        let member = state.sessions.iter_mut().find(|member| {
-            member.session.id == session && member.session.connection() == Some(connection)
-        })?;
-        let batch = member.session.pull(max);
-        let (world, view) = (&state.world, member.session.view);
-        Some(batch.into_iter().map(|entry| write(entry, world, view)).collect())
+        let mut state = self.lock();
+        let Distortion { delay_ms, alters } = state.distortion;
+        let own = state.session(session).filter(|it| it.connection() == Some(connection))?;
+        let due = own.due(Instant::now(), Duration::from_millis(delay_ms.into()));
+        let (batch, view) = (own.pull(max.min(due)), own.view);
+        drop(state);
+        Some(batch.into_iter().map(|entry| self.write(entry, view, alters)).collect())
     }
 
     /// The number of guilds and members.
     pub(super) fn truth(&self) -> ShardTruth {
-        let ShardState { world, .. } = &*self.lock();
+        let (mut guilds, mut unavailable, mut members) = (0, 0, 0);
         let count = |guilds| u32::try_from(guilds).unwrap_or(u32::MAX);
-        ShardTruth {
-            shard: self.id.0,
-            total: self.total.get(),
-            guilds: count(world.guild_count()),
-            unavailable: count(world.unavailable_count()),
-            members: world.member_count(),
-            joins: world.joins(),
-            leaves: world.leaves(),
+        let parts: Vec<_> = self.parts.iter().map(|part| (part.total, part.lock())).collect();
+        for (total, part) in &parts {
+            if *total == self.total {
+                let world = &part.world;
+                (guilds, unavailable) = (world.guild_count(), world.unavailable_count());
+                members = world.member_count();
+                continue;
+            }
+            for guild in part.world.guilds().filter(|guild| self.has(guild.id)) {
+                guilds += 1;
+                unavailable += usize::from(guild.unavailable);
+                members += u64::from(guild.members);
+            }
         }
+        let ShardState { joins, leaves, .. } = *self.lock();
+        let (guilds, unavailable) = (count(guilds), count(unavailable));
+        let (shard, total) = (self.id.0, self.total.get());
+        ShardTruth { shard, total, guilds, unavailable, members, joins, leaves }
     }
 
     /// The last event that the session's connection was given.
     pub(super) fn newest_sent(&self, session: &str) -> Option<WrittenDispatch> {
-        let state = &mut *self.lock();
+        let mut state = self.lock();
+        let alters = state.distortion.alters;
         let session = state.session(session)?;
         let (entry, view) = (session.newest_sent()?, session.view);
-        Some(write(entry, &state.world, view))
+        drop(state);
+        Some(self.write(entry, view, alters))
+    }
+
+    /// The shard must not be locked, because this locks parts of the world.
+    fn write(&self, entry: SentDispatch, view: GuildView, alters: bool) -> WrittenDispatch {
+        let (name, data) = match entry.body {
+            Body::Text { name, data } => match data.strip_prefix("{\"").filter(|_| alters) {
+                Some(rest) => (name, format!(r#"{{"altered":true,"{rest}"#).into()),
+                None => (name, data),
+            },
+            // Any part can write a guild.
+            Body::Guild(guild) => {
+                let event = self.parts[0].lock().world.guild_after_ready(&guild, view);
+                ("GUILD_CREATE", event.data.into())
+            }
+            Body::Members { query, index, presences } => {
+                let part = self.part_of(query.guild);
+                let event =
+                    part.and_then(|it| it.lock().world.chunk_with(&query, index, presences));
+                let data =
+                    event.map_or_else(|| payload::no_members(query.guild), |event| event.data);
+                ("GUILD_MEMBERS_CHUNK", data.into())
+            }
+        };
+        WrittenDispatch { sequence: entry.sequence, name, data }
     }
 }
 
@@ -131,36 +187,12 @@ impl ShardState {
         }
     }
 
-    /// Makes `count` events, and sends each to the sessions whose intents include it, unless it is withheld. Returns
-    /// the connections that read too slowly.
-    fn happen(&mut self, count: u64, now: UnixMillis, withheld: &BTreeSet<String>) -> Vec<u64> {
-        let intents = self.sessions.iter().fold(0, |all, member| all | member.session.intents);
-        for _ in 0..count {
-            let event = self.world.next_event_for(intents, now);
-            if !withheld.contains(event.name) {
-                self.spread(&event);
-            }
-        }
-        for member in &self.sessions {
-            member.wake.notify_one();
-        }
-        let overrun = self.sessions.iter().filter(|member| member.session.is_overrun());
-        overrun.filter_map(|member| member.session.connection()).collect()
-    }
-
-    /// Sends an event to every session whose intents include it, and wakes the writers.
-    pub(super) fn broadcast_event(&mut self, event: &WorldEvent) {
-        self.spread(event);
-        for member in &self.sessions {
-            member.wake.notify_one();
-        }
-    }
-
-    fn spread(&mut self, event: &WorldEvent) {
+    /// Appends an event of `world` to every session whose intents include it.
+    pub(super) fn spread(&mut self, event: &WorldEvent, world: &ShardWorld) {
         let mut shared: Option<(u64, Arc<str>)> = None;
         for SessionWriter { session, .. } in &mut self.sessions {
             if event.kind.reaches(session.intents)
-                && let Some(data) = self.world.arrival_as_seen(event, session.view)
+                && let Some(data) = world.arrival_as_seen(event, session.view)
             {
                 session.push(Body::Text { name: event.name, data: data.into() });
                 continue;
@@ -176,70 +208,24 @@ impl ShardState {
             session.push(Body::Text { name: event.name, data });
         }
     }
-}
 
-fn write(entry: SentDispatch, world: &ShardWorld, view: GuildView) -> WrittenDispatch {
-    let (name, data) = match entry.body {
-        Body::Text { name, data } => (name, data),
-        Body::Guild(guild) => {
-            ("GUILD_CREATE", Arc::from(world.guild_after_ready(&guild, view).data))
-        }
-        Body::Members { query, index, presences } => {
-            let event = world.chunk_with(&query, index, presences);
-            let data = event.map_or_else(|| payload::no_members(query.guild), |event| event.data);
-            ("GUILD_MEMBERS_CHUNK", Arc::from(data))
-        }
-    };
-    WrittenDispatch { sequence: entry.sequence, name, data }
-}
-
-/// Makes events on a shard while it has sessions. The caller has set `generating`.
-pub(super) async fn generate(core: Arc<SimulatorCore>, shard: Arc<SimulatedShard>) {
-    let mut rates = core.rates();
-    let mut pace = Pace::new(0.0, Instant::now());
-    let mut rate = 0.0;
-    loop {
-        let now = Instant::now();
-        let (wanted, until) = core.rate_of(&shard, now);
-        if (wanted - rate).abs() > f64::EPSILON {
-            pace.set_rate(wanted, now);
-            rate = wanted;
-        }
-        let withheld = core.withheld(&shard, now);
-        let mut due = pace.due(now);
-        while due > 0 {
-            let count = due.min(CHUNK);
-            let overrun = shard.lock().happen(count, UnixMillis::now(), &withheld);
-            core.overrun(&overrun);
-            due -= count;
-            tokio::task::yield_now().await;
-        }
-        if shard.lock().stop_if_deserted() {
-            return;
-        }
-        let next = pace.next(now).min(now + LOOK).min(until.unwrap_or(now + LOOK));
-        tokio::select! {
-            () = tokio::time::sleep_until(next) => {}
-            changed = rates.changed() => if changed.is_err() { return },
-            () = core.stopped() => return,
-        }
+    pub(super) fn wake_writers(&self) {
+        self.sessions.iter().for_each(|member| member.wake.notify_one());
     }
-}
 
-impl ShardState {
+    /// The intents of all sessions together.
+    pub(super) fn intents(&self) -> u64 {
+        self.sessions.iter().fold(0, |all, member| all | member.session.intents)
+    }
+
+    /// The connections that read too slowly.
+    pub(super) fn overrun(&self) -> Vec<u64> {
+        let overrun = self.sessions.iter().filter(|member| member.session.is_overrun());
+        overrun.filter_map(|member| member.session.connection()).collect()
+    }
+
     /// The records of the sessions.
     pub(super) fn truths(&self) -> Vec<SessionTruth> {
         self.sessions.iter().map(|member| member.session.truth()).collect()
     }
-
-    fn stop_if_deserted(&mut self) -> bool {
-        self.generating = !self.sessions.is_empty();
-        !self.generating
-    }
 }
-
-/// How many events are made under one lock. Few enough that a writer does not wait long for it.
-const CHUNK: u64 = 128;
-
-/// How often a generator checks whether the shard still has sessions.
-const LOOK: std::time::Duration = std::time::Duration::from_secs(5);

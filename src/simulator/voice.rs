@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     connection::ConnectionLine,
+    core::SimulatorCore,
     members::own,
+    part::PartState,
     payload,
     protocol::VoiceRequest,
-    shard::ShardState,
     world::{EventKind, bot_id},
 };
 use crate::model::GuildId;
@@ -23,14 +24,43 @@ struct JoinedChannel {
     channel: u64,
     /// The session that joined it. When the session ends, the bot leaves the channel.
     session: String,
+    /// The data of the last VOICE_STATE_UPDATE.
+    state: Value,
 }
 
-impl ShardState {
-    /// The voice channels that the bot is in.
-    pub(super) fn voice_channels(&mut self) -> BTreeMap<GuildId, u64> {
-        let Self { voice: BotVoice(joined), sessions, .. } = self;
-        joined.retain(|_, it| sessions.iter().any(|member| member.session.id == it.session));
-        joined.iter().map(|(guild, it)| (*guild, it.channel)).collect()
+impl PartState {
+    /// The voice channels that the bot is in. It first leaves those whose session has ended.
+    pub(super) fn voice_channels(&mut self, core: &SimulatorCore) -> BTreeMap<GuildId, u64> {
+        let is_over =
+            |_: &GuildId, it: &mut JoinedChannel| core.session_shard(&it.session).is_none();
+        for (guild, mut ended) in self.voice.0.extract_if(.., is_over).collect::<Vec<_>>() {
+            ended.state["channel_id"] = Value::Null;
+            self.announce(guild, EventKind::VoiceStateUpdate, &ended.state.to_string().into());
+        }
+        self.voice.0.iter().map(|(guild, it)| (*guild, it.channel)).collect()
+    }
+
+    /// The data of a GUILD_CREATE with the bot's voice state. `None` unless the bot is in a call there.
+    pub(super) fn with_call(
+        &self,
+        guild: GuildId,
+        data: impl FnOnce() -> String,
+    ) -> Option<String> {
+        let mut state = self.voice.0.get(&guild)?.state.clone();
+        let mut data: Value = serde_json::from_str(&data()).ok()?;
+        state.as_object_mut()?.retain(|key, _| key != "guild_id" && key != "member");
+        data.get_mut("voice_states")?.as_array_mut()?.push(state);
+        Some(data.to_string())
+    }
+
+    /// Tells the session of a call that it has a new voice server. Returns whether there is a call.
+    pub(super) fn send_voice_server(&self, guild: GuildId, token: &str) -> bool {
+        let Some(joined) = self.voice.0.get(&guild) else { return false };
+        let server = json!({ "guild_id": guild.to_string(), "token": token, "endpoint": "voice.invalid:443" });
+        for shard in self.shards() {
+            shard.lock().push_to(&joined.session, "VOICE_SERVER_UPDATE", &server.to_string());
+        }
+        true
     }
 }
 
@@ -38,23 +68,15 @@ impl ShardState {
 /// does not send the server again if the bot is in the channel already.
 pub(super) fn answer(line: &ConnectionLine, request: &VoiceRequest) {
     let Some((shard, session)) = own(line) else { return };
-    let state = &mut *shard.lock();
-    if !state.world.guild_ids().any(|guild| guild == request.guild) {
+    let guild = request.guild;
+    let Some(mut part) = shard.part_of(guild).map(|part| part.lock()) else { return };
+    if !part.world.has_guild(guild) {
         return;
     }
-    let before = state.voice_channels().get(&request.guild).copied();
-    match request.channel {
-        None if before.is_none() => return,
-        None => drop(state.voice.0.remove(&request.guild)),
-        Some(channel) => {
-            let joined = JoinedChannel { channel, session: session.clone() };
-            state.voice.0.insert(request.guild, joined);
-        }
-    }
+    let before = part.voice_channels(&line.core).get(&guild).copied();
     let bot = bot_id(line.core.options.seed);
-    let guild = request.guild.to_string();
-    let told = json!({
-        "guild_id": guild,
+    let state = json!({
+        "guild_id": guild.to_string(),
         "channel_id": request.channel.map(|channel| channel.to_string()),
         "user_id": bot.to_string(),
         "member": { "user": payload::user(bot), "roles": [], "joined_at": "2020-01-01T00:00:00+00:00", "deaf": false, "mute": false, "flags": 0 },
@@ -67,10 +89,16 @@ pub(super) fn answer(line: &ConnectionLine, request: &VoiceRequest) {
         "suppress": false,
         "request_to_speak_timestamp": null,
     });
-    state.announce(EventKind::VoiceStateUpdate, &told.to_string().into());
-    if request.channel.is_some() && request.channel != before {
-        let server =
-            json!({ "guild_id": guild, "token": "v0ice", "endpoint": "voice.invalid:443" });
-        state.push_to(&session, "VOICE_SERVER_UPDATE", &server.to_string());
+    let told = state.to_string().into();
+    match request.channel {
+        None if before.is_none() => return,
+        None => drop(part.voice.0.remove(&guild)),
+        Some(channel) => {
+            drop(part.voice.0.insert(guild, JoinedChannel { channel, session, state }))
+        }
+    }
+    part.announce(guild, EventKind::VoiceStateUpdate, &told);
+    if request.channel != before {
+        part.send_voice_server(guild, "v0ice");
     }
 }

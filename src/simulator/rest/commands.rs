@@ -106,8 +106,8 @@ fn wrong(command: &Value) -> Option<Response> {
 
 /// Tells every shard which commands users can use.
 fn publish(core: &SimulatorCore) {
-    for shard in core.all_shards() {
-        shard.lock().world.learn_commands(offer(core));
+    for part in core.all_parts() {
+        part.lock().world.learn_commands(offer(core));
     }
 }
 

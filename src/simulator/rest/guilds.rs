@@ -11,7 +11,7 @@ use axum::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{ChannelPlace, ok, place, shard_of, unknown, unknown_channel, unknown_guild};
+use super::{ChannelPlace, ok, part_with, place, unknown, unknown_channel, unknown_guild};
 use crate::model::GuildId;
 use crate::simulator::{
     core::SimulatorCore,
@@ -57,7 +57,7 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
 
 /// A guild, as the data of GUILD_CREATE.
 fn whole(core: &SimulatorCore, id: GuildId) -> Option<Value> {
-    let event = shard_of(core, id)?.lock().world.guild_by_id(id)?;
+    let event = part_with(core, id)?.lock().world.guild_by_id(id)?;
     serde_json::from_str(&event.data).ok()
 }
 
@@ -163,8 +163,8 @@ async fn member(
 
 /// The members in one chunk of an answer to REQUEST_GUILD_MEMBERS. `None` if there is no such guild.
 fn found(core: &SimulatorCore, query: &MembersQuery, chunk: u32) -> Option<Vec<Value>> {
-    let shard = shard_of(core, query.guild)?;
-    let Some(event) = shard.lock().world.members_chunk(query, chunk) else {
+    let part = part_with(core, query.guild)?;
+    let Some(event) = part.lock().world.members_chunk(query, chunk) else {
         return Some(Vec::new());
     };
     let mut chunk: Value = serde_json::from_str(&event.data).ok()?;
@@ -222,8 +222,8 @@ async fn search(
 
 async fn own_guilds(State(core): State<Arc<SimulatorCore>>, Query(page): Query<Page>) -> Response {
     let mut ids: Vec<GuildId> = Vec::new();
-    for shard in core.all_shards() {
-        ids.extend(shard.lock().world.guild_ids().filter(|id| id.0 > page.after));
+    for part in core.all_parts() {
+        ids.extend(part.lock().world.guild_ids().filter(|id| id.0 > page.after));
     }
     ids.sort_unstable();
     ids.dedup();

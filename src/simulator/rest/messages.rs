@@ -14,7 +14,7 @@ use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
 use super::{
-    ChannelPlace, body, guilds::direct, invalid, malformed, no_content, ok, place, shard_of,
+    ChannelPlace, body, guilds::direct, invalid, malformed, no_content, ok, part_with, place,
     unknown, unknown_channel,
 };
 use crate::model::{ShardId, UnixMillis};
@@ -207,8 +207,8 @@ fn send_to_sessions(
     match place {
         ChannelPlace::Guild(guild) => {
             data["guild_id"] = guild.to_string().into();
-            if let Some(shard) = shard_of(core, guild) {
-                shard.lock().announce(in_guild, &data.to_string().into());
+            if let Some(part) = part_with(core, guild) {
+                part.lock().announce(guild, in_guild, &data.to_string().into());
             }
         }
         ChannelPlace::Direct(_) => {

@@ -32,10 +32,10 @@ use serde_json::{Value, json};
 use super::{
     core::{SimulatorCore, lock},
     http::{authorize, error},
-    shard::SimulatedShard,
+    part::WorldPart,
     world::{direct_recipient, is_recent},
 };
-use crate::model::{GuildId, shard_for_guild};
+use crate::model::GuildId;
 
 pub(super) use commands::offer;
 pub use gate::RestRecord;
@@ -96,8 +96,8 @@ fn place(core: &SimulatorCore, channel: u64) -> Option<ChannelPlace> {
     if let Some(user) = direct_recipient(channel) {
         return Some(ChannelPlace::Direct(user));
     }
-    let mut shards = core.all_shards().into_iter();
-    let Some(guild) = shards.find_map(|shard| shard.lock().world.guild_of_channel(channel)) else {
+    let mut parts = core.all_parts().into_iter();
+    let Some(guild) = parts.find_map(|part| part.lock().world.guild_of_channel(channel)) else {
         return is_recent(channel).then_some(ChannelPlace::Unknown);
     };
     let mut known = lock(&core.rest.channels);
@@ -109,15 +109,12 @@ fn place(core: &SimulatorCore, channel: u64) -> Option<ChannelPlace> {
 }
 
 fn still_has(core: &SimulatorCore, guild: GuildId, channel: u64) -> bool {
-    shard_of(core, guild).is_some_and(|shard| shard.lock().world.has_channel(guild, channel))
+    part_with(core, guild).is_some_and(|part| part.lock().world.has_channel(guild, channel))
 }
 
-/// The shard that sees a guild. A shard's guilds exist from its first IDENTIFY on.
-fn shard_of(core: &SimulatorCore, guild: GuildId) -> Option<Arc<SimulatedShard>> {
-    let mut shards = core.all_shards().into_iter();
-    shards.find(|shard| {
-        shard.id == shard_for_guild(guild, shard.total) && shard.lock().world.has_guild(guild)
-    })
+/// The part of the world with a guild, if the bot is in it.
+fn part_with(core: &SimulatorCore, guild: GuildId) -> Option<Arc<WorldPart>> {
+    core.part_of(guild).filter(|part| part.lock().world.has_guild(guild))
 }
 
 /// The request's JSON, and the names and sizes of uploaded files.
