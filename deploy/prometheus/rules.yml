@@ -152,6 +152,13 @@ groups:
         annotations:
           summary: "only {{ $value }} of today's identifies are left"
           action: "Do not restart what is not broken: apolo keeps a reserve, and waits for the next day. Run `apolo shards` to find shards that identify again and again."
+      - alert: ApoloTooFewShards
+        expr: max by (job, namespace) (apolo_shards_recommended) > max by (job, namespace) (apolo_shards_total)
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "Discord recommends {{ $value }} shards, which is more than the bot has"
+          action: "Run `apolo reshard` to see the fullest shard, and `apolo reshard {{ $value }}` to change the number while the bot runs. Discord closes a shard that has more than 2,500 guilds. See docs/resharding.md."
       - alert: ApoloSessionsLost
         expr: sum by (job, namespace) (increase(apolo_sessions_lost_total[10m])) > 0
         labels: { severity: ticket }

@@ -6,6 +6,7 @@ tests:
     input_series:
       - { series: 'apolo_shards{instance="a",status="ready"}', values: "16x720" }
       - { series: 'apolo_shards_total{instance="a"}', values: "16x720" }
+      - { series: 'apolo_shards_recommended{instance="a"}', values: "16x720" }
       - { series: 'apolo_shards_owned{instance="a"}', values: "16x720" }
       - { series: 'apolo_raft_has_leader{instance="a"}', values: "1x720" }
       - { series: 'apolo_raft_leads{instance="a"}', values: "1x720" }
@@ -480,6 +481,25 @@ tests:
             exp_annotations:
               summary: "only 99 of today's identifies are left"
               action: "Do not restart what is not broken: apolo keeps a reserve, and waits for the next day. Run `apolo shards` to find shards that identify again and again."
+
+  - name: ApoloTooFewShards
+    interval: 1m
+    input_series:
+      # One node has not asked Discord again yet. After 90 minutes, the bot is resharded.
+      - { series: 'apolo_shards_recommended{instance="a"}', values: "16x9 24x90" }
+      - { series: 'apolo_shards_recommended{instance="b"}', values: "16x100" }
+      - { series: 'apolo_shards_total{instance="a"}', values: "16x89 24x10" }
+      - { series: 'apolo_shards_total{instance="b"}', values: "16x89 24x10" }
+    alert_rule_test:
+      - { eval_time: 69m, alertname: ApoloTooFewShards, exp_alerts: [] }
+      - { eval_time: 90m, alertname: ApoloTooFewShards, exp_alerts: [] }
+      - eval_time: 70m
+        alertname: ApoloTooFewShards
+        exp_alerts:
+          - exp_labels: { severity: ticket }
+            exp_annotations:
+              summary: "Discord recommends 24 shards, which is more than the bot has"
+              action: "Run `apolo reshard` to see the fullest shard, and `apolo reshard 24` to change the number while the bot runs. Discord closes a shard that has more than 2,500 guilds. See docs/resharding.md."
 
   - name: ApoloSessionsLost
     interval: 1m
