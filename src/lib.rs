@@ -101,6 +101,8 @@ mod standby;
 pub mod agent;
 #[doc(hidden)]
 pub mod control;
+#[doc(hidden)]
+pub mod reshard;
 
 // Surface: the APIs, the node and the commands.
 #[doc(hidden)]

@@ -38,7 +38,7 @@ pub(crate) struct CurrentShards {
 pub(crate) fn decide(state: &State, me: NodeId, doing: &CurrentShards) -> Vec<ShardAction> {
     let CurrentShards { running, releasing, resting, outdated, may_run } = doing;
     let owned: BTreeMap<ShardId, (Epoch, bool)> = state
-        .owned_by(me)
+        .all_owned_by(me)
         .filter_map(|(id, shard)| Some((id, (shard.epoch()?, shard.handoff().is_some()))))
         .collect();
     let stays =

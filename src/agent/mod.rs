@@ -25,22 +25,25 @@ mod lease_renewer;
 mod ownership;
 mod paced_permits;
 mod report;
+mod resharding;
 mod session_log;
 mod shard;
 mod shard_registry;
+mod start;
 mod survey;
+mod tap;
 
 pub use deliver::{outcome::OutcomeTotals, progress::Progress};
 pub use health::token::TokenStanding;
 pub use lease_renewer::LocalReports;
 pub use report::live_guild_counts::ShardGuildTotals;
 pub use shard_registry::{ShardNow, ShardRegistry};
-
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
+pub(crate) use {
+    shard_registry::RegisteredShard,
+    tap::{ShardActivity, ShardTap},
 };
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::{
     runtime,
@@ -51,25 +54,23 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::backlog::{BacklogFeed, Backlogs};
+use crate::backlog::Backlogs;
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
-use crate::gateway::{self, Commands, FatalClose, Intents, Permits, ResumePoint, Supervisor};
-use crate::guilds::{GuildCopy, GuildReader, Guilds};
+use crate::gateway::{self, FatalClose, Permits};
+use crate::guilds::Guilds;
 use crate::hooks::{PausePoint, pause};
 use crate::ipc::Ipc;
 use crate::jobs::Jobs;
 use crate::kv::Kv;
-use crate::lease::{Fence, OwnLease};
-use crate::model::{BootEpoch, Epoch, NodeId, SessionNumber, ShardId, ShardTotal, UnixMillis};
+use crate::lease::OwnLease;
+use crate::model::{BootEpoch, NodeId, ShardId, UnixMillis};
 use crate::raft::RaftHandle;
-use crate::state::{Shard, ShardReport, State};
+use crate::state::{ShardReport, State};
 use crate::transport::Transport;
 use crate::vital::vital;
 
 use crate::standby::Copies;
 use decide::{CurrentShards, ShardAction, decide};
-use deliver::DeliveryStart;
-use health::flapping::Flapping;
 use health::halted::Halts;
 use health::silence::Silence;
 use lease_renewer::LeaseRenewer;
@@ -77,11 +78,8 @@ use ownership::fence_of_owner;
 use paced_permits::PacedPermits;
 use report::final_reports::{FinalReport, FinalReports};
 use report::guild_count_proposer::GuildCountProposer;
-use report::live_guild_counts::LiveGuildCounts;
 use report::uncommitted_guild_counts::UncommittedGuildCounts;
-use session_log::RaftSessionLog;
 use shard::{HANDLER_GRACE, RunningShard, ShardEnd};
-use survey::Surveyed;
 
 /// How often the shards' progress is reported. After a crash, Discord sends about this much again.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
@@ -164,6 +162,7 @@ pub struct Agent {
     /// Keep the shards' events for processes on the cluster's gateway.
     backlogs: Option<Backlogs>,
     start: Option<CancellationToken>,
+    sets: resharding::KnownSets,
 }
 
 impl Agent {
@@ -190,6 +189,7 @@ impl Agent {
             token: TokenStanding::default(),
             backlogs: None,
             start: None,
+            sets: resharding::KnownSets::default(),
         }
     }
 
@@ -243,9 +243,7 @@ impl Agent {
                 _ = report_ticks.tick() => {
                     self.count_and_report(&state);
                     self.look_for_suspects(Instant::now());
-                    if let Some(copies) = &mut self.copies {
-                        copies.arrange(&state, self.running.keys().copied());
-                    }
+                    self.arrange_copies(&state);
                     self.fetch_missing_copies(&state);
                     self.survey(&state, Instant::now());
                 }
@@ -276,18 +274,16 @@ impl Agent {
 
     fn act(&mut self, state: &State) {
         self.note_halt(state);
+        self.follow_resharding(state);
         self.final_reports.forget_the_settled(state);
-        let outdated = |held: &RunningShard| Some(held.cluster_config) != state.cluster_config();
+        let is_outdated =
+            |id: ShardId, held: &RunningShard| Some(held.cluster_config) != state.config_of(id);
+        let outdated = self.running.iter().filter(|(id, held)| is_outdated(**id, held));
         let doing = CurrentShards {
-            outdated: self
-                .running
-                .iter()
-                .filter(|(_, held)| outdated(held))
-                .map(|(shard, _)| *shard)
-                .collect(),
+            outdated: outdated.map(|(shard, _)| *shard).collect(),
             running: self.running.iter().map(|(shard, held)| (*shard, held.epoch)).collect(),
             releasing: self.final_reports.epochs(),
-            resting: self.halts.resting.clone(),
+            resting: &self.halts.resting | &self.waiting_for_resharding(state),
             may_run: self.options.lease.holds()
                 && self.start.as_ref().is_none_or(CancellationToken::is_cancelled),
         };
@@ -300,7 +296,7 @@ impl Agent {
                     }
                 }
                 ShardAction::Stop(shard) => {
-                    let is_handoff = state.shards().get(&shard).is_some_and(|it| {
+                    let is_handoff = state.shard(shard).is_some_and(|it| {
                         it.handoff().is_some() && it.is_owned_by(self.options.me)
                     });
                     if let Some(held) = self.running.get_mut(&shard)
@@ -321,145 +317,6 @@ impl Agent {
         self.final_reports.propose(state);
     }
 
-    /// The parts of a handler's context that all events of a shard share.
-    fn shared(
-        &self,
-        (shard, total, epoch): (ShardId, ShardTotal, Epoch),
-        commands: Commands,
-        fence: Fence,
-        stopping: CancellationToken,
-        guilds: GuildReader,
-    ) -> Arc<ShardContext> {
-        Arc::new(ShardContext {
-            shard,
-            total,
-            epoch,
-            commands,
-            states: self.raft.cluster_states(),
-            fence,
-            stopping,
-            cancelled: CancellationToken::new(),
-            totals: Mutex::new(None),
-            ipc: self.options.ipc.of_shard(shard),
-            kv: self.options.kv.clone(),
-            jobs: self.options.jobs.clone(),
-            guilds,
-        })
-    }
-
-    fn start(&mut self, state: &State, shard: ShardId, epoch: Epoch, fence: Fence) {
-        let (Some(cluster_config), Some(held)) =
-            (state.cluster_config(), state.shards().get(&shard))
-        else {
-            return;
-        };
-        self.halts.remove(shard);
-        self.adopt_intents(cluster_config.intents);
-        let checkpoint = held.checkpoint();
-        let options = self.connection(shard, cluster_config.total, held, state.last_session(shard));
-        let (supervisor, handles) = Supervisor::new(options, Arc::clone(&self.options.permits))
-            .expect("the gateway's URL was admitted when the node started");
-        let stop = CancellationToken::new();
-        let owned = (shard, cluster_config.total, epoch);
-        let resumed = held.session().map(|_| checkpoint.session);
-        let after = resumed.map(|_| checkpoint).unwrap_or_default();
-        let backlog = self.backlogs.as_ref().map(|it| it.open(owned, after));
-        let guilds = self.copy_of(shard, held, backlog.as_ref());
-        let commands = handles.commands.clone();
-        let shared = self.shared(owned, commands, fence.clone(), stop.clone(), guilds.reader());
-        let live_counts = LiveGuildCounts::inherit(state.guild_counts().get(&shard), resumed);
-        let uncommitted: Arc<Mutex<UncommittedGuildCounts>> = Arc::default();
-        let progress = Arc::new(Mutex::new(Progress::at(checkpoint, live_counts.totals())));
-        let start = DeliveryStart {
-            bot: Arc::clone(&self.options.bot),
-            shared: Arc::clone(&shared),
-            log: Arc::new(RaftSessionLog { raft: self.raft.clone(), shard, epoch }),
-            progress: Arc::clone(&progress),
-            report_early: Arc::clone(&self.report_early),
-            session: after.session,
-            handled: after.sequence,
-            backlog,
-            unreported: held.health().last_check.is_none(),
-            live_counts,
-            uncommitted: Arc::clone(&uncommitted),
-            guilds,
-        };
-        let entry = shard_registry::RegisteredShard {
-            epoch,
-            progress: Arc::clone(&progress),
-            status: handles.status.clone(),
-            received: handles.received.clone(),
-            commands: handles.commands,
-            guilds: shared.guilds.clone(),
-            stop: stop.clone(),
-            connects_of_late: None,
-            halted: false,
-        };
-        self.options.registry.put(shard, entry);
-        self.running.insert(
-            shard,
-            RunningShard {
-                epoch,
-                cluster_config,
-                stop: stop.clone(),
-                shared,
-                progress,
-                uncommitted,
-                status: handles.status,
-                received: handles.received,
-                flapping: Flapping::default(),
-                unready_since: None,
-                told_dead: false,
-                surveyed: Surveyed::default(),
-            },
-        );
-        let connection =
-            shard::ShardConnection { supervisor, feed: handles.feed, begun: handles.begun };
-        let fatal = self.fatal.0.clone();
-        let run = async move { (shard, shard::run(connection, start, stop, fence, fatal).await) };
-        self.tasks.spawn_on(run, &self.options.bots);
-    }
-
-    /// An operator may have changed the intents on another node.
-    fn adopt_intents(&mut self, intents: u64) {
-        let profile = self.options.gateway.profile.clone();
-        self.options.gateway.profile = profile.with_intents(Intents::from_bits_truncate(intents));
-        self.options.guilds.iter().for_each(|guilds| guilds.note_intents(intents));
-    }
-
-    /// Opens the node's copy of a shard's guilds. It must still show them as they were before the backlog's events.
-    fn copy_of(&self, shard: ShardId, held: &Shard, backlog: Option<&BacklogFeed>) -> GuildCopy {
-        let Some(guilds) = &self.options.guilds else { return GuildCopy::none() };
-        let session = held.session().map(|session| &session.id);
-        let checkpoint = held.checkpoint();
-        guilds.shard(
-            shard,
-            session,
-            backlog.map_or(checkpoint.sequence, |it| it.shown_from(checkpoint)),
-        )
-    }
-
-    fn connection(
-        &self,
-        shard: ShardId,
-        total: ShardTotal,
-        held: &Shard,
-        previous: SessionNumber,
-    ) -> gateway::GatewayOptions {
-        let checkpoint = held.checkpoint();
-        let template = self.options.gateway.clone();
-        gateway::GatewayOptions {
-            shard,
-            total,
-            resume: held.session().map(|session| ResumePoint {
-                session: session.clone(),
-                after: checkpoint.sequence,
-            }),
-            previous,
-            ..template
-        }
-    }
-
     fn ended(&mut self, ended: Result<(ShardId, ShardEnd), tokio::task::JoinError>, state: &State) {
         // A panic in apolo's own code ends the process. A shard with only half of its tasks would be worse than none.
         let (shard, end) = ended.expect("a shard's task does not panic");
@@ -470,7 +327,7 @@ impl Agent {
         match end {
             ShardEnd::Halted(fatal) => self.keep_halted(shard, held, fatal),
             ShardEnd::Stopped => {
-                let known = state.shards().get(&shard);
+                let known = state.shard(shard);
                 let Some(known) = known.filter(|known| known.epoch() == Some(held.epoch)) else {
                     return;
                 };

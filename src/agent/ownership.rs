@@ -22,7 +22,7 @@ pub(super) fn fence_of_owner(
     if fence.is_down() {
         return None;
     }
-    let is_owner = latest().shards().get(&shard).and_then(Shard::epoch) == Some(epoch);
+    let is_owner = latest().shard(shard).and_then(Shard::epoch) == Some(epoch);
     (is_owner || is_planted(PlantedFault::StaleOwnership)).then_some(fence)
 }
 

@@ -9,6 +9,7 @@ use tracing::warn;
 use super::deliver::SessionLog;
 use crate::model::{Epoch, Session, SessionNumber, ShardId};
 use crate::raft::RaftHandle;
+use crate::state::resharding::{CallChanges, ReshardCommand};
 use crate::state::{
     Command, Outcome,
     claims::{BacklogNote, ClaimCommand},
@@ -50,7 +51,7 @@ impl RaftSessionLog {
     fn current(&self) -> Option<Option<Session>> {
         let states = self.raft.states();
         let state = states.borrow();
-        let shard = state.shards().get(&self.shard)?;
+        let shard = state.shard(self.shard)?;
         (shard.epoch() == Some(self.epoch)).then(|| shard.session().cloned())
     }
 }
@@ -69,6 +70,11 @@ impl SessionLog for RaftSessionLog {
         let command = Command::LoseSession { shard: self.shard, epoch: self.epoch, session };
         let gone = move |current: Option<Session>| current.is_none_or(|it| it.number != session);
         self.commit(command, move |log| log.current().is_some_and(gone)).boxed()
+    }
+
+    fn note_calls(&self, changes: CallChanges) -> BoxFuture<'_, bool> {
+        let command = ReshardCommand::NoteCalls(self.shard, self.epoch, changes);
+        self.commit(Command::Resharding(command), |_| false).boxed()
     }
 
     fn note_backlog(&self, note: Option<BacklogNote>) -> BoxFuture<'_, ()> {

@@ -15,6 +15,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::tap::ShardTap;
 use super::{
     deliver::{Deliverer, DeliveryStart, FenceClosed, SessionLog, progress::Progress},
     health::flapping::Flapping,
@@ -41,6 +42,9 @@ pub(super) const HANDLER_GRACE: Duration = Duration::from_secs(8);
 #[derive(Debug)]
 pub(super) struct RunningShard {
     pub(super) epoch: Epoch,
+    /// Its id in files, and in messages between nodes.
+    pub(super) key: ShardId,
+    pub(super) tap: Arc<ShardTap>,
     /// The cluster configuration that the shard was started with.
     pub(super) cluster_config: ClusterConfig,
     pub(super) stop: CancellationToken,
@@ -106,6 +110,7 @@ pub(super) async fn run(
     }));
     // 2. Deliver events until the stop, or until the node loses the shard or its lease.
     let (log, shared) = (Arc::clone(&start.log), Arc::clone(&start.shared));
+    let key = start.role.key;
     let delivering = Deliverer::new(start).run(feed, stop, HANDLER_GRACE);
     let delivered = tokio::select! {
         biased;
@@ -114,7 +119,9 @@ pub(super) async fn run(
     };
     shared.cancelled.cancel();
     // 3. Close the connection. If the node has lost the shard or its lease, send nothing more.
+    let is_closed = shared.states.borrow().id_of(key).is_none();
     match delivered {
+        Ok(()) if is_closed => connection.end_session(),
         Ok(()) => connection.drain(),
         Err(FenceClosed) => connection.fence(),
     }
@@ -142,7 +149,7 @@ async fn keep_session(log: &dyn SessionLog, shared: &ShardContext, begun: Option
     let Some(session) = begun else { return };
     let is_missing = {
         let state = shared.states.borrow();
-        let shard = state.shards().get(&shared.shard);
+        let shard = state.shard(shared.shard);
         shard.is_some_and(|it| it.epoch() == Some(shared.epoch) && it.session().is_none())
     };
     if is_missing && !log.start_session(session).await {

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::deliver::progress::Progress;
+use super::tap::ShardTap;
 use crate::gateway::{Commands, ConnectionStatus, ReceivedSequence};
 use crate::guilds::GuildReader;
 use crate::model::{Epoch, Sequence, ShardId, Unpoisoned as _};
@@ -18,13 +19,15 @@ use crate::model::{Epoch, Sequence, ShardId, Unpoisoned as _};
 pub struct ShardRegistry(Arc<Mutex<BTreeMap<ShardId, RegisteredShard>>>);
 
 #[derive(Clone, Debug)]
-pub(super) struct RegisteredShard {
-    pub(super) epoch: Epoch,
+pub(crate) struct RegisteredShard {
+    pub(crate) epoch: Epoch,
+    pub(super) key: ShardId,
+    pub(crate) tap: Arc<ShardTap>,
     pub(super) progress: Arc<Mutex<Progress>>,
-    pub(super) status: watch::Receiver<ConnectionStatus>,
-    pub(super) received: ReceivedSequence,
-    pub(super) commands: Commands,
-    pub(super) guilds: GuildReader,
+    pub(crate) status: watch::Receiver<ConnectionStatus>,
+    pub(crate) received: ReceivedSequence,
+    pub(crate) commands: Commands,
+    pub(crate) guilds: GuildReader,
     /// Stops the shard. The agent then starts it again if the node still owns it.
     pub(super) stop: CancellationToken,
     /// How often it reconnected in the last ten minutes, if that is too often.
@@ -55,12 +58,13 @@ pub struct ShardNow {
 }
 
 impl ShardRegistry {
-    /// All shards that run here or that a fatal close code has stopped, in order.
+    /// All live shards that run here or that a fatal close code has stopped, in order.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardNow> {
         let entries = self.0.lock().unpoisoned();
         entries
             .iter()
+            .filter(|(shard, _)| !shard.is_side())
             .map(|(shard, entry)| ShardNow {
                 shard: *shard,
                 epoch: entry.epoch,
@@ -77,22 +81,19 @@ impl ShardRegistry {
     /// The epoch under which a shard runs here.
     #[must_use]
     pub fn epoch(&self, shard: ShardId) -> Option<Epoch> {
-        let entries = self.0.lock().unpoisoned();
-        entries.get(&shard).filter(|entry| !entry.halted).map(|entry| entry.epoch)
+        self.with_live(shard, |entry| entry.epoch)
     }
 
     /// Sends gateway commands through a shard that runs here.
     #[must_use]
     pub fn commands(&self, shard: ShardId) -> Option<Commands> {
-        let entries = self.0.lock().unpoisoned();
-        entries.get(&shard).filter(|entry| !entry.halted).map(|entry| entry.commands.clone())
+        self.with_live(shard, |entry| entry.commands.clone())
     }
 
     /// The copy of the guilds of a shard that runs here.
     #[must_use]
     pub fn guilds(&self, shard: ShardId) -> Option<GuildReader> {
-        let entries = self.0.lock().unpoisoned();
-        entries.get(&shard).filter(|entry| !entry.halted).map(|entry| entry.guilds.clone())
+        self.with_live(shard, |entry| entry.guilds.clone())
     }
 
     /// Restarts a shard that runs here: its handlers may finish, its connection is closed, and its session continues
@@ -102,6 +103,35 @@ impl ShardRegistry {
         let entries = self.0.lock().unpoisoned();
         let runs = entries.get(&shard).filter(|entry| !entry.halted && !entry.stop.is_cancelled());
         runs.map(|entry| entry.stop.cancel()).is_some()
+    }
+
+    /// The epoch under which the shard with this key runs here, in either set.
+    #[must_use]
+    pub fn epoch_of_key(&self, key: ShardId) -> Option<Epoch> {
+        self.with_key(key).map(|(_, entry)| entry.epoch)
+    }
+
+    /// The shard with this key and its id, if it runs here.
+    pub(crate) fn with_key(&self, key: ShardId) -> Option<(ShardId, RegisteredShard)> {
+        let entries = self.0.lock().unpoisoned();
+        let mut found =
+            [key.number(), key.side()].into_iter().filter_map(|id| entries.get_key_value(&id));
+        found.find(|(_, it)| it.key == key && !it.halted).map(|(id, entry)| (*id, entry.clone()))
+    }
+
+    /// The shards of both sets that run here.
+    pub(crate) fn running(&self) -> Vec<(ShardId, RegisteredShard)> {
+        let entries = self.0.lock().unpoisoned();
+        entries
+            .iter()
+            .filter(|(_, it)| !it.halted)
+            .map(|(id, entry)| (*id, entry.clone()))
+            .collect()
+    }
+
+    fn with_live<T>(&self, shard: ShardId, read: impl FnOnce(&RegisteredShard) -> T) -> Option<T> {
+        let entries = self.0.lock().unpoisoned();
+        entries.get(&shard).filter(|entry| !entry.halted && !shard.is_side()).map(read)
     }
 
     pub(super) fn put(&self, shard: ShardId, entry: RegisteredShard) {

@@ -15,6 +15,7 @@ mod kv;
 mod kv_write;
 mod notes;
 mod ready;
+mod reshard;
 mod rest;
 mod source;
 mod tokens;
@@ -36,6 +37,12 @@ pub use kv::{
 };
 pub(crate) use ready::gateway_readiness;
 pub use ready::{Readiness, ReadinessCondition, readiness};
+#[cfg(test)]
+pub(crate) use reshard::tests::resharding as sample_resharding;
+pub use reshard::{
+    FullestShard, ReshardEnd, ReshardPlan, ReshardRequest, ReshardStage, ReshardView, SideSetView,
+    SideShardRow,
+};
 #[cfg(test)]
 pub(crate) use rest::tests::rest as sample_rest;
 pub(crate) use rest::{INVALID_BANNED, INVALID_NEAR};

@@ -7,8 +7,8 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobsAnswer, JobsRequest, KvAnswer, KvRequest, RequestError, StatusView, TokenAnswer, TokenAsk,
-    Unhalted,
+    JobsAnswer, JobsRequest, KvAnswer, KvRequest, RequestError, ReshardEnd, ReshardPlan,
+    ReshardRequest, StatusView, TokenAnswer, TokenAsk, Unhalted,
 };
 use crate::model::{GuildId, ShardId, UnixMillis};
 use crate::state::kv::{RestoreStep, Restored};
@@ -73,6 +73,22 @@ pub trait Operations: Send + Sync {
 
     /// Runs one step of a restore.
     fn restore(&self, _step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
+        not_yet(RequestError::Unavailable)
+    }
+
+    /// Plans a change of the shards, and begins it.
+    fn reshard(
+        &self,
+        _request: ReshardRequest,
+    ) -> BoxFuture<'_, Result<ReshardPlan, RequestError>> {
+        not_yet(RequestError::Unavailable)
+    }
+
+    /// Closes the side set of a resharding.
+    fn end_resharding(
+        &self,
+        _end: ReshardEnd,
+    ) -> BoxFuture<'_, Result<ChangeResult, RequestError>> {
         not_yet(RequestError::Unavailable)
     }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{GatewayView, QueuesView, RestView};
+use super::{GatewayView, QueuesView, ReshardView, RestView};
 use crate::model::{
     DiskSpace, Format, Sequence, SessionNumber, ShardId, ShardStatus, SystemHealth, UnixMillis,
     WrongClock,
@@ -88,6 +88,9 @@ pub struct StatusView {
     /// The bot's REST requests and their rate limit. `None` until the node has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rest: Option<RestView>,
+    /// The sets of shards, and the progress of a resharding. `None` until the number of shards is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resharding: Option<ReshardView>,
     /// The queues with their jobs, without the age of the oldest ones. `None` if there are no queues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<QueuesView>,
@@ -488,6 +491,7 @@ pub(super) mod tests {
             consumers: None,
             gateway: None,
             rest: None,
+            resharding: None,
             jobs: None,
             shards: (0..shards).map(connected).collect(),
         }

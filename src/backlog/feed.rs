@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
-use super::{Arrival, Backlogs, SharedBacklog};
+use super::{Arrival, BacklogFlow, Backlogs, Delivery, SharedBacklog};
 use crate::model::{Checkpoint, Sequence};
 use crate::state::claims::BacklogNote;
 
@@ -92,6 +92,20 @@ impl BacklogFeed {
     /// Whether another kind of process has taken the events over. The shard must then start again at its checkpoint.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.unserved.is_none() && !self.backlogs.is_serving()
+    }
+
+    /// Gives no process the guilds before the shard has taken this event.
+    pub(crate) fn show_guilds_from(&self, position: Checkpoint) {
+        self.shared.lock().shows_guilds_from = position;
+    }
+
+    /// Sets whether the processes acknowledge events as soon as they have read them.
+    pub(crate) fn hurry(&self, hurries: bool) {
+        self.shared.lock().tell_readers(&if hurries { Delivery::Hurry } else { Delivery::GoesOn });
+    }
+
+    pub(crate) fn flow(&self) -> BacklogFlow {
+        self.shared.lock().flow(Instant::now())
     }
 
     /// Waits until the limits may have changed. Cancel safe.

@@ -60,6 +60,8 @@ pub(crate) enum Delivery {
     Ended,
     /// The backlog begins after this event, so earlier ones that the process has not handled can't be sent again.
     BeginsAfter(Checkpoint),
+    /// The shard goes on after all, which ends a [`Delivery::Hurry`].
+    GoesOn,
 }
 
 /// An event on its way to a process.

@@ -36,6 +36,7 @@ pub(crate) use {
     opening::{Opening, SubscribeRefusal},
     queue::DropReason,
     send::Sink,
+    shard::BacklogFlow,
     subscription::Subscription,
 };
 

@@ -34,6 +34,19 @@ const BLOCKS_FOR: Duration = Duration::from_secs(10);
 /// How long a stopping shard waits for a process that reads nothing.
 const STOP_WAITS_FOR: Duration = Duration::from_secs(3);
 
+/// A process acknowledges an event within some two seconds. One that takes this long is behind.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
+
+/// Whether the processes get a backlog's events, from the best case to the worst.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum BacklogFlow {
+    /// They have handled all events.
+    Empty,
+    Flowing,
+    /// A process is missing, behind, or still getting its guilds.
+    Stuck,
+}
+
 /// Whether a backlog's shard runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Run {
@@ -60,6 +73,8 @@ pub(super) struct ShardBacklog {
     /// The event before the first one that this backlog has got.
     start: Checkpoint,
     taken: Checkpoint,
+    /// The copy shows the guilds correctly from this event on. Earlier ones may be skipped, although they change guilds.
+    pub(super) shows_guilds_from: Checkpoint,
     /// The sequences of the last events of the session, beginning with the one before the last [`REPLAYED_MAX`].
     recent: VecDeque<Sequence>,
     /// The guilds that READY has named, but that have not come yet.
@@ -87,6 +102,7 @@ impl ShardBacklog {
             queues: queues(total, shard, now),
             start,
             taken: start,
+            shows_guilds_from: start,
             recent: VecDeque::from([start.sequence]),
             awaited: BTreeSet::new(),
             readers: 0,
@@ -225,7 +241,9 @@ impl ShardBacklog {
     ) -> Result<(ReaderId, Opening), SubscribeRefusal> {
         let Subscribe { bot_shard, claim, .. } = subscribe;
         let is_other = bot_shard.total != self.total;
-        if !self.is_serving || self.run != Run::Running || is_other && claim < self.newest_claim {
+        let is_early = subscribe.needs != Needs::Nothing && self.taken < self.shows_guilds_from;
+        let is_closed = !self.is_serving || self.run != Run::Running;
+        if is_closed || is_early || is_other && claim < self.newest_claim {
             return Err(SubscribeRefusal::NotNow);
         }
         if is_other {
@@ -361,8 +379,29 @@ impl ShardBacklog {
     /// Asks the processes to acknowledge at once, because the shard stops.
     pub(super) fn stop(&mut self) {
         self.run = Run::Stopping;
+        self.tell_readers(&Delivery::Hurry);
+    }
+
+    pub(super) fn tell_readers(&self, delivery: &Delivery) {
         let readers = self.queues.values().filter_map(|queue| queue.reader.as_ref());
-        readers.for_each(|reader| (reader.sink)(Delivery::Hurry));
+        readers.for_each(|reader| (reader.sink)(delivery.clone()));
+    }
+
+    /// Whether another shard could take over from this one.
+    pub(super) fn flow(&self, now: Instant) -> BacklogFlow {
+        let flow = |queue: &EventQueue| {
+            let is_reading = queue.reader.as_ref().map(|reader| reader.is_started);
+            let lacks_guilds = is_reading == Some(false) || queue.is_claimed && queue.gap.is_some();
+            match queue.entries.front() {
+                _ if lacks_guilds || queue.predecessor.is_some() => BacklogFlow::Stuck,
+                None => BacklogFlow::Empty,
+                Some(oldest) if is_reading.is_none() || now >= oldest.at + STUCK_AFTER => {
+                    BacklogFlow::Stuck
+                }
+                Some(_) => BacklogFlow::Flowing,
+            }
+        };
+        self.queues.values().map(flow).max().unwrap_or(BacklogFlow::Empty)
     }
 
     /// Whether a stopping shard has nothing more to wait for.

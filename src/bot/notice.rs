@@ -1,7 +1,7 @@
 //! Notices about a bot's shards.
 
 use crate::gateway::LostReason;
-use crate::model::{Sequence, SessionNumber};
+use crate::model::{Sequence, SessionNumber, ShardTotal};
 
 /// Something that happened to a shard. [`Context::shard`](super::Context::shard) returns which one.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -25,6 +25,14 @@ pub enum Notice {
     /// Discord dropped the shard's session, so events may be missing. Read again what the bot has stored about these
     /// guilds.
     SessionLost(LostRange),
+    /// The bot has new shards, with other guilds or other intents. Each of them is told this before its first event in
+    /// this process. Discard what the bot keeps by shard number, and set the presence again.
+    Resharded {
+        /// The number of shards before.
+        from: ShardTotal,
+        /// The number of shards now.
+        to: ShardTotal,
+    },
 }
 
 /// The events that may be missing after a session was dropped.

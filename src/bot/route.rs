@@ -24,8 +24,15 @@ pub(crate) fn guild_of(name: &str, json: &str) -> Option<GuildId> {
     str::from_utf8(digits).ok()?.parse().ok().map(GuildId)
 }
 
+/// Returns the JSON of one field of a payload's `d`.
+pub(crate) fn field_of<'a>(json: &'a str, field: &str) -> Option<&'a [u8]> {
+    let mut scan = JsonScan { bytes: json.as_bytes(), at: 0 };
+    scan.enter("d")?;
+    scan.member(field)
+}
+
 /// Returns the `d` of a payload, in any layout.
-pub(super) fn data_within(json: &str) -> Option<&str> {
+pub(crate) fn data_within(json: &str) -> Option<&str> {
     let data = JsonScan { bytes: json.as_bytes(), at: 0 }.member("d")?;
     str::from_utf8(data).ok()
 }

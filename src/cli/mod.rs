@@ -35,6 +35,7 @@ mod leave;
 mod man;
 mod output;
 mod recover;
+mod reshard;
 mod rest;
 mod run;
 mod shards;
@@ -101,6 +102,8 @@ enum Command {
     Move(changes::MoveArguments),
     /// Restart the connection and the handlers of a shard, or of all
     Respawn(changes::RespawnArguments),
+    /// Change the number of shards, or the intents, while the bot runs
+    Reshard(reshard::Arguments),
     /// Make another node the leader
     TransferLeader(changes::TransferArguments),
     /// Remove a running node from the cluster, and stop it
@@ -209,6 +212,7 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         Command::Events(arguments) => wait_for(events::run(arguments)),
         Command::Rest(arguments) => wait_for(rest::run(arguments)),
         Command::Respawn(arguments) => wait_for(changes::respawn(arguments)),
+        Command::Reshard(arguments) => wait_for(reshard::run(arguments)),
         Command::Config(arguments) => config::run(arguments),
         Command::Doctor(arguments) => wait_for(doctor::run(arguments)),
         Command::Health(arguments) => wait_for(health::run(arguments)),

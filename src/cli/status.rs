@@ -105,6 +105,9 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     if let Some(gateway) = gateway {
         let _ = writeln!(text, "{}", bot_shards::summary(gateway));
     }
+    if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
+        let _ = writeln!(text, "resharding: {}", side.summary());
+    }
     if let Some(rest) = view.rest.as_ref().filter(|rest| !rest.routes.is_empty()) {
         let _ = writeln!(text, "{}", rest::summary(rest));
     }

@@ -161,7 +161,13 @@ impl DynBot for Consumers {
     }
 
     fn notice(self: Arc<Self>, context: Context, notice: Notice) -> BoxFuture<'static, ()> {
-        async move { self.tell_notice(&outgoing::notice(&context, &notice)) }.boxed()
+        async move {
+            self.tell_notice(&outgoing::notice(&context, &notice));
+            if let Notice::Resharded { to, .. } = notice {
+                self.empty_removed_shards(to).await;
+            }
+        }
+        .boxed()
     }
 
     fn events(&self) -> EventTypeFlags {

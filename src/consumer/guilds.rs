@@ -23,7 +23,7 @@ use super::{Consumers, bot::OutgoingFrame, outgoing};
 use crate::bot::Context;
 use crate::groups::{ConsumerId, DeliverableEvent, Handed};
 use crate::guilds::GuildReader;
-use crate::model::{Epoch, GuildId, Sequence, ShardId, Unpoisoned as _};
+use crate::model::{Epoch, GuildId, Sequence, ShardId, ShardTotal, Unpoisoned as _};
 
 /// How many guilds may be on their way to one consumer. They take about a megabyte.
 const ON_THEIR_WAY_MAX: usize = 64;
@@ -188,6 +188,17 @@ impl Consumers {
     pub(super) fn introduce_again(&self) {
         if self.lines().values().any(|line| line.known.is_wanted()) {
             self.rounds().send_modify(|round| *round += 1);
+        }
+    }
+
+    /// Tells the consumers that have guilds of a shard beyond the new total that it has none any more.
+    pub(super) async fn empty_removed_shards(&self, total: ShardTotal) {
+        let lines = self.lines().clone();
+        for line in lines.into_values() {
+            let removed = line.known.shards().split_off(&ShardId(total.get()));
+            for shard in removed.into_keys() {
+                let _ = line.outbox.send(outgoing::guilds(shard, &[]).into()).await;
+            }
         }
     }
 

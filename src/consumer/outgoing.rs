@@ -227,6 +227,9 @@ pub(super) fn notice(context: &Context, notice: &Notice) -> String {
         Notice::ShardDisconnected { reason } => {
             serde_json::json!({ "notice": "shardDisconnected", "reason": reason })
         }
+        Notice::Resharded { to, .. } => {
+            serde_json::json!({ "notice": "resharded", "totalShards": to })
+        }
         Notice::ShardDead { reason } => {
             serde_json::json!({ "notice": "shardDead", "reason": reason })
         }

@@ -99,7 +99,7 @@ pub(super) async fn remove(
     let members = proposer.raft().members().borrow().clone();
     let matched = proposer.raft().matched().unwrap_or_default();
     let sight = sight(&members, state, &matched, wanted);
-    sight.check_lost(node, state.owned_by(node).count())?;
+    sight.check_lost(node, state.all_owned_by(node).count())?;
     take_out(proposer, &sight, node).await
 }
 
@@ -117,7 +117,7 @@ pub(super) async fn leave(
         // The node hands off its shards before it leaves, so they do not matter yet.
         return sight.check_leaving(node, 0).map(|()| AdminResponse::MayLeave(node));
     }
-    sight.check_leaving(node, state.owned_by(node).count())?;
+    sight.check_leaving(node, state.all_owned_by(node).count())?;
     if node == proposer.raft().id() {
         return Err(AdminRefusal::Leads);
     }

@@ -40,7 +40,7 @@ impl PendingReports {
 
     /// Takes the reports of `node`'s shards that are not committed yet.
     pub(super) fn of(&mut self, state: &State, node: NodeId) -> Vec<ShardReport> {
-        let owned = state.owned_by(node).map(|(shard, _)| shard);
+        let owned = state.all_owned_by(node).map(|(shard, _)| shard);
         owned.filter_map(|shard| self.waiting.remove(&shard)).take(ENTRY_MAX).collect()
     }
 
@@ -92,7 +92,7 @@ pub fn report_pause(bytes: usize, members: usize) -> Duration {
 
 /// Whether the report would change the state. One that was sent again while its entry was being committed does not.
 fn is_news(state: &State, report: &ShardReport) -> bool {
-    let Some(shard) = state.shards().get(&report.shard) else { return false };
+    let Some(shard) = state.shard(report.shard) else { return false };
     let further = report.checkpoint.is_some_and(|checkpoint| checkpoint > shard.checkpoint());
     let health = report.health.is_some_and(|health| health != shard.health());
     shard.epoch() == Some(report.epoch) && (further || health)

@@ -14,7 +14,7 @@ use crate::cluster::{Discover, PeerAddress, PeerAnswer, PeerQuestion};
 use crate::transport::{CertificateIdentity, JoinToken};
 use crate::{
     backup, bot, config, consumer, control, gateway, guilds, identify, invite, ipc, jobs, lease,
-    node, proxy, raft, relay, rest_limit, standby, state, store, transport,
+    node, proxy, raft, relay, reshard, rest_limit, standby, state, store, transport,
 };
 
 /// Some related parsers, and valid inputs for them.
@@ -76,6 +76,7 @@ pub const PEERS: Target = Target {
         node::fuzz(bytes);
         raft::fuzz(bytes);
         relay::fuzz(bytes);
+        reshard::fuzz(bytes);
         rest_limit::fuzz(bytes);
     },
     seeds: seeds::messages,

@@ -71,6 +71,13 @@ impl ShardMemory {
         numbering::received(self.session.as_ref(), sent, json)
     }
 
+    /// A heartbeat with the number of the last event.
+    pub(super) fn heartbeat(&self) -> String {
+        let last =
+            self.session.as_ref().map(|it| numbering::resumed_after(it, self.sequencer.last()));
+        serde_json::json!({ "op": 1, "d": last }).to_string()
+    }
+
     /// Whether the current session has this id.
     pub(super) fn is_session(&self, id: &str) -> bool {
         self.session.as_ref().is_some_and(|session| session.id.0 == id)

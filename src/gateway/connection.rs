@@ -12,6 +12,7 @@ use std::{
 
 use tokio::time::{Instant, sleep_until};
 
+use super::control::HEARTBEAT;
 use super::{
     between_connections::ShardMemory,
     control::{Outbox, ReplayRequests, ResumeFrom},
@@ -184,7 +185,8 @@ impl<'a> GatewayConnection<'a> {
         if let Some(wait) = close
             && !around.stop.is_fenced()
         {
-            let is_last = around.stop.ends_session && matches!(outcome, ConnectionOutcome::Stopped);
+            let is_last =
+                around.stop.ends_session() && matches!(outcome, ConnectionOutcome::Stopped);
             self.link.close(wait, is_last).await;
         }
         (outcome, lived)
@@ -259,7 +261,7 @@ impl<'a> GatewayConnection<'a> {
                 ConnectionEvent::Leave(leave) => self.granted(around, &mut waiting, leave),
                 ConnectionEvent::Command(json) => {
                     command_at = Instant::now() + around.command_spacing;
-                    self.link.send(json);
+                    self.link.send(if json == HEARTBEAT { self.core.heartbeat() } else { json });
                 }
                 ConnectionEvent::Room | ConnectionEvent::Pumped(Pumped::Changed) => {}
             }

@@ -30,6 +30,9 @@ const SENT_MAX: usize = 110;
 /// next minute.
 const SENT_WITHIN: Duration = Duration::from_secs(62);
 
+/// Stands for a heartbeat among the commands. The connection adds the sequence number.
+pub(super) const HEARTBEAT: &str = r#"{"op":1}"#;
+
 /// Asks a shard to replay events of its session.
 #[derive(Clone, Debug, Default)]
 pub struct ReplayRequests(Arc<CommandSlot>);
@@ -96,7 +99,15 @@ impl ReplayRequests {
 #[derive(Clone, Debug)]
 pub struct Commands {
     sender: mpsc::Sender<String>,
-    connected: Arc<AtomicBool>,
+    shared: Arc<OutboxState>,
+}
+
+#[derive(Debug, Default)]
+struct OutboxState {
+    is_connected: AtomicBool,
+    /// Whether commands are refused, because the shard is about to be replaced.
+    is_paused: AtomicBool,
+    last_sent: Mutex<Option<Instant>>,
 }
 
 /// Why a command was not accepted.
@@ -126,13 +137,30 @@ impl Commands {
         if json.len() > COMMAND_BYTES_MAX {
             return Err(CommandError::TooLong(json.len()));
         }
-        if !self.connected.load(Ordering::Relaxed) {
+        let OutboxState { is_connected, is_paused, .. } = &*self.shared;
+        if !is_connected.load(Ordering::Relaxed) || is_paused.load(Ordering::Relaxed) {
             return Err(CommandError::Disconnected);
         }
         self.sender.try_send(json).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => CommandError::Full,
             mpsc::error::TrySendError::Closed(_) => CommandError::Disconnected,
         })
+    }
+
+    /// Queues a heartbeat in addition to the regular ones. Returns whether it was accepted.
+    pub(crate) fn try_heartbeat(&self) -> bool {
+        self.try_send(HEARTBEAT.to_owned()).is_ok()
+    }
+
+    /// Sets whether new commands are refused. Waiting ones are still sent.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.shared.is_paused.store(is_paused, Ordering::Relaxed);
+    }
+
+    /// When the last command was sent, or `now` if some are waiting.
+    pub(crate) fn last_used(&self, now: Instant) -> Option<Instant> {
+        let is_waiting = self.sender.capacity() < self.sender.max_capacity();
+        if is_waiting { Some(now) } else { *self.shared.last_sent.lock().unpoisoned() }
     }
 }
 
@@ -142,19 +170,19 @@ pub(super) struct Outbox {
     receiver: mpsc::Receiver<String>,
     /// When the last [`SENT_MAX`] commands were sent.
     sent: VecDeque<Instant>,
-    connected: Arc<AtomicBool>,
+    shared: Arc<OutboxState>,
 }
 
 impl Outbox {
     pub(super) fn new() -> (Commands, Self) {
         let (sender, receiver) = mpsc::channel(COMMANDS_WAITING_MAX);
-        let connected = Arc::new(AtomicBool::new(false));
+        let shared = Arc::<OutboxState>::default();
         let sent = VecDeque::with_capacity(SENT_MAX);
-        (Commands { sender, connected: Arc::clone(&connected) }, Self { receiver, sent, connected })
+        (Commands { sender, shared: Arc::clone(&shared) }, Self { receiver, sent, shared })
     }
 
     pub(super) fn set_connected(&self, connected: bool) {
-        self.connected.store(connected, Ordering::Relaxed);
+        self.shared.is_connected.store(connected, Ordering::Relaxed);
     }
 
     /// Waits for a command that may be sent now. Never returns if all senders are gone. Cancel safe.
@@ -166,6 +194,7 @@ impl Outbox {
         match self.receiver.recv().await {
             Some(command) => {
                 self.sent.push_back(Instant::now());
+                *self.shared.last_sent.lock().unpoisoned() = Some(Instant::now());
                 command
             }
             None => std::future::pending().await,

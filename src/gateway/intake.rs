@@ -54,6 +54,7 @@ impl GatewayConnection<'_> {
             opcode::HELLO => self.hello(&json),
             opcode::HEARTBEAT_ACK => {
                 self.paused = Duration::ZERO;
+                self.core.publisher.received.count_heartbeat();
                 self.core.publisher.latency(self.link.latency());
                 PASS
             }

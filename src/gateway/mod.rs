@@ -39,6 +39,7 @@ pub(crate) mod fuzz;
 mod hosts;
 mod identify_gate;
 mod intake;
+mod intents;
 mod link;
 mod name;
 mod numbering;
@@ -64,6 +65,7 @@ pub use control::{
 };
 pub use feed::{Feed, FeedLimits};
 pub use hosts::{DISCORD_API, Hosts, RefusedUrl, api_origin};
+pub(crate) use intents::intents_needed;
 pub use name::EventName;
 pub use options::{GatewayOptions, IdentifyProfile, ResumePoint, Timers};
 pub use payload::PayloadLimits;

@@ -16,17 +16,30 @@ use crate::model::{Sequence, Session, SessionNumber, ShardStatus};
 
 /// The last sequence that was received. It is shared through an atomic, because it changes with every event.
 #[derive(Clone, Debug, Default)]
-pub struct ReceivedSequence(Arc<AtomicU64>);
+pub struct ReceivedSequence {
+    sequence: Arc<AtomicU64>,
+    heartbeats: Arc<AtomicU64>,
+}
 
 impl ReceivedSequence {
     /// The sequence.
     #[must_use]
     pub fn sequence(&self) -> Sequence {
-        Sequence(self.0.load(Ordering::Relaxed))
+        Sequence(self.sequence.load(Ordering::Relaxed))
+    }
+
+    /// How many heartbeats Discord has acknowledged, on all connections together.
+    #[must_use]
+    pub fn heartbeats(&self) -> u64 {
+        self.heartbeats.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_heartbeat(&self) {
+        self.heartbeats.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn set(&self, sequence: Sequence) {
-        self.0.store(sequence.0, Ordering::Relaxed);
+        self.sequence.store(sequence.0, Ordering::Relaxed);
     }
 }
 

@@ -18,7 +18,7 @@ pub struct Stop {
     drain: CancellationToken,
     fence: CancellationToken,
     fenced: Arc<FenceCheck>,
-    pub(super) ends_session: bool,
+    ends_session: Arc<AtomicBool>,
     /// Whether the node has already lost the shard or its lease, even if [`Stop::fence`] has not been called yet.
     ended: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
@@ -56,7 +56,17 @@ impl Stop {
     /// Makes [`Stop::drain`] close with code 1000, which ends the session. For a session that is never resumed.
     #[must_use]
     pub fn ending_session(self) -> Self {
-        Self { ends_session: true, ..self }
+        Self { ends_session: Arc::new(true.into()), ..self }
+    }
+
+    /// Like [`Stop::drain`], but with code 1000, which ends the session.
+    pub fn end_session(&self) {
+        self.ends_session.store(true, Ordering::Release);
+        self.drain();
+    }
+
+    pub(super) fn ends_session(&self) -> bool {
+        self.ends_session.load(Ordering::Acquire)
     }
 
     /// A stop that is triggered together with this one, and can also be triggered alone.
@@ -69,7 +79,7 @@ impl Stop {
                 here: AtomicBool::new(false),
                 above: Some(Arc::clone(&self.fenced)),
             }),
-            ends_session: self.ends_session,
+            ends_session: Arc::new(self.ends_session().into()),
             ended: self.ended.clone(),
         }
     }

@@ -138,12 +138,15 @@ impl Supervisor {
             // 5. Publish it, and wait until then.
             let until = match next.step {
                 ReconnectStep::Halt(fatal) => {
-                    tracing::error!(
-                        shard = self.options.shard.0,
-                        code = fatal.0,
-                        "{}",
-                        fatal.advice()
-                    );
+                    // The advice is not for a side shard, whose refusal only aborts a resharding.
+                    if !self.options.shard.is_side() {
+                        tracing::error!(
+                            shard = self.options.shard.number().0,
+                            code = fatal.0,
+                            "{}",
+                            fatal.advice()
+                        );
+                    }
                     self.core.publisher.phase(ConnectionPhase::Halted(fatal));
                     return Exit::Halted(fatal);
                 }
@@ -156,7 +159,7 @@ impl Supervisor {
                     attempt = ConnectionAttempt::Identify;
                     metrics::counter!("apolo_gateway_parked_total").increment(1);
                     tracing::warn!(
-                        shard = self.options.shard.0,
+                        shard = self.options.shard.number().0,
                         identifies = self.reconnect.failed_identifies(),
                         "the shard's last identifies led to no lasting session, so it waits before the next one"
                     );
@@ -228,7 +231,7 @@ impl Supervisor {
     }
 
     fn link(&self, attempt: &mut ConnectionAttempt, gate: IdentifyGate) -> GatewayLink {
-        let shard = TwilightShardId::new(self.options.shard.0, self.options.total.get());
+        let shard = TwilightShardId::new(self.options.shard.number().0, self.options.total.get());
         let mut config = self.options.profile.connection(&self.main_url, gate);
         if let (ConnectionAttempt::Resume(url), Some(session)) = (&mut *attempt, &self.core.session)
         {
@@ -239,7 +242,7 @@ impl Supervisor {
                     Ok(admitted) => config = config.resume_url(admitted),
                     Err(error) => {
                         metrics::counter!("apolo_gateway_refused_urls_total").increment(1);
-                        tracing::warn!(shard = self.options.shard.0, %error, "resume URL refused");
+                        tracing::warn!(shard = self.options.shard.number().0, %error, "resume URL refused");
                         *url = ResumeUrl::Main;
                     }
                 }
@@ -260,7 +263,11 @@ impl Supervisor {
             Cause::Own => "own".to_owned(),
         };
         metrics::counter!("apolo_gateway_disconnects_total", "cause" => code).increment(1);
-        tracing::info!(shard = self.options.shard.0, reason = end.reason, "connection ended");
+        tracing::info!(
+            shard = self.options.shard.number().0,
+            reason = end.reason,
+            "connection ended"
+        );
         if end.cause == Cause::Closed(Some(4008)) {
             self.slowed_until = Some(Instant::now() + SLOWED.0);
         }

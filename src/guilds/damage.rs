@@ -23,7 +23,7 @@ impl FileKind {
     /// Logs and counts a damaged file.
     pub(super) fn report_damage(self, shard: ShardId, error: &io::Error) {
         let file = self.name();
-        warn!(shard = shard.0, file, %error, "a file of a shard's guilds is damaged, so its content is fetched again; check the disk");
+        warn!(shard = shard.number().0, file, %error, "a file of a shard's guilds is damaged, so its content is fetched again; check the disk");
         self.count(1);
     }
 

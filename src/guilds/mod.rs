@@ -92,7 +92,7 @@ pub(crate) use members::MemberRequest;
 pub use reader::GuildReader;
 pub(crate) use reader::Revision;
 
-use crate::model::{Sequence, SessionId, ShardId};
+use crate::model::{Sequence, SessionId, ShardId, ShardSet};
 use crate::vital::vital_thread;
 use queue::WorkQueue;
 use writer::{CopyWriter, FreeBytes};
@@ -117,6 +117,22 @@ pub struct Guilds {
     writer: Option<Arc<WriterHandle>>,
 }
 
+/// The sets of shards that need copies. Files are named by the keys of their shards.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct OpenSets {
+    pub(crate) live: ShardSet,
+    pub(crate) next: Option<ShardSet>,
+    /// The newest set that this node knows of.
+    pub(crate) last: ShardSet,
+}
+
+impl OpenSets {
+    fn has_closed(self, key: ShardId) -> bool {
+        let set = ShardSet::of_key(key);
+        set <= self.last && set != self.live && Some(set) != self.next
+    }
+}
+
 /// The queue of the writer's thread. Dropping it waits until the thread has written everything that is left.
 #[derive(Debug)]
 struct WriterHandle {
@@ -130,6 +146,11 @@ impl Guilds {
     #[must_use]
     pub fn open(data_dir: &Path) -> Self {
         Self::open_with(data_dir, Box::new(writer::free_bytes))
+    }
+
+    /// The folder with the copies of a data directory.
+    pub(crate) fn folder_in(data_dir: &Path) -> PathBuf {
+        data_dir.join(FOLDER)
     }
 
     fn open_with(data_dir: &Path, free_bytes: FreeBytes) -> Self {
@@ -151,6 +172,13 @@ impl Guilds {
     pub(crate) fn note_intents(&self, intents: u64) {
         if let Some(writer) = &self.writer {
             writer.queue.has_presences.store(intents & PRESENCES != 0, Ordering::Relaxed);
+        }
+    }
+
+    /// Deletes the copies of all other sets, once they are no longer open.
+    pub(crate) fn note_sets(&self, sets: OpenSets) {
+        if let Some(writer) = &self.writer {
+            writer.queue.push(writer.queue.new_copy(), queue::CopyWork::NoteSets(sets));
         }
     }
 
@@ -213,7 +241,7 @@ impl Drop for Closing<'_> {
 
 /// Returns the folder, and creates it if necessary.
 fn folder(data_dir: &Path) -> io::Result<PathBuf> {
-    let folder = data_dir.join(FOLDER);
+    let folder = Guilds::folder_in(data_dir);
     if !folder.is_dir() {
         if !data_dir.join(IDENTITY).exists() {
             return Err(io::Error::other("the data directory has no identity file"));

@@ -214,6 +214,7 @@ impl OpenCopy {
             | CopyWork::Note { .. }
             | CopyWork::Unknown { .. }
             | CopyWork::Lend(..)
+            | CopyWork::NoteSets(_)
             | CopyWork::Members(_)
             | CopyWork::Close => {}
         }
@@ -381,7 +382,7 @@ impl OpenCopy {
 fn warn_of_first_miss(shard: ShardId, copy: &ShardCopy) {
     if !copy.is_lacking() {
         warn!(
-            shard = shard.0,
+            shard = shard.number().0,
             "guilds arrived faster than this node could write them, so it fetches them again; give it more processor time or a faster disk"
         );
     }

@@ -12,6 +12,7 @@ use tokio::{
 };
 
 use super::{
+    OpenSets,
     change::table::{DispatchEffect, VolatileChange},
     lend::{GuildRecords, StandbyRequest},
     members::MemberWork,
@@ -123,6 +124,8 @@ pub(super) enum CopyWork {
     Fill(Fill),
     /// A request of another node about a shard's copy.
     Lend(ShardId, StandbyRequest),
+    /// Deletes the files of sets of shards that have been closed.
+    NoteSets(OpenSets),
     Flush(oneshot::Sender<()>),
     Guild {
         id: GuildId,

@@ -61,6 +61,12 @@ pub enum PlantedFault {
     StaleRead,
     /// A message that is sent again runs its handler again.
     RepeatedMessage,
+    /// A new shard delivers the events that an old one has delivered.
+    UnskippedEvents,
+    /// A resharding switches while the old shards have unhandled events.
+    EarlySwitch,
+    /// A resharding switches without a heartbeat that shows that all connections work.
+    UnprobedSwitch,
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.

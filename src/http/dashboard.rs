@@ -31,6 +31,7 @@ const INDEX: &str = "apolo (a browser shows the dashboard here)
 /api/v1/drain/NODE    POST: hand off a node's shards, and give it none; /api/v1/undrain/NODE ends that
 /api/v1/move/SHARD/NODE  POST: move a shard to a node
 /api/v1/respawn[/SHARD]  POST: restart the connection and the handlers of a shard, or of all
+/api/v1/reshard       POST: change the shards while the bot runs; also /api/v1/reshard/abort and /end-calls
 /api/v1/transfer-leader[/NODE]  POST: make another node the leader
 /api/v1/remove/NODE   POST: remove a node that is lost for good
 /api/v1/leave         POST: remove this node from the cluster, and stop it
@@ -55,6 +56,7 @@ const PARTS: &[(&str, &str, &str)] = &[
     ("keys.js", JS, include_str!("dashboard/keys.js")),
     ("map.js", JS, include_str!("dashboard/map.js")),
     ("nodes.js", JS, include_str!("dashboard/nodes.js")),
+    ("reshard.js", JS, include_str!("dashboard/reshard.js")),
     ("rest.js", JS, include_str!("dashboard/rest.js")),
     ("shards.js", JS, include_str!("dashboard/shards.js")),
     ("states.js", JS, include_str!("dashboard/states.js")),

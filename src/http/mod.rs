@@ -25,6 +25,7 @@ mod guilds;
 mod jobs;
 mod kv;
 mod openapi;
+mod reshard;
 mod routes;
 mod server;
 mod shared;

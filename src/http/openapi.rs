@@ -27,8 +27,9 @@ mod tests {
     use super::*;
     use crate::api::{
         ConsumerGroup, ConsumersView, ExcessShards, HaltView, HealthBody, NodeRow, NodeSaid,
-        QueueRow, QueuesView, RaftRole, ShardHistory, ShardTarget, StatusView, WaitingProcess,
-        readiness, sample_gateway, sample_rest, sample_view,
+        QueueRow, QueuesView, RaftRole, ReshardPlan, ReshardRequest, ShardHistory, ShardTarget,
+        StatusView, WaitingProcess, readiness, sample_gateway, sample_resharding, sample_rest,
+        sample_view,
     };
     use crate::http::status_cache::without_shards;
     use crate::model::{DiskSpace, Format, ShardId, UnixMillis, WrongClock};
@@ -150,6 +151,7 @@ mod tests {
         StatusView {
             gateway: Some(gateway),
             rest: Some(sample_rest()),
+            resharding: Some(sample_resharding(3)),
             jobs: Some(QueuesView { queues: vec![queue], ..QueuesView::default() }),
             never_started: vec!["cd".to_owned()],
             disk: Some(DiskSpace { free_bytes: 1 << 30, reserve_in_use: false }),
@@ -205,6 +207,8 @@ mod tests {
             ("Cluster", without_shards(full())),
             ("ShardHistory", serde_json::to_value(history).unwrap()),
             ("Readiness", serde_json::to_value(readiness(&full())).unwrap()),
+            ("ReshardRequest", serde_json::to_value(ReshardRequest::default()).unwrap()),
+            ("ReshardPlan", serde_json::to_value(ReshardPlan::default()).unwrap()),
         ];
         let entries = entries.map(|entry| ("Entry", serde_json::to_value(entry).unwrap()));
 

@@ -20,7 +20,7 @@ use crate::model::{ShardId, Token};
 
 use super::{
     access::ConnectionKind,
-    audit, backup, dashboard, guilds, jobs, kv, openapi,
+    audit, backup, dashboard, guilds, jobs, kv, openapi, reshard,
     shared::{CallerContext, Shared, answer, bounded, problem, refusal},
     status,
     status_cache::StatusCache,
@@ -77,6 +77,7 @@ pub(super) fn router(
         .route("/api/v1/leave", post(leave))
         .route("/api/v1/transfer-leader", post(transfer_leader))
         .route("/api/v1/transfer-leader/{node}", post(transfer_leader_to))
+        .merge(reshard::routes())
         .merge(tokens::routes());
     bounded(routes, BODY_BYTES_MAX, StatusCode::PAYLOAD_TOO_LARGE)
         .merge(dashboard::routes())

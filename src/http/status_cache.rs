@@ -16,6 +16,9 @@ const BOT_SHARDS_LISTED_MAX: usize = 64;
 /// The most REST routes in a status without shards.
 const ROUTES_LISTED_MAX: usize = 32;
 
+/// The most shards of a resharding's side set in a status without shards.
+const SIDE_SHARDS_LISTED_MAX: usize = 64;
+
 /// The node's status at one moment.
 #[derive(Debug)]
 pub(super) struct StatusSnapshot {
@@ -58,7 +61,7 @@ impl StatusCache {
     }
 }
 
-/// The status as JSON, without the shards, and with only some of many bot shards and routes.
+/// The status as JSON, without the shards, and with only some of many bot shards, routes and side shards.
 pub(super) fn without_shards(mut view: StatusView) -> Value {
     view.shards.clear();
     if let Some(gateway) = &mut view.gateway {
@@ -66,6 +69,9 @@ pub(super) fn without_shards(mut view: StatusView) -> Value {
     }
     if let Some(rest) = &mut view.rest {
         rest.routes.truncate(ROUTES_LISTED_MAX);
+    }
+    if let Some(side) = view.resharding.as_mut().and_then(|it| it.side.as_mut()) {
+        side.abridge(SIDE_SHARDS_LISTED_MAX);
     }
     let mut value = serde_json::to_value(view).unwrap_or_default();
     if let Some(fields) = value.as_object_mut() {

@@ -152,7 +152,7 @@ impl PermitIssuer {
         if let Some(at) = self.waiting.iter().position(|(waiting, _)| *waiting == shard) {
             let (_, reply) = self.waiting.swap_remove(at);
             if reply.send(permit).is_err() {
-                debug!(shard = shard.0, "an identify permit arrived too late to be used");
+                debug!(shard = shard.number().0, "an identify permit arrived too late to be used");
             }
         }
         let spent = move || SpentIdentify { shard, bucket, at: Instant::now() };
@@ -163,13 +163,13 @@ impl PermitIssuer {
 
     pub(crate) fn ask(&mut self, ask: QueuedPermit, state: &State) {
         let QueuedPermit { shard, reply } = ask;
-        let Some((epoch, held)) =
-            state.shards().get(&shard).and_then(|held| Some((held.epoch()?, held)))
+        let Some((epoch, held)) = state.shard(shard).and_then(|held| Some((held.epoch()?, held)))
         else {
             // The shard has moved to another node, and the connection that asked is about to be stopped.
             return;
         };
-        let started = held.checkpoint().session.0 > 0;
+        // No bot waits for a side shard, so it never uses the reserve.
+        let started = held.checkpoint().session.0 > 0 && !shard.is_side();
         let purpose = if started { IdentifyPurpose::Recover } else { IdentifyPurpose::Start };
         self.waiting.retain(|(waiting, _)| *waiting != shard);
         self.waiting.push((shard, reply));

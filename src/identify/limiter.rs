@@ -169,6 +169,13 @@ impl IdentifyRateLimiter {
     }
 }
 
+/// How long it takes to identify this many shards within Discord's limits.
+#[must_use]
+pub fn identify_time(shards: u32, max_concurrency: u32) -> Duration {
+    let waves = shards.div_ceil(max_concurrency.max(1));
+    ANSWERED_PERIOD * waves.saturating_sub(1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -39,6 +39,7 @@ pub enum IpcError {
     #[error("the number of shards is not known yet")]
     Unsharded,
     /// The receiver's node was lost while the message was in progress, or no longer knows whether the handler has run.
+    /// A resharding that replaces the receiver has the same effect.
     #[error("the receiver's node was lost; the handler may have run: {may_have_run}")]
     OwnerLost {
         /// Whether the handler may have run.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{error::IpcError, message::Receiver};
-use crate::model::{BootEpoch, Epoch, GuildId, NodeId, ShardId, shard_for_guild};
+use crate::model::{BootEpoch, Epoch, GuildId, NodeId, ShardId, ShardTotal, shard_for_guild};
 use crate::state::{NodePresence, State};
 
 /// The receiver of a request.
@@ -106,4 +106,9 @@ pub(super) fn is_running(state: &State, location: Location) -> bool {
 pub(super) fn is_lost(state: &State, location: Location) -> bool {
     let node = state.nodes().get(&location.node);
     node.is_some_and(|node| node.presence == NodePresence::Lost && node.boot == location.boot)
+}
+
+/// The bot's number of shards, once it is known.
+pub(super) fn total_of(state: &State) -> Option<ShardTotal> {
+    state.cluster_config().map(|config| config.total)
 }

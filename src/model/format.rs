@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 /// down again, because the log already contains entries in the newer one.
 ///
 /// Format 5 includes everything up to the restore of a backup. Format 6 adds the format itself, and
-/// [`Command::RaiseFormat`]. Format 7 adds the job queue, and format 8 the claims of the bot's processes.
+/// [`Command::RaiseFormat`]. Format 7 adds the job queue, format 8 the claims of the bot's processes, and format 9
+/// resharding.
 ///
 /// [`Command::RaiseFormat`]: crate::state::Command::RaiseFormat
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
@@ -21,7 +22,7 @@ impl Format {
     /// The format of a new cluster, and of a node that does not report any.
     pub const MIN: Self = Self(5);
     /// The newest format that this version can read.
-    pub const MAX: Self = Self::CLAIMS;
+    pub const MAX: Self = Self::RESHARDING;
     /// The first format with a job queue.
     pub const JOBS: Self = Self(7);
     /// The first format with claims, which the cluster's gateway needs.
@@ -30,6 +31,9 @@ impl Format {
     pub const JOBS_APART: Self = Self(8);
     /// The first format in which a job's delay also has a date, and in which jobs can be restored from a backup.
     pub const JOB_EXTENSIONS: Self = Self(8);
+
+    /// The first format in which the shards can be changed while the bot runs.
+    pub const RESHARDING: Self = Self(9);
 }
 
 impl Default for Format {

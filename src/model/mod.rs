@@ -20,6 +20,7 @@ mod poison;
 mod profile;
 mod secret;
 mod session;
+mod shard_set;
 mod sharding;
 mod share;
 pub(crate) mod text;
@@ -44,6 +45,8 @@ pub(crate) use poison::Unpoisoned;
 pub use profile::{NoProfile, Profile};
 pub use secret::Token;
 pub use session::{Checkpoint, Sequence, Session, SessionId, SessionNumber};
+#[doc(hidden)]
+pub use shard_set::ShardSet;
 pub use sharding::{
     DISCORD_GUILDS_PER_SHARD_MAX, GUILDS_PER_SHARD_DEFAULT, LARGE_BOT_GUILDS, SHARDS_MAX, ShardId,
     ShardTotal, ShardTotalError, recommended_total, shard_count, shard_for_guild, shard_multiple,

@@ -28,12 +28,13 @@ mod threads;
 #[cfg(any(test, fuzzing))]
 pub(crate) use admin::peer_status::fuzz;
 
+pub use crate::identify::limiter::identify_time;
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
 #[doc(hidden)]
 pub use start::cluster_config::ClusterConfigError as FactsError;
-pub use start::cluster_config::{ClusterConfigError, identify_time};
+pub use start::cluster_config::ClusterConfigError;
 pub use start::identity::has_proof;
 pub(crate) use start::preview::refusal;
 pub(crate) use stop::signals::SAME_SIGNAL_WITHIN;

@@ -9,6 +9,7 @@ use crate::bot::{Bot, DynBot, Erased};
 use crate::control::AdminServer;
 use crate::proxy::SimulatedPort;
 use crate::raft::RaftHandle;
+use crate::reshard::Resharder;
 
 /// Reaches into a node while [`Node::run`] owns it.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub struct NodeProbe {
     pub admin: AdminServer,
     /// Lets it leave the cluster.
     pub leave: Arc<Notify>,
+    /// Changes the shards.
+    pub resharder: Resharder,
     gateway: Option<SimulatedPort>,
 }
 
@@ -41,6 +44,7 @@ pub async fn start(options: Options, host: Arc<dyn Host>) -> Result<(Node, NodeP
         raft: node.member.raft.clone(),
         admin: node.admin.clone(),
         leave: Arc::clone(&node.leave),
+        resharder: node.services.resharder.clone(),
         gateway: node.endpoints.gateway.as_ref().map(|it| it.server.simulated_port()),
     };
     Ok((node, probe))

@@ -52,6 +52,8 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
     let lacking = groups::lacking(&seen.groups, &takers);
     let avoid = &seen.avoid | &lacking;
     let mut moves = drains(state, &avoid, &takers);
+    moves.extend(state.of_side_set().iter().flat_map(|side| drains(side, &avoid, &takers)));
+    moves.truncate(MOVES_MAX);
     let stuck = stuck(state, seen);
     let troubled = stuck.iter().map(|(_, node)| *node);
     let avoided: BTreeSet<NodeId> = avoid.into_iter().chain(troubled).collect();

@@ -7,6 +7,7 @@
 //!
 //! - Every shard without an owner gets one, as long as a node is present ([`assign`], [`on_loss`]).
 //! - Nodes get equally many shards. A shard that is being handed off counts for its next owner.
+//! - During a resharding, each set of shards is spread by itself.
 //! - Healthy shards move rarely, and never back and forth (`handoffs`).
 //! - A node that lacks a required consumer group hands its shards to nodes that have it, and gets no others (`groups`).
 //!
@@ -37,6 +38,13 @@ pub const MOVES_MAX: usize = 2_048;
 /// The moves that give an owner to every shard that has none. Nodes get equally many shards.
 #[must_use]
 pub fn assign(state: &State) -> Vec<ShardMove> {
+    let mut moves = assign_set(state);
+    moves.extend(state.of_side_set().iter().flat_map(assign_set));
+    moves.truncate(MOVES_MAX);
+    moves
+}
+
+fn assign_set(state: &State) -> Vec<ShardMove> {
     let load = Load::of(state, &homes(state, None));
     let orphans = state.shards().iter().filter(|(_, shard)| shard.assignment().is_none());
     spread(orphans.map(|(id, _)| (*id, None)), load)
@@ -59,6 +67,13 @@ pub fn missing_at_first(
 /// Where the shards of `lost` go when its loss is committed. A shard without a move has no owner then.
 #[must_use]
 pub fn on_loss(state: &State, lost: NodeId) -> Vec<ShardMove> {
+    let mut moves = on_loss_in_set(state, lost);
+    moves.extend(state.of_side_set().iter().flat_map(|side| on_loss_in_set(side, lost)));
+    moves.truncate(MOVES_MAX);
+    moves
+}
+
+fn on_loss_in_set(state: &State, lost: NodeId) -> Vec<ShardMove> {
     let mut load = Load::of(state, &homes(state, Some(lost)));
     for (_, shard) in state.owned_by(lost) {
         // The shard gets a new owner from this plan, even if it was being handed off to another one.

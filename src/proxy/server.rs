@@ -88,6 +88,15 @@ enum Behind {
 }
 
 impl Server {
+    /// Tells, at any later time, into how many processes bots on the per-node port are divided.
+    pub(crate) fn process_counts(&self) -> impl Fn() -> Vec<u32> + Send + Sync + use<> {
+        let behind = Arc::downgrade(&self.shared.behind);
+        move || match behind.upgrade().as_deref().and_then(OnceLock::get) {
+            Some(Behind::Node(hub)) => hub.process_counts(),
+            _ => Vec::new(),
+        }
+    }
+
     /// Starts to listen, and to forward requests to the API at `api`. Bots can connect after [`Server::open`].
     ///
     /// # Errors

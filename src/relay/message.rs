@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use crate::backlog::{Acknowledgement, Delivery, ListedGuild, Subscribe};
-use crate::model::{Checkpoint, GuildId, Sequence, ShardId};
+use crate::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
 
 /// From an entry node to a shard's owner.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) enum ToOwner {
-    /// The first message of a channel.
+    /// The first message of a channel, with the shard's key.
     Open(ShardId, Request),
     /// The process has the listed guilds, and gets events from now on.
     Start,
@@ -39,6 +39,8 @@ pub(crate) enum Request {
         guild: GuildId,
         frame: String,
     },
+    /// Asks an old shard for the new voice servers of the calls that it has kept through a resharding.
+    VoiceServers(BotShard),
 }
 
 /// From a shard's owner to an entry node. An owner that can't serve a request ends the channel without a word.
@@ -52,7 +54,7 @@ pub(crate) enum ToEntry {
     Outdated,
     /// The data of each requested guild. `None` if the copy does not have it.
     Guilds(Vec<Option<String>>),
-    /// The data of a GUILD_MEMBERS_CHUNK.
+    /// The data of a GUILD_MEMBERS_CHUNK, or of a VOICE_SERVER_UPDATE.
     Chunk(String),
     /// The request is carried out.
     Done,

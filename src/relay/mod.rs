@@ -30,7 +30,7 @@ pub(crate) use link::fuzz;
 pub(crate) use {
     channel::{Inbox, Outlet, Tagged},
     message::{Listing, Request, ToEntry, ToOwner},
-    requests::{count_dropped_command, leave_call},
+    requests::{CommandTarget, count_dropped_command, leave_call},
     tickets::OwnTicket,
 };
 
@@ -134,7 +134,7 @@ impl Relay {
         tokio::spawn(self.0.stop.clone().run_until_cancelled_owned(task));
     }
 
-    /// Opens a channel to a shard at its owner. If that fails, `replies` ends.
+    /// Opens a channel to the shard with this key, at its owner. If that fails, `replies` ends.
     pub(crate) fn open(
         &self,
         (owner, shard): (NodeId, ShardId),
@@ -145,7 +145,9 @@ impl Relay {
             return self.0.owner.serve(shard, request, replies);
         }
         let protocol = match request {
-            Request::Subscribe(_) | Request::Command(_) => Protocol::Relay,
+            Request::Subscribe(_) | Request::Command(_) | Request::VoiceServers(_) => {
+                Protocol::Relay
+            }
             Request::Guilds { .. } | Request::Members { .. } => Protocol::RelayGuilds,
         };
         let mut links = self.0.links.lock().unpoisoned();

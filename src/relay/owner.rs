@@ -13,11 +13,11 @@ use super::{
     channel::{Inbox, Outlet, next},
     message::{Listing, Request, ToEntry, ToOwner},
 };
-use crate::agent::ShardRegistry;
+use crate::agent::{ShardRegistry, ShardTap};
 use crate::backlog::{Backlogs, Needs, Subscribe, SubscribeRefusal};
-use crate::gateway::CommandError;
+use crate::gateway::{CommandError, Commands};
 use crate::guilds::{GuildReader, MemberRequest};
-use crate::model::{GuildId, Sequence, ShardId};
+use crate::model::{BotShard, GuildId, Sequence, ShardId};
 use crate::state::State;
 
 /// How long a subscription waits for a complete copy of the guilds. After that, the process gets the events with the
@@ -42,22 +42,28 @@ impl Owner {
     /// Serves a request in a task of its own, which ends with the channel.
     pub(super) fn serve(
         self: &Arc<Self>,
-        shard: ShardId,
+        key: ShardId,
         request: Request,
         replies: Outlet<ToEntry>,
     ) -> Outlet<ToOwner> {
         let (outlet, inbox) = Outlet::alone();
         let owner = Arc::clone(self);
         tokio::spawn(async move {
-            let reader = owner.registry.guilds(shard)?;
+            let (shard, running) = owner.registry.with_key(key)?;
+            let reader = running.guilds;
             match request {
+                Request::Command(frame) => command(shard, &running.commands, frame, &replies),
+                Request::VoiceServers(bot_shard) => {
+                    pass_voice_servers(&running.tap, bot_shard, inbox, &replies).await
+                }
+                _ if shard.is_side() => None,
                 Request::Subscribe(subscribe) => {
                     owner.subscription((shard, reader), subscribe, inbox, Arc::new(replies)).await
                 }
                 Request::Guilds { guilds, with_members } => {
                     read_guilds(&reader, guilds, with_members, &replies).await
                 }
-                Request::Command(frame) => owner.command(shard, frame, &replies),
+
                 Request::Members { guild, frame } => {
                     owner.members(&reader, (guild, &frame), inbox, &replies).await
                 }
@@ -160,18 +166,6 @@ impl Owner {
         counted.iter().filter(|it| !is_whole || it.members.is_none()).map(|it| it.guild).collect()
     }
 
-    fn command(&self, shard: ShardId, frame: String, replies: &Outlet<ToEntry>) -> Option<()> {
-        match self.registry.commands(shard)?.try_send(frame) {
-            Ok(()) => {}
-            Err(error @ CommandError::TooLong(_)) => {
-                warn!(shard = shard.0, %error, "a gateway command was dropped")
-            }
-            Err(CommandError::Full | CommandError::Disconnected) => return None,
-        }
-        replies.send(ToEntry::Done);
-        Some(())
-    }
-
     /// Sends the chunks of an answer, each after the entry node has asked for it.
     async fn members(
         &self,
@@ -213,4 +207,36 @@ async fn read_guilds(
     reader.ready().await?;
     replies.send(ToEntry::Guilds(guilds));
     Some(())
+}
+
+fn command(
+    shard: ShardId,
+    commands: &Commands,
+    frame: String,
+    replies: &Outlet<ToEntry>,
+) -> Option<()> {
+    match commands.try_send(frame) {
+        Ok(()) => {}
+        Err(error @ CommandError::TooLong(_)) => {
+            warn!(shard = shard.number().0, %error, "a gateway command was dropped")
+        }
+        Err(CommandError::Full | CommandError::Disconnected) => return None,
+    }
+    replies.send(ToEntry::Done);
+    Some(())
+}
+
+async fn pass_voice_servers(
+    tap: &ShardTap,
+    bot_shard: BotShard,
+    mut inbox: Inbox<ToOwner>,
+    replies: &Outlet<ToEntry>,
+) -> Option<()> {
+    loop {
+        tokio::select! {
+            biased;
+            _ = next(&mut inbox) => return None,
+            server = tap.voice_server(bot_shard) => replies.send(ToEntry::Chunk(server?)),
+        }
+    }
 }

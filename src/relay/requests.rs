@@ -30,15 +30,26 @@ const COMMAND_EVERY: Duration = Duration::from_millis(100);
 /// Discord refuses a second request for a guild within 30 s.
 const MEMBERS_TRIES: usize = 3;
 
+/// Which shard takes a gateway command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CommandTarget {
+    /// The one that has this guild when the command is sent.
+    Guild(GuildId),
+    /// The one whose session has the bot's call in this guild, or will have it.
+    Call(GuildId),
+    /// The one with this key, unless a resharding closes it first.
+    Shard(ShardId),
+}
+
 impl Relay {
     /// The data of each guild, as it was before an event. `None` if the owner has not answered.
     pub(crate) async fn guilds(
         &self,
-        shard: ShardId,
+        key: ShardId,
         guilds: Vec<(GuildId, Sequence)>,
         with_members: bool,
     ) -> Option<Vec<Option<String>>> {
-        let (_outlet, mut inbox) = self.ask(shard, Request::Guilds { guilds, with_members })?;
+        let (_outlet, mut inbox) = self.ask(key, Request::Guilds { guilds, with_members })?;
         match answer(&mut inbox).await? {
             ToEntry::Guilds(guilds) => Some(guilds),
             _ => None,
@@ -46,29 +57,60 @@ impl Relay {
     }
 
     /// Sends a gateway command through a shard. It waits while the shard is moving, or has no connection.
-    pub(crate) async fn command(&self, shard: ShardId, frame: &str) {
+    pub(crate) async fn command(&self, target: CommandTarget, frame: &str) {
         let late = Instant::now() + COMMAND_WITHIN;
-        while Instant::now() < late {
-            if let Some((_outlet, mut inbox)) = self.ask(shard, Request::Command(frame.to_owned()))
+        while let Some(key) = self.key_of(target) {
+            if Instant::now() >= late {
+                return count_dropped_command(
+                    key.number(),
+                    "its shard has had no connection for two minutes",
+                );
+            }
+            if let Some((_outlet, mut inbox)) = self.ask(key, Request::Command(frame.to_owned()))
                 && answer(&mut inbox).await.is_some()
             {
                 return;
             }
             sleep(COMMAND_EVERY).await;
         }
-        count_dropped_command(shard, "its shard has had no connection for two minutes");
+    }
+
+    /// Passes on the VOICE_SERVER_UPDATEs that an old shard gets for a bot shard, until that shard is closed.
+    pub(crate) async fn voice_servers(
+        &self,
+        key: ShardId,
+        bot_shard: BotShard,
+        servers: mpsc::Sender<String>,
+    ) {
+        while self.key_of(CommandTarget::Shard(key)).is_some() {
+            if let Some((_outlet, mut inbox)) = self.ask(key, Request::VoiceServers(bot_shard)) {
+                while let Some(ToEntry::Chunk(server)) = next(&mut inbox).await {
+                    let _ = servers.send(server).await;
+                }
+            }
+            sleep(COMMAND_EVERY).await;
+        }
+    }
+
+    fn key_of(&self, target: CommandTarget) -> Option<ShardId> {
+        let state = self.0.states.borrow();
+        match target {
+            CommandTarget::Guild(guild) => state.key_for_command(guild, false),
+            CommandTarget::Call(guild) => state.key_for_command(guild, true),
+            CommandTarget::Shard(key) => state.id_of(key).map(|_| key),
+        }
     }
 
     /// Answers a request for members from the owner's copy. Returns `false` if only Discord can answer it.
     pub(crate) async fn members(
         &self,
-        (shard, guild): (ShardId, GuildId),
+        guild: GuildId,
         frame: &str,
         chunks: &mpsc::Sender<String>,
     ) -> bool {
         for _ in 0..MEMBERS_TRIES {
             let request = Request::Members { guild, frame: frame.to_owned() };
-            if let Some(is_answered) = self.pass_chunks(shard, request, chunks).await {
+            if let Some(is_answered) = self.pass_chunks(guild, request, chunks).await {
                 return is_answered;
             }
             sleep(COMMAND_EVERY).await;
@@ -79,11 +121,11 @@ impl Relay {
     /// Returns whether the owner knows the members. `None` if the channel ends before it has said so.
     async fn pass_chunks(
         &self,
-        shard: ShardId,
+        guild: GuildId,
         request: Request,
         chunks: &mpsc::Sender<String>,
     ) -> Option<bool> {
-        let (outlet, mut inbox) = self.ask(shard, request)?;
+        let (outlet, mut inbox) = self.ask(self.key_of(CommandTarget::Guild(guild))?, request)?;
         loop {
             match answer(&mut inbox).await? {
                 ToEntry::Chunk(chunk) => {
@@ -104,12 +146,12 @@ impl Relay {
         let leave = async move {
             for guild in guilds {
                 let state = relay.state();
-                let (shards, total) = (state.cluster_config()?.total, state.claims().total()?);
+                let total = state.claims().total()?;
                 let bot_shard = BotShard { total, index: shard_for_guild(guild, total).0 };
                 let is_free = state.claims().of(bot_shard).is_none();
                 drop(state);
                 if is_free {
-                    relay.command(shard_for_guild(guild, shards), &leave_call(guild)).await;
+                    relay.command(CommandTarget::Call(guild), &leave_call(guild)).await;
                 }
             }
             Some(())
@@ -117,10 +159,11 @@ impl Relay {
         self.spawn(leave);
     }
 
-    fn ask(&self, shard: ShardId, request: Request) -> Option<(Outlet<ToOwner>, Inbox<ToEntry>)> {
-        let owner = self.0.states.borrow().shards().get(&shard)?.assignment()?.node;
+    fn ask(&self, key: ShardId, request: Request) -> Option<(Outlet<ToOwner>, Inbox<ToEntry>)> {
+        let state = self.state();
+        let owner = state.shard(state.id_of(key)?)?.assignment()?.node;
         let (replies, inbox) = Outlet::alone();
-        Some((self.open((owner, shard), request, replies), inbox))
+        Some((self.open((owner, key), request, replies), inbox))
     }
 }
 

@@ -49,12 +49,15 @@ impl CopyFetcher {
             }
             for node in self.nodes_with_a_copy().await {
                 if self.fetch_from(node).await {
-                    info!(shard = self.shard.0, %node, "fetched the shard's guilds from another node");
+                    info!(shard = self.shard.number().0, %node, "fetched the shard's guilds from another node");
                     return true;
                 }
             }
         }
-        debug!(shard = self.shard.0, "no other node has a copy of the shard's guilds that fits");
+        debug!(
+            shard = self.shard.number().0,
+            "no other node has a copy of the shard's guilds that fits"
+        );
         false
     }
 

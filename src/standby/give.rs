@@ -267,7 +267,7 @@ impl StandbyStream {
             SendProgress::Partial => {}
             SendProgress::Complete => {
                 copy.sending = None;
-                info!(shard = shard.0, "another node has a copy of the shard's guilds");
+                info!(shard = shard.number().0, "another node has a copy of the shard's guilds");
             }
             SendProgress::Failed => {
                 self.copies.remove(&shard);

@@ -111,7 +111,7 @@ impl CopyServer {
             }
         }
         stream.finish();
-        info!(shard = shard.0, guilds, "sent the shard's guilds to its new owner");
+        info!(shard = shard.number().0, guilds, "sent the shard's guilds to its new owner");
         // Waits until the other node has read the last frame. Dropping the stream earlier would lose it.
         let _ = stream.receive(FRAME_WITHIN).await;
     }
@@ -180,7 +180,7 @@ impl CopyServer {
 
     fn owns(&self, shard: ShardId) -> bool {
         let state = self.states.borrow();
-        let owner = state.shards().get(&shard).and_then(|shard| shard.assignment());
+        let owner = state.id_of(shard).and_then(|id| state.shard(id)?.assignment());
         owner.is_some_and(|owner| owner.node == self.me)
     }
 }

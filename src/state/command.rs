@@ -7,6 +7,7 @@ use crate::model::{
     ShardHealth, ShardId, ShardTotal, TokenId, UnixMillis,
 };
 
+use super::resharding::{ReshardCommand, Switch};
 use super::{
     ClusterConfig, GuildCountReport, IdentifyPurpose, NewToken, TokenUse,
     claims::ClaimCommand,
@@ -169,6 +170,8 @@ pub enum Command {
     Jobs(JobBatch),
     /// A change of which process has a bot shard. Not read before [`Format::CLAIMS`].
     Claims(ClaimCommand),
+    /// A step of a resharding while the bot runs. Not read before [`Format::RESHARDING`].
+    Resharding(ReshardCommand),
 }
 
 /// Identifies a period in a node's life, which ends when the node is lost or restarts.
@@ -344,6 +347,9 @@ impl Command {
         match &mut self {
             Self::CreateToken(NewToken { at, .. })
             | Self::UseToken { by: TokenUse { at, .. }, .. }
+            | Self::Resharding(
+                ReshardCommand::Begin { at, .. } | ReshardCommand::Switch(Switch { at, .. }),
+            )
             | Self::Jobs(JobBatch { at, .. }) => *at = now,
             _ => {}
         }
@@ -370,6 +376,7 @@ impl Command {
         match self {
             Self::Jobs(_) => Format::JOBS,
             Self::Claims(_) => Format::CLAIMS,
+            Self::Resharding(_) => Format::RESHARDING,
             _ => Format::MIN,
         }
     }
@@ -425,6 +432,7 @@ impl Command {
             Self::RaiseFormat(_) => "raise_format",
             Self::Jobs(_) => "jobs",
             Self::Claims(_) => "claims",
+            Self::Resharding(_) => "resharding",
         }
     }
 }

@@ -62,6 +62,11 @@ impl GuildCounts {
         &self.guilds
     }
 
+    /// The same counts, after their session has got another number.
+    pub(super) fn renumbered(self, session: SessionNumber) -> Self {
+        Self { counted: Checkpoint { session, ..self.counted }, ..self }
+    }
+
     /// Applies a report, if it belongs to the shard's current session. A report may come in several parts with the same
     /// `counted`. Only the first part may be `whole`, and it is not applied twice, because that would undo the other
     /// parts.

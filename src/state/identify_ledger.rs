@@ -78,7 +78,7 @@ impl IdentifyLedger {
     /// The bucket of a shard.
     #[must_use]
     pub fn bucket(&self, shard: ShardId) -> Option<u32> {
-        self.limits.map(|limits| shard.0 % limits.max_concurrency.max(1))
+        self.limits.map(|limits| shard.number().0 % limits.max_concurrency.max(1))
     }
 
     /// The number of identifies that are reserved for shards that have lost their session.

@@ -29,10 +29,11 @@ pub mod kv;
 mod node;
 mod nodes;
 mod pieces;
+pub mod resharding;
 mod shard;
 mod shared;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod tokens;
 
 pub use cluster_config::ClusterConfig;
@@ -57,8 +58,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    ClusterId, Epoch, Format, LogIndex, NodeId, SessionNumber, ShardId, ShardTotal, SystemHealth,
-    TokenId, system_health,
+    ClusterId, Epoch, Format, LogIndex, NodeId, Session, SessionNumber, ShardId, ShardTotal,
+    SystemHealth, TokenId, system_health,
 };
 use claims::{BacklogNote, Claims};
 use jobs::{JobBatch, JobOutcome, JobsState};
@@ -99,6 +100,8 @@ pub struct State {
     claims: Arc<Claims>,
     /// Not part of version 7.
     backlog_notes: CopyOnWrite<BTreeMap<ShardId, BacklogNote>>,
+    /// Not part of version 8.
+    resharding: CopyOnWrite<resharding::Resharding>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -161,7 +164,7 @@ impl State {
         found.map(|(id, node)| (*id, node))
     }
 
-    /// The shards, by id.
+    /// The shards that deliver events, by id. See also [`State::all_shards`].
     #[must_use]
     pub fn shards(&self) -> &BTreeMap<ShardId, Shard> {
         &self.shards
@@ -232,6 +235,7 @@ impl State {
             sessions_before: self.sessions_before,
             claims: Arc::clone(&self.claims),
             backlog_notes: self.backlog_notes.clone(),
+            resharding: self.resharding.clone(),
         }
     }
 
@@ -257,7 +261,7 @@ impl State {
     /// and sequence number identify an event for good.
     #[must_use]
     pub fn last_session(&self, shard: ShardId) -> SessionNumber {
-        let known = self.shards.get(&shard).map(|shard| shard.checkpoint().session);
+        let known = self.shard(shard).map(|shard| shard.checkpoint().session);
         known.unwrap_or_default().max(self.sessions_before)
     }
 
@@ -290,6 +294,7 @@ impl State {
     pub fn apply(&mut self, index: LogIndex, command: Command) -> Outcome {
         assert!(index > self.applied, "entry {index} was applied already");
         self.applied = index;
+        self.cancel_pause_for(&command);
         match command {
             Command::Form { cluster } => self.form(cluster),
             Command::StartNode { node, name, boot } => self.start_node(index, node, name, boot),
@@ -298,14 +303,10 @@ impl State {
             Command::Assign(moves) => self.assign_shards(index, &moves),
             Command::Release(reports) => self.release(index, &reports),
             Command::StartSession { shard, epoch, session } => {
-                let outcome = self.with(shard, |shard| shard.start_session(epoch, session));
-                if outcome == Outcome::Applied {
-                    self.ledger.prove();
-                }
-                outcome
+                self.start_session(shard, epoch, session)
             }
             Command::LoseSession { shard, epoch, session } => {
-                self.with(shard, |shard| shard.lose_session(epoch, session))
+                self.change_session(shard, |shard| shard.lose_session(epoch, session))
             }
             Command::Report(reports) => self.each(&reports, Shard::report),
             Command::ObserveGateway(gateway) => {
@@ -356,6 +357,7 @@ impl State {
                 _ => Outcome::Jobs(self.apply_jobs(batch)),
             },
             Command::Claims(command) => self.apply_claims(index, command),
+            Command::Resharding(command) => self.apply_resharding(index, command),
         }
     }
 
@@ -411,6 +413,7 @@ impl State {
         if fixed.total != from {
             return Outcome::Stale;
         }
+        self.abandon_resharding();
         self.note_sessions(0);
         self.shards.retain(|id, _| id.0 < cluster_config.total.get());
         for id in cluster_config.total.shards() {
@@ -428,7 +431,7 @@ impl State {
     fn assign_shards(&mut self, index: LogIndex, moves: &[ShardMove]) -> Outcome {
         let mut planned = BTreeSet::new();
         for step in moves {
-            let Some(shard) = self.shards.get(&step.shard) else {
+            let Some(shard) = self.shard(step.shard) else {
                 return Outcome::Refused(CommandRefusal::Unknown);
             };
             if !planned.insert(step.shard) {
@@ -443,7 +446,7 @@ impl State {
         }
         let epoch = Epoch { generation: self.generation, index };
         for step in moves {
-            if let Some(shard) = self.shards.get_mut(&step.shard) {
+            if let Some(shard) = self.shard_mut(step.shard) {
                 shard.assign(Assignment { node: step.to, epoch });
             }
         }
@@ -451,7 +454,9 @@ impl State {
     }
 
     fn grant(&mut self, shard: ShardId, epoch: Epoch, purpose: IdentifyPurpose) -> Outcome {
-        let Some(owned) = self.shards.get(&shard) else {
+        // An old shard is only kept for the calls of its session.
+        let is_old = shard.is_side() && self.resharding.pending().is_none();
+        let Some(owned) = self.shard(shard).filter(|_| !is_old) else {
             return Outcome::Refused(CommandRefusal::Unknown);
         };
         if owned.epoch() != Some(epoch) {
@@ -471,7 +476,7 @@ impl State {
     ) -> Outcome {
         let mut outcome = Outcome::Applied;
         for report in reports {
-            let applied = self.shards.get_mut(&report.shard).map(|shard| apply(shard, report));
+            let applied = self.shard_mut(report.shard).map(|shard| apply(shard, report));
             if applied != Some(Ok(())) {
                 outcome = Outcome::Stale;
             }
@@ -482,7 +487,7 @@ impl State {
     fn count_guilds(&mut self, reports: &[GuildCountReport]) -> Outcome {
         let mut outcome = Outcome::Applied;
         for report in reports {
-            let owned = self.shards.get(&report.shard);
+            let owned = self.shard(report.shard);
             let Some(shard) = owned.filter(|shard| shard.epoch() == Some(report.epoch)) else {
                 outcome = Outcome::Stale;
                 continue;
@@ -497,13 +502,24 @@ impl State {
         outcome
     }
 
-    fn with(
+    fn start_session(&mut self, shard: ShardId, epoch: Epoch, session: Session) -> Outcome {
+        let outcome = self.change_session(shard, |shard| shard.start_session(epoch, session));
+        if outcome == Outcome::Applied {
+            self.ledger.prove();
+        }
+        outcome
+    }
+
+    fn change_session(
         &mut self,
         shard: ShardId,
         change: impl FnOnce(&mut Shard) -> Result<(), shard::StaleCommand>,
     ) -> Outcome {
-        match self.shards.get_mut(&shard).map(change) {
-            Some(Ok(())) => Outcome::Applied,
+        match self.shard_mut(shard).map(change) {
+            Some(Ok(())) => {
+                self.follow_side_session(shard);
+                Outcome::Applied
+            }
             Some(Err(shard::StaleCommand)) => Outcome::Stale,
             None => Outcome::Refused(CommandRefusal::Unknown),
         }

@@ -56,7 +56,7 @@ impl State {
         };
         self.nodes.insert(id, node);
         let epoch = Epoch { generation: self.generation, index };
-        for shard in self.shards.values_mut().filter(|shard| shard.is_owned_by(id)) {
+        for (_, shard) in self.all_shards_mut().filter(|(_, shard)| shard.is_owned_by(id)) {
             shard.assign(Assignment { node: id, epoch });
             shard.owner_started();
         }
@@ -87,7 +87,7 @@ impl State {
         // If the plan contains a shard twice, the first move counts.
         let mut given = BTreeMap::new();
         for step in moves {
-            let held = self.shards.get(&step.shard);
+            let held = self.shard(step.shard);
             let fits =
                 held.is_some_and(|held| held.is_owned_by(loss.node) && held.epoch() == step.from);
             if fits && self.nodes.get(&step.to).is_some_and(NodeRecord::takes_orphans) {
@@ -95,7 +95,7 @@ impl State {
             }
         }
         let epoch = Epoch { generation: self.generation, index };
-        for (id, shard) in self.shards.iter_mut() {
+        for (id, shard) in self.all_shards_mut() {
             if !shard.is_owned_by(loss.node) {
                 continue;
             }
@@ -149,7 +149,7 @@ impl State {
             self.note_gone(id);
             return Outcome::Applied;
         };
-        let shards = self.owned_by(id).count();
+        let shards = self.all_owned_by(id).count();
         if shards > 0 {
             return Outcome::Refused(CommandRefusal::StillOwns { shards });
         }
@@ -171,7 +171,7 @@ impl State {
             self.jobs.leap();
         }
         self.note_sessions(SESSIONS_LEAP);
-        for shard in self.shards.values_mut().filter(|shard| !shard.is_owned_by(survivor)) {
+        for (_, shard) in self.all_shards_mut().filter(|(_, shard)| !shard.is_owned_by(survivor)) {
             shard.lose_owner();
         }
         let others: Vec<_> = self.nodes.keys().copied().filter(|id| *id != survivor).collect();
@@ -196,7 +196,7 @@ impl State {
     }
 
     fn forget_hand_offs_to(&mut self, node: NodeId) {
-        for shard in self.shards.values_mut().filter(|shard| shard.handoff() == Some(node)) {
+        for (_, shard) in self.all_shards_mut().filter(|(_, shard)| shard.handoff() == Some(node)) {
             shard.hand_off(None);
         }
     }
@@ -206,7 +206,7 @@ impl State {
         let mut outcome = Outcome::Applied;
         for step in moves {
             let takes = self.nodes.get(&step.to).is_some_and(NodeRecord::takes_shards);
-            match self.shards.get_mut(&step.shard) {
+            match self.shard_mut(step.shard) {
                 Some(shard)
                     if step.from.is_some()
                         && shard.epoch() == step.from
@@ -226,18 +226,17 @@ impl State {
         let mut outcome = Outcome::Applied;
         let epoch = Epoch { generation: self.generation, index };
         for report in reports {
-            let Some(shard) = self.shards.get_mut(&report.shard) else {
+            let takes = |to: &NodeId| self.nodes.get(to).is_some_and(NodeRecord::takes_shards);
+            let next = self.shard(report.shard).and_then(Shard::handoff).filter(takes);
+            let Some(shard) = self.shard_mut(report.shard) else {
                 outcome = Outcome::Stale;
                 continue;
             };
-            let next = shard.handoff();
             if shard.release(report).is_err() {
                 outcome = Outcome::Stale;
                 continue;
             }
-            if let Some(to) =
-                next.filter(|to| self.nodes.get(to).is_some_and(NodeRecord::takes_shards))
-            {
+            if let Some(to) = next {
                 shard.assign(Assignment { node: to, epoch });
             }
         }

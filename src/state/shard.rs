@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Checkpoint, Epoch, NodeId, Session, SessionNumber, ShardHealth, ShardStatus};
+use crate::model::{
+    Checkpoint, Epoch, NodeId, Sequence, Session, SessionNumber, ShardHealth, ShardStatus,
+};
 
 use super::ShardReport;
 
@@ -147,6 +149,27 @@ impl Shard {
     /// Drops the session, because the shard total or the intents have changed. The session numbers continue.
     pub(super) fn drop_session(&mut self) {
         self.session = None;
+    }
+
+    /// A side shard after the switch. Unless `may_repeat`, its owner marks no event as redelivered.
+    pub(super) fn made_live(&self, epoch: Epoch, number: SessionNumber, may_repeat: bool) -> Self {
+        Self {
+            assignment: self.assignment.map(|held| Assignment { epoch, ..held }),
+            handoff: None,
+            session: self.session.clone().map(|session| Session { number, ..session }),
+            checkpoint: Checkpoint { session: number, ..self.checkpoint },
+            health: ShardHealth {
+                last_check: self.health.last_check.filter(|_| may_repeat),
+                ..self.health
+            },
+        }
+    }
+
+    /// A live shard after the switch. It has delivered its events up to `last`.
+    pub(super) fn set_aside(mut self, epoch: Epoch, last: Sequence) -> Self {
+        self.assignment = self.assignment.map(|held| Assignment { epoch, ..held });
+        self.checkpoint.sequence = self.checkpoint.sequence.max(last);
+        self
     }
 
     fn advance(&mut self, to: Checkpoint) -> Result<(), StaleCommand> {

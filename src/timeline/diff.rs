@@ -42,14 +42,37 @@ pub(super) fn of_the_cluster(before: &State, after: &State) -> Vec<Fact> {
         }),
         _ => {}
     }
-    let total = |state: &State| state.cluster_config().map(|facts| facts.total);
-    if let (Some(was), Some(is)) = (total(before), total(after))
-        && was != is
-    {
-        let more = format!("the bot now has {is} shards instead of {was}");
-        facts.push(Fact { more, ..Fact::new(FactKind::Resharded) });
-    }
+    facts.extend(
+        of_the_sets(before, after).map(|more| Fact { more, ..Fact::new(FactKind::Resharded) }),
+    );
     facts
+}
+
+/// The steps of a resharding, and other changes of the number of shards.
+fn of_the_sets(before: &State, after: &State) -> Option<String> {
+    let (was, is) = (before.cluster_config()?.total, after.cluster_config()?.total);
+    let (old, new) = (before.resharding(), after.resharding());
+    let calls =
+        new.side.as_ref().filter(|side| side.attempt.is_none()).map(|side| side.calls.len());
+    if was != is || old.live != new.live {
+        let calls = calls
+            .map(|calls| format!("; {calls} voice calls keep their old sessions"))
+            .unwrap_or_default();
+        let change =
+            if was == is { "with other intents".to_owned() } else { format!("instead of {was}") };
+        return Some(format!("the bot now has {is} shards {change}{calls}"));
+    }
+    match (old.side.as_ref(), new.pending()) {
+        (_, Some((side, _))) if old.last != new.last => Some(format!(
+            "{} new shards connect beside the {is} that deliver events",
+            side.config.total
+        )),
+        (Some(side), _) if new.side.is_none() && side.attempt.is_some() => {
+            Some(format!("the resharding is aborted: {}", new.aborted.as_ref()?))
+        }
+        (Some(_), _) if new.side.is_none() => Some("the last old session is closed".to_owned()),
+        _ => None,
+    }
 }
 
 fn of_a_node(before: &State, id: NodeId, was: &NodeRecord, is: &NodeRecord) -> Vec<Fact> {
@@ -96,7 +119,9 @@ fn owner(shard: &Shard) -> Option<NodeId> {
 
 /// The shards whose owner has changed, in order.
 pub(super) fn moves(before: &State, after: &State) -> Vec<MovedShard> {
-    let changed = after.shards().iter().filter_map(|(id, now)| {
+    // After a switch, a number stands for another shard.
+    let is_same_set = before.resharding().live == after.resharding().live;
+    let changed = after.shards().iter().filter(|_| is_same_set).filter_map(|(id, now)| {
         let from = before.shards().get(id).and_then(owner);
         let to = owner(now);
         (from != to).then_some(MovedShard { shard: *id, from, to })

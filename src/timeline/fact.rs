@@ -45,7 +45,7 @@ pub enum FactKind {
     Halted,
     /// Shards may identify again.
     Unhalted,
-    /// The bot now has another number of shards.
+    /// A resharding has begun or ended, or the bot has another number of shards.
     Resharded,
 }
 

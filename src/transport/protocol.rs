@@ -41,6 +41,8 @@ pub enum Protocol {
     RelayGuilds = 14,
     /// Permits for the bot's REST requests.
     Rest = 15,
+    /// What the leader of a resharding asks about the shards.
+    Reshard = 16,
 }
 
 /// Streams of one class share a limit, and don't count towards that of another class.
@@ -54,7 +56,7 @@ pub(super) enum Class {
 
 impl Protocol {
     /// Every protocol, in the order of its number.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Raft,
         Self::Lease,
         Self::Permit,
@@ -70,6 +72,7 @@ impl Protocol {
         Self::Relay,
         Self::RelayGuilds,
         Self::Rest,
+        Self::Reshard,
     ];
 
     /// The protocol's label in metrics and log lines.
@@ -91,6 +94,7 @@ impl Protocol {
             Self::Relay => "relay",
             Self::RelayGuilds => "relay_guilds",
             Self::Rest => "rest",
+            Self::Reshard => "reshard",
         }
     }
 
@@ -112,7 +116,8 @@ impl Protocol {
             | Self::IpcShared
             | Self::Relay
             | Self::RelayGuilds
-            | Self::Rest => limits::FRAME_MAX,
+            | Self::Rest
+            | Self::Reshard => limits::FRAME_MAX,
         }
     }
 
@@ -121,7 +126,7 @@ impl Protocol {
         match self {
             Self::Raft => 10,
             Self::Lease | Self::Permit | Self::Propose => 9,
-            Self::Join | Self::AdminRequest | Self::Sign | Self::Rest => 5,
+            Self::Join | Self::AdminRequest | Self::Sign | Self::Rest | Self::Reshard => 5,
             Self::Ipc | Self::IpcShared | Self::Relay => 0,
             Self::Neighbour | Self::RelayGuilds => -5,
             Self::Snapshot => -10,
@@ -138,7 +143,8 @@ impl Protocol {
             | Self::Propose
             | Self::AdminRequest
             | Self::Sign
-            | Self::Rest => Class::Control,
+            | Self::Rest
+            | Self::Reshard => Class::Control,
             Self::Ipc | Self::IpcShared => Class::Messages,
             Self::Snapshot | Self::Neighbour | Self::Guilds => Class::Bulk,
             Self::Relay | Self::RelayGuilds => Class::Relay,
@@ -178,6 +184,7 @@ pub const fn allowed(role: CertificateRole, protocol: Protocol) -> bool {
                 | Protocol::Relay
                 | Protocol::RelayGuilds
                 | Protocol::Rest
+                | Protocol::Reshard
         ) | (CertificateRole::Joiner, Protocol::Join)
     )
 }
@@ -187,7 +194,7 @@ mod tests {
     use super::*;
 
     /// The whole table, written out, so that each new role or protocol needs a decision here.
-    const TABLE: [(CertificateRole, Protocol, bool); 30] = [
+    const TABLE: [(CertificateRole, Protocol, bool); 32] = [
         (CertificateRole::Server, Protocol::Raft, true),
         (CertificateRole::Server, Protocol::Lease, true),
         (CertificateRole::Server, Protocol::Permit, true),
@@ -203,6 +210,7 @@ mod tests {
         (CertificateRole::Server, Protocol::Relay, true),
         (CertificateRole::Server, Protocol::RelayGuilds, true),
         (CertificateRole::Server, Protocol::Rest, true),
+        (CertificateRole::Server, Protocol::Reshard, true),
         (CertificateRole::Joiner, Protocol::Raft, false),
         (CertificateRole::Joiner, Protocol::Lease, false),
         (CertificateRole::Joiner, Protocol::Permit, false),
@@ -218,6 +226,7 @@ mod tests {
         (CertificateRole::Joiner, Protocol::Relay, false),
         (CertificateRole::Joiner, Protocol::RelayGuilds, false),
         (CertificateRole::Joiner, Protocol::Rest, false),
+        (CertificateRole::Joiner, Protocol::Reshard, false),
     ];
 
     #[test]
@@ -244,6 +253,6 @@ mod tests {
         }
         assert_eq!(Protocol::from_byte(HELLO), None);
         let numbers = Protocol::ALL.map(|protocol| protocol as u8);
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
     }
 }

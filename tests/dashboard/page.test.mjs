@@ -319,6 +319,39 @@ test('REST requests are shown by route, and the cluster is not healthy near the 
   assert.deepEqual(complaints, []);
 });
 
+test('a resharding is shown with both sets, until the last old session is closed', { skip }, async () => {
+  const resharding = { set: 0, total: 144, intents: 513, delivering: 144, side: null };
+  const isHidden = (id) => page.$eval(id, (node) => !node.checkVisibility());
+  const sets = () => page.$$eval('#sets tbody tr', (rows) => rows.map((row) => [...row.cells].map((cell) => cell.textContent).join(' ')));
+  await open({}, { before: (node) => Object.assign(node.view, { resharding }) });
+  await settled('#verdict-title', 'Healthy');
+  assert.equal(await isHidden('#reshard'), true);
+
+  // Of many shards, a node lists only some.
+  const shards = Array.from({ length: 64 }, (_, n) => ({ shard: 100 + n, node: 'apolo-0', status: 'spawning', guilds: 0 }));
+  resharding.side = { set: 1, total: 192, intents: 513, stage: 'connecting', connected: 100, paired: 0, problem: null, calls: 0, shards };
+  mock.happen('resharded', { text: '192 new shards connect beside the 144 that deliver events' });
+  await settled('#reshard-progress', 'shards 100, 101, 102, 103, 104, 105, 106, 107 and 84 more.');
+  await settled('#events', '192 new shards connect');
+  assert.deepEqual(await sets(), ['Old yes 144 144 513', 'New no 192 100 513']);
+  assert.deepEqual([await isHidden('#reshard'), await isHidden('#reshard-problem')], [false, true]);
+
+  Object.assign(resharding.side, { stage: 'comparing', connected: 192, paired: 4_200, problem: '<b>an event has no pair</b>' });
+  await settled('#reshard-stage', 'compared');
+  assert.equal(await textOf('#reshard-progress'), '4,200 events paired.');
+  assert.equal(await textOf('#reshard-problem'), 'Last problem: <b>an event has no pair</b>');
+  assert.equal(await isHidden('#reshard-problem'), false);
+
+  Object.assign(resharding, { set: 1, total: 192, delivering: 192 });
+  Object.assign(resharding.side, { set: 0, total: 144, stage: 'calls', connected: 2, problem: null, calls: 3 });
+  await settled('#reshard-progress', '3 voice calls');
+  assert.deepEqual(await sets(), ['Old no 144 2 513', 'New yes 192 192 513']);
+
+  resharding.side = null;
+  await page.waitForSelector('#reshard', { hidden: true });
+  assert.deepEqual(complaints, []);
+});
+
 test('nodes are sorted by name', { skip }, async () => {
   await open({ names: (n) => ['apolo-10', 'apolo-2', 'apolo-1'][n] });
   await settled('#verdict-title', 'Healthy');

@@ -112,6 +112,7 @@ impl Source for Fake {
             consumers: None,
             gateway: None,
             rest: None,
+            resharding: None,
             jobs: None,
             shards: vec![connected, halted],
         }

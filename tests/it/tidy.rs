@@ -92,6 +92,10 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "reshard",
+        &["model", "codec", "state", "raft", "transport", "gateway", "identify", "agent", "api"],
+    ),
+    (
         "rest_limit",
         // Its tests run against the simulator's rate limits.
         &["model", "codec", "lease", "raft", "transport", "api", "simulator"],
@@ -143,6 +147,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "proxy",
             "groups",
             "backlog",
+            "reshard",
             "relay",
             "rest_limit",
             "backup",
@@ -176,6 +181,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "control",
             "standby",
             "consumer",
+            "reshard",
             "relay",
             "rest_limit",
             "proxy",

@@ -86,6 +86,7 @@ impl Deliverer {
     /// Starts as many introductions as there is room for.
     pub(super) fn introduce(&mut self) -> Result<(), FenceClosed> {
         while self.has_room()
+            && self.may_show_guilds()
             && let Some(guild) = self.introductions.next()
         {
             let position =

@@ -14,6 +14,7 @@ mod lanes;
 pub(super) mod outcome;
 mod points;
 pub(super) mod progress;
+pub(super) mod resharding;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use self::resharding::ShardRole;
 use super::report::{
     live_guild_counts::LiveGuildCounts, uncommitted_guild_counts::UncommittedGuildCounts,
 };
@@ -46,6 +48,7 @@ use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, Gate
 use crate::guilds::GuildCopy;
 use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{Sequence, Session, SessionNumber, Unpoisoned as _};
+use crate::state::resharding::CallChanges;
 use crate::state::{State, claims::BacklogNote};
 use lanes::Lanes;
 use outcome::Outcomes;
@@ -105,6 +108,13 @@ pub(crate) trait SessionLog: Send + Sync {
         drop(note);
         Box::pin(async {})
     }
+
+    /// Returns when it is durable which voice calls the old sessions have, or `false` if this node no longer owns the
+    /// shard.
+    fn note_calls(&self, changes: CallChanges) -> BoxFuture<'_, bool> {
+        drop(changes);
+        Box::pin(async { true })
+    }
 }
 
 /// Delivers one shard's events.
@@ -155,6 +165,7 @@ pub(crate) struct Deliverer {
     backlog: Option<BacklogFeed>,
     /// Set while the backlog gets the events.
     limits: Option<BacklogLimits>,
+    role: ShardRole,
 }
 
 /// Delivery has ended because the node lost the shard or its lease.
@@ -182,12 +193,14 @@ pub(crate) struct DeliveryStart {
     pub(crate) guilds: GuildCopy,
     /// Keeps the events for processes on the cluster's gateway.
     pub(crate) backlog: Option<BacklogFeed>,
+    /// The shard's part in a resharding.
+    pub(crate) role: ShardRole,
 }
 
 impl Deliverer {
     /// Creates a deliverer, and starts a task that passes notices to the bot.
     pub(crate) fn new(start: DeliveryStart) -> Self {
-        let DeliveryStart { bot, shared, log, progress, report_early, backlog, .. } = start;
+        let DeliveryStart { bot, shared, log, progress, report_early, backlog, role, .. } = start;
         let DeliveryStart {
             session, handled, unreported, live_counts, uncommitted, guilds, ..
         } = start;
@@ -232,6 +245,7 @@ impl Deliverer {
             points,
             backlog,
             limits: None,
+            role,
             shared,
         }
     }
@@ -253,6 +267,8 @@ impl Deliverer {
             self.read_committed_checkpoint();
         }
         self.read_limits();
+        self.tell_resharded().await;
+        self.follow_resharding().await?;
         loop {
             feed.limit_bytes(self.limits.and_then(|limits| limits.queue_bytes));
             let most = if self.unreported && self.awaits_session() { 1 } else { BATCH };
@@ -268,11 +284,12 @@ impl Deliverer {
                     self.acknowledged(acknowledged);
                     0
                 }
-                () = self.points.asked() => {
+                () = self.points.asked(), if self.may_show_guilds() => {
                     self.tell_point();
                     0
                 }
                 () = backlog::changed(self.backlog.as_ref()) => 0,
+                () = self.role.changed() => 0,
                 () = self.guilds.changed(), if self.waits_for_copy => 0,
                 () = self.introductions.due(), if self.has_room() => 0,
                 changed = self.states.changed(), if self.is_ahead() || self.unreported => {
@@ -290,20 +307,26 @@ impl Deliverer {
                 }
             };
             // 2. Handle the new items, then publish the progress.
-            for item in batch.drain(..taken) {
-                match item {
-                    GatewayItem::Dispatch(dispatch) => self.dispatch(dispatch)?,
-                    GatewayItem::Marker(marker) => self.mark(marker).await?,
-                }
-            }
-            self.introduce()?;
-            self.publish();
+            self.take(batch.drain(..taken)).await?;
             if self.backlog.as_ref().is_some_and(BacklogFeed::is_withdrawn) {
                 stop.cancel();
             }
         }
         // 3. After a stop: let running handlers finish, and leave the waiting events to the next owner.
         self.stop(grace).await;
+        Ok(())
+    }
+
+    async fn take(&mut self, items: impl Iterator<Item = GatewayItem>) -> Result<(), FenceClosed> {
+        for item in items {
+            match item {
+                GatewayItem::Dispatch(dispatch) => self.dispatch(dispatch)?,
+                GatewayItem::Marker(marker) => self.mark(marker).await?,
+            }
+        }
+        self.introduce()?;
+        self.follow_resharding().await?;
+        self.publish();
         Ok(())
     }
 
@@ -332,6 +355,7 @@ impl Deliverer {
         self.lanes.waiting() < WAITING_MAX
             && self.running.len() < RUNNING_MAX
             && !self.is_ahead()
+            && !self.role.is_stopped()
             && self.limits.is_none_or(|limits| limits.queue_bytes.is_none())
             && (!self.unreported || self.awaits_session())
     }
@@ -353,7 +377,7 @@ impl Deliverer {
     /// Reads from the state how far the shard's checkpoint is committed, and whether the shard is reported as running.
     fn read_committed_checkpoint(&mut self) {
         let state = self.states.borrow_and_update();
-        let Some(shard) = state.shards().get(&self.shared.shard) else { return };
+        let Some(shard) = state.shard(self.shared.shard) else { return };
         if shard.checkpoint().session == self.session {
             self.committed = self.committed.max(shard.checkpoint().sequence);
             let oldest = self.limits.map_or(self.committed, |limits| limits.oldest);
@@ -397,8 +421,11 @@ impl Deliverer {
         self.taken = self.taken.max(sequence);
         self.tracker.begin(sequence);
         self.guilds.take(name.as_str(), sequence, &raw);
-        if LiveGuildCounts::counts(&name) {
+        if LiveGuildCounts::counts(&name) && self.role.has_guilds() {
             self.count(&name, &raw, sequence);
+        }
+        if !self.tap(name.as_str(), &raw, sequence) {
+            return Ok(());
         }
         let redelivered = sequence <= self.delivered.max(self.inherited)
             && !is_planted(PlantedFault::UnmarkedRedelivery);

@@ -59,7 +59,9 @@ impl Deliverer {
     ) -> Result<(), FenceClosed> {
         self.leave_session().await?;
         warn!(shard = self.shared.shard.0, %session, %after, %received, %reason, "Discord dropped the session");
-        self.outcomes.session_lost();
+        if !self.shared.shard.is_side() {
+            self.outcomes.session_lost();
+        }
         self.send_notice(Notice::SessionLost(LostRange { session, after, received, reason })).await;
         if self.log.lose_session(session).await { Ok(()) } else { Err(FenceClosed) }
     }

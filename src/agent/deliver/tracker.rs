@@ -60,6 +60,13 @@ impl Tracker {
         }
     }
 
+    /// Notes that no event up to this one needs a handler.
+    pub(crate) fn finish_up_to(&mut self, last: Sequence) {
+        while let Some((sequence, _)) = self.begun.pop_front_if(|(it, _)| *it <= last) {
+            self.handled = sequence;
+        }
+    }
+
     fn find(&self, sequence: Sequence) -> Result<usize, usize> {
         self.begun.binary_search_by_key(&sequence, |(begun, _)| *begun)
     }

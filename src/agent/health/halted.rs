@@ -53,7 +53,7 @@ impl Halts {
             .stopped
             .iter()
             .filter(|(shard, (epoch, _))| {
-                state.shards().get(shard).is_none_or(|held| held.epoch() != Some(*epoch))
+                state.shard(**shard).is_none_or(|held| held.epoch() != Some(*epoch))
             })
             .map(|(shard, _)| *shard)
             .collect();
@@ -69,7 +69,7 @@ impl Halts {
         interval: Duration,
     ) -> impl Iterator<Item = ShardReport> + 'a {
         self.stopped.iter().filter_map(move |(shard, (epoch, seen))| {
-            let committed = state.shards().get(shard)?;
+            let committed = state.shard(*shard)?;
             let due = report::due(seen, committed, now, interval)?;
             (committed.epoch() == Some(*epoch)).then_some(due)
         })
@@ -79,15 +79,23 @@ impl Halts {
 impl Agent {
     /// Handles a fatal close code: stops the shard, and halts identifies in the whole cluster.
     pub(in crate::agent) fn halt(&mut self, shard: ShardId, fatal: FatalClose) {
-        error!(shard = shard.0, code = fatal.0, "{}", fatal.advice());
-        metrics::counter!("apolo_halts_total", "code" => fatal.0.to_string()).increment(1);
         self.halts.resting.insert(shard);
         self.halts.asked = Some(Instant::now());
+        if let Some(abort) = self.abort_for(shard, fatal) {
+            return self.insist(shard, abort);
+        }
+        let shard = shard.number();
+        error!(shard = shard.0, code = fatal.0, "{}", fatal.advice());
+        metrics::counter!("apolo_halts_total", "code" => fatal.0.to_string()).increment(1);
         if self.token.closed(fatal) {
             // Only this node's token is wrong. The node is about to stop, and others will run its shards.
             return;
         }
-        let (raft, halt) = (self.raft.clone(), Command::Halt { code: fatal.0, shard });
+        self.insist(shard, Command::Halt { code: fatal.0, shard });
+    }
+
+    fn insist(&self, shard: ShardId, halt: Command) {
+        let raft = self.raft.clone();
         tokio::spawn(async move {
             let until = Instant::now() + HALT_WITHIN;
             while let Err(error) = raft.propose(halt.clone()).await {
@@ -118,6 +126,7 @@ impl Agent {
             }
             None => {}
         }
+        self.halts.resting.retain(|shard| state.shard(*shard).is_some());
         for shard in self.halts.forget_the_moved(state) {
             self.options.registry.remove(shard);
         }
@@ -133,6 +142,8 @@ impl Agent {
         let seen = held.seen(shard, Instant::now(), self.options.shard_timeout);
         self.options.registry.halt(shard);
         self.halts.add(held.epoch, seen);
-        self.tell_dead(held.shared, fatal.advice());
+        if !shard.is_side() {
+            self.tell_dead(held.shared, fatal.advice());
+        }
     }
 }

@@ -47,7 +47,7 @@ impl FinalReports {
     /// Removes everything that is committed.
     pub(in crate::agent) fn forget_the_settled(&mut self, state: &State) {
         self.words.retain(|shard, word| {
-            let known = state.shards().get(shard);
+            let known = state.shard(*shard);
             let held = known.filter(|known| known.epoch() == Some(word.report.epoch));
             if let Some(held) = held {
                 word.uncommitted.forget_the_settled(held, state.guild_counts().get(shard));

@@ -27,7 +27,7 @@ impl Agent {
     fn counted(&self, state: &State) -> Vec<GuildCountReport> {
         let mut reports = Vec::new();
         for (shard, held) in &self.running {
-            let Some(committed) = state.shards().get(shard) else { continue };
+            let Some(committed) = state.shard(*shard) else { continue };
             if committed.epoch() != Some(held.epoch) {
                 continue;
             }
@@ -55,12 +55,12 @@ impl Agent {
         let mut reports = Vec::new();
         let mut dead = Vec::new();
         for (shard, held) in &mut self.running {
-            let Some(committed) = state.shards().get(shard) else {
+            let Some(committed) = state.shard(*shard) else {
                 continue;
             };
             held.uncommitted().forget_the_settled(committed, state.guild_counts().get(shard));
             let seen = held.seen(*shard, now, shard_timeout);
-            if seen.status == ShardStatus::Dead && !held.told_dead {
+            if seen.status == ShardStatus::Dead && !held.told_dead && !shard.is_side() {
                 held.told_dead = true;
                 dead.push((
                     Arc::clone(&held.shared),
@@ -90,8 +90,7 @@ impl Agent {
         // The lease renewer must not send old reports any more. They would say that the shards are running.
         self.reports.send_replace(Arc::default());
         let stopped = self.running.iter().filter_map(|(shard, held)| {
-            let committed =
-                state.shards().get(shard).filter(|it| it.epoch() == Some(held.epoch))?;
+            let committed = state.shard(*shard).filter(|it| it.epoch() == Some(held.epoch))?;
             let progress = *held.progress.lock().unpoisoned();
             super::stopped(*shard, &progress, committed)
         });

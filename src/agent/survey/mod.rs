@@ -59,8 +59,8 @@ impl Agent {
     pub(super) fn fetch_missing_copies(&mut self, state: &State) {
         let Some(copies) = &self.copies else { return };
         for (shard, held) in &mut self.running {
-            let session = state.shards().get(shard).and_then(|it| it.session());
-            held.fetch(copies, state, *shard, session);
+            let session = state.shard(*shard).and_then(|it| it.session());
+            held.fetch(copies, state, session);
         }
     }
 
@@ -91,11 +91,9 @@ impl Agent {
     }
 
     fn begin_survey(&mut self, state: &State, shard: ShardId, now: Instant) {
-        let Some(committed) = state.shards().get(&shard) else { return };
-        let Some(total) = state.cluster_config().map(|cluster_config| cluster_config.total) else {
-            return;
-        };
-        let options = self.connection(shard, total, committed, committed.checkpoint().session);
+        let Some(committed) = state.shard(shard) else { return };
+        let Some(config) = state.config_of(shard) else { return };
+        let options = self.connection(shard, config, committed, committed.checkpoint().session);
         let Some(held) = self.running.get_mut(&shard) else { return };
         let Some(filler) = held.shared.guilds.filler() else { return };
         let permit = Permit::new(Arc::clone(&self.options.permits));
@@ -128,7 +126,7 @@ impl RunningShard {
     }
 
     /// Asks the other nodes for the guilds as soon as the copy becomes incomplete.
-    fn fetch(&mut self, copies: &Copies, state: &State, shard: ShardId, session: Option<&Session>) {
+    fn fetch(&mut self, copies: &Copies, state: &State, session: Option<&Session>) {
         let (surveyed, guilds) = (&mut self.surveyed, &self.shared.guilds);
         if surveyed.fetching.as_ref().is_some_and(AbortOnDropHandle::is_finished) {
             surveyed.fetching = None;
@@ -139,7 +137,7 @@ impl RunningShard {
             && !was_lacking
             && let Some(session) = session
         {
-            let fetching = copies.fetch(state, shard, session.id.clone(), guilds.clone());
+            let fetching = copies.fetch(state, self.key, session.id.clone(), guilds.clone());
             surveyed.fetching = Some(fetching);
         }
     }

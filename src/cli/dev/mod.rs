@@ -38,7 +38,7 @@ use crate::telemetry;
 
 use bot::DevBot;
 use recorder::{RecordedCounts, Recorder};
-use verdict::{DeliveryVerdict, judge};
+use verdict::{DeliveryVerdict, judge, of_live_shards};
 
 /// The token of consumers, unless the user sets another one.
 const TOKEN: &str = "simulated";
@@ -123,7 +123,8 @@ Examples:
   apolo dev --nodes 3                          a cluster: kill -9 a node and watch
   apolo dev --data-dir ./dev-data              keep the node's data after the run
 
-This needs neither a token nor Discord. It accepts any token and all intents.";
+This needs neither a token nor Discord. It accepts any token and all intents.
+To watch a resharding, run `apolo reshard 24` with the data directory that it prints.";
 
 /// Settings that `apolo dev` controls, and what to use instead.
 const REFUSED: &[(&str, &str)] = &[
@@ -368,7 +369,12 @@ async fn finish(run: DevRun, mut config: Config) -> Result<(), CommandFailure> {
     let ran = run.started.elapsed();
     run.simulator.set_event_rate(0.0);
     let settled = Instant::now() + SETTLE_WITHIN;
-    while Instant::now() < settled && judge(&run.simulator.truth(), &run.bot.counts()).missing > 0 {
+    let state = run.node.state();
+    let total = state.cluster_config().map_or(0, |config| config.total.get());
+    let seen =
+        || (of_live_shards(run.simulator.truth(), total), run.bot.counts().with_skipped(&state));
+    let is_missing = |(truth, counts)| judge(&truth, &counts).missing > 0;
+    while Instant::now() < settled && is_missing(seen()) {
         sleep(SETTLE_EVERY).await;
     }
     config.endpoint = format!("http://{}", reached(run.node.http_addr())).parse().ok();
@@ -377,8 +383,7 @@ async fn finish(run: DevRun, mut config: Config) -> Result<(), CommandFailure> {
     let draining = Instant::now();
     run.node.shutdown().await;
     let drained = draining.elapsed();
-    let truth = run.simulator.truth();
-    let counts = run.bot.counts();
+    let (truth, counts) = seen();
     let verdict = judge(&truth, &counts);
     run.simulator.stop().await;
     summarise(&truth, &counts, &verdict, ran, drained)?;
@@ -428,4 +433,10 @@ fn complaint(verdict: &DeliveryVerdict) -> String {
         what.push("more identifies were used than a day allows".to_owned());
     }
     what.join("; ")
+}
+
+/// The command that changes the number of shards, through the node with this data directory.
+fn reshard_command(arguments: &Arguments, data_dir: &std::path::Path) -> String {
+    let total = arguments.shards + arguments.shards.div_ceil(2);
+    format!("apolo reshard {total} --data-dir {}", data_dir.display())
 }

@@ -10,7 +10,8 @@ use twilight_model::gateway::event::DispatchEvent;
 
 use crate::bot::{Bot, Context, Event, HandlerResult, LostRange, Notice};
 use crate::gateway::EventTypeFlags;
-use crate::model::{SessionNumber, ShardId, Unpoisoned as _};
+use crate::model::{Sequence, SessionNumber, ShardId, Unpoisoned as _};
+use crate::state::State;
 
 /// The recorder. Clones share their counts.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +35,21 @@ pub(super) struct RecordedCounts {
 }
 
 impl RecordedCounts {
+    /// Adds the events that the shards of a resharding skip, because the old shards have delivered them.
+    pub(super) fn with_skipped(mut self, state: &State) -> Self {
+        for (id, shard) in state.shards() {
+            let Some((session, skipped)) = shard.session().zip(state.skipped_by(*id)) else {
+                continue;
+            };
+            self.sessions.insert(session.id.0.clone(), session.number);
+            let got = self.got.entry((*id, session.number)).or_default();
+            (1..=skipped.last().0)
+                .filter(|it| skipped.contains(Sequence(*it)))
+                .for_each(|it| got.insert(it));
+        }
+        self
+    }
+
     /// The number of events of all shards.
     pub(super) fn events(&self) -> u64 {
         self.by_shard.values().sum()

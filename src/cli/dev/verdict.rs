@@ -2,7 +2,7 @@
 
 use super::recorder::{RecordedCounts, Sequences};
 use crate::model::ShardId;
-use crate::simulator::Truth;
+use crate::simulator::{SessionEnd, Truth};
 
 /// The result of a run.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -38,6 +38,13 @@ pub(super) fn judge(truth: &Truth, counts: &RecordedCounts) -> DeliveryVerdict {
     }
     verdict.broken = broken(truth);
     verdict
+}
+
+/// The record without the sessions that a resharding has replaced, or that have not taken over yet. They have the same
+/// events as those of the `total` live shards.
+pub(super) fn of_live_shards(mut truth: Truth, total: u32) -> Truth {
+    truth.sessions.retain(|it| it.total == total && it.end != Some(SessionEnd::ClosedByClient));
+    truth
 }
 
 /// The rules that were broken, and how often.

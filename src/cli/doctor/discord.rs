@@ -132,7 +132,7 @@ fn shards(
     }
     if total < recommended {
         let fix = format!(
-            "raise --total-shards to {recommended} before shards grow past 2,500 guilds (4011)"
+            "raise --total-shards to {recommended} before shards grow past 2,500 guilds (4011); for a running cluster, run `apolo reshard {recommended}`"
         );
         return Finding::warning("shards", detail, fix);
     }

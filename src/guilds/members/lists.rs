@@ -317,7 +317,7 @@ impl MemberLists {
             if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) {
                 FileKind::Members.report_damage(self.shard, error);
             } else {
-                let shard = self.shard.0;
+                let shard = self.shard.number().0;
                 warn!(shard, %error, "the lists of a shard's members are lost, so Discord is asked for them again");
             }
             self.clear();

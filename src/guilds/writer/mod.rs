@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{
+    OpenSets,
     change::json::field,
     cleanup::CleanupSchedule,
     damage::FileKind,
@@ -63,6 +64,7 @@ pub(super) struct CopyWriter {
     lent: BTreeMap<ShardId, ShardCopy>,
     /// How far each copy reached when another node asked. A new owner then sends only the guilds that have changed since.
     promised: BTreeMap<ShardId, CopyPosition>,
+    sets: OpenSets,
     next_check: Instant,
     /// While the copies are suspended: when to check the disk again.
     given_up: Option<Instant>,
@@ -89,6 +91,7 @@ impl CopyWriter {
             unused: BTreeMap::new(),
             lent: BTreeMap::new(),
             promised: BTreeMap::new(),
+            sets: OpenSets::default(),
             next_check: Instant::now() + CHECK_EVERY,
             given_up: None,
             member_bytes: 0,
@@ -150,6 +153,10 @@ impl CopyWriter {
         }
         if let CopyWork::Lend(shard, lend) = work {
             self.lend(shard, lend);
+            return;
+        }
+        if let CopyWork::NoteSets(sets) = work {
+            self.sets = sets;
             return;
         }
         if matches!(work, CopyWork::Close) {
@@ -239,7 +246,7 @@ impl CopyWriter {
         if self.given_up.is_none()
             && let Some(Err(error)) = kept.copy.as_mut().map(ShardCopy::flush)
         {
-            warn!(shard = kept.shard.0, %error, "could not write the end of a shard's copy of its guilds");
+            warn!(shard = kept.shard.number().0, %error, "could not write the end of a shard's copy of its guilds");
         }
     }
 
@@ -302,7 +309,7 @@ impl CopyWriter {
             kept.has_gap = true;
             kept.copy = ShardCopy::open(&path(&self.folder, shard), shard).ok();
             if self.given_up.is_none() {
-                warn!(shard = shard.0, %error, "could not write the copy of a shard's guilds, so the copies are not kept up to date until writing works again");
+                warn!(shard = shard.number().0, %error, "could not write the copy of a shard's guilds, so the copies are not kept up to date until writing works again");
             }
         }
         self.give_up();
@@ -383,7 +390,7 @@ impl CopyWriter {
         let now = Instant::now();
         let folder = &self.folder;
         self.unused.retain(|shard, until| {
-            let is_kept = *until > now;
+            let is_kept = *until > now && !self.sets.has_closed(*shard);
             if !is_kept {
                 self.lent.remove(shard);
                 self.promised.remove(shard);

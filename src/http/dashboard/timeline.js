@@ -6,7 +6,7 @@ const KINDS = {
   failover: ['failover', 'moves'],
   handoff: ['handoff', 'moves'],
   shardMoved: ['moved', 'moves'],
-  resharded: ['resharded', 'moves'],
+  resharded: ['resharding', 'moves'],
   nodeJoined: ['joined', 'nodes'],
   nodeLeft: ['left', 'nodes'],
   nodeLost: ['lost', 'nodes'],

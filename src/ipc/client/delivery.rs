@@ -25,7 +25,7 @@ use crate::ipc::{
     route::Location,
     wire::{Address, RECEIVERS_MAX},
 };
-use crate::model::NodeId;
+use crate::model::{NodeId, ShardTotal};
 use crate::state::State;
 use crate::transport::Transport;
 
@@ -85,6 +85,12 @@ impl Delivery {
             closed,
             without_quorum_since: None,
         }
+    }
+
+    /// Sends the message to no shard of another total.
+    pub(super) const fn keep_to(mut self, total: Option<ShardTotal>) -> Self {
+        self.progress.keep_to(total);
+        self
     }
 
     /// Waits for a slot at the only receiver of a message. `earlier` is where the message may already have arrived.

@@ -17,6 +17,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::route::{Location, total_of};
 use super::{
     error::IpcError,
     handlers::{Call, Handlers},
@@ -28,7 +29,7 @@ use super::{
     traffic,
     wire::EVENT_MAX,
 };
-use crate::model::{BootEpoch, NodeId, ShardId, UnixMillis, Unpoisoned as _};
+use crate::model::{BootEpoch, NodeId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _};
 use crate::state::State;
 use crate::transport::Transport;
 
@@ -236,29 +237,47 @@ impl Ipc {
         event: &str,
         data: &impl Serialize,
     ) -> Result<A, IpcError> {
-        let (receiver, location) = {
-            let state = self.shared.states.borrow();
-            let receiver = target.receiver(&state)?;
-            (receiver, locate(&state, receiver)?)
-        };
-        let header = self.header(MessageKind::Request, options, event, data)?;
+        let header = self.header(MessageKind::Request, options, event, data);
+        loop {
+            let (receiver, location, total) = {
+                let state = self.shared.states.borrow();
+                let receiver = target.receiver(&state)?;
+                (receiver, locate(&state, receiver)?, total_of(&state))
+            };
+            let header = header.as_ref().map_err(Clone::clone)?;
+            match self.send_to(header, (receiver, location), total).await {
+                // The guild has another shard now. This repeats only once for each resharding.
+                Err(IpcError::OwnerLost { may_have_run: false })
+                    if matches!(target, Target::Guild(_))
+                        && total != total_of(&self.shared.states.borrow()) => {}
+                answer => return read(&answer?),
+            }
+        }
+    }
+
+    async fn send_to(
+        &self,
+        header: &Header,
+        (receiver, location): (Receiver, Option<Location>),
+        total: Option<ShardTotal>,
+    ) -> Result<Bytes, IpcError> {
         let _room = reserve(&self.shared.requests, 1)?;
         let first = match location {
-            Some(location) => self.shared.first_attempt(&header, receiver, location).await,
+            Some(location) => self.shared.first_attempt(header, receiver, location).await,
             None => None,
         };
         if let Some(Outcome::Finished(answer)) = first {
-            return read(&answer?);
+            return answer;
         }
         let earlier = location.filter(|_| matches!(first, Some(Outcome::InDoubt)));
         // Boxed, because this future is large, and few requests need it.
         let further_attempts = Box::pin(async {
-            let mut delivery = self.delivery(header);
+            let mut delivery = self.delivery(header.clone()).keep_to(total);
             delivery.wait_for_slot(receiver, earlier).await?;
             let mut answers = delivery.run([receiver].into()).await;
             answers.remove(&receiver).unwrap_or(Err(IpcError::TimedOut { may_have_run: true }))
         });
-        read(&further_attempts.await?)
+        further_attempts.await
     }
 
     /// Sends a request to every shard, and waits up to [`TIMEOUT`] for all answers.
@@ -286,8 +305,9 @@ impl Ipc {
         event: &str,
         data: &impl Serialize,
     ) -> Result<Answers<A>, IpcError> {
-        let receivers = everyone.receivers(&self.shared.states.borrow())?;
-        let delivery = self.delivery(self.header(MessageKind::Request, options, event, data)?);
+        let (receivers, total) = self.receivers(everyone)?;
+        let delivery =
+            self.delivery(self.header(MessageKind::Request, options, event, data)?).keep_to(total);
         let _room =
             reserve(&self.shared.broadcasts, receivers.len().clamp(RECEIVERS_MIN, RECEIVERS_MAX))?;
         traffic::broadcast(receivers.len());
@@ -323,9 +343,11 @@ impl Ipc {
         event: &str,
         data: &impl Serialize,
     ) -> Result<(), IpcError> {
-        let receivers = everyone.receivers(&self.shared.states.borrow())?;
+        let (receivers, total) = self.receivers(everyone)?;
         let options = RequestOptions::default();
-        let delivery = self.delivery(self.header(MessageKind::Broadcast, options, event, data)?);
+        let delivery = self
+            .delivery(self.header(MessageKind::Broadcast, options, event, data)?)
+            .keep_to(total);
         let room =
             reserve(&self.shared.broadcasts, receivers.len().clamp(RECEIVERS_MIN, RECEIVERS_MAX))?;
         traffic::broadcast(receivers.len());
@@ -367,6 +389,11 @@ impl Ipc {
     #[cfg(test)]
     pub(super) fn remembered(&self) -> usize {
         self.shared.local.remembered()
+    }
+
+    fn receivers(&self, everyone: Everyone) -> Result<(Receivers, Option<ShardTotal>), IpcError> {
+        let state = self.shared.states.borrow();
+        Ok((everyone.receivers(&state)?, total_of(&state)))
     }
 
     fn header(

@@ -23,8 +23,8 @@ use super::{
 use crate::agent::{ShardNow, ShardRegistry};
 use crate::api::{
     self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
-    KvAnswer, KvRequest, KvUsage, NodeRow, Operations, RaftRole, RequestError, ShardRow, Source,
-    StatusView, TokenAnswer, TokenAsk, Unhalted,
+    KvAnswer, KvRequest, KvUsage, NodeRow, Operations, RaftRole, RequestError, ReshardEnd,
+    ReshardPlan, ReshardRequest, ShardRow, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
 };
 use crate::control::AdminServer;
 use crate::kv::{Kv, TOTAL_BYTES_MAX};
@@ -38,6 +38,7 @@ use crate::node::{
     stop::leave,
 };
 use crate::raft::RaftHandle;
+use crate::reshard::{self, Resharder};
 use crate::rest_limit;
 use crate::state::kv::{RestoreStep, Restored};
 use crate::state::{self, Command, Drain, NodePresence, Outcome, Shard, State};
@@ -68,6 +69,7 @@ pub(in crate::node) struct NodeView {
     pub(in crate::node) bot_port: Option<ShownPort>,
     pub(in crate::node) gateway: OwnGateway,
     pub(in crate::node) rest: OwnRest,
+    pub(in crate::node) resharder: Resharder,
 }
 
 impl fmt::Debug for NodeView {
@@ -143,6 +145,7 @@ impl NodeView {
             gateway,
             rest: Some(self.rest.view(&self.name)),
             jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
+            resharding: reshard::view(state),
             shards: self.rows(state),
             ..self.core.pulse()
         }
@@ -257,6 +260,14 @@ impl Operations for NodeView {
 
     fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
         backup::restore(&self.raft, step).boxed()
+    }
+
+    fn reshard(&self, request: ReshardRequest) -> BoxFuture<'_, Result<ReshardPlan, RequestError>> {
+        self.resharder.request(request).boxed()
+    }
+
+    fn end_resharding(&self, end: ReshardEnd) -> BoxFuture<'_, Result<ChangeResult, RequestError>> {
+        self.resharder.end(end).boxed()
     }
 
     fn unhalt(&self) -> BoxFuture<'_, Result<Unhalted, String>> {

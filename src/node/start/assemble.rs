@@ -61,6 +61,7 @@ use crate::node::{
 use crate::proxy;
 use crate::raft::RaftHandle;
 use crate::relay::{Relay, RelayOptions};
+use crate::reshard::{NodeFacts, Resharder};
 use crate::state::{Command, State};
 use crate::telemetry::Metrics;
 use crate::vital::vital;
@@ -92,6 +93,7 @@ pub(in crate::node) struct Services {
     pub(in crate::node) ipc: Ipc,
     pub(in crate::node) kv: Kv,
     pub(in crate::node) jobs: Jobs,
+    pub(in crate::node) resharder: Resharder,
 }
 
 impl Parts {
@@ -124,7 +126,8 @@ impl Parts {
         let registry = ShardRegistry::default();
         let ipc = self.ipc(&member, &registry);
         let (kv, jobs, committing) = self.open_kv_and_jobs(&member, &stop.rest);
-        let services = Services { registry, ipc, kv, jobs };
+        let resharder = self.resharder(&member, &registry, discord.renews_sessions(), &stop.rest);
+        let services = Services { registry, ipc, kv, jobs, resharder };
         let token = discord.token();
         let agent = self.agent(&member, gateway, permits.clone(), handles.reports, &services);
         let relay = self.relay(&member, &services.registry, &stop.rest);
@@ -200,6 +203,32 @@ impl Parts {
         (kv, jobs, join(committing, working).map(drop))
     }
 
+    /// Starts this node's part in reshardings, which runs until `stop`.
+    fn resharder(
+        &self,
+        member: &ClusterMember,
+        registry: &ShardRegistry,
+        renews_sessions: bool,
+        stop: &CancellationToken,
+    ) -> Resharder {
+        let (copies, space) = (Guilds::folder_in(&self.config.data_dir), member.space.clone());
+        let counts = self.endpoints.per_node.as_ref().map(|it| it.server.process_counts());
+        let facts = Arc::new(move || NodeFacts {
+            free_bytes: space.borrow().map(|it| it.free_bytes),
+            copy_bytes: bytes_in(&copies),
+            renews_sessions,
+            process_counts: counts.as_ref().map(|counts| counts()).unwrap_or_default(),
+        });
+        let resharder =
+            Resharder::new(member.raft.clone(), member.transport.clone(), registry.clone(), facts);
+        // On the node's own threads, so that a busy bot can't prolong a pause.
+        self.threads.spawn(stop.clone().run_until_cancelled_owned(vital(
+            "the task that leads reshardings",
+            resharder.clone().run(),
+        )));
+        resharder
+    }
+
     /// This node's pod, if it may run on Kubernetes.
     fn pod(&self) -> Option<Pod> {
         let Config { name, kubernetes_api, service_account_dir, .. } = &self.config;
@@ -241,7 +270,7 @@ impl Parts {
     fn view(
         &self,
         member: &ClusterMember,
-        Services { registry, kv, jobs, .. }: &Services,
+        Services { registry, kv, jobs, resharder, .. }: &Services,
         admin: AdminServer,
     ) -> NodeView {
         NodeView {
@@ -269,6 +298,7 @@ impl Parts {
             shards_per_pod: self.config.shards_per_pod,
             bot_port: self.bot_port.as_ref().map(BotPort::shown),
             rest: self.endpoints.rest.own.clone(),
+            resharder: resharder.clone(),
             gateway: OwnGateway {
                 address: self.endpoints.gateway.as_ref().map(|it| it.address),
                 last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),

@@ -1,19 +1,17 @@
 //! Decides with which number of shards and intents a cluster runs, and whether there are enough identifies for them.
 //! Pure.
 
-use std::time::Duration;
-
 use thiserror::Error;
 
 use crate::config::{Config, Intents};
-use crate::identify::limiter::ANSWERED_PERIOD;
+use crate::identify::limiter::identify_time;
 use crate::model::{
     ApplicationId, NodeId, ShardTotal, UnixMillis, recommended_total, shard_multiple,
 };
 use crate::state::{ClusterConfig, IdentifyLimits, State};
 
 /// What the operator has configured.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct WantedConfig {
     /// `--total-shards`.
     pub(in crate::node) total: Option<ShardTotal>,
@@ -73,7 +71,7 @@ pub enum ClusterConfigError {
     },
     /// A setting differs from the cluster configuration.
     #[error(
-        "{what}, but this cluster is set to {fixed}; a change ends every session and uses {cost} of the {remaining} identifies left today, over about {seconds} s: undo the setting, or confirm the change with --new-sessions"
+        "{what}, but this cluster is set to {fixed}; a change ends every session and uses {cost} of the {remaining} identifies left today, over about {seconds} s: undo the setting and run `apolo reshard`, which ends none, or confirm the change with --new-sessions"
     )]
     Differs {
         /// The setting and what it asks for.
@@ -173,6 +171,19 @@ pub(super) fn change(
     }
 }
 
+/// The settings without those that a resharding has outdated. Manifests often keep them, which must not stop a node.
+pub(super) fn without_outdated(wanted: WantedConfig, state: &State) -> WantedConfig {
+    let former = &state.resharding().former;
+    let Some(fixed) = state.cluster_config().filter(|_| !wanted.reshard) else { return wanted };
+    let had_total = former.iter().any(|it| Some(it.total) == wanted.total);
+    let had_intents = former.iter().any(|it| it.intents == wanted.intents);
+    WantedConfig {
+        total: if had_total { Some(fixed.total) } else { wanted.total },
+        intents: if had_intents { fixed.intents } else { wanted.intents },
+        ..wanted
+    }
+}
+
 /// Whether the configuration can be changed without losing a session. No shard may have had one. Other nodes could also
 /// be about to identify with the committed configuration, so this node must be the only one, or Discord must have
 /// refused that configuration.
@@ -207,13 +218,6 @@ pub(super) fn check_budget(
     Err(ClusterConfigError::Unaffordable { needed, total, remaining, reserve, hours, minutes })
 }
 
-/// How long it takes to identify this many shards within Discord's limits.
-#[must_use]
-pub fn identify_time(shards: u32, max_concurrency: u32) -> Duration {
-    let waves = shards.div_ceil(max_concurrency.max(1));
-    ANSWERED_PERIOD * waves.saturating_sub(1)
-}
-
 fn differs(
     fixed: ClusterConfig,
     cluster_config: ClusterConfig,
@@ -243,9 +247,12 @@ fn differs(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use uuid::Uuid;
 
     use super::*;
+    use crate::identify::limiter::ANSWERED_PERIOD;
     use crate::model::{
         BootEpoch, ClusterId, LogIndex, Session, SessionId, SessionNumber, ShardId,
     };

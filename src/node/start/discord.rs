@@ -26,6 +26,7 @@ use crate::agent::TokenStanding;
 use crate::cluster::Waiting;
 use crate::config::Config;
 use crate::gateway::{DiscordRest, FatalClose, Hosts, RestError};
+use crate::identify::limiter::identify_time;
 use crate::model::{SHARDS_MAX, ShardTotal, UnixMillis};
 use crate::node::NodeError;
 use crate::raft::RaftHandle;
@@ -110,7 +111,11 @@ impl DiscordApi {
                 // An error here needs no answer from Discord, so the shards do not wait for one.
                 let free = cluster_config::is_free(&before, raft.id());
                 let wanted = WantedConfig { reshard: self.wanted.reshard || free, ..self.wanted };
-                self.change = cluster_config::change(fixed, &wanted, before.ledger().limits())?;
+                let current = cluster_config::without_outdated(wanted, &before);
+                if current != wanted {
+                    warn!(total = %fixed.total, intents = fixed.intents, "--total-shards or --intents is from before `apolo reshard`, and is ignored; update it");
+                }
+                self.change = cluster_config::change(fixed, &current, before.ledger().limits())?;
             }
             // 2. Ask Discord. How long to wait depends on whether the cluster knows its bot.
             let known = self.known_url(&before);
@@ -163,6 +168,11 @@ impl DiscordApi {
             let known = states.wait_for(|state| self.known_url(state).is_some());
             let _ = timeout(pause, known).await;
         }
+    }
+
+    /// Whether the node was started with `--new-sessions`.
+    pub(in crate::node) const fn renews_sessions(&self) -> bool {
+        self.wanted.reshard
     }
 
     /// Keeps the limits and the recommended number of shards up to date until `stop`. Returns early if the token
@@ -366,7 +376,7 @@ fn afford(raft: &RaftHandle, cluster_config: ClusterConfig) -> Result<(), Cluste
     let (state, identifies) = (state(raft), cluster_config.total.get());
     check_budget(&state, identifies)?;
     let buckets = state.ledger().limits().map_or(1, |limits| limits.max_concurrency);
-    let seconds = cluster_config::identify_time(identifies, buckets).as_secs();
+    let seconds = identify_time(identifies, buckets).as_secs();
     info!(%cluster_config, identifies, seconds, "setting the cluster configuration");
     Ok(())
 }
@@ -381,17 +391,17 @@ fn state(raft: &RaftHandle) -> Arc<State> {
     Arc::clone(&raft.states().borrow())
 }
 
-/// Logs that Discord recommends another number of shards. The number itself is not changed, because that would end all
-/// sessions.
+/// Logs that Discord recommends another number of shards. Changing it is left to the operator, because that costs
+/// identifies.
 fn recommend(total: ShardTotal, application: &BotApplication) {
     let recommended = application.recommended;
     metrics::gauge!("apolo_shards_recommended").set(f64::from(recommended.get()));
     if let Err(error) = cluster_config::check_total(total, application) {
-        warn!(%error, "Discord would refuse new sessions; change --total-shards, and add --new-sessions");
+        warn!(%error, "Discord would refuse new sessions; change their number with `apolo reshard`");
     } else if recommended > total {
         warn!(
             %total, %recommended,
-            "Discord recommends more shards; `apolo run --total-shards N --new-sessions` changes their number, and uses N identifies"
+            "Discord recommends more shards; `apolo reshard N` changes their number while the bot runs"
         );
     }
 }

@@ -19,6 +19,7 @@ pub(crate) fn refusal(config: &Config, application: Option<ApplicationId>) -> Op
     };
     let fixed = state.cluster_config()?;
     let wanted = WantedConfig::of(config, cluster_config::is_free(&state, node));
+    let wanted = cluster_config::without_outdated(wanted, &state);
     let checked = application
         .map_or(Ok(()), |seen| cluster_config::check_bot(fixed, seen))
         .and_then(|()| cluster_config::change(fixed, &wanted, state.ledger().limits()));

@@ -31,10 +31,11 @@ pub(in crate::node) async fn hand_off(raft: &RaftHandle, me: NodeId, boot: BootE
             }
         }
     }
-    let shards = states.borrow().owned_by(me).count();
+    let shards = states.borrow().all_owned_by(me).count();
     info!(shards, "stopping: handing off shards");
-    let empty = states
-        .wait_for(|state| state.owned_by(me).next().is_none() || !others_take_shards(state, me));
+    let empty = states.wait_for(|state| {
+        state.all_owned_by(me).next().is_none() || !others_take_shards(state, me)
+    });
     tokio::select! {
         emptied = timeout(WITHIN, empty) => if emptied.is_err() {
             warn!("some shards were not handed off in time");

@@ -37,7 +37,7 @@ pub(in crate::node) async fn check(
     me: NodeId,
     name: &str,
 ) -> Result<ChangeResult, String> {
-    if !others_take_shards(state, me) && state.owned_by(me).next().is_some() {
+    if !others_take_shards(state, me) && state.all_owned_by(me).next().is_some() {
         return Err(format!(
             "{name} can't leave: no other node accepts its shards; undrain or start one"
         ));
@@ -49,7 +49,7 @@ pub(in crate::node) async fn check(
         }
         Err(error) => return Err(error.to_string()),
     }
-    let shards = state.owned_by(me).count();
+    let shards = state.all_owned_by(me).count();
     Ok(ChangeResult {
         done: format!(
             "{name} is leaving: it hands off {shards} shards, is removed from the cluster, and its process ends"
@@ -89,7 +89,7 @@ async fn give_all_away(
     let drain = Command::DrainNode { node: me, wanted: true };
     raft.propose(drain).await.map_err(|error| error.to_string())?;
     let mut states = raft.states();
-    let empty = states.wait_for(|state| state.owned_by(me).next().is_none());
+    let empty = states.wait_for(|state| state.all_owned_by(me).next().is_none());
     if timeout(HANDED_OFF_WITHIN, empty).await.is_err() {
         return Err("the other nodes did not take every shard in time".to_owned());
     }
@@ -101,7 +101,7 @@ async fn give_all_away(
 /// Whether this node owns no shards, or another node can take them over.
 pub(super) fn may_go(raft: &RaftHandle, me: NodeId) -> bool {
     let state = raft.states().borrow().clone();
-    state.owned_by(me).next().is_none() || others_take_shards(&state, me)
+    state.all_owned_by(me).next().is_none() || others_take_shards(&state, me)
 }
 
 /// Why a node was not removed.

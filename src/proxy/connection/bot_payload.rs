@@ -93,18 +93,25 @@ impl Command {
             Self::Presence(_) => Vec::new(),
             Self::Guild { guild, frame } => vec![(shard_for_guild(guild, total), frame)],
             Self::Guilds { op, guilds } => {
-                let mut shards: BTreeMap<ShardId, Vec<String>> = BTreeMap::new();
-                for guild in guilds {
-                    shards
-                        .entry(shard_for_guild(guild, total))
-                        .or_default()
-                        .push(guild.0.to_string());
-                }
-                let frame = |ids: Vec<String>| json!({ "op": op, "d": { "guild_ids": ids } });
-                shards.into_iter().map(|(shard, ids)| (shard, frame(ids).to_string())).collect()
+                let frames = split_guilds(op, guilds, |guild| shard_for_guild(guild, total));
+                frames.map(|(guild, frame)| (shard_for_guild(guild, total), frame)).collect()
             }
         }
     }
+}
+
+/// Makes a frame for each group of a command's guilds. Each comes with its first guild.
+pub(in crate::proxy) fn split_guilds<K: Ord>(
+    op: u64,
+    guilds: Vec<GuildId>,
+    group_of: impl Fn(GuildId) -> K,
+) -> impl Iterator<Item = (GuildId, String)> {
+    let mut groups: BTreeMap<K, Vec<GuildId>> = BTreeMap::new();
+    guilds.into_iter().for_each(|guild| groups.entry(group_of(guild)).or_default().push(guild));
+    groups.into_values().map(move |guilds| {
+        let ids: Vec<_> = guilds.iter().map(ToString::to_string).collect();
+        (guilds[0], json!({ "op": op, "d": { "guild_ids": ids } }).to_string())
+    })
 }
 
 impl BotPayload {

@@ -26,7 +26,7 @@ use super::{
 use crate::bot::EventIdentity;
 use crate::groups::Subscription;
 use crate::listener::Busy;
-use crate::model::ShardShare;
+use crate::model::{ShardSet, ShardShare};
 use crate::proxy::{
     connection::admission::{self, Refusal},
     connection::answers,
@@ -75,6 +75,8 @@ pub(in crate::proxy) struct Connection<'a> {
     pub(super) calls: ProcessCalls,
     /// Whether the bot has shown its token.
     has_token: bool,
+    /// The cluster's shards at the last IDENTIFY.
+    pub(super) set: ShardSet,
 }
 
 /// Why a session ends while its connection goes on.
@@ -104,8 +106,20 @@ impl<'a> Connection<'a> {
         let (line, listening) = Line::new(socket, compression);
         let outgoing = Outgoing::default();
         let (lent, calls) = (BTreeSet::new(), hub.calls.process(&hub.registry));
-        let connection =
-            Self { hub, line, url, outgoing, answered, busy, stop, lent, calls, has_token: false };
+        let set = hub.live_set();
+        let connection = Self {
+            hub,
+            set,
+            line,
+            url,
+            outgoing,
+            answered,
+            busy,
+            stop,
+            lent,
+            calls,
+            has_token: false,
+        };
         tokio::select! {
             biased;
             never = listening => match never {},
@@ -222,6 +236,7 @@ impl<'a> Connection<'a> {
     ) -> Result<(ShareGuard, Session), BotDisconnect> {
         self.check_token(&identify.token)?;
         let hub = Arc::clone(self.hub);
+        self.set = hub.live_set();
         let total = self.meanwhile(async move { hub.known_total().await }).await?;
         let (token, intents) = (&self.hub.token, self.hub.intents());
         let share = admission::check(&identify, token, intents, total).map_err(refused)?;
@@ -328,7 +343,10 @@ impl<'a> Connection<'a> {
             // 1. Read what the bot has sent, and acknowledge what it has handled.
             self.hear_all(Some(session)).await?;
             session.acknowledge_handled();
-            // 2. Send the next events.
+            // 2. Send the next events. After a resharding, the node has other guilds.
+            if leaves.is_none() && session.set != self.hub.live_set() {
+                leaves = Some((Leaving::Renewal, Instant::now()));
+            }
             if leaves.is_none() {
                 session.lend(Instant::now());
                 self.send_members(session).await?;

@@ -9,7 +9,7 @@ use tokio_util::task::TaskTracker;
 use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
 use crate::agent::ShardRegistry;
 use crate::groups::{Group, Groups};
-use crate::model::{GuildId, NodeId, ShardShare, ShardTotal, Token};
+use crate::model::{GuildId, NodeId, ShardSet, ShardShare, ShardTotal, Token};
 use crate::state::State;
 
 /// The parts of the node that the endpoint uses once the node is a member of a cluster.
@@ -79,7 +79,12 @@ impl Hub {
     pub(super) fn guilds_left(&self, share: ShardShare) -> BTreeSet<GuildId> {
         let state = Arc::clone(&self.states.borrow());
         let mut left = BTreeSet::new();
-        for (shard, before) in self.restored.guild_counts().iter().filter(|(it, _)| share.has(**it))
+        if self.restored.resharding().live != state.resharding().live {
+            // The shards have other guilds since, so the counts of a shard can't be compared.
+            return left;
+        }
+        for (shard, before) in
+            self.restored.guild_counts().iter().filter(|(it, _)| !it.is_side() && share.has(**it))
         {
             let Some(now) = state.guild_counts().get(shard) else { continue };
             let is_left =
@@ -106,6 +111,15 @@ impl Hub {
                 return pending().await;
             }
         }
+    }
+
+    pub(super) fn live_set(&self) -> ShardSet {
+        self.states.borrow().resharding().live
+    }
+
+    /// The numbers of processes among which this node's shards are divided.
+    pub(crate) fn process_counts(&self) -> Vec<u32> {
+        self.claims.shares().into_iter().map(|share| share.get().1).collect()
     }
 
     pub(super) fn total(&self) -> Option<ShardTotal> {

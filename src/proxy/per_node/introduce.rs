@@ -44,7 +44,7 @@ impl Connection<'_> {
         let group = self.hub.claims.with_record(share, |record| record.suspects.group(places));
         let ready = Ready { discords: ready, session: id, url: self.url.clone(), share };
         let total = self.hub.known_total().await;
-        let shared = (self.hub.named.clone(), total);
+        let shared = (self.hub.named.clone(), total, self.set);
         let mut session =
             Session::new(ready, subscription, (known, waiting), shared, group, Instant::now());
         let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();

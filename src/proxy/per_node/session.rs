@@ -19,7 +19,7 @@ use super::{
 use crate::bot::EventIdentity;
 use crate::groups::{Subscription, TakenEvent};
 use crate::model::{
-    GuildId, Sequence, ShardId, ShardShare, ShardTotal, UnixMillis, shard_for_guild,
+    GuildId, Sequence, ShardId, ShardSet, ShardShare, ShardTotal, UnixMillis, shard_for_guild,
 };
 use crate::proxy::{
     connection::answers::dispatch,
@@ -49,6 +49,8 @@ pub(super) struct Session {
     pub(super) members: MemberAnswers,
     named: NamedGuilds,
     total: ShardTotal,
+    /// The shards whose guilds the process has got.
+    pub(super) set: ShardSet,
     /// Only for libraries that keep deleted channels.
     channels: Option<CachedChannels>,
     /// The journal's position after the last READY.
@@ -86,7 +88,7 @@ impl Session {
         ready: Ready,
         subscription: Subscription,
         (known, waiting): (ProcessCache, VecDeque<TakenEvent>),
-        (named, total): (NamedGuilds, ShardTotal),
+        (named, total, set): (NamedGuilds, ShardTotal, ShardSet),
         group: Option<usize>,
         now: Instant,
     ) -> Self {
@@ -99,6 +101,7 @@ impl Session {
             members: MemberAnswers::default(),
             named,
             total,
+            set,
             ready_position: 0,
             began: UnixMillis::now(),
             joining: HashSet::new(),

@@ -159,6 +159,10 @@ impl ShareClaims {
         self.changed.notify_waiters();
     }
 
+    pub(super) fn shares(&self) -> Vec<ShardShare> {
+        self.claims().iter().map(|claim| claim.share).collect()
+    }
+
     /// Whether another process wants to take over this share.
     pub(super) fn is_wanted(&self, share: ShardShare) -> bool {
         let claims = self.claims();

@@ -12,9 +12,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::presence::{in_full, is_empty};
 use crate::guilds::MemberRequest;
 use crate::model::{
-    BotShard, GuildId, SessionNumber, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
+    BotShard, GuildId, SessionId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
 };
-use crate::relay::{Relay, count_dropped_command};
+use crate::relay::{CommandTarget, Relay, count_dropped_command};
 use crate::state::{
     State,
     claims::{Claim, ClaimOrigin, ClaimStatus},
@@ -32,8 +32,12 @@ const MEMBER_REQUESTS_MAX: usize = 1_024;
 #[derive(Clone, Debug)]
 pub(super) struct CommandQueues {
     relay: Relay,
-    queues: Arc<Mutex<BTreeMap<ShardId, mpsc::Sender<String>>>>,
+    /// Divides the guilds among the queues. It stays the same through a resharding, which keeps a guild's commands in order.
+    shards: ShardTotal,
+    queues: Arc<Mutex<BTreeMap<ShardId, CommandQueue>>>,
 }
+
+type CommandQueue = mpsc::Sender<(CommandTarget, String)>;
 
 /// Answers a process's requests for members from the owners' copies, one after the other.
 #[derive(Debug)]
@@ -48,41 +52,47 @@ pub(super) struct MemberAnswers {
 #[derive(Debug)]
 pub(super) struct ShownPresence {
     frame: String,
-    shown: BTreeMap<ShardId, SessionNumber>,
+    /// By the shards' keys.
+    shown: BTreeMap<ShardId, SessionId>,
 }
 
 impl CommandQueues {
-    pub(super) fn new(relay: Relay) -> Self {
-        Self { relay, queues: Arc::default() }
+    pub(super) fn new(relay: Relay, shards: ShardTotal) -> Self {
+        Self { relay, shards, queues: Arc::default() }
     }
 
-    pub(super) fn send(&self, shard: ShardId, frame: String) {
+    pub(super) fn send(&self, target: CommandTarget, frame: String) {
+        let shard = match target {
+            CommandTarget::Guild(guild) | CommandTarget::Call(guild) => {
+                shard_for_guild(guild, self.shards)
+            }
+            CommandTarget::Shard(key) => key.number(),
+        };
         let mut queues = self.queues.lock().unpoisoned();
         let queue = queues.entry(shard).or_insert_with(|| {
-            let (queue, mut frames) = mpsc::channel::<String>(WAITING_MAX);
+            let (queue, mut frames) = mpsc::channel::<(CommandTarget, String)>(WAITING_MAX);
             let relay = self.relay.clone();
             self.relay.spawn(async move {
-                while let Some(frame) = frames.recv().await {
-                    relay.command(shard, &frame).await;
+                while let Some((target, frame)) = frames.recv().await {
+                    relay.command(target, &frame).await;
                 }
             });
             queue
         });
-        if queue.try_send(frame).is_err() {
+        if queue.try_send((target, frame)).is_err() {
             count_dropped_command(shard, "4,096 commands are already waiting");
         }
     }
 }
 
 impl MemberAnswers {
-    pub(super) fn new(commands: CommandQueues, shards: ShardTotal) -> Self {
+    pub(super) fn new(commands: CommandQueues) -> Self {
         let (requests, mut asked) = mpsc::channel::<(GuildId, String)>(MEMBER_REQUESTS_MAX);
         let (answers, chunks) = mpsc::channel(1);
         let task = tokio::spawn(async move {
             while let Some((guild, frame)) = asked.recv().await {
-                let shard = shard_for_guild(guild, shards);
-                if !commands.relay.members((shard, guild), &frame, &answers).await {
-                    commands.send(shard, frame);
+                if !commands.relay.members(guild, &frame, &answers).await {
+                    commands.send(CommandTarget::Guild(guild), frame);
                 }
             }
         });
@@ -109,12 +119,10 @@ impl ShownPresence {
             claim.origin,
             ClaimOrigin::Resumed | ClaimOrigin::SameProcess { has_same_presence: true }
         ) {
-            let shards = state
-                .cluster_config()
-                .into_iter()
-                .flat_map(|it| claim.process.bot_shard.shards(it.total));
-            new.shown =
-                shards.filter_map(|shard| Some((shard, session_of(state, shard)?))).collect();
+            let sessions = sessions_of(claim.process.bot_shard, state);
+            new.shown = sessions
+                .map(|(shard, _, session)| (state.key_of(shard), session.clone()))
+                .collect();
         }
         new
     }
@@ -129,21 +137,30 @@ impl ShownPresence {
     /// Sends the presence to each session that lacks it. If several bot shards share a shard, the lowest connected one
     /// sets its presence.
     pub(super) fn show(&mut self, own: BotShard, state: &State, commands: &CommandQueues) {
-        let Some(shards) = state.cluster_config().map(|config| config.total) else { return };
         let is_connected =
             |other| state.claims().of(other).is_some_and(|it| it.status == ClaimStatus::Connected);
-        for shard in own.shards(shards) {
-            let Some(session) = session_of(state, shard) else { continue };
+        for (shard, shards, session) in sessions_of(own, state) {
+            let key = state.key_of(shard);
             let mut lower =
-                BotShard::of_shard(own.total, (shard, shards)).take_while(|it| *it < own);
-            if self.shown.get(&shard) != Some(&session) && !lower.any(is_connected) {
-                self.shown.insert(shard, session);
-                commands.send(shard, self.frame.clone());
+                BotShard::of_shard(own.total, (shard.number(), shards)).take_while(|it| *it < own);
+            if self.shown.get(&key) != Some(session) && !lower.any(is_connected) {
+                self.shown.insert(key, session.clone());
+                commands.send(CommandTarget::Shard(key), self.frame.clone());
             }
         }
     }
 }
 
-fn session_of(state: &State, shard: ShardId) -> Option<SessionNumber> {
-    state.shards().get(&shard)?.session().map(|session| session.number)
+/// The sessions that have guilds of a bot shard, each with its shard and total. Those of a side set are included, because
+/// Discord shows their presence too.
+fn sessions_of(
+    own: BotShard,
+    state: &State,
+) -> impl Iterator<Item = (ShardId, ShardTotal, &SessionId)> {
+    let of_set = move |first: ShardId| {
+        let total = state.config_of(first)?.total;
+        let ids = own.shards(total).map(move |id| ShardId(first.0 + id.0));
+        Some(ids.filter_map(move |id| Some((id, total, &state.shard(id)?.session()?.id))))
+    };
+    [ShardId(0), ShardId(0).side()].into_iter().filter_map(of_set).flatten()
 }

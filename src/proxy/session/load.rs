@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use super::{Interruption, Phase, Session, feed::FeedStage};
 use crate::backlog::Needs;
-use crate::model::{Checkpoint, GuildId, Sequence, ShardId, ShardShare, shard_for_guild};
+use crate::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare, shard_for_guild};
 use crate::proxy::{
     connection::line::BotDisconnect,
     guilds::{
@@ -67,7 +67,7 @@ impl Loads {
     }
 
     /// Asks for the next guilds, unless enough are waiting to be written.
-    fn ask(&mut self, relay: &Relay, with_members: bool) {
+    fn ask(&mut self, relay: &Relay, set: ShardSet, with_members: bool) {
         let Some(load) =
             self.load.as_mut().filter(|it| it.reading.is_none() && it.read.len() < BATCH)
         else {
@@ -75,8 +75,11 @@ impl Loads {
         };
         let batch: Vec<_> = load.unread.drain(..BATCH.min(load.unread.len())).collect();
         if !batch.is_empty() {
-            let (guilds, relay, shard) =
-                (batch.iter().map(|(guild, _)| *guild).collect(), relay.clone(), load.shard);
+            let (guilds, relay, shard) = (
+                batch.iter().map(|(guild, _)| *guild).collect(),
+                relay.clone(),
+                set.key(load.shard),
+            );
             load.reading = Some((
                 guilds,
                 async move { relay.guilds(shard, batch, with_members).await }.boxed(),
@@ -174,7 +177,11 @@ impl Session<'_, '_> {
         if !matches!(self.phase, Phase::Loading | Phase::Live) {
             return false;
         }
-        self.loads.ask(&self.gateway.relay, self.library.gets_members(self.claim.process.intents));
+        self.loads.ask(
+            &self.gateway.relay,
+            self.set,
+            self.library.gets_members(self.claim.process.intents),
+        );
         let Some(load) = &mut self.loads.load else { return self.begin_load() };
         if let Some((guild, data)) = load.read.pop_front() {
             if let Some(data) = data {

@@ -9,6 +9,7 @@
 //! 4. `release` tells the owners what the process has, and lets the claim move.
 //!
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
+//! `switch` follows a resharding.
 
 mod calls;
 mod commands;
@@ -20,6 +21,7 @@ pub(super) mod presence;
 mod release;
 mod reports;
 mod subscribe;
+mod switch;
 mod write;
 
 use std::{
@@ -37,15 +39,19 @@ use tracing::info;
 use super::{
     Gateway,
     connection::{
-        answers, bot_payload::Command, line::BotDisconnect, serve::GatewayConnection, wire::Heard,
+        answers,
+        bot_payload::{Command, split_guilds},
+        line::BotDisconnect,
+        serve::GatewayConnection,
+        wire::Heard,
     },
     guilds::{channels::CachedChannels, known::KnownGuilds, library::Library},
     traffic,
 };
 use crate::backlog::{Needs, WaitingEvent};
 use crate::lease::Fence;
-use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
-use crate::relay::{Inbox, OwnTicket, Tagged, ToEntry, leave_call};
+use crate::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild};
+use crate::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
 use crate::state::claims::{Claim, ClaimChange, ClaimOrigin, Demand};
 use calls::{Calls, is_voice_command};
 use commands::{CommandQueues, MemberAnswers, ShownPresence};
@@ -54,6 +60,7 @@ use intents::IntentFilter;
 use journal::Journal;
 use load::Loads;
 use reports::ClaimReports;
+use switch::OldCallServers;
 use write::{Unread, Written};
 
 /// How long a node without a lease keeps its connections. After that, their processes are better off at another node.
@@ -116,7 +123,8 @@ pub(super) struct Session<'a, 'c> {
     gateway: &'c Gateway,
     ticket: &'a OwnTicket,
     claim: Arc<Claim>,
-    /// The cluster's number of shards.
+    /// The cluster's shards, and their number.
+    set: ShardSet,
     shards: ShardTotal,
     phase: Phase,
     began: Instant,
@@ -154,6 +162,7 @@ pub(super) struct Session<'a, 'c> {
     known: KnownGuilds,
     channels: Option<CachedChannels>,
     calls: Calls,
+    old_calls: OldCallServers,
     commands: CommandQueues,
     members: MemberAnswers,
     presence: ShownPresence,
@@ -168,19 +177,23 @@ impl<'a, 'c> Session<'a, 'c> {
         resumed_at: Option<u64>,
     ) -> Self {
         let (gateway, now) = (connection.gateway, Instant::now());
-        let shards = gateway.shards().unwrap_or(ShardTotal::ONE);
+        let state = gateway.relay.state();
+        let shards = state.cluster_config().map_or(ShardTotal::ONE, |config| config.total);
         let (phase, needs) = match claim.origin {
             ClaimOrigin::Resumed => (Phase::Live, Needs::List),
             _ => (Phase::Listing { late: now + LISTED_WITHIN }, Needs::Guilds),
         };
+        let feeds =
+            claim.process.bot_shard.shards(shards).map(|it| (it, Feed::new(needs))).collect();
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
-        let commands = CommandQueues::new(gateway.relay.clone());
+        let commands = CommandQueues::new(gateway.relay.clone(), shards);
         let mut looks = interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             connection,
             gateway,
             ticket,
+            set: state.resharding().live,
             shards,
             phase,
             began: now,
@@ -188,12 +201,7 @@ impl<'a, 'c> Session<'a, 'c> {
             fence: (gateway.lease.fence(), now),
             reports: ClaimReports::default(),
             shared_since: None,
-            feeds: claim
-                .process
-                .bot_shard
-                .shards(shards)
-                .map(|it| (it, Feed::new(needs)))
-                .collect(),
+            feeds,
             inbox,
             inbox_sender,
             tags: 0,
@@ -213,9 +221,10 @@ impl<'a, 'c> Session<'a, 'c> {
             known: KnownGuilds::default(),
             channels: CachedChannels::of(Library::of(&claim.process.library)),
             calls: Calls::new(&claim),
-            members: MemberAnswers::new(commands.clone(), shards),
+            old_calls: OldCallServers::default(),
+            members: MemberAnswers::new(commands.clone()),
             commands,
-            presence: ShownPresence::new(&claim, gateway.presence.as_ref(), &gateway.relay.state()),
+            presence: ShownPresence::new(&claim, gateway.presence.as_ref(), &state),
             claim,
         }
     }
@@ -257,6 +266,10 @@ impl<'a, 'c> Session<'a, 'c> {
                 Some(message) = self.inbox.recv() => self.take_burst(message),
                 Some(chunk) = self.members.chunks.recv(), if gets_members => {
                     self.write_own("GUILD_MEMBERS_CHUNK", &chunk);
+                    Ok(())
+                }
+                Some(server) = self.old_calls.servers.recv(), if gets_members => {
+                    self.write_own("VOICE_SERVER_UPDATE", &server);
                     Ok(())
                 }
                 true = self.reports.next(), if !self.reports.is_empty() => Ok(()),
@@ -336,6 +349,8 @@ impl<'a, 'c> Session<'a, 'c> {
                 "the bot has read nothing for a minute",
             )));
         }
+        self.follow_switch(&state);
+        // Only `--new-sessions` changes the total without a switch.
         if state.cluster_config().is_some_and(|config| config.total != self.shards) {
             return Err(Interruption::Invalid);
         }
@@ -345,6 +360,7 @@ impl<'a, 'c> Session<'a, 'c> {
             return Ok(());
         }
         self.presence.show(self.claim.process.bot_shard, &state, &self.commands);
+        self.old_calls.follow(self.claim.process.bot_shard, &state, &self.gateway.relay);
         if self.reports.is_empty() {
             let is_resumable =
                 state.claims().of(self.claim.process.bot_shard).is_some_and(|it| it.is_resumable);
@@ -405,26 +421,30 @@ impl<'a, 'c> Session<'a, 'c> {
                 );
             }
             Command::Guild { guild, frame } => {
-                let shard = shard_for_guild(guild, self.shards);
+                let target =
+                    if is_voice { CommandTarget::Call(guild) } else { CommandTarget::Guild(guild) };
                 if self.calls.command(guild, &frame) == Some(true) {
-                    self.commands.send(shard, leave_call(guild));
+                    self.commands.send(target, leave_call(guild));
                 }
                 self.members
                     .take(guild, frame)
                     .into_iter()
-                    .for_each(|it| self.commands.send(shard, it));
+                    .for_each(|it| self.commands.send(target, it));
             }
-            Command::Guilds { .. } => {
-                command
-                    .by_shard(self.shards)
-                    .into_iter()
-                    .for_each(|(shard, frame)| self.commands.send(shard, frame));
+            Command::Guilds { op, guilds } => {
+                // A frame must fit one shard, even if a resharding switches before it is sent.
+                let next = self.gateway.relay.state().config_of(ShardId(0).side());
+                let totals = [self.shards, next.map_or(self.shards, |it| it.total)];
+                let shards_of = |guild| totals.map(|total| shard_for_guild(guild, total));
+                for (guild, frame) in split_guilds(op, guilds, shards_of) {
+                    self.commands.send(CommandTarget::Guild(guild), frame);
+                }
             }
         }
     }
 
     fn leave_stray_call(&self, guild: GuildId) {
         info!(%guild, "the bot leaves a voice channel, because the process that joined it has ended or handed over");
-        self.commands.send(shard_for_guild(guild, self.shards), leave_call(guild));
+        self.commands.send(CommandTarget::Call(guild), leave_call(guild));
     }
 }

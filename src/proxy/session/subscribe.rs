@@ -26,6 +26,7 @@ const RELIEVED_WITHIN: Duration = Duration::from_secs(5);
 impl Session<'_, '_> {
     /// Subscribes to each shard that has another owner than its channel, or no channel.
     pub(super) fn follow_owners(&mut self, state: &State) {
+        self.follow_switch(state);
         let owner_of = |shard: &ShardId| state.shards().get(shard).and_then(Shard::assignment);
         let moved = self.feeds.iter().filter(|(shard, feed)| {
             let is_done = matches!(feed.stage, FeedStage::Released) && feed.channel.is_none();
@@ -49,7 +50,7 @@ impl Session<'_, '_> {
             self.window = subscribe.window;
             let replies = Outlet::new(&self.inbox_sender, tag);
             let outlet = self.gateway.relay.open(
-                (owner.node, shard),
+                (owner.node, self.set.key(shard)),
                 Request::Subscribe(subscribe),
                 replies,
             );
@@ -97,6 +98,7 @@ impl Session<'_, '_> {
                 feed.hurries = true;
                 self.settle_read();
             }
+            Some(ToEntry::Delivery(Delivery::GoesOn)) => feed.hurries = false,
             Some(ToEntry::Delivery(Delivery::Relieved)) => {
                 feed.stage = FeedStage::Relieved(Instant::now() + RELIEVED_WITHIN)
             }

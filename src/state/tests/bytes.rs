@@ -342,6 +342,7 @@ fn one_of_each() -> Vec<Command> {
     let epoch = Epoch { generation: 1, index: LogIndex(300) };
     commands.extend(job_batches(epoch).map(Command::Jobs));
     commands.extend(claim_commands(epoch).into_iter().map(Command::Claims));
+    commands.extend(resharding::commands(epoch));
     commands
 }
 

@@ -8,6 +8,7 @@ mod losses;
 mod nodes;
 mod ownership;
 mod random;
+pub(crate) mod resharding;
 mod sessions;
 mod tokens;
 mod users;

@@ -154,7 +154,8 @@ fn aim(command: &mut Command, state: &State) {
         | Command::Kv(_)
         | Command::Restore(_)
         | Command::Jobs(_)
-        | Command::Claims(_) => {}
+        | Command::Claims(_)
+        | Command::Resharding(_) => {}
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod guilds;
 mod hostile;
 mod jobs;
 mod messages;
+mod reshard;
 mod survive;
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};

@@ -8,6 +8,7 @@ mod long_absence;
 mod moves;
 pub(crate) mod nodes;
 mod process;
+mod reshard;
 mod rest;
 mod sessions;
 mod status;
@@ -38,11 +39,15 @@ pub(crate) struct Chat {
 
 impl Chat {
     pub(crate) fn start(nodes: &Nodes) -> Self {
+        Self::at(nodes, 100)
+    }
+
+    pub(crate) fn at(nodes: &Nodes, per_second: u32) -> Self {
         let (discord, guilds) = (Arc::clone(&nodes.discord), nodes.guilds());
         let messages = Arc::<Mutex<Vec<String>>>::default();
         let written = Arc::clone(&messages);
         let task = tokio::spawn(async move {
-            let mut ticks = interval(Duration::from_millis(10));
+            let mut ticks = interval(Duration::from_secs(1) / per_second);
             for (nth, guild) in guilds.into_iter().cycle().enumerate() {
                 ticks.tick().await;
                 written.lock().expect("no panic").push(happen(

@@ -4,13 +4,14 @@ use std::{
     fs::File,
     net::SocketAddr,
     path::PathBuf,
-    process::{Child, Command, Stdio},
+    process::{Child, Command, Output, Stdio},
     sync::Arc,
     time::Duration,
 };
 
 use apolo::{
     GuildId, ShardId, ShardTotal,
+    api::SideSetView,
     http::StatusView,
     model::UnixMillis,
     simulator::{self, Simulator},
@@ -19,7 +20,7 @@ use apolo::{
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use crate::operate::support::free_address;
+use crate::operate::support::{free_address, said};
 
 /// hikari reads the application's id from the token, so the token has Discord's format.
 pub(crate) const TOKEN: &str = "MTAwMDAwMDAwMDAwMDAwMDAx.GexAmp.of-a-token-that-is-none";
@@ -181,6 +182,37 @@ impl Nodes {
             answer.is_ok_and(|answer| answer.status().is_success())
         };
         until("the change is accepted", asked).await;
+    }
+
+    /// Runs `apolo reshard` at a node. It starts at once, and the result can be awaited later.
+    pub(crate) fn reshard(&self, nth: usize, words: &str) -> impl Future<Output = Output> + use<> {
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_apolo"));
+        command.env_clear().env("APOLO_API_TOKEN", "test").kill_on_drop(true);
+        command.arg("reshard").args(words.split_whitespace());
+        command.arg(format!("--endpoint=http://{}", self.addresses[nth].http));
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        async {
+            child.expect("it was built for this test").wait_with_output().await.expect("it ends")
+        }
+    }
+
+    /// Changes the number of shards. The pause may be long, because the machine may be busy.
+    pub(crate) fn change_total(
+        &self,
+        nth: usize,
+        total: u32,
+    ) -> impl Future<Output = ShardTotal> + use<> {
+        let changed = self.reshard(nth, &format!("{total} --yes --pause-max=20s --timeout=5m"));
+        async move {
+            let output = changed.await;
+            assert!(output.status.success(), "{}", said(&output));
+            ShardTotal::new(total).expect("it was accepted")
+        }
+    }
+
+    /// The shards that are connected beside the live ones, as a node knows them.
+    pub(crate) async fn side_set(&self, nth: usize) -> Option<SideSetView> {
+        self.view(nth).await?.resharding?.side
     }
 
     /// In how many voice channels the bot is.

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{Nodes, Process, nodes::until};
 
 /// Joins a voice channel in each guild, and waits until Discord has said where to connect.
-async fn join(process: &Process, guilds: &[GuildId]) {
+pub(super) async fn join(process: &Process, guilds: &[GuildId]) {
     for guild in guilds {
         let state = json!({ "guild_id": guild.to_string(), "channel_id": "5", "self_mute": false, "self_deaf": true });
         process.say(&json!({ "op": 4, "d": state }));
@@ -15,7 +15,7 @@ async fn join(process: &Process, guilds: &[GuildId]) {
 }
 
 /// One guild of each shard.
-fn guilds(nodes: &Nodes) -> Vec<GuildId> {
+pub(super) fn guilds(nodes: &Nodes) -> Vec<GuildId> {
     nodes.shards.shards().map(|shard| nodes.discord.guild_ids(shard, nodes.shards)[0]).collect()
 }
 

@@ -25,6 +25,7 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
     log.held.store(true, Ordering::SeqCst);
     let start = DeliveryStart {
         backlog: None,
+        role: Default::default(),
         bot: Arc::new(ClosureBot::default()),
         shared: shared(states, &fence, &stop),
         log: Arc::clone(&log) as Arc<dyn SessionLog>,

@@ -184,6 +184,7 @@ impl Rig {
         let shared = shared(states, &fence, &stop);
         let start = DeliveryStart {
             backlog: None,
+            role: Default::default(),
             bot: wrap(bot),
             shared,
             log: Arc::clone(&log) as Arc<dyn SessionLog>,

@@ -102,10 +102,13 @@ impl Child {
             .append(true)
             .open(self.dir.join(LOG_FILE))
             .map_err(failed)?;
+        // Later starts must not undo an `apolo reshard`.
+        let words = self.words.clone();
+        self.words.retain(|word| word != "--new-sessions");
         let process = Command::new(std::env::current_exe().map_err(failed)?)
             .arg("join")
             .arg(format!("--end-with={}", process::id()))
-            .args(&self.words)
+            .args(words)
             .env_remove("DISCORD_TOKEN_FILE")
             .env_remove("APOLO_BOT_TOKEN_FILE")
             .envs(self.tokens.iter().map(|(name, token)| (name, token.expose())))

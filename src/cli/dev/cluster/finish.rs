@@ -30,7 +30,7 @@ pub(super) async fn finish(mut run: ClusterRun) -> Result<(), CommandFailure> {
     let deadline = Instant::now() + SETTLE_WITHIN;
     let settled = loop {
         run.tend()?;
-        let left = outstanding(&run.simulator.truth(), &run.seen.borrow().checkpoints);
+        let left = outstanding(&run.truth(), &run.seen.borrow().checkpoints);
         if left == 0 || Instant::now() >= deadline {
             break run.judge();
         }
@@ -69,7 +69,7 @@ pub(super) async fn finish(mut run: ClusterRun) -> Result<(), CommandFailure> {
 
 impl ClusterRun {
     fn judge(&self) -> DeliveryVerdict {
-        judge(&self.simulator.truth(), &self.seen.borrow().checkpoints)
+        judge(&self.truth(), &self.seen.borrow().checkpoints)
     }
 }
 

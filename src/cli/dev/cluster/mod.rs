@@ -26,7 +26,10 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{Arguments, TOKEN, bot_token, gateway, listen, logs, picture::DrawnLines};
+use super::{
+    Arguments, TOKEN, bot_token, gateway, listen, logs, picture::DrawnLines, reshard_command,
+    verdict::of_live_shards,
+};
 use crate::cli::{
     CommandFailure, ca,
     client::ApiClient,
@@ -40,7 +43,7 @@ use crate::http::Port;
 use crate::model::{Sequence, Token};
 use crate::node::SAME_SIGNAL_WITHIN;
 use crate::node::{NodeError, identify_time};
-use crate::simulator::Simulator;
+use crate::simulator::{Simulator, Truth};
 use crate::transport::CertificateAuthority;
 
 use child::{Child, free_addresses};
@@ -112,6 +115,10 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
     let again = deaths::START_AGAIN_AFTER.as_secs();
     say(format_args!(
         "Kill a node and watch its shards resume. The node is restarted after {again} s."
+    ))?;
+    say(format_args!(
+        "Or change their number: {}",
+        reshard_command(arguments, &root.join(&children[0].name))
     ))?;
     tokio::spawn(poll(clients, sender));
     let run = ClusterRun {
@@ -198,7 +205,9 @@ fn plan(
         }
     }
     if config.origin("intents") == Origin::Default {
-        words.extend(["--intents=ALL", "--new-sessions"].map(str::to_owned));
+        words.push("--intents=ALL".to_owned());
+        // Data of an earlier run may have other intents.
+        words.extend(root.join("node-1").exists().then(|| "--new-sessions".to_owned()));
     }
     let bot_token = config.bot_token.as_ref().map_or(TOKEN, Token::expose);
     let child = |(nth, (addr, bots)): (usize, _)| {
@@ -329,10 +338,16 @@ impl ClusterRun {
         Ok(())
     }
 
+    fn truth(&self) -> Truth {
+        of_live_shards(self.simulator.truth(), self.total as u32)
+    }
+
     /// Restarts dead nodes, and prints what has happened.
     fn tend(&mut self) -> Result<(), CommandFailure> {
-        let truth = self.simulator.truth();
+        let truth = self.truth();
         let view = self.seen.borrow().view.clone();
+        let live = view.as_ref().and_then(|view| view.resharding.as_ref());
+        self.total = live.map_or(self.total, |live| live.total as usize);
         let lines = self.deaths.tend(&mut self.children, view.as_ref(), &truth, self.total)?;
         if !lines.is_empty() {
             self.picture.clear();
@@ -345,7 +360,7 @@ impl ClusterRun {
         last: Option<(Instant, u64)>,
         now: Instant,
     ) -> Result<(Instant, u64), CommandFailure> {
-        let truth = self.simulator.truth();
+        let truth = self.truth();
         let seen = self.seen.borrow().clone();
         let verdict = judge(&truth, &seen.checkpoints);
         let rate = last.map_or(0.0, |(at, sent)| {

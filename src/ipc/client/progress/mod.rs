@@ -15,13 +15,14 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::ipc::route::total_of;
 use crate::ipc::{
     error::IpcError,
     message::Receiver,
     route::{Location, is_lost, is_running, locate},
     wire::Address,
 };
-use crate::model::NodeId;
+use crate::model::{NodeId, ShardTotal};
 use crate::state::State;
 
 #[cfg(test)]
@@ -55,6 +56,8 @@ pub(super) struct DeliveryProgress {
     idempotent: bool,
     /// Whether a node that counts as lost is still asked about a message that it may have got.
     asks_lost_nodes: bool,
+    /// The number of shards when the message was addressed. With another one, a shard's number means other guilds.
+    total: Option<ShardTotal>,
     open: BTreeMap<Receiver, ReceiverStage>,
     answers: Results,
 }
@@ -75,13 +78,24 @@ enum ReceiverStage {
 
 impl DeliveryProgress {
     pub(super) const fn new(idempotent: bool) -> Self {
-        Self { idempotent, asks_lost_nodes: false, open: BTreeMap::new(), answers: BTreeMap::new() }
+        Self {
+            idempotent,
+            asks_lost_nodes: false,
+            total: None,
+            open: BTreeMap::new(),
+            answers: BTreeMap::new(),
+        }
     }
 
     /// For a message that no caller waits for. A node that was only paused counts as lost for a moment, but can still
     /// say whether the handler has run.
     pub(super) const fn ask_lost_nodes(&mut self) {
         self.asks_lost_nodes = true;
+    }
+
+    /// Sends the message to no shard of another total.
+    pub(super) const fn keep_to(&mut self, total: Option<ShardTotal>) {
+        self.total = total;
     }
 
     /// Adds receivers that the message has not been sent to.
@@ -132,6 +146,7 @@ impl DeliveryProgress {
     ) -> BTreeMap<NodeId, Vec<Address>> {
         let mut attempts: BTreeMap<_, Vec<_>> = BTreeMap::new();
         let idempotent = self.idempotent;
+        let is_resharded = self.total.is_some() && self.total != total_of(state);
         self.open.retain(|&receiver, stage| {
             // 1. Find out where to send the message.
             let earlier = match stage {
@@ -144,8 +159,17 @@ impl DeliveryProgress {
                 // The node may never answer, and other messages must not wait for that.
                 stage.release_slot();
             }
-            let to =
-                lost.map_or_else(|| next_location(state, receiver, earlier), |it| Ok(Some(it)));
+            let to = match lost {
+                Some(_) => Ok(lost),
+                None if is_resharded
+                    && earlier.is_none()
+                    && matches!(receiver, Receiver::Shard(_)) =>
+                {
+                    let may_have_run = matches!(stage, ReceiverStage::Ready { doubt: Some(_), .. });
+                    Err(IpcError::OwnerLost { may_have_run })
+                }
+                None => next_location(state, receiver, earlier),
+            };
             let to = match to {
                 Ok(Some(to)) => to,
                 Ok(None) => {

@@ -83,7 +83,7 @@ impl Pair {
     }
 
     /// Checks that the same processes still get the clicks on their menus, and have lost nothing else.
-    async fn is_unharmed(&mut self) {
+    async fn is_unharmed(&mut self, old_shards: u64) {
         let guilds = self.nodes.guilds();
         for ((bot, share), index) in self.bots.iter_mut().zip(SHARES).zip(0..) {
             let own = guilds.iter().filter(|guild| (guild.0 >> 22) % 2 == index);
@@ -94,7 +94,7 @@ impl Pair {
         }
         assert_undisturbed(&self.bots);
         assert_eq!(reported(&self.bots, "reminder").len(), guilds.len());
-        assert_eq!((self.nodes.calls(), self.nodes.identifies_spent()), (guilds.len(), 0));
+        assert_eq!((self.nodes.calls(), self.nodes.identifies_spent()), (guilds.len(), old_shards));
     }
 
     /// Prints how long the messages have taken, and how many came again.
@@ -121,7 +121,7 @@ async fn bots_keep_their_events_menus_and_calls_while_any_node_is_killed_drained
     pair.lose_others(2).await;
     pair.lose_entry(2).await;
 
-    pair.is_unharmed().await;
+    pair.is_unharmed(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,7 +130,19 @@ async fn bots_keep_their_events_menus_and_calls_while_their_only_node_restarts()
 
     pair.lose_entry(2).await;
 
-    pair.is_unharmed().await;
+    pair.is_unharmed(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bots_keep_their_events_menus_and_calls_through_a_resharding() {
+    let Some(mut pair) = Pair::start(1).await else { return };
+    let chat = Chat::start(&pair.nodes);
+
+    pair.nodes.shards = pair.nodes.change_total(0, 7).await;
+    chat.goes_on(100).await;
+
+    assert_eq!(repeated(&pair.bots, &chat.stop().await).await, 0);
+    pair.is_unharmed(6).await;
 }
 
 /// `TRIAL_KILLS` is how often another node is killed or drained. The entry node fails a fifth as often.
@@ -145,5 +157,5 @@ async fn bots_go_on_for_long_while_nodes_fail() {
     pair.lose_entry(rounds / 5).await;
     pair.print_pauses("and the entry node");
 
-    pair.is_unharmed().await;
+    pair.is_unharmed(0).await;
 }

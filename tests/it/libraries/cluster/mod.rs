@@ -3,6 +3,7 @@
 
 mod deploys;
 mod failures;
+mod reshard;
 mod service;
 
 use std::collections::BTreeSet;

@@ -1,0 +1,107 @@
+//! The agent's part in a resharding: it passes the cluster's orders on to the shards, and notices the switch.
+
+use std::collections::BTreeSet;
+
+use tracing::warn;
+
+use super::{Agent, shard::RunningShard};
+use crate::bot::Notice;
+use crate::gateway::{FatalClose, Intents};
+use crate::guilds::OpenSets;
+use crate::model::{ShardId, ShardSet, ShardTotal};
+use crate::state::{Command, Shard, State, resharding::ReshardCommand};
+
+/// The sets of shards, as this process has last seen them.
+#[derive(Debug, Default)]
+pub(super) struct KnownSets {
+    open: Option<OpenSets>,
+    /// The total of the live set.
+    total: Option<ShardTotal>,
+    /// The total before the last switch that this process has seen, and the shards that have told the bot of it.
+    switch: Option<(ShardTotal, BTreeSet<ShardId>)>,
+}
+
+impl KnownSets {
+    /// What a shard that starts here has to tell the bot first.
+    pub(super) fn notice_for(&mut self, shard: ShardId) -> Option<Notice> {
+        let ((from, told), to) = (self.switch.as_mut()?, self.total?);
+        (!shard.is_side() && told.insert(shard)).then_some(Notice::Resharded { from: *from, to })
+    }
+}
+
+impl Agent {
+    pub(super) fn follow_resharding(&mut self, state: &State) {
+        let (resharding, Some(config)) = (state.resharding(), state.cluster_config()) else {
+            return;
+        };
+        let next = resharding.pending().map(|(side, _)| side.set);
+        let open = OpenSets { live: resharding.live, next, last: resharding.last };
+        let (before, total) = (self.sets.open.replace(open), self.sets.total.replace(config.total));
+        if before.is_some_and(|before| before.live != open.live) {
+            self.sets.switch = total.map(|from| (from, BTreeSet::new()));
+        }
+        if let Some(guilds) = &self.options.guilds {
+            // An operator may have changed the intents on another node.
+            guilds.note_intents(config.intents);
+            if before != Some(open) {
+                guilds.note_sets(open);
+            }
+        }
+        self.running.iter().for_each(|(shard, held)| held.follow_resharding(state, *shard));
+    }
+
+    /// This node's shards that must not start yet. After the switch, a shard may still run under its former id.
+    pub(super) fn waiting_for_resharding(&self, state: &State) -> BTreeSet<ShardId> {
+        let renamed = self
+            .running
+            .iter()
+            .filter_map(|(id, held)| state.id_of(held.key).filter(|now| now != id));
+        let owned = state.all_owned_by(self.options.me).map(|(id, _)| id);
+        owned.filter(|id| state.awaits_proof(*id)).chain(renamed).collect()
+    }
+
+    /// Gives each copy of guilds a standby.
+    pub(super) fn arrange_copies(&mut self, state: &State) {
+        let has_copy = |id: ShardId| !id.is_side() || state.resharding().pending().is_some();
+        let running = self.running.iter().filter(|(id, _)| has_copy(**id));
+        if let Some(copies) = &mut self.copies {
+            copies.arrange(state, running.map(|(_, held)| held.key));
+        }
+    }
+
+    /// The command that aborts a resharding, if a close code concerns only the total or the intents of the side set.
+    pub(super) fn abort_for(&self, shard: ShardId, fatal: FatalClose) -> Option<Command> {
+        let cause = match fatal.0 {
+            _ if !shard.is_side() => return None,
+            4010 => "it does not accept this number of shards",
+            4011 => "a shard would have more than 2,500 guilds",
+            4013 => "it does not know these intents",
+            4014 => "a privileged intent is not enabled in the developer portal",
+            _ => return None,
+        };
+        let reason =
+            format!("Discord closed new shard {} with {}: {cause}", shard.number(), fatal.0);
+        warn!(reason, "aborting the resharding");
+        let set = ShardSet::of_key(self.running.get(&shard)?.key);
+        Some(Command::Resharding(ReshardCommand::Close(set, reason)))
+    }
+}
+
+impl RunningShard {
+    /// A shard that has been replaced gets no new orders, so that it stays paused until it has stopped.
+    pub(super) fn follow_resharding(&self, state: &State, shard: ShardId) {
+        if state.shard(shard).and_then(Shard::epoch) != Some(self.epoch) {
+            return;
+        }
+        let sets = state.cluster_config().zip(state.resharding().pending());
+        let compared = sets.map(|(old, (new, _))| {
+            [old, new.config].map(|it| Intents::from_bits_truncate(it.intents))
+        });
+        let pause = state.resharding().pause().filter(|_| !shard.is_side());
+        self.tap.orders.send_if_modified(|orders| {
+            let before = *orders;
+            (orders.compared, orders.pause) = (compared, pause);
+            *orders != before
+        });
+    }
+}

@@ -1,0 +1,174 @@
+//! Starts a shard: opens its backlog and its copy of the guilds, and spawns its task.
+
+use std::sync::{Arc, Mutex};
+
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Agent, Progress,
+    deliver::{DeliveryStart, resharding::ShardRole},
+    health::flapping::Flapping,
+    report::live_guild_counts::LiveGuildCounts,
+    session_log::RaftSessionLog,
+    shard::{self, RunningShard},
+    shard_registry::RegisteredShard,
+    survey::Surveyed,
+};
+use crate::backlog::BacklogFeed;
+use crate::bot::{ClosureBot, DynBot, ShardContext};
+use crate::gateway::{self, Commands, Intents, ResumePoint, Supervisor};
+use crate::guilds::{GuildCopy, GuildReader};
+use crate::lease::Fence;
+use crate::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
+use crate::state::{ClusterConfig, Shard, State};
+
+impl Agent {
+    pub(super) fn start(&mut self, state: &State, shard: ShardId, epoch: Epoch, fence: Fence) {
+        let Some((config, held)) = state.config_of(shard).zip(state.shard(shard)) else { return };
+        self.halts.remove(shard);
+        let options = self.connection(shard, config, held, state.last_session(shard));
+        let (supervisor, handles) = Supervisor::new(options, Arc::clone(&self.options.permits))
+            .expect("the gateway's URL was admitted when the node started");
+        let notice = self.sets.notice_for(shard);
+        let role = ShardRole::new(state, shard, handles.received.clone(), notice);
+        let (stop, owned) = (CancellationToken::new(), (shard, config.total, epoch));
+        let after = held.session().map(|_| held.checkpoint()).unwrap_or_default();
+        let backlog = self.backlog_of(owned, after, &role);
+        let guilds = self.copy_of(&role, held, backlog.as_ref());
+        let shared =
+            self.shared(owned, handles.commands, fence.clone(), stop.clone(), guilds.reader());
+        let resumed = held.session().map(|_| after.session);
+        let live_counts = LiveGuildCounts::inherit(state.guild_counts().get(&shard), resumed);
+        let running = RunningShard {
+            epoch,
+            key: role.key,
+            tap: Arc::clone(&role.tap),
+            cluster_config: config,
+            stop: stop.clone(),
+            shared: Arc::clone(&shared),
+            progress: Arc::new(Mutex::new(Progress::at(held.checkpoint(), live_counts.totals()))),
+            uncommitted: Arc::default(),
+            status: handles.status,
+            received: handles.received,
+            flapping: Flapping::default(),
+            unready_since: None,
+            told_dead: false,
+            surveyed: Surveyed::default(),
+        };
+        let start = DeliveryStart {
+            bot: self.bot_of(shard),
+            shared,
+            log: Arc::new(RaftSessionLog { raft: self.raft.clone(), shard, epoch }),
+            progress: Arc::clone(&running.progress),
+            report_early: Arc::clone(&self.report_early),
+            session: after.session,
+            handled: after.sequence,
+            backlog,
+            unreported: held.health().last_check.is_none(),
+            live_counts,
+            uncommitted: Arc::clone(&running.uncommitted),
+            guilds,
+            role,
+        };
+        running.follow_resharding(state, shard);
+        self.options.registry.put(shard, registered(&running));
+        self.running.insert(shard, running);
+        let connection =
+            shard::ShardConnection { supervisor, feed: handles.feed, begun: handles.begun };
+        let fatal = self.fatal.0.clone();
+        let run = async move { (shard, shard::run(connection, start, stop, fence, fatal).await) };
+        self.tasks.spawn_on(run, &self.options.bots);
+    }
+
+    pub(super) fn connection(
+        &self,
+        shard: ShardId,
+        ClusterConfig { total, intents, .. }: ClusterConfig,
+        held: &Shard,
+        previous: SessionNumber,
+    ) -> gateway::GatewayOptions {
+        let (template, after) = (self.options.gateway.clone(), held.checkpoint().sequence);
+        gateway::GatewayOptions {
+            shard,
+            total,
+            profile: template.profile.clone().with_intents(Intents::from_bits_truncate(intents)),
+            resume: held.session().map(|session| ResumePoint { session: session.clone(), after }),
+            previous,
+            ..template
+        }
+    }
+
+    /// The bot must not hear of a side shard.
+    fn bot_of(&self, shard: ShardId) -> Arc<dyn DynBot> {
+        if shard.is_side() {
+            return Arc::new(ClosureBot::default());
+        }
+        Arc::clone(&self.options.bot)
+    }
+
+    fn backlog_of(
+        &self,
+        owned: (ShardId, ShardTotal, Epoch),
+        after: Checkpoint,
+        role: &ShardRole,
+    ) -> Option<BacklogFeed> {
+        let backlog = self.backlogs.as_ref().filter(|_| !owned.0.is_side())?.open(owned, after);
+        backlog.show_guilds_from(role.last_skipped());
+        Some(backlog)
+    }
+
+    /// Opens the node's copy of a shard's guilds. It must still show them as they were before the backlog's events.
+    fn copy_of(&self, role: &ShardRole, held: &Shard, backlog: Option<&BacklogFeed>) -> GuildCopy {
+        let Some(guilds) = self.options.guilds.as_ref().filter(|_| role.has_guilds()) else {
+            return GuildCopy::none();
+        };
+        let (session, checkpoint) = (held.session().map(|session| &session.id), held.checkpoint());
+        guilds.shard(
+            role.key,
+            session,
+            backlog.map_or(checkpoint.sequence, |it| it.shown_from(checkpoint)),
+        )
+    }
+
+    /// The parts of a handler's context that all events of a shard share.
+    fn shared(
+        &self,
+        (shard, total, epoch): (ShardId, ShardTotal, Epoch),
+        commands: Commands,
+        fence: Fence,
+        stopping: CancellationToken,
+        guilds: GuildReader,
+    ) -> Arc<ShardContext> {
+        Arc::new(ShardContext {
+            shard,
+            total,
+            epoch,
+            commands,
+            states: self.raft.cluster_states(),
+            fence,
+            stopping,
+            cancelled: CancellationToken::new(),
+            totals: Mutex::new(None),
+            ipc: self.options.ipc.of_shard(shard),
+            kv: self.options.kv.clone(),
+            jobs: self.options.jobs.clone(),
+            guilds,
+        })
+    }
+}
+
+fn registered(running: &RunningShard) -> RegisteredShard {
+    RegisteredShard {
+        epoch: running.epoch,
+        key: running.key,
+        tap: Arc::clone(&running.tap),
+        progress: Arc::clone(&running.progress),
+        status: running.status.clone(),
+        received: running.received.clone(),
+        commands: running.shared.commands.clone(),
+        guilds: running.shared.guilds.clone(),
+        stop: running.stop.clone(),
+        connects_of_late: None,
+        halted: false,
+    }
+}

@@ -1,0 +1,77 @@
+//! Moves a session to the new shards after a resharding. Its process notices only a pause.
+//!
+//! The process has acknowledged every event of the old shards, and the new ones skip those. So the session keeps its
+//! claim, its numbering and its guilds, and only begins its subscriptions anew.
+
+use std::collections::BTreeSet;
+
+use tokio::{sync::mpsc, task::JoinSet};
+
+use super::{Phase, Session, feed::Feed, intents::IntentFilter, load::Loads};
+use crate::backlog::Needs;
+use crate::model::{BotShard, ShardId, ShardSet, shard_for_guild};
+use crate::relay::Relay;
+use crate::state::State;
+
+/// Brings the new voice servers of calls that have kept their old session. Only that session gets them from Discord.
+#[derive(Debug)]
+pub(super) struct OldCallServers {
+    /// The data of each VOICE_SERVER_UPDATE.
+    pub(super) servers: mpsc::Receiver<String>,
+    sender: mpsc::Sender<String>,
+    /// The set whose shards are asked.
+    set: Option<ShardSet>,
+    tasks: JoinSet<()>,
+}
+
+impl Default for OldCallServers {
+    fn default() -> Self {
+        let (sender, servers) = mpsc::channel(1);
+        Self { servers, sender, set: None, tasks: JoinSet::new() }
+    }
+}
+
+impl OldCallServers {
+    /// Asks the old shards that have calls of this bot shard.
+    pub(super) fn follow(&mut self, bot_shard: BotShard, state: &State, relay: &Relay) {
+        let old = state.resharding().side.as_ref().filter(|side| side.attempt.is_none());
+        if self.set == old.map(|old| old.set) {
+            return;
+        }
+        (self.set, self.tasks) = (old.map(|old| old.set), JoinSet::new());
+        let Some(old) = old else { return };
+        let own = old.calls.iter().filter(|guild| bot_shard.has(**guild));
+        let keys: BTreeSet<ShardId> =
+            own.map(|guild| old.set.key(shard_for_guild(*guild, old.config.total))).collect();
+        for key in keys {
+            let (relay, servers) = (relay.clone(), self.sender.clone());
+            self.tasks.spawn(async move { relay.voice_servers(key, bot_shard, servers).await });
+        }
+    }
+}
+
+impl Session<'_, '_> {
+    /// Forgets the old shards, if others have replaced them.
+    pub(super) fn follow_switch(&mut self, state: &State) {
+        let live = state.resharding().live;
+        let Some(config) = state.cluster_config().filter(|_| live != self.set) else { return };
+        (self.set, self.shards) = (live, config.total);
+        self.intents = IntentFilter::new(self.claim.process.intents, config.intents);
+        self.journal.remove_if(|_| true);
+        (self.events, self.early_events, self.loads) =
+            (Default::default(), Default::default(), Loads::default());
+
+        // A session that has begun during the pause may still lack guilds.
+        let lacked = [Needs::Guilds, Needs::List]
+            .into_iter()
+            .find(|needs| self.feeds.values().any(|it| it.needs == *needs));
+        let shards = self
+            .claim
+            .process
+            .bot_shard
+            .shards(config.total)
+            .filter(|_| self.phase != Phase::Assisting);
+        self.feeds =
+            shards.map(|shard| (shard, Feed::new(lacked.unwrap_or(Needs::Nothing)))).collect();
+    }
+}

@@ -1,0 +1,97 @@
+//! Pairs the events of the two sets one to one. Pure.
+//!
+//! An event is **open** until the other set has got it too. If that takes too long, it is **overdue**.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::model::{Sequence, ShardId};
+
+/// How long an overdue event is remembered, so that its pair is recognised as late.
+const OVERDUE_KEPT_FOR: Duration = Duration::from_secs(30);
+
+/// How many are remembered, in some 25 MB.
+const OVERDUE_MAX: usize = 1 << 18;
+
+/// A fingerprint, and whether the side set has got the event.
+type EventKey = (u64, bool);
+
+#[derive(Debug, Default)]
+pub(super) struct Pairing {
+    /// With a serial number, so that equal events pair in their order.
+    open: BTreeMap<(EventKey, u64), (ShardId, Sequence, Instant)>,
+    open_by_age: BTreeSet<(Instant, EventKey, u64)>,
+    overdue: BTreeMap<EventKey, Instant>,
+    overdue_by_age: VecDeque<(Instant, EventKey)>,
+    /// The last event of each side shard that has found its pair.
+    last_paired: BTreeMap<ShardId, Sequence>,
+    serial: u64,
+    pub(super) paired: u64,
+}
+
+impl Pairing {
+    /// Takes an event. If its pair is overdue, returns how late it is.
+    pub(super) fn add(
+        &mut self,
+        shard: ShardId,
+        sequence: Sequence,
+        fingerprint: u64,
+        at: Instant,
+    ) -> Option<Duration> {
+        let (own, other) = ((fingerprint, shard.is_side()), (fingerprint, !shard.is_side()));
+        if let Some((&key, &pair)) = self.open.range((other, 0)..=(other, u64::MAX)).next() {
+            self.open.remove(&key);
+            self.open_by_age.remove(&(pair.2, key.0, key.1));
+            let (side, sequence) =
+                if shard.is_side() { (shard, sequence) } else { (pair.0, pair.1) };
+            let last = self.last_paired.entry(side).or_default();
+            (*last, self.paired) = (sequence.max(*last), self.paired + 1);
+            return None;
+        }
+        // It stays open in any case, because it may be another event with the same bytes.
+        self.serial += 1;
+        self.open.insert((own, self.serial), (shard, sequence, at));
+        self.open_by_age.insert((at, own, self.serial));
+        self.overdue.remove(&other).map(|first| at.saturating_duration_since(first))
+    }
+
+    /// Gives up on the events that have been open for `patience`. Returns the shard of the last one.
+    pub(super) fn expire(&mut self, now: Instant, patience: Duration) -> Option<ShardId> {
+        let mut last = None;
+        while let Some(&(at, key, serial)) =
+            self.open_by_age.first().filter(|it| it.0 + patience <= now)
+        {
+            self.open_by_age.pop_first();
+            last = self.open.remove(&(key, serial)).map(|(shard, ..)| shard);
+            self.overdue.insert(key, at);
+            self.overdue_by_age.push_back((at, key));
+        }
+        while let Some(&(at, key)) = self.overdue_by_age.front()
+            && (at + OVERDUE_KEPT_FOR <= now || self.overdue_by_age.len() > OVERDUE_MAX)
+        {
+            self.overdue_by_age.pop_front();
+            if self.overdue.get(&key) == Some(&at) {
+                self.overdue.remove(&key);
+            }
+        }
+        last
+    }
+
+    /// The open events of each shard, in ascending order.
+    pub(super) fn open(&self) -> BTreeMap<ShardId, Vec<Sequence>> {
+        let mut open: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        self.open
+            .values()
+            .for_each(|(shard, sequence, _)| open.entry(*shard).or_default().push(*sequence));
+        open.values_mut().for_each(|sequences| sequences.sort_unstable());
+        open
+    }
+
+    pub(super) fn last_paired(&self, shard: ShardId) -> Sequence {
+        self.last_paired.get(&shard).copied().unwrap_or_default()
+    }
+}

@@ -1,0 +1,137 @@
+//! Decides whether a resharding may begin, and what it costs. Pure.
+
+use super::{comparison::needs_other_intents, wire::NodeFacts};
+use crate::api::ReshardPlan;
+use crate::identify::limiter::identify_time;
+use crate::model::{
+    DISCORD_GUILDS_PER_SHARD_MAX, Format, ShardTotal, shard_for_guild, shard_multiple, whole_millis,
+};
+use crate::state::{ClusterConfig, State};
+
+/// How much of a disk must stay free. With less, a node suspends its copies of guilds.
+const FREE_MIN: u64 = 256 << 20;
+
+/// The plan, or the reason for a refusal. `nodes` has the name of each running node, and its answer.
+pub(super) fn plan(
+    state: &State,
+    to: ClusterConfig,
+    nodes: &[(String, Option<NodeFacts>)],
+) -> Result<ReshardPlan, String> {
+    let (resharding, needed) = (state.resharding(), to.total.get());
+    let from = state.cluster_config().unwrap_or(to);
+    let mut plan = ReshardPlan {
+        from: from.total.get(),
+        to: needed,
+        intents: to.intents,
+        ..ReshardPlan::default()
+    };
+    match &resharding.side {
+        Some(side) if side.attempt.is_some() && side.config == to => {
+            return Ok(ReshardPlan { set: Some(side.set.0), ..plan });
+        }
+        Some(side) if side.attempt.is_some() => {
+            return Err(format!(
+                "a change to {} shards is in progress; `apolo reshard --abort` ends it",
+                side.config.total
+            ));
+        }
+        _ if from == to => return Ok(ReshardPlan { set: Some(resharding.live.0), ..plan }),
+        Some(old) => {
+            return Err(format!(
+                "{} voice calls still use the sessions from before the last change; wait for their end, or run `apolo reshard --end-calls`",
+                old.calls.len()
+            ));
+        }
+        None => {}
+    }
+    if state.format() < Format::RESHARDING {
+        return Err(format!(
+            "the cluster writes data format {}, and this needs {}; `apolo status` names the nodes to update",
+            state.format(),
+            Format::RESHARDING
+        ));
+    }
+    check_total(state, to.total)?;
+    if let Some(problem) = needs_other_intents(state, to.intents) {
+        return Err(format!("{problem}; deploy the bot without it first"));
+    }
+    (plan.identifies, plan.identifies_left, plan.connect_ms) =
+        (needed, identifies_left(state, needed)?, connect_ms(state, needed));
+    for (name, facts) in nodes {
+        let facts = facts
+            .as_ref()
+            .ok_or_else(|| format!("{name} does not answer; try again when it is back or lost"))?;
+        check_node(name, facts, to.total)?;
+        plan.disk_bytes = plan.disk_bytes.max(facts.copy_bytes);
+        plan.warnings.extend(facts.renews_sessions.then(|| {
+            format!("{name} was started with --new-sessions: remove the flag, or its next start will undo this change and drop every session")
+        }));
+    }
+    Ok(plan)
+}
+
+/// Refuses a total with which Discord would close a shard.
+fn check_total(state: &State, total: ShardTotal) -> Result<(), String> {
+    let mut sizes = vec![0_u64; total.get() as usize];
+    for size in state.guild_counts().values().flat_map(|counts| counts.guilds()) {
+        sizes[shard_for_guild(size.guild, total).0 as usize] += 1;
+    }
+    let (guilds, fullest) = (sizes.iter().sum(), sizes.iter().copied().max().unwrap_or_default());
+    if fullest > DISCORD_GUILDS_PER_SHARD_MAX {
+        return Err(format!(
+            "one of {total} shards would have {fullest} guilds, and Discord allows 2,500; choose more shards"
+        ));
+    }
+    let multiple = state
+        .gateway()
+        .map_or(1, |it| shard_multiple(guilds, it.recommended, it.limits.max_concurrency));
+    if !total.get().is_multiple_of(multiple) {
+        let next = total.get().next_multiple_of(multiple);
+        return Err(format!(
+            "Discord requires a multiple of {multiple} shards for this bot, such as {next}"
+        ));
+    }
+    Ok(())
+}
+
+fn identifies_left(state: &State, needed: u32) -> Result<u32, String> {
+    let ledger = state.ledger();
+    if let Some(halt) = ledger.halted() {
+        return Err(format!(
+            "identifies are halted after close code {}; `apolo status` says what to do",
+            halt.code
+        ));
+    }
+    let (left, reserve) = (ledger.limits().map_or(0, |it| it.remaining), ledger.reserve());
+    let sessionless = state.shards().values().filter(|it| it.session().is_none()).count() as u32;
+    if needed + sessionless + reserve > left {
+        return Err(format!(
+            "this takes {} identifies, but only {left} are left today, and {reserve} of them are kept for shards that lose their session",
+            needed + sessionless
+        ));
+    }
+    Ok(left)
+}
+
+fn connect_ms(state: &State, shards: u32) -> u64 {
+    whole_millis(identify_time(shards, state.ledger().limits().map_or(1, |it| it.max_concurrency)))
+}
+
+fn check_node(name: &str, facts: &NodeFacts, total: ShardTotal) -> Result<(), String> {
+    if let Some(count) =
+        facts.process_counts.iter().find(|count| !total.get().is_multiple_of(**count))
+    {
+        return Err(format!(
+            "the bot has {count} processes on the per-node port of {name}, which needs a multiple of {count} shards"
+        ));
+    }
+    let needed = facts.copy_bytes + FREE_MIN;
+    match facts.free_bytes.filter(|free| facts.copy_bytes > 0 && *free < needed) {
+        Some(free) => Err(format!(
+            "{name} needs {} MiB of free disk for a second copy of its guilds, and has {} MiB",
+            needed >> 20,
+            free >> 20
+        )),
+        None => Ok(()),
+    }
+}

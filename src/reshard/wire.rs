@@ -1,0 +1,86 @@
+//! What nodes ask each other during a resharding. New variants are added at the end of each enum.
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::agent::ShardActivity;
+use crate::codec::{self, CodecError};
+use crate::model::{Checkpoint, Epoch, GuildId, Sequence, ShardId};
+
+const VERSION: u8 = 1;
+
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum NodeRequest {
+    /// The answer is [`NodeFacts`].
+    Facts,
+    /// The answer is [`NodeSample`].
+    Sample(SampleRequest),
+}
+
+/// What decides whether a node can take part in a resharding.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct NodeFacts {
+    pub(crate) free_bytes: Option<u64>,
+    /// The size of its copies of guilds.
+    pub(crate) copy_bytes: u64,
+    /// Whether it was started with `--new-sessions`.
+    pub(crate) renews_sessions: bool,
+    /// Into how many processes the bots on its per-node port are divided.
+    pub(crate) process_counts: Vec<u32>,
+}
+
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct SampleRequest {
+    /// How far the checkpoints of these runs of side shards may go.
+    pub(super) passed: Vec<(u64, Checkpoint)>,
+    /// Asks each shard to prove that its connection works, once for each number.
+    pub(super) probe: Option<u64>,
+    /// Guilds that the new shards have not got. Asks whether a live shard has one of them.
+    pub(super) doubted: Vec<GuildId>,
+}
+
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct NodeSample {
+    pub(super) shards: Vec<ShardSample>,
+    /// One of the doubted guilds that has no outage.
+    pub(super) available: Option<GuildId>,
+}
+
+/// What a shard has done since the last sample.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct ShardSample {
+    pub(super) shard: ShardId,
+    pub(super) epoch: Epoch,
+    /// Changes when the shard starts again.
+    pub(super) run: u64,
+    /// How many events of this run came before these. It shows whether a sample was lost.
+    pub(super) before: u64,
+    pub(super) events: Vec<SampledEvent>,
+    pub(super) taken: Checkpoint,
+    pub(super) activity: ShardActivity,
+    /// The last probe that Discord has answered.
+    pub(super) probed: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct SampledEvent {
+    pub(super) fingerprint: u64,
+    pub(super) sequence: Sequence,
+    /// How long before the sample the shard has taken it.
+    pub(super) age_ms: u16,
+}
+
+pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
+    codec::encode(VERSION, message)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    codec::decode(VERSION, bytes)
+}
+
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<NodeRequest>(bytes);
+    codec::fuzz::<NodeFacts>(bytes);
+    codec::fuzz::<NodeSample>(bytes);
+}

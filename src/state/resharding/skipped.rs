@@ -1,0 +1,55 @@
+//! The events that a new shard must not deliver, because an old shard has.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::Sequence;
+
+/// A set of sequences of one session: all before `first_kept`, and some later ones.
+///
+/// The old shards stop one after the other, so a new shard has delivered and undelivered events side by side. At one bit
+/// each, a second of the largest bots takes some 10 KB.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct SkippedEvents {
+    first_kept: Sequence,
+    /// A bit for each sequence from `first_kept` on, the lowest first. The last byte is not 0.
+    bits: Vec<u8>,
+}
+
+impl SkippedEvents {
+    /// All events up to `last`, except for those in `kept`, which is in ascending order.
+    #[must_use]
+    pub fn new(last: Sequence, kept: &[Sequence]) -> Self {
+        let first_kept = kept.first().map_or(last.next(), |first| last.next().min(*first));
+        let mut bits = Vec::new();
+        for sequence in (first_kept.0..=last.0).map(Sequence) {
+            if kept.binary_search(&sequence).is_err() {
+                let nth = (sequence.0 - first_kept.0) as usize;
+                bits.resize(nth / 8 + 1, 0);
+                bits[nth / 8] |= 1 << (nth % 8);
+            }
+        }
+        Self { first_kept, bits }
+    }
+
+    /// Whether the event is skipped.
+    #[must_use]
+    pub fn contains(&self, sequence: Sequence) -> bool {
+        let Some(nth) = sequence.0.checked_sub(self.first_kept.0) else { return true };
+        let byte = usize::try_from(nth / 8).ok().and_then(|at| self.bits.get(at));
+        byte.is_some_and(|byte| byte >> (nth % 8) & 1 == 1)
+    }
+
+    /// The first event that is delivered. The shard must resume before it.
+    #[must_use]
+    pub const fn first_kept(&self) -> Sequence {
+        self.first_kept
+    }
+
+    /// The last skipped event.
+    #[must_use]
+    pub fn last(&self) -> Sequence {
+        let unused = self.bits.last().map_or(0, |byte| byte.leading_zeros());
+        let span = self.bits.len() as u64 * 8 - u64::from(unused);
+        Sequence(self.first_kept.0.saturating_add(span).saturating_sub(1))
+    }
+}
