@@ -1,16 +1,18 @@
 //! A small Discord: guilds with roles, sessions that can be resumed, and identify buckets.
 //!
 //! Each event is a message or a new role, and has a number that is unique in the run. It goes to every session of its
-//! guild's shard. Roles are only added, so a copy of a guild that has missed an event differs for good.
+//! guild's shard, with any total. Roles are only added, so a copy of a guild that has missed an event differs for good.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
 use apolo::{
     GuildId, ShardId,
     hooks::{DiscordFrame, DiscordSocket},
+    model::ShardSet,
 };
 use rand::seq::IteratorRandom as _;
 use serde::Deserialize;
@@ -54,11 +56,18 @@ pub(crate) struct Discord {
     identified_at: BTreeMap<u32, Duration>,
     pub(crate) events: u64,
     next_event_at: Duration,
+    /// The sessions from before the last resharding did not have all events up to this one.
+    pub(crate) owed_after: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) shard: ShardId,
+    total: u32,
+    /// The set of shards that it belongs to, as its node knew when it identified.
+    set: ShardSet,
+    /// The last event before it began.
+    pub(crate) began_after: u64,
     /// The sequence number of each is its position plus one.
     pub(crate) dispatches: Vec<Dispatch>,
     pub(crate) connection: Option<u64>,
@@ -77,6 +86,9 @@ pub(crate) struct Dispatch {
 struct Connection {
     machine: usize,
     latency: Duration,
+    set: ShardSet,
+    /// Until then it passes nothing on, and then it breaks.
+    silent_until: Option<Duration>,
     shard: mpsc::UnboundedSender<DiscordFrame>,
     /// The frames on their way, each with the time at which it arrives.
     to_shard: VecDeque<(Duration, DiscordFrame)>,
@@ -110,16 +122,46 @@ pub(crate) fn dial(world: &'static World, machine: usize) -> DiscordSocket {
     let id = world.discord.lock().accept(machine, shard);
     let send = move |frame| {
         let mut discord = world.discord.lock();
-        if let Some(session) = Login::of(&frame).and_then(|login| login.session()) {
-            let shard = discord.sessions[session].shard;
-            let epoch = world.node(machine).and_then(|node| node.registry.epoch(shard));
-            world.owners.lock().act(shard, epoch, "resumes it");
+        let login = Login::of(&frame).unwrap_or_default();
+        if let Some(session) = login.session() {
+            let Session { shard, set, .. } = discord.sessions[session];
+            check_resume(world, machine, set.key(shard));
         }
         if let Some(connection) = discord.connections.get_mut(&id) {
+            if let Some(([_, total], node)) =
+                login.shard.and_then(|it| Some((it, world.node(machine)?)))
+            {
+                let state = Arc::clone(&node.probe.raft.states().borrow());
+                let is_live = state.shards().len() == total as usize;
+                connection.set =
+                    if is_live { state.resharding().live } else { state.resharding().last };
+            }
             connection.to_discord.push_back((now() + connection.latency, frame));
         }
     };
     DiscordSocket { send: Box::new(send), received }
+}
+
+/// A shard that a resharding has just closed belongs to nobody, so its RESUME harms nobody.
+fn check_resume(world: &World, machine: usize, key: ShardId) {
+    let Some(node) = world.node(machine) else {
+        return world.owners.lock().act(key, None, "resumes it");
+    };
+    let id = node.probe.raft.states().borrow().id_of(key);
+    if let Some(id) = id {
+        world.owners.lock().act(id, node.registry.epoch_of_key(key), "resumes it");
+    }
+}
+
+/// Discord's formula.
+pub(crate) const fn shard_of(guild: GuildId, total: usize) -> ShardId {
+    ShardId(((guild.0 >> 22) % total as u64) as u32)
+}
+
+impl Session {
+    pub(crate) const fn has(&self, guild: GuildId) -> bool {
+        shard_of(guild, self.total as usize).0 == self.shard.0
+    }
 }
 
 impl Discord {
@@ -136,6 +178,7 @@ impl Discord {
             identified_at: BTreeMap::new(),
             events: 0,
             next_event_at: Duration::ZERO,
+            owed_after: 0,
         }
     }
 
@@ -159,6 +202,9 @@ impl Discord {
         let (now, mut arrived) = (now(), Vec::new());
         let is_due = |(due, _): &mut (Duration, DiscordFrame)| *due <= now;
         self.connections.retain(|id, connection| {
+            if let Some(until) = connection.silent_until {
+                return now < until;
+            }
             while let Some((_, frame)) = connection.to_shard.pop_front_if(is_due) {
                 let _ = connection.shard.send(frame);
             }
@@ -190,16 +236,17 @@ impl Discord {
             ("MESSAGE_CREATE", format!(r#"{{"id":"{event}","channel_id":"1","guild_id":"{id}"}}"#))
         };
         for session in 0..self.sessions.len() {
-            let Session { shard, has_ended, .. } = self.sessions[session];
-            if !has_ended && shard == self.shard_of(guild) {
+            if !self.sessions[session].has_ended && self.sessions[session].has(guild) {
                 self.dispatch(session, name, &data, Some(event));
             }
         }
         event
     }
 
-    pub(crate) const fn shard_of(&self, guild: GuildId) -> ShardId {
-        ShardId(((guild.0 >> 22) % self.shards as u64) as u32)
+    /// The events of a session up to a sequence number that the bot has to get.
+    pub(crate) fn owed(&self, session: usize, until: usize) -> impl Iterator<Item = u64> {
+        let events = self.sessions[session].dispatches.iter().take(until).filter_map(|it| it.event);
+        events.filter(|event| *event > self.owed_after)
     }
 
     pub(crate) fn is_connected(&self, session: usize) -> bool {
@@ -216,6 +263,18 @@ impl Discord {
         if let Some(session) = self.choose_session(machine) {
             self.close(session, 4000);
         }
+    }
+
+    /// Lets one of a machine's connections die unnoticed.
+    pub(crate) fn silence(&mut self, machine: usize, span: Duration) {
+        let own = self.connections.values_mut().filter(|it| it.machine == machine);
+        if let Some(connection) = own.choose(&mut rand::rng()) {
+            connection.silent_until = Some(now() + span);
+        }
+    }
+
+    pub(crate) fn end_silence(&mut self) {
+        self.connections.retain(|_, connection| connection.silent_until.is_none());
     }
 
     pub(crate) fn end_a_session(&mut self, machine: usize) {
@@ -235,8 +294,11 @@ impl Discord {
     fn accept(&mut self, machine: usize, shard: mpsc::UnboundedSender<DiscordFrame>) -> u64 {
         self.connections_opened += 1;
         let (id, latency) = (self.connections_opened, millis(2, 60));
-        let (to_shard, to_discord) = Default::default();
-        self.connections.insert(id, Connection { machine, latency, shard, to_shard, to_discord });
+        let (set, silent_until, to_shard, to_discord) = Default::default();
+        self.connections.insert(
+            id,
+            Connection { machine, latency, set, silent_until, shard, to_shard, to_discord },
+        );
         let hello = format!(r#"{{"op":10,"d":{{"heartbeat_interval":{HEARTBEAT_EVERY_MS}}}}}"#);
         self.send(id, DiscordFrame::Text(hello));
         id
@@ -244,7 +306,9 @@ impl Discord {
 
     fn receive(&mut self, id: u64, frame: &DiscordFrame) {
         match (frame, Login::of(frame)) {
-            (_, Some(Login { shard: Some([shard, _]), .. })) => self.identify(id, ShardId(shard)),
+            (_, Some(Login { shard: Some([shard, total]), .. })) => {
+                self.identify(id, ShardId(shard), total)
+            }
             (_, Some(login)) => self.resume(id, &login),
             (DiscordFrame::Close(code), _) => {
                 self.send(id, frame.clone());
@@ -260,18 +324,27 @@ impl Discord {
         }
     }
 
-    fn identify(&mut self, id: u64, shard: ShardId) {
+    fn identify(&mut self, id: u64, shard: ShardId, total: u32) {
         let session = self.sessions.len();
-        record::trace(&format!("Discord: shard {shard} begins session {session}"));
+        record::trace(&format!("Discord: shard {shard} of {total} begins session {session}"));
         let before = self.identified_at.insert(shard.0 % self.buckets, now());
         let since = before.map_or(Duration::MAX, |before| now() - before);
         check(Condition::IdentifyBuckets, since >= BUCKET_PERIOD, || {
             format!("shard {shard} identifies {since:?} after the last shard of its bucket")
         });
         let dispatches = Vec::new();
-        self.sessions.push(Session { shard, dispatches, connection: Some(id), has_ended: false });
+        let set = self.connections.get(&id).map(|it| it.set).unwrap_or_default();
+        self.sessions.push(Session {
+            shard,
+            total,
+            set,
+            began_after: self.events,
+            dispatches,
+            connection: Some(id),
+            has_ended: false,
+        });
         let own: Vec<_> =
-            self.guilds.keys().copied().filter(|it| self.shard_of(*it) == shard).collect();
+            self.guilds.keys().copied().filter(|it| self.sessions[session].has(*it)).collect();
         let listed = own.iter().map(|it| json!({ "id": it.0.to_string(), "unavailable": true }));
         let ready = json!({
             "v": 10,
@@ -280,7 +353,7 @@ impl Discord {
             "guilds": listed.collect::<Value>(),
             "session_id": session.to_string(),
             "resume_gateway_url": GATEWAY,
-            "shard": [shard.0, self.shards],
+            "shard": [shard.0, total],
         });
         self.dispatch(session, "READY", &ready.to_string(), None);
         for guild in own {

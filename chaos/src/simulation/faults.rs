@@ -15,6 +15,7 @@ use crate::load::process::Fleet;
 use crate::machine::{Drift, Machine};
 use crate::plan::{BotKind, Plan, any_span};
 use crate::record;
+use crate::reshardings::{self, Reshardings};
 use crate::system::now;
 use crate::world::{Phase, World};
 
@@ -29,6 +30,9 @@ const DRIFT_MAX: f64 = 0.02;
 
 /// A shard that keeps losing its sessions waits for minutes on purpose.
 const LOST_SESSIONS_MAX: usize = 3;
+
+/// How much longer than other faults a silence lasts. It has to outlast the comparison of a resharding.
+const SILENCE_FACTOR: u32 = 8;
 
 const TRANSFER_WITHIN: Duration = Duration::from_secs(2);
 
@@ -58,10 +62,12 @@ pub(crate) enum Fault {
     LostSession,
     Deploy,
     ProcessCrash,
+    Silence,
+    Abort,
 }
 
 impl Fault {
-    pub(crate) const ALL: [(&str, Self); 21] = [
+    pub(crate) const ALL: [(&str, Self); 23] = [
         ("kill", Self::Kill),
         ("kill of all nodes", Self::KillAll),
         ("orderly restart", Self::Restart),
@@ -83,6 +89,8 @@ impl Fault {
         ("loss of a session", Self::LostSession),
         ("deploy of a process", Self::Deploy),
         ("crash of a process", Self::ProcessCrash),
+        ("silent connection to Discord", Self::Silence),
+        ("abort of a resharding", Self::Abort),
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -91,6 +99,7 @@ impl Fault {
 
     pub(crate) const fn is_possible(self, plan: &Plan) -> bool {
         match self {
+            Self::Silence | Self::Abort => plan.reshards,
             Self::Deploy | Self::ProcessCrash => matches!(plan.bot, BotKind::Processes { .. }),
             Self::Isolation
             | Self::Partition
@@ -108,7 +117,12 @@ impl Fault {
     pub(crate) const fn is_orderly(self) -> bool {
         matches!(
             self,
-            Self::Restart | Self::Drain | Self::Transfer | Self::Disconnect | Self::Deploy
+            Self::Restart
+                | Self::Drain
+                | Self::Transfer
+                | Self::Disconnect
+                | Self::Deploy
+                | Self::Abort
         )
     }
 }
@@ -125,6 +139,7 @@ pub(crate) struct Faults {
     lost_sessions: usize,
     /// Until when a transfer of the leadership may be in progress.
     transfers_until: Duration,
+    reshardings: Reshardings,
 }
 
 impl Faults {
@@ -138,11 +153,15 @@ impl Faults {
             has_changed_members: false,
             lost_sessions: 0,
             transfers_until: zero,
+            reshardings: Reshardings::default(),
         }
     }
 
     /// Begins and ends the faults that are due. `state` is the newest one of any node.
     pub(crate) fn act(&mut self, cluster: &mut Cluster, fleet: &mut Fleet, state: &State) {
+        if self.world.plan.reshards && self.world.phase() == Phase::Faults {
+            self.next_at = self.next_at.min(self.reshardings.act(self.world, cluster, state));
+        }
         if self.world.phase() == Phase::Faults && now() >= self.next_at {
             let plan = &self.world.plan;
             self.next_at = now() + plan.fault_every.mul_f64(-(1.0 - rand::random::<f64>()).ln());
@@ -161,6 +180,7 @@ impl Faults {
 
     /// Ends the faults, but may leave one node dead, frozen or isolated for good. Returns its machine.
     pub(crate) fn heal(&mut self, cluster: &mut Cluster) -> Option<usize> {
+        self.world.discord.lock().end_silence();
         let Plan { nodes, misses_no_broadcast, .. } = self.world.plan;
         let may_stay =
             nodes > 1 && !misses_no_broadcast && !self.has_changed_members && rand::random();
@@ -268,6 +288,8 @@ impl Faults {
                 self.lost_sessions += 1;
                 self.world.discord.lock().end_a_session(machine);
             }
+            Fault::Silence => self.world.discord.lock().silence(machine, span * SILENCE_FACTOR),
+            Fault::Abort => reshardings::abort(self.world, own),
             Fault::Deploy => fleet.deploy(),
             Fault::ProcessCrash => fleet.crash(span),
             _ => {}

@@ -20,6 +20,7 @@ mod load;
 mod machine;
 mod plan;
 mod record;
+mod reshardings;
 mod run;
 mod seeds;
 mod system;

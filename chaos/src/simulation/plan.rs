@@ -18,7 +18,7 @@ pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 6] = [
     ("the lease server has read the clock", PausePoint::LeaseServerAfterClock),
 ];
 
-pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 11] = [
+pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 14] = [
     ("stale-ownership", PlantedFault::StaleOwnership),
     ("early-vote", PlantedFault::EarlyVote),
     ("early-append", PlantedFault::EarlyAppend),
@@ -30,7 +30,13 @@ pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 11] = [
     ("early-claim", PlantedFault::EarlyClaim),
     ("stale-read", PlantedFault::StaleRead),
     ("repeated-message", PlantedFault::RepeatedMessage),
+    ("unskipped-events", PlantedFault::UnskippedEvents),
+    ("early-switch", PlantedFault::EarlySwitch),
+    ("unprobed-switch", PlantedFault::UnprobedSwitch),
 ];
+
+/// The part of the runs in which the number of shards changes.
+const RESHARDING_SHARE: f64 = 0.25;
 
 #[derive(Debug)]
 pub(crate) struct Plan {
@@ -46,6 +52,8 @@ pub(crate) struct Plan {
     pub(crate) fault_every: Duration,
     /// Whether the run has only drains and short freezes of one node, so that no broadcast may be missed.
     pub(crate) misses_no_broadcast: bool,
+    /// Whether the operator changes the number of shards, again and again.
+    pub(crate) reshards: bool,
     /// The pause points that are on, each with the probability of a pause.
     pub(crate) pauses: Vec<(PausePoint, f64)>,
     pub(crate) has_small_log: bool,
@@ -89,13 +97,26 @@ impl Plan {
             faults: Vec::new(),
             fault_every: Duration::from_millis(random.random_range(1_000..4_000)),
             misses_no_broadcast: false,
+            reshards: false,
             pauses: Vec::new(),
             has_small_log: random.random(),
             step_max: Duration::from_millis(one_of(random, &[5, 10, 20])),
             planted,
         };
         plan.draw_faults(random);
+        if !plan.misses_no_broadcast && random.random_bool(RESHARDING_SHARE) {
+            plan.add_resharding(random);
+        }
         plan
+    }
+
+    /// A switch needs ten calm seconds, so faults are rarer. With few events, a dead connection looks like a quiet one.
+    fn add_resharding(&mut self, random: &mut StdRng) {
+        self.reshards = true;
+        self.fault_every *= 8;
+        self.events_per_second *= one_of(random, &[0.1, 1.0, 4.0]);
+        self.pauses.retain(|(_, chance)| *chance < 0.01);
+        self.faults.extend(some_of(random, &[Fault::Silence, Fault::Abort], 0.4));
     }
 
     fn draw_faults(&mut self, random: &mut StdRng) {
@@ -127,6 +148,9 @@ impl fmt::Display for Plan {
             f,
             "{nodes} nodes, {voters} voters, {shards} shards; bot: {bot:?}; load: {loads:?}"
         )?;
+        if self.reshards {
+            writeln!(f, "the operator changes the number of shards")?;
+        }
         write!(f, "faults: {}\npause points: {pauses:?}", faults.join(", "))
     }
 }

@@ -16,6 +16,7 @@ use crate::checks::{
     states::{States, session_of},
 };
 use crate::cluster::Cluster;
+use crate::discord::shard_of;
 use crate::faults::Faults;
 use crate::load::process::Fleet;
 use crate::machine::Machine;
@@ -112,6 +113,7 @@ impl Run {
             self.broken = self.faults.heal(&mut self.cluster);
         }
         self.wait(DEPARTURES_WITHIN, Self::departure_problem);
+        self.wait(SETTLING_WITHIN, Self::resharding_problem);
         let events = self.cause_an_event_in_each_session();
         let recovered_by = now() + RECOVERY_WITHIN;
         self.wait(RECOVERY_WITHIN, |run| {
@@ -166,6 +168,11 @@ impl Run {
         Some((Condition::Recovery, format!("{} does not finish its stop", machine.name())))
     }
 
+    fn resharding_problem(&self) -> Option<Problem> {
+        let (_, attempt) = self.states.newest.resharding().pending()?;
+        Some((Condition::ReshardingEnds, format!("it is still at {attempt:?}")))
+    }
+
     fn node_problem(&self) -> Option<String> {
         self.healthy_machines().find_map(|machine| {
             let id = self.world.node(machine.number).map(|node| node.probe.raft.id());
@@ -185,10 +192,11 @@ impl Run {
     fn cause_an_event_in_each_session(&self) -> Vec<(usize, u64)> {
         let mut discord = self.world.discord.lock();
         let mut events = Vec::new();
-        for (id, shard) in self.states.newest.shards() {
-            let guild = discord.guilds.keys().copied().find(|it| discord.shard_of(*it) == *id);
-            let session = session_of(shard).filter(|it| !discord.sessions[*it].has_ended);
-            if let Some((session, guild)) = session.zip(guild) {
+        for session in self.states.newest.shards().values().filter_map(session_of) {
+            let own = &discord.sessions[session];
+            if let Some(guild) =
+                discord.guilds.keys().copied().find(|it| !own.has_ended && own.has(*it))
+            {
                 events.push((session, discord.happen(guild)));
             }
         }
@@ -225,7 +233,7 @@ impl Run {
             let Some(session) = session_of(shard).filter(|it| discord.is_connected(*it)) else {
                 return Some(format!("shard {id} has no connected session"));
             };
-            let events = discord.sessions[session].dispatches.iter().filter_map(|it| it.event);
+            let events = discord.owed(session, usize::MAX);
             missing.extend(events.filter(|event| !ledger.is_handled(*event)));
         }
         let dropped = events::dropped();
@@ -239,7 +247,8 @@ impl Run {
         }
         let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
         let owner = |guild: GuildId| {
-            let shard = self.states.newest.shards().get(&discord.shard_of(guild))?;
+            let shards = self.states.newest.shards();
+            let shard = shards.get(&shard_of(guild, shards.len()))?;
             let nodes = self.world.nodes.lock();
             let (machine, _) =
                 nodes.iter().find(|(_, it)| shard.is_owned_by(it.probe.raft.id()))?;
@@ -260,6 +269,7 @@ impl Run {
         let waited_for = [
             (Condition::Recovery, true),
             (Condition::EventsArrive, true),
+            (Condition::ReshardingEnds, plan.reshards),
             (Condition::GuildsAreRight, plan.bot != BotKind::Rust { wants_guilds: false }),
             (Condition::JobsEndOnce, plan.loads.contains(&Load::Jobs)),
             (Condition::BroadcastsReachAll, plan.misses_no_broadcast),

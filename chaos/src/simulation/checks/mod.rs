@@ -26,10 +26,12 @@ pub(crate) enum Condition {
     Recovery,
     EventsArrive,
     GuildsAreRight,
+    ReshardingEnds,
+    SwitchesCleanly,
 }
 
 impl Condition {
-    pub(crate) const ALL: [(&str, Self); 17] = [
+    pub(crate) const ALL: [(&str, Self); 19] = [
         ("no node acts for a shard after a later owner", Self::OneOwner),
         ("no checkpoint passes an unhandled event", Self::Checkpoints),
         ("a repeated event is marked", Self::RepeatsAreMarked),
@@ -47,6 +49,8 @@ impl Condition {
         ("a healthy quorum works again within ten seconds", Self::Recovery),
         ("each event is delivered, or counted as dropped", Self::EventsArrive),
         ("the bot's guilds equal Discord's in the end", Self::GuildsAreRight),
+        ("a resharding ends after the faults", Self::ReshardingEnds),
+        ("new shards take over when the old ones have finished", Self::SwitchesCleanly),
     ];
 }
 

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use apolo::{
-    LogIndex, ShardId,
+    LogIndex, Sequence, ShardId,
     state::{Shard, State},
 };
 
-use super::{Condition, check};
+use super::{Condition, check, events};
 use crate::plan::BotKind;
 use crate::record;
 use crate::world::World;
@@ -39,7 +39,13 @@ impl States {
             if index > self.newest.applied() {
                 record::trace(&format!("node{machine} has applied entry {}", index.0));
                 self.tell_changes(&state);
-                state.shards().iter().for_each(|(id, shard)| self.check_shard(world, *id, shard));
+                if state.resharding().live != self.newest.resharding().live {
+                    self.check_switch(world, &state);
+                }
+                state
+                    .shards()
+                    .iter()
+                    .for_each(|(id, shard)| self.check_shard(world, &state, *id, shard));
                 self.newest = state;
             }
         }
@@ -52,6 +58,22 @@ impl States {
         {
             record::tell(&format!("  {} leads in term {}", leader.name, lead.term));
         }
+        let (was, is) = (before.resharding(), state.resharding());
+        match (&is.side, &is.aborted) {
+            (Some(side), _) if was.last != is.last => {
+                record::tell(&format!("  a change to {} shards begins", side.config.total))
+            }
+            (_, Some(why)) if was.aborted.is_none() => {
+                record::tell(&format!("  the change is aborted: {why}"))
+            }
+            _ if was.live != is.live => record::tell("  the new shards take over"),
+            _ if was.pause() == is.pause() => {}
+            _ => record::tell(if is.pause().is_some() {
+                "  the shards pause"
+            } else {
+                "  the shards go on"
+            }),
+        }
         for (id, node) in state.nodes() {
             if before.nodes().get(id).is_some_and(|before| before.presence != node.presence) {
                 record::tell(&format!("  {} is {:?}", node.name, node.presence).to_lowercase());
@@ -59,8 +81,34 @@ impl States {
         }
     }
 
-    fn check_shard(&self, world: &World, id: ShardId, shard: &Shard) {
-        let (discord, before) = (world.discord.lock(), self.newest.shards().get(&id));
+    /// An event that has happened while an old shard had no session may be lost. The bot must have all later ones that a new
+    /// shard skips.
+    fn check_switch(&self, world: &World, state: &State) {
+        let (mut discord, events) = (world.discord.lock(), world.events.lock());
+        let old = self.newest.shards().values().filter_map(session_of);
+        discord.owed_after =
+            old.map(|it| discord.sessions[it].began_after).fold(discord.owed_after, u64::max);
+        for (id, shard) in state.shards() {
+            let Some((session, skipped)) = session_of(shard).zip(state.skipped_by(*id)) else {
+                continue;
+            };
+            let owed = discord.sessions[session]
+                .dispatches
+                .iter()
+                .zip(1..)
+                .filter(|(_, nth)| skipped.contains(Sequence(*nth)));
+            let owed = owed.filter_map(|(it, _)| it.event).filter(|it| *it > discord.owed_after);
+            let open: Vec<_> = owed.filter(|it| !events.is_handled(*it)).collect();
+            check(Condition::SwitchesCleanly, open.len() as u64 <= events::dropped(), || {
+                format!("the new shard {id} skips the events {open:?}")
+            });
+        }
+    }
+
+    fn check_shard(&self, world: &World, state: &State, id: ShardId, shard: &Shard) {
+        let is_same_set = state.resharding().live == self.newest.resharding().live;
+        let (discord, before) =
+            (world.discord.lock(), self.newest.shards().get(&id).filter(|_| is_same_set));
         let session = session_of(shard);
         if let Some(former) = before.and_then(session_of).filter(|it| Some(*it) != session) {
             check(Condition::SessionsAreKept, discord.sessions[former].has_ended, || {
@@ -71,10 +119,9 @@ impl States {
         let is_new = before.is_none_or(|before| before.checkpoint() != shard.checkpoint());
         // For processes, a backlog may hold events below the checkpoint.
         if is_new && matches!(world.plan.bot, BotKind::Rust { .. }) {
-            let passed =
-                &discord.sessions[session].dispatches[..shard.checkpoint().sequence.0 as usize];
+            let mut passed = discord.owed(session, shard.checkpoint().sequence.0 as usize);
             let events = world.events.lock();
-            let open = passed.iter().filter_map(|it| it.event).find(|it| !events.is_handled(*it));
+            let open = passed.find(|it| !events.is_handled(*it));
             check(Condition::Checkpoints, open.is_none(), || {
                 format!(
                     "the checkpoint of shard {id} has passed event {}",

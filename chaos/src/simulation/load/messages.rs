@@ -71,7 +71,7 @@ pub(super) async fn run(world: &'static World, ipc: Ipc) {
         record::trace(&format!("message {message} is sent"));
         if world.plan.misses_no_broadcast {
             if ipc.broadcast(EVENT, &message).is_ok() {
-                ledger.awaited.extend(shards(world).map(|shard| (message, shard)));
+                ledger.awaited.extend(shards(world.plan.shards).map(|shard| (message, shard)));
             }
         } else if rand::random_bool(0.25) {
             tokio::spawn(ask_all(world, ipc, message));
@@ -89,7 +89,9 @@ async fn ask_one(world: &World, ipc: Ipc, message: u64) {
 
 async fn ask_all(world: &World, ipc: Ipc, message: u64) {
     let Ok(all) = ipc.broadcast_request::<u64>(EVENT, &message).await else { return };
-    for receiver in shards(world) {
+    // The sender can't know which of two totals its broadcast has met.
+    let asked = (all.answers.len() + all.failed.len()).max(1) as u32;
+    for receiver in shards(if world.plan.reshards { asked } else { world.plan.shards }) {
         let answer =
             all.answers.get(&receiver).map(Ok).or_else(|| all.failed.get(&receiver).map(Err));
         check(Condition::BroadcastsReachAll, answer.is_some(), || {
@@ -101,6 +103,6 @@ async fn ask_all(world: &World, ipc: Ipc, message: u64) {
     }
 }
 
-fn shards(world: &World) -> impl Iterator<Item = Receiver> {
-    (0..world.plan.shards).map(|shard| Receiver::Shard(ShardId(shard)))
+fn shards(total: u32) -> impl Iterator<Item = Receiver> {
+    (0..total).map(|shard| Receiver::Shard(ShardId(shard)))
 }

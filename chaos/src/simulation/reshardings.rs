@@ -1,0 +1,65 @@
+//! Plays an operator who changes the number of shards again and again, and aims faults at the pauses.
+
+use std::time::Duration;
+
+use apolo::{
+    LogIndex, ShardTotal,
+    api::{ReshardEnd, ReshardRequest},
+    state::State,
+};
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+
+use crate::cluster::Cluster;
+use crate::machine::Machine;
+use crate::plan::{any_span, millis};
+use crate::system::now;
+use crate::world::World;
+
+/// The totals to choose from. The runs begin with three to six shards.
+const TOTALS: std::ops::RangeInclusive<u32> = 1..=7;
+
+/// The part of the pauses at which a fault is aimed. Otherwise few faults would meet one.
+const DISTURBED_SHARE: f64 = 0.5;
+
+/// The latest that such a fault comes. Most pauses have ended with their switch by then.
+const DISTURBED_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct Reshardings {
+    asks_at: Duration,
+    last_pause: Option<LogIndex>,
+}
+
+impl Reshardings {
+    /// Asks for the next resharding if there is none. Returns the latest time for the next fault.
+    pub(crate) fn act(&mut self, world: &World, cluster: &Cluster, state: &State) -> Duration {
+        if now() >= self.asks_at && state.resharding().side.is_none() {
+            self.asks_at = now() + millis(500, 3_000);
+            cluster.machines.choose(&mut rand::rng()).inspect(|it| begin(world, it, state));
+        }
+        let Some(pause) = state.resharding().pause() else { return Duration::MAX };
+        if self.last_pause.replace(pause) == Some(pause) || !rand::random_bool(DISTURBED_SHARE) {
+            return Duration::MAX;
+        }
+        now() + any_span(Duration::from_millis(1), DISTURBED_WITHIN)
+    }
+}
+
+fn begin(world: &World, machine: &Machine, state: &State) {
+    let Some(node) = world.node(machine.number) else { return };
+    let others = TOTALS.filter(|total| *total as usize != state.shards().len());
+    let total = others.choose(&mut rand::rng()).and_then(|total| ShardTotal::new(total).ok());
+    machine.spawn(async move {
+        // A refusal is no failure.
+        let request = ReshardRequest { total, ..ReshardRequest::default() };
+        let _ = node.probe.resharder.request(request).await;
+    });
+}
+
+/// Asks a machine's node to abort the resharding.
+pub(crate) fn abort(world: &World, machine: &Machine) {
+    let Some(node) = world.node(machine.number) else { return };
+    machine.spawn(async move {
+        let _ = node.probe.resharder.end(ReshardEnd::Abort).await;
+    });
+}
