@@ -29,21 +29,6 @@ pub(super) struct ShownPort {
     consumers: Consumers,
 }
 
-/// Opens the port if the node has consumers and an address for them.
-pub(super) async fn listen(
-    consumers: Option<Consumers>,
-    bound: Option<TcpListener>,
-    config: &Config,
-) -> Result<Option<BotPort>, NodeError> {
-    let Some((consumers, address)) = consumers.zip(config.bot_addr) else { return Ok(None) };
-    let listener = match bound {
-        Some(listener) => listener,
-        None => http::bind(Port::Bot, address).await?,
-    };
-    let address = listener.local_addr().map_err(NodeError::Socket)?;
-    Ok(Some(BotPort { address, server: ConsumerServer::start(listener), consumers }))
-}
-
 /// The token that consumers must present. Must be called after the data directory is open, because the token may be
 /// created there.
 pub(super) fn token(config: &Config) -> Result<Token, NodeError> {
@@ -54,6 +39,21 @@ pub(super) fn token(config: &Config) -> Result<Token, NodeError> {
 }
 
 impl BotPort {
+    /// Opens the port, if it has an address.
+    pub(super) async fn listen(
+        consumers: Consumers,
+        bound: Option<TcpListener>,
+        config: &Config,
+    ) -> Result<Option<Self>, NodeError> {
+        let Some(address) = config.bot_addr else { return Ok(None) };
+        let listener = match bound {
+            Some(listener) => listener,
+            None => http::bind(Port::Bot, address).await?,
+        };
+        let address = listener.local_addr().map_err(NodeError::Socket)?;
+        Ok(Some(Self { address, server: ConsumerServer::start(listener), consumers }))
+    }
+
     /// Starts to accept consumers.
     pub(super) fn open(&self, config: &Config, hub: ConsumerHub) {
         let shown = match &config.bot_token {

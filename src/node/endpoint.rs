@@ -1,4 +1,4 @@
-//! The ports where bots that use any library connect as if the node were Discord: the cluster's gateway, and the
+//! The ports where bots connect. To bots that use any library, the node is Discord: on the cluster's gateway, and on the
 //! per-node port for the node's own guilds.
 
 use std::{io, net::SocketAddr};
@@ -7,8 +7,9 @@ use futures_util::future::join_all;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
-use super::{NodeError, rest::RestService};
+use super::{NodeError, consumers::BotPort, rest::RestService};
 use crate::config::{Config, Origin};
+use crate::consumer::Consumers;
 use crate::http::{self, Port};
 use crate::proxy::{Gateway, Hub, PortKind, Server};
 
@@ -19,6 +20,7 @@ pub(super) struct Endpoints {
     pub(super) per_node: Option<Endpoint>,
     /// The port for the REST requests of a bot in Rust.
     pub(super) rest_only: Option<Endpoint>,
+    pub(super) bot_port: Option<BotPort>,
     pub(super) rest: RestService,
 }
 
@@ -30,9 +32,11 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoints {
-    /// Opens the ports that have an address. `bound` is the per-node port, if it is open already.
+    /// Opens the ports that have an address. The listeners are the per-node port and that for consumers, if they are open
+    /// already.
     pub(super) async fn listen(
-        bound: Option<TcpListener>,
+        consumers: Consumers,
+        [bound, for_consumers]: [Option<TcpListener>; 2],
         config: &Config,
     ) -> Result<Self, NodeError> {
         let per_node = match bound.filter(|_| config.discord_addr.is_some()) {
@@ -40,7 +44,8 @@ impl Endpoints {
             None => bind(Port::Discord, "discord-addr", config.discord_addr, config).await?,
         };
         let gateway = bind(Port::Gateway, "gateway-addr", gateway_address(config), config).await?;
-        Self::serve([gateway, per_node, None], config)
+        let endpoints = Self::serve([gateway, per_node, None], config)?;
+        Ok(Self { bot_port: BotPort::listen(consumers, for_consumers, config).await?, ..endpoints })
     }
 
     /// For a node that handles its events itself. If there is a port, it forwards REST requests.
@@ -63,6 +68,7 @@ impl Endpoints {
             gateway: gateway.map(|it| serve(it, PortKind::Gateway)).transpose()?,
             per_node: per_node.map(|it| serve(it, PortKind::PerNode)).transpose()?,
             rest_only: rest_only.map(|it| serve(it, PortKind::RestOnly)).transpose()?,
+            bot_port: None,
             rest,
         })
     }

@@ -68,7 +68,6 @@ use crate::model::{NodeId, SystemHealth};
 use crate::state::State;
 use crate::telemetry::Metrics;
 
-use consumers::BotPort;
 use endpoint::Endpoints;
 use host::RealHost;
 use start::assemble::Services;
@@ -128,7 +127,6 @@ pub struct Node {
     services: Services,
     http: http::HttpServer,
     http_addr: SocketAddr,
-    bot_port: Option<BotPort>,
     endpoints: Endpoints,
     /// Cancelled when the node stops, so that the API can show it.
     draining: CancellationToken,
@@ -182,7 +180,7 @@ impl Node {
     /// The address for consumers, if they may connect.
     #[must_use]
     pub fn bot_addr(&self) -> Option<SocketAddr> {
-        self.bot_port.as_ref().map(|port| port.address)
+        self.endpoints.bot_port.as_ref().map(|port| port.address)
     }
 
     /// The address of the cluster's gateway at this node, if it is open.

@@ -81,7 +81,6 @@ pub(in crate::node) struct Parts {
     pub(in crate::node) startup_status: Arc<StartupStatus>,
     pub(in crate::node) http: http::HttpServer,
     pub(in crate::node) http_addr: SocketAddr,
-    pub(in crate::node) bot_port: Option<BotPort>,
     pub(in crate::node) endpoints: Endpoints,
     pub(in crate::node) consumers: Option<Consumers>,
 }
@@ -150,7 +149,6 @@ impl Parts {
             services,
             http: self.http,
             http_addr: self.http_addr,
-            bot_port: self.bot_port,
             endpoints: self.endpoints,
             agent: self.threads.spawn(agent.run(stop.agent.clone())),
             control,
@@ -180,7 +178,7 @@ impl Parts {
             ended = member.ended() => return Err(ended),
         };
         let gateway = connection(&self.config, &self.token, url)?;
-        let token = self.bot_port.as_ref().map(|_| consumers::token(&self.config));
+        let token = self.endpoints.bot_port.as_ref().map(|_| consumers::token(&self.config));
         Ok((gateway, token.transpose()?))
     }
 
@@ -296,7 +294,7 @@ impl Parts {
             clocks: self.startup_status.clocks(),
             draining: CancellationToken::new(),
             shards_per_pod: self.config.shards_per_pod,
-            bot_port: self.bot_port.as_ref().map(BotPort::shown),
+            bot_port: self.endpoints.bot_port.as_ref().map(BotPort::shown),
             rest: self.endpoints.rest.own.clone(),
             resharder: resharder.clone(),
             gateway: OwnGateway {
@@ -345,7 +343,7 @@ impl Parts {
     }
 
     fn own_groups(&self) -> OwnGroups {
-        let has_port = self.bot_port.is_some() || self.endpoints.per_node.is_some();
+        let has_port = self.endpoints.bot_port.is_some() || self.endpoints.per_node.is_some();
         OwnGroups(self.consumers.clone().filter(|_| has_port))
     }
 
@@ -358,7 +356,7 @@ impl Parts {
         (relay, first_intents): (Option<Relay>, Option<proxy::FirstIntents>),
     ) {
         let states = || member.raft.states();
-        if let Some((port, token)) = self.bot_port.as_ref().zip(token) {
+        if let Some((port, token)) = self.endpoints.bot_port.as_ref().zip(token) {
             port.open(&self.config, self.hub(port, token, services, states()));
         }
         let Some((consumers, relay)) = self.consumers.as_ref().zip(relay) else { return };

@@ -12,14 +12,8 @@ use crate::config::Config;
 use crate::gateway::{DiscordRest, RestLimits};
 use crate::http::{self, HttpServer};
 use crate::node::{
-    Node, NodeError, Options,
-    admin::startup_status::StartupStatus,
-    candidates,
-    consumers::{self, BotPort},
-    endpoint::Endpoints,
-    host::Host,
-    monitors::clocks::NodeClocks,
-    threads::Threads,
+    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates,
+    endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
 };
 
 /// Starts a node on `host`.
@@ -31,7 +25,7 @@ pub(in crate::node) async fn start(
     install_crypto_provider();
     let token = options.config.require_token()?.clone();
     let candidates = candidates(&options.config)?;
-    let Ports { listener, http_addr, endpoints, bot_port } = Ports::open(&mut options).await?;
+    let Ports { listener, http_addr, endpoints } = Ports::open(&mut options).await?;
     let Options { config, bot, handlers, workers, consumers, metrics, reshard, .. } = options;
     let discord = DiscordApi::new(rest_client(&config)?, &config, reshard);
 
@@ -78,7 +72,6 @@ pub(in crate::node) async fn start(
         startup_status,
         http,
         http_addr,
-        bot_port,
         endpoints,
         consumers,
     };
@@ -90,7 +83,6 @@ struct Ports {
     listener: TcpListener,
     http_addr: SocketAddr,
     endpoints: Endpoints,
-    bot_port: Option<BotPort>,
 }
 
 impl Ports {
@@ -103,11 +95,14 @@ impl Ports {
         };
         let http_addr = listener.local_addr().map_err(NodeError::Socket)?;
         let endpoints = match consumers {
-            Some(_) => Endpoints::listen(discord_listener.take(), config).await?,
+            Some(consumers) => {
+                let bound = [discord_listener.take(), bot_listener.take()];
+                Endpoints::listen(consumers.clone(), bound, config).await?
+            }
             None => Endpoints::for_rest(discord_listener.take(), config)?,
         };
-        let bot_port = consumers::listen(consumers.clone(), bot_listener.take(), config).await?;
-        Ok(Self { listener, http_addr, endpoints, bot_port })
+
+        Ok(Self { listener, http_addr, endpoints })
     }
 }
 

@@ -152,7 +152,7 @@ impl Node {
         let requests = self.endpoints.requests_finished();
         drop(self.endpoints.rest_only);
         let goodbyes = async {
-            if let Some(port) = self.bot_port {
+            if let Some(port) = self.endpoints.bot_port {
                 port.server.stop().await;
             }
         };
