@@ -17,12 +17,22 @@ use tokio::{net::UnixStream, time::timeout};
 use url::{Url, form_urlencoded::byte_serialize};
 
 use crate::api::{ChangeResult, StatusView, Unhalted};
-use crate::config::Config;
+use crate::config::{ClientFlags, Config};
 use crate::http::{FORGOTTEN, SOCKET_FILE, SocketPath};
 use crate::model::Token;
 use crate::timeline::TimelineEntry;
 
 use super::failure::{Again, CommandFailure};
+
+/// The arguments of a command that shows an answer of the API.
+#[derive(clap::Args, Debug)]
+pub(super) struct AnswerArguments {
+    /// Print the API's answer as JSON
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) flags: ClientFlags,
+}
 
 /// The time limit of a request. A node usually answers at once, but a change may wait 10 s for a quorum.
 const TIME_MAX: Duration = Duration::from_secs(15);

@@ -13,7 +13,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::{
     CommandFailure,
-    client::ApiClient,
+    client::{AnswerArguments, ApiClient},
     configure::{configure, warn},
     kv::{millis, span, value_of},
     output::{Listing, say, say_json},
@@ -22,7 +22,7 @@ use crate::api::{
     JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsChanged, JobsRequest, QueueRow,
     QueuesView, ScheduleRow,
 };
-use crate::config::ClientFlags;
+
 use crate::model::{JobId, UnixMillis};
 use crate::state::jobs::{JobPriority, JobRate};
 
@@ -32,7 +32,7 @@ pub(super) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 const EXAMPLES: &str = "\
@@ -74,17 +74,7 @@ enum Command {
     /// End a schedule; its last job stays
     Unschedule(Unschedule),
     /// List all schedules
-    Schedules(Common),
-}
-
-/// What all of them take.
-#[derive(Args, Debug)]
-struct Common {
-    /// Print the API's answer as JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    flags: ClientFlags,
+    Schedules(AnswerArguments),
 }
 
 #[derive(Args, Debug)]
@@ -105,7 +95,7 @@ struct List {
     #[arg(long)]
     local: bool,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 #[derive(Args, Debug)]
@@ -116,7 +106,7 @@ struct Show {
     #[arg(long)]
     local: bool,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 #[derive(Args, Debug)]
@@ -149,7 +139,7 @@ struct Add {
     #[arg(long, value_name = "KEY")]
     once: Option<String>,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 #[derive(Args, Debug)]
@@ -161,7 +151,7 @@ struct Selection {
     #[arg(long, conflicts_with = "ids", value_name = "QUEUE")]
     all_failed: Option<String>,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 #[derive(Args, Debug)]
@@ -169,7 +159,7 @@ struct Queue {
     /// The queue
     queue: String,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 #[derive(Args, Debug)]
@@ -190,7 +180,7 @@ struct Limit {
     #[arg(long, conflicts_with_all = ["at_once", "rate"])]
     none: bool,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 const PATTERN: &str = "\
@@ -214,7 +204,7 @@ struct Schedule {
     #[arg(long, default_value = "UTC", value_name = "NAME")]
     zone: String,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 #[derive(Args, Debug)]
@@ -224,7 +214,7 @@ struct Unschedule {
     /// The job's name
     name: String,
     #[command(flatten)]
-    common: Common,
+    common: AnswerArguments,
 }
 
 /// Parses a time with its offset.
@@ -261,7 +251,7 @@ struct Asking {
 }
 
 impl Asking {
-    fn new(Common { json, flags }: Common) -> Result<Self, CommandFailure> {
+    fn new(AnswerArguments { json, flags }: AnswerArguments) -> Result<Self, CommandFailure> {
         Ok(Self { client: ApiClient::new(&configure(flags)?)?, json })
     }
 
@@ -294,7 +284,7 @@ pub(super) async fn run(Arguments { command, common }: Arguments) -> Result<(), 
     }
 }
 
-async fn queues(common: Common) -> Result<(), CommandFailure> {
+async fn queues(common: AnswerArguments) -> Result<(), CommandFailure> {
     let asking = Asking::new(common)?;
     let view: QueuesView = asking.ask(JobsRequest::Queues { local: false }).await?;
     if asking.json { say_json(&view) } else { say(show::queues(&view)) }
@@ -377,7 +367,7 @@ async fn unschedule(Unschedule { queue, name, common }: Unschedule) -> Result<()
     if asking.json { say_json(&done) } else { Ok(()) }
 }
 
-async fn schedules(common: Common) -> Result<(), CommandFailure> {
+async fn schedules(common: AnswerArguments) -> Result<(), CommandFailure> {
     let asking = Asking::new(common)?;
     let rows: Vec<ScheduleRow> = asking.ask(JobsRequest::Schedules { local: false }).await?;
     if asking.json { say_json(&rows) } else { say(show::schedules(&rows)) }
@@ -403,7 +393,7 @@ fn text_of(input: impl io::Read) -> Result<String, CommandFailure> {
 }
 
 impl Selection {
-    fn parts(self) -> (JobSelection, Common) {
+    fn parts(self) -> (JobSelection, AnswerArguments) {
         let Self { ids, all_failed, common } = self;
         let ids = || JobSelection::Jobs(ids.into_iter().map(JobId).collect());
         (all_failed.map_or_else(ids, JobSelection::AllFailed), common)
@@ -437,7 +427,7 @@ async fn remove(selection: Selection) -> Result<(), CommandFailure> {
 }
 
 /// Changes a queue's settings, and prints what is in force now.
-async fn set(common: Common, request: JobsRequest) -> Result<(), CommandFailure> {
+async fn set(common: AnswerArguments, request: JobsRequest) -> Result<(), CommandFailure> {
     let asking = Asking::new(common)?;
     let row: QueueRow = asking.ask(request).await?;
     if row.waiting + row.running + row.delayed + row.failed + row.slots == 0 {

@@ -14,14 +14,14 @@ use serde::de::DeserializeOwned;
 
 use super::{
     CommandFailure,
-    client::ApiClient,
+    client::{AnswerArguments, ApiClient},
     configure::{configure, warn},
     output::{Listing, say_exactly, thousands},
 };
 use crate::api::{
     Expected, KvAsk, KvChanges, KvDone, KvRequest, KvRow, KvScore, KvText, ScoreChange,
 };
-use crate::config::ClientFlags;
+
 use crate::state::kv::VALUE_BYTES_MAX;
 
 /// If a value is too long, this many bytes of it are read, so that the error can say how long it is.
@@ -84,11 +84,8 @@ struct Common {
     /// Namespace of the key
     #[arg(short, long, default_value = "default", value_name = "NAME")]
     namespace: String,
-    /// Print the API's answer as JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    flags: ClientFlags,
+    answer: AnswerArguments,
 }
 
 #[derive(Args, Debug)]
@@ -237,7 +234,7 @@ struct Asking {
 
 impl Asking {
     fn new(common: Common) -> Result<Self, CommandFailure> {
-        let Common { namespace, json, flags } = common;
+        let Common { namespace, answer: AnswerArguments { json, flags } } = common;
         Ok(Self { client: ApiClient::new(&configure(flags)?)?, namespace, json })
     }
 
