@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::deliver::SessionLog;
-use crate::model::{Epoch, Session, SessionNumber, ShardId};
+use crate::model::{Epoch, Sequence, Session, SessionNumber, ShardId};
 use crate::raft::RaftHandle;
 use crate::state::resharding::{CallChanges, ReshardCommand};
 use crate::state::{
@@ -75,6 +75,11 @@ impl SessionLog for RaftSessionLog {
     fn note_calls(&self, changes: CallChanges) -> BoxFuture<'_, bool> {
         let command = ReshardCommand::NoteCalls(self.shard, self.epoch, changes);
         self.commit(Command::Resharding(command), |_| false).boxed()
+    }
+
+    fn skip_events(&self, session: SessionNumber, events: Vec<Sequence>) -> BoxFuture<'_, ()> {
+        let command = ReshardCommand::Skip(self.shard, self.epoch, session, events);
+        self.commit(Command::Resharding(command), |_| false).map(drop).boxed()
     }
 
     fn note_backlog(&self, note: Option<BacklogNote>) -> BoxFuture<'_, ()> {

@@ -121,6 +121,11 @@ impl BacklogFeed {
         }
     }
 
+    /// The events that a process has handled while earlier ones still wait, in order. The next owner must skip them.
+    pub(crate) fn handled_early(&self) -> Vec<Sequence> {
+        self.shared.lock().handled_early()
+    }
+
     /// The note for the next owner, if it resumes at `checkpoint`.
     pub(crate) fn final_note(&self, checkpoint: Sequence) -> Option<BacklogNote> {
         self.shared.lock().note(checkpoint)

@@ -125,6 +125,19 @@ fn a_later_claim_gets_the_unhandled_events_of_its_own_guilds_and_an_earlier_one_
 }
 
 #[test]
+fn the_next_owner_learns_of_a_message_that_was_handled_before_an_earlier_change() {
+    let mut rig = Rig::new();
+    let process = rig.start(0, 5);
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+
+    let acknowledgement = Acknowledgement { singles: vec![at(2)], ..Acknowledgement::default() };
+    rig.backlog.queue(process.bot_shard).unwrap().acknowledge(&acknowledgement);
+
+    assert_eq!(rig.backlog.handled_early(), [Sequence(2)]);
+}
+
+#[test]
 fn an_interaction_goes_to_one_process_at_most() {
     let mut rig = Rig::new();
     let old = rig.start(0, 5);

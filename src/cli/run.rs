@@ -32,14 +32,15 @@ Examples:
   apolo run -- node bot.js                        with your bot; the token may be in .env
   DISCORD_TOKEN=… apolo run                       run against Discord, with data in ./apolo-data
   DISCORD_TOKEN_FILE=/run/secrets/token apolo run --data-dir /var/lib/apolo
-  apolo run --total-shards 32 --new-sessions      change the number of shards
+  apolo run --total-shards 32 --new-sessions      other shards, with new sessions
   apolo run --intents GUILDS,GUILD_MESSAGES --new-sessions
 
   Against `apolo simulate`:
   DISCORD_TOKEN=any apolo run --discord-api http://127.0.0.1:9900/api/v10
 
 Without --new-sessions, a changed number of shards or changed intents are
-refused, and the error says what the change costs.
+refused, and the error says what the change costs. `apolo reshard` changes
+them while the bot runs.
 
 SIGTERM and SIGINT stop the node within 30 s. The next start resumes every
 session. A bot is restarted after a crash, and deployed anew on SIGHUP.";

@@ -147,8 +147,9 @@ impl OpenCopy {
         stand(&self.standing, if copy.is_lacking() { CopyCondition::Lacking } else { whole });
     }
 
-    fn work_on_file(&mut self, work: CopyWork, is_given_up: bool) -> io::Result<()> {
-        match &work {
+    /// Keeps up with the session, also while there is no file.
+    fn follow(&mut self, work: &CopyWork) {
+        match work {
             CopyWork::Begin(session) => {
                 self.session = Some(session.clone());
                 self.sessions += 1;
@@ -161,6 +162,10 @@ impl OpenCopy {
             }
             _ => {}
         }
+    }
+
+    fn work_on_file(&mut self, work: CopyWork, is_given_up: bool) -> io::Result<()> {
+        self.follow(&work);
         let is_change =
             matches!(work, CopyWork::Begin(_) | CopyWork::Take { .. } | CopyWork::Miss(_));
         let Some(copy) = &mut self.copy else {

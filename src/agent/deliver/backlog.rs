@@ -36,6 +36,10 @@ impl Deliverer {
         self.read_committed_checkpoint();
         let Some(backlog) = &self.backlog else { return };
         let checkpoint = self.progress.lock().unpoisoned().kept();
+        let handled = backlog.handled_early();
+        if !handled.is_empty() {
+            self.log.skip_events(self.session, handled).await;
+        }
         let note = backlog.final_note(checkpoint.max(self.committed));
         if note.as_ref() != self.states.borrow().backlog_notes().get(&self.shared.shard) {
             self.log.note_backlog(note).await;

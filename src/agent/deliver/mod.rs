@@ -109,6 +109,12 @@ pub(crate) trait SessionLog: Send + Sync {
         Box::pin(async {})
     }
 
+    /// Returns when it is durable that later owners skip these events, or when that can't be made durable.
+    fn skip_events(&self, session: SessionNumber, events: Vec<Sequence>) -> BoxFuture<'_, ()> {
+        drop((session, events));
+        Box::pin(async {})
+    }
+
     /// Returns when it is durable which voice calls the old sessions have, or `false` if this node no longer owns the
     /// shard.
     fn note_calls(&self, changes: CallChanges) -> BoxFuture<'_, bool> {

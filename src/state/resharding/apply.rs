@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Attempt, CallChanges, ReshardCommand, ReshardOptions, SideSet, Switch};
-use crate::model::{Epoch, LogIndex, ShardId, ShardSet, UnixMillis, shard_for_guild};
+use crate::model::{
+    Epoch, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis, shard_for_guild,
+};
 use crate::state::{ClusterConfig, Command, Outcome, Shard, State, shared::CopyOnWrite};
 
 /// How many former configurations are remembered. Few manifests are further behind.
@@ -32,6 +34,9 @@ impl State {
                 self.has_side(set).then(|| self.close_side(reason))
             }
             ReshardCommand::CloseIdle(set, shards) => self.close_idle(set, &shards),
+            ReshardCommand::Skip(shard, epoch, session, events) => {
+                self.skip_events(shard, epoch, session, &events)
+            }
         };
         applied.map_or(Outcome::Stale, |()| Outcome::Applied)
     }
@@ -112,6 +117,21 @@ impl State {
                 side.calls.remove(&guild);
             }
         }
+        Some(())
+    }
+
+    fn skip_events(
+        &mut self,
+        id: ShardId,
+        epoch: Epoch,
+        session: SessionNumber,
+        events: &[Sequence],
+    ) -> Option<()> {
+        let checkpoint = self.shards.get(&id).filter(|it| it.epoch() == Some(epoch))?.checkpoint();
+        (checkpoint.session == session).then_some(())?;
+        let before = self.skipped_by(id).cloned().unwrap_or_default();
+        let skipped = before.with(checkpoint.sequence, events);
+        self.resharding.skipped.insert(id, (session, skipped));
         Some(())
     }
 

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::SkippedEvents;
-use crate::model::{Epoch, GuildId, LogIndex, Sequence, ShardId, ShardSet, UnixMillis};
+use crate::model::{
+    Epoch, GuildId, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis,
+};
 use crate::state::ClusterConfig;
 
 /// A step of a resharding. New variants go to the end.
@@ -34,6 +36,9 @@ pub enum ReshardCommand {
     Close(ShardSet, String),
     /// Removes those of these old shards that have no voice call.
     CloseIdle(ShardSet, Vec<ShardId>),
+    /// A stopping live shard adds these events of its session to those that it skips. It needs no resharding: during a
+    /// deploy, the bot's old process handles events that overtake others.
+    Skip(ShardId, Epoch, SessionNumber, Vec<Sequence>),
 }
 
 /// The operator's settings for a resharding.

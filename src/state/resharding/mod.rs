@@ -39,7 +39,7 @@ pub struct Resharding {
     pub last: ShardSet,
     /// The set that is connected beside the live one.
     pub side: Option<SideSet>,
-    /// The events that each live shard skips in its first session.
+    /// The events that each live shard skips in a session, because the bot has got them.
     skipped: BTreeMap<ShardId, (SessionNumber, SkippedEvents)>,
     /// The configurations before the last switches, the latest last. Manifests may still have them.
     pub former: Vec<ClusterConfig>,

@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::Sequence;
 
+/// How far after the checkpoint an event can be added. That is many more than Discord can repeat.
+const SPAN_MAX: u64 = 1 << 17;
+
 /// A set of sequences of one session: all before `first_kept`, and some later ones.
 ///
 /// The old shards stop one after the other, so a new shard has delivered and undelivered events side by side. At one bit
@@ -19,7 +22,7 @@ impl SkippedEvents {
     /// All events up to `last`, except for those in `kept`, which is in ascending order.
     #[must_use]
     pub fn new(last: Sequence, kept: &[Sequence]) -> Self {
-        let first_kept = kept.first().map_or(last.next(), |first| last.next().min(*first));
+        let first_kept = kept.first().map_or_else(|| last.next(), |first| last.next().min(*first));
         let mut bits = Vec::new();
         for sequence in (first_kept.0..=last.0).map(Sequence) {
             if kept.binary_search(&sequence).is_err() {
@@ -29,6 +32,17 @@ impl SkippedEvents {
             }
         }
         Self { first_kept, bits }
+    }
+
+    /// These events and `more`, which is in ascending order, for a shard that resumes after `checkpoint`.
+    #[must_use]
+    pub fn with(&self, checkpoint: Sequence, more: &[Sequence]) -> Self {
+        let last = self.last().max(more.last().copied().unwrap_or_default());
+        let last = Sequence(last.0.min(checkpoint.0.saturating_add(SPAN_MAX)));
+        let after = (checkpoint.next().0..=last.0).map(Sequence);
+        let kept: Vec<_> =
+            after.filter(|it| !self.contains(*it) && more.binary_search(it).is_err()).collect();
+        Self::new(last, &kept)
     }
 
     /// Whether the event is skipped.

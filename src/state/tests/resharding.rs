@@ -43,6 +43,7 @@ pub(super) fn commands(epoch: Epoch) -> impl Iterator<Item = Command> {
         switch(LogIndex(300)),
         ReshardCommand::Close(NEW, "why".into()),
         ReshardCommand::CloseIdle(NEW, vec![SHARD.side()]),
+        ReshardCommand::Skip(SHARD, epoch, SessionNumber(2), vec![Sequence(300)]),
     ];
     all.into_iter().map(Command::Resharding)
 }
@@ -152,6 +153,19 @@ fn a_switch_is_stale_if_a_new_shard_would_resume_after_an_event_that_it_must_del
     let pause = log.pause();
 
     assert_eq!(log.reshard(switch(pause)), Outcome::Stale);
+}
+
+#[test]
+fn only_its_owner_adds_to_the_events_that_a_shard_skips() {
+    let (mut log, shard) = (Log::switched_with_a_call(), ShardId(0));
+    let skip = |epoch| ReshardCommand::Skip(shard, epoch, SessionNumber(2), vec![Sequence(15)]);
+    let earlier = Epoch { index: LogIndex(1), ..log.epoch(shard) };
+
+    assert_eq!(log.reshard(skip(earlier)), Outcome::Stale);
+    assert_eq!(log.reshard(skip(log.epoch(shard))), Outcome::Applied);
+
+    let kept = (1..=16).filter(|it| !log.state.skipped_by(shard).unwrap().contains(Sequence(*it)));
+    assert_eq!(kept.collect::<Vec<_>>(), [10, 13, 14, 16]);
 }
 
 #[test]

@@ -43,7 +43,7 @@ async fn events_and_calls_go_on_through_a_resharding_and_a_node_restarts_with_it
     assert_eq!((nodes.calls(), nodes.discord.truth().connected(6)), (3, 3));
     let refused = nodes.reshard(1, "4 --yes").await;
     assert!(
-        said(&refused).contains("--end-calls") && refused.status.code() == Some(1),
+        said(&refused).contains("3 voice calls") && refused.status.code() == Some(1),
         "{refused:?}"
     );
     for guild in calls {
