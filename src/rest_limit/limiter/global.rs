@@ -15,6 +15,10 @@ const LEARNED_MIN: u32 = 50;
 /// A learned limit grows after it has delayed requests within this time, and Discord has refused none.
 const GROWS_EVERY: Duration = Duration::from_secs(60);
 
+/// The same while the limit is below one that has worked before. Most overruns at such a limit come from requests that
+/// were held up on their way, and then arrived together.
+const REGAINS_EVERY: Duration = Duration::from_secs(1);
+
 /// How long grants are remembered: for as long as a permit lasts, and for the second before it.
 const GRANTS_KEPT_FOR: Duration = Duration::from_secs(7);
 
@@ -26,6 +30,8 @@ const GRANTS_MAX: usize = 1 << 17;
 pub(super) struct GlobalLimit {
     fixed: Option<u32>,
     learned: Option<u32>,
+    /// The limit to which it returns quickly. Each overrun lowers it by a twentieth, in case Discord has lowered its own.
+    regained: u32,
     /// The times of recent grants, in order, without those that Discord has refused.
     grants: VecDeque<Instant>,
     /// Spreads a high limit over the second. A burst would need as many new connections as it has requests.
@@ -53,6 +59,7 @@ impl GlobalLimit {
         Self {
             fixed,
             learned: None,
+            regained: 0,
             grants: VecDeque::new(),
             paced_until: None,
             paused_until: now,
@@ -114,6 +121,10 @@ impl GlobalLimit {
         let last = self.grants.back().copied().unwrap_or(granted);
         let known = self.overrun.filter(|overrun| granted <= overrun.last);
         let overrun = known.unwrap_or(Overrun { first: granted, last, before: self.learned });
+        if known.is_none() {
+            let highest = self.regained.max(self.learned.unwrap_or_default());
+            self.regained = highest - highest.div_ceil(20);
+        }
         self.overrun = Some(overrun);
         self.refund(granted);
         // Requests overtake each other, so the second that Discord has counted ends somewhere between these two.
@@ -137,11 +148,19 @@ impl GlobalLimit {
 
     /// Tries a higher limit from time to time, because Discord may have raised it.
     pub(super) fn grow(&mut self, now: Instant) {
-        if now < self.calm_since + GROWS_EVERY {
+        let is_regaining = self.learned.is_some_and(|limit| limit < self.regained);
+        let due = if is_regaining {
+            self.calm_since.max(self.paused_until) + REGAINS_EVERY
+        } else {
+            self.calm_since + GROWS_EVERY
+        };
+        if now < due {
             return;
         }
         if self.has_delayed {
-            self.learned = self.learned.map(|limit| limit.saturating_add(limit.div_ceil(10)));
+            let most = if is_regaining { self.regained } else { u32::MAX };
+            self.learned =
+                self.learned.map(|limit| limit.saturating_add(limit.div_ceil(10)).min(most));
         }
         (self.calm_since, self.has_delayed) = (now, false);
     }

@@ -236,6 +236,20 @@ fn a_learned_limit_grows_only_after_a_minute_in_which_it_has_delayed_requests() 
 }
 
 #[test]
+fn a_limit_that_an_overrun_has_cut_returns_to_almost_its_old_value_within_seconds() {
+    let mut bench = Bench::new(None);
+    bench.limiter.adopt([Some(100), None]);
+    bench.ask("GET /channels/0", 1);
+    bench.report(1, plain(limited(LimitScope::Global, 100)));
+    assert_eq!(bench.limiter.limits()[0], Some(75));
+
+    (1..1_000).for_each(|nth| drop(bench.ask(&format!("GET /channels/{nth}"), 1)));
+    (0..60).for_each(|_| drop(bench.pass(100)));
+
+    assert_eq!(bench.limiter.limits()[0], Some(95));
+}
+
+#[test]
 fn a_deleted_webhook_gets_one_request_a_minute() {
     let mut bench = Bench::new(None);
     let webhook = "POST /webhooks/1/token";
