@@ -18,8 +18,8 @@
 //!   which exposes a dead connection, and every later event has reached both sets within a second.
 //! - **No event comes twice.** The switch needs a pair for every event that the old shards have taken in those seconds.
 //!
-//! `state/resharding` has the rules of the log, and `agent/deliver/resharding` a shard's part. Call [`Resharder::new`],
-//! and spawn [`Resharder::run`]. [`Resharder::request`] carries out what an operator asks, on any node.
+//! `state/resharding` has the rules of the log, and `agent/deliver/resharding` a shard's part. Call `Resharder::new`,
+//! and spawn `Resharder::run`. [`Resharder::request`] carries out what an operator asks, on any node.
 
 mod comparison;
 mod guilds;

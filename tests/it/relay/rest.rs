@@ -1,9 +1,15 @@
 //! The REST rate limit, from the bot's side of real nodes.
 
-use std::{cell::Cell, net::SocketAddr, process::Command};
+use std::{
+    cell::Cell,
+    net::SocketAddr,
+    process::Command,
+    time::{Duration, Instant},
+};
 
-use apolo::simulator::RestLimits;
-use serde_json::Value;
+use apolo::simulator::{RestLimits, world::EventKind};
+use serde_json::{Value, json};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::nodes::{Nodes, PATIENT, TOKEN, until};
 
@@ -116,4 +122,44 @@ async fn a_deleted_webhook_stays_a_404_without_reaching_discord_again() {
     let shown = async || nodes.get(0, "metrics").await.unwrap_or_default();
     until("the route has a label", async || shown().await.contains("/webhooks/:id/:token")).await;
     assert!(!shown().await.contains("s3cret") && !nodes.log(0).contains("s3cret"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "measures time"]
+#[expect(clippy::print_stderr, reason = "it measures, too")]
+async fn interactions_are_answered_while_a_queue_is_full_and_while_there_is_no_leader() {
+    let mut nodes = Nodes::start(3, &[]).await;
+    let mut limits = RestLimits::default();
+    (limits.bucket_size, limits.bucket_ms) = (1, 1_000);
+    nodes.discord.set_rest_limits(Some(limits));
+    let (client, port, guild) = (reqwest::Client::new(), nodes.gateway(0), nodes.guilds()[0]);
+    let flood = move || async move {
+        loop {
+            post(port, "channels/1/typing").await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    let _floods: Vec<_> = (0..20).map(|_| AbortOnDropHandle::new(tokio::spawn(flood()))).collect();
+
+    for (case, killed) in [("a full queue", 0..0), ("no leader", 1..3)] {
+        killed.for_each(|nth| nodes.kill(nth));
+        let mut times = [Vec::new(), Vec::new()];
+        for _ in 0..2_000 {
+            for (address, times) in [nodes.discord.addr(), port].into_iter().zip(&mut times) {
+                let event = nodes.discord.happen(guild, EventKind::InteractionCreate).unwrap();
+                let data: Value = serde_json::from_str(&event.data).unwrap();
+                let [id, token] = ["id", "token"].map(|key| data[key].as_str().unwrap());
+                let url = format!("http://{address}/api/v10/interactions/{id}/{token}/callback");
+                let began = Instant::now();
+                let answer = client.post(url).json(&json!({ "type": 5 })).send().await.unwrap();
+                times.push(began.elapsed());
+                assert!(answer.status().is_success(), "{answer:?}");
+            }
+        }
+        for (way, mut times) in ["direct", "through a node"].into_iter().zip(times) {
+            times.sort_unstable();
+            let [p50, p99, max] = [50, 99, 100].map(|part| times[(times.len() - 1) * part / 100]);
+            eprintln!("{case}, {way}: {p50:.2?} / {p99:.2?} / {max:.2?} (p50 / p99 / max)");
+        }
+    }
 }
