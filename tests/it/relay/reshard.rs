@@ -40,7 +40,8 @@ async fn events_and_calls_go_on_through_a_resharding_and_a_node_restarts_with_it
     assert_eq!(nodes.discord.truth().identifies_accepted - before, 8);
     assert!(nodes.discord.change_voice_server(calls[0], "other"));
     process.until("the server", |got| got.count("VOICE_SERVER_UPDATE") == 4).await;
-    assert_eq!((nodes.calls(), nodes.discord.truth().connected(6)), (3, 3));
+    until("only their shards stay", async || nodes.discord.truth().connected(6) == 3).await;
+    assert_eq!(nodes.calls(), 3);
     let refused = nodes.reshard(1, "4 --yes").await;
     assert!(
         said(&refused).contains("3 voice calls") && refused.status.code() == Some(1),

@@ -1,14 +1,10 @@
 //! The REST rate limit, from the bot's side of real nodes.
 
-use std::{
-    cell::Cell,
-    net::SocketAddr,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{cell::Cell, net::SocketAddr, process::Command, time::Duration};
 
 use apolo::simulator::{RestLimits, world::EventKind};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::nodes::{Nodes, PATIENT, TOKEN, until};
