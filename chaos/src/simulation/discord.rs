@@ -142,7 +142,7 @@ pub(crate) fn dial(world: &'static World, machine: usize) -> DiscordSocket {
     DiscordSocket { send: Box::new(send), received }
 }
 
-/// A shard that a resharding has just closed belongs to nobody, so its RESUME harms nobody.
+/// Checks that the node owns the shard that it resumes. A shard that a resharding has closed has no owner to compare with.
 fn check_resume(world: &World, machine: usize, key: ShardId) {
     let Some(node) = world.node(machine) else {
         return world.owners.lock().act(key, None, "resumes it");

@@ -4,7 +4,7 @@ use std::{cell::Cell, net::SocketAddr, process::Command, time::Duration};
 
 use apolo::simulator::{RestLimits, world::EventKind};
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::nodes::{Nodes, PATIENT, TOKEN, until};
@@ -130,9 +130,11 @@ async fn interactions_are_answered_while_a_queue_is_full_and_while_there_is_no_l
     nodes.discord.set_rest_limits(Some(limits));
     let (client, port, guild) = (reqwest::Client::new(), nodes.gateway(0), nodes.guilds()[0]);
     let flood = move || async move {
+        let mut ticks = interval(Duration::from_millis(200));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            ticks.tick().await;
             post(port, "channels/1/typing").await;
-            tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
     let _floods: Vec<_> = (0..20).map(|_| AbortOnDropHandle::new(tokio::spawn(flood()))).collect();
