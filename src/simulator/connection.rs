@@ -156,13 +156,19 @@ impl ConnectionLine {
         // A heartbeat may be late by one interval. Discord does not document how long it waits.
         let patience = 2 * self.core.options.heartbeat_interval;
         let mut protocol = ProtocolState::default();
-        let mut deadline = Instant::now() + patience;
+        let step = patience / PATIENCE_STEPS;
+        let (mut deadline, mut steps_left) = (Instant::now() + step, PATIENCE_STEPS);
         let mut closing = false;
         let mut end = None;
         loop {
             let Ok(next) = timeout_at(deadline, stream.next()).await else {
                 if closing {
-                    return ConnectionEnd::Cut;
+                    return end.unwrap_or(ConnectionEnd::Cut);
+                }
+                steps_left -= 1;
+                if steps_left > 0 {
+                    deadline = Instant::now() + step;
+                    continue;
                 }
                 let late = format!("no heartbeat for {patience:?}");
                 self.punish(&Violation::new(Rule::Heartbeat, 4000, late));
@@ -172,15 +178,18 @@ impl ConnectionLine {
             let Some(Ok(message)) = next else { return end.unwrap_or(ConnectionEnd::Gone) };
             if let Some((code, _)) = message.as_close() {
                 let code = (code != CloseCode::NO_STATUS_RECEIVED).then(|| code.into());
-                // The stream continues until our answer to the close frame is written.
+                // The stream continues until our answer is written, which a stall prevents. No heartbeat is due any more.
                 end = Some(ConnectionEnd::Client { code });
+                if !closing {
+                    (closing, deadline) = (true, Instant::now() + CLOSE_WAIT);
+                }
                 continue;
             }
             if closing || message.is_ping() || message.is_pong() {
                 continue;
             }
             match self.receive(&mut protocol, &message) {
-                Ok(true) => deadline = Instant::now() + patience,
+                Ok(true) => (deadline, steps_left) = (Instant::now() + step, PATIENCE_STEPS),
                 Ok(false) => {}
                 Err(violation) => {
                     self.punish(&violation);
@@ -306,6 +315,9 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for the answer to a close frame.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
+
+/// The wait for a heartbeat has this many steps. If the whole machine stalls, the client is blamed for one step only.
+const PATIENCE_STEPS: u32 = 10;
 
 /// Written bytes are flushed at the latest when this many are buffered.
 const FLUSH_THRESHOLD: usize = 32 << 10;
