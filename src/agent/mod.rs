@@ -302,6 +302,7 @@ impl Agent {
                     if let Some(held) = self.running.get_mut(&shard)
                         && !(is_handoff && held.delays_handoff(Instant::now()))
                     {
+                        held.is_handed_off |= is_handoff;
                         held.stop.cancel();
                     }
                 }
@@ -331,7 +332,8 @@ impl Agent {
                 let Some(known) = known.filter(|known| known.epoch() == Some(held.epoch)) else {
                     return;
                 };
-                if known.handoff().is_some() {
+                // Without a final report, the shard would start here again from an older checkpoint.
+                if held.is_handed_off || known.handoff().is_some() {
                     let seen = held.seen(shard, Instant::now(), self.options.shard_timeout);
                     let report = report::final_report(&seen, known, UnixMillis::now());
                     let uncommitted = std::mem::take(&mut *held.uncommitted());

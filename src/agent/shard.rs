@@ -59,6 +59,8 @@ pub(super) struct RunningShard {
     /// Since when it has been trying to connect without success.
     pub(super) unready_since: Option<Instant>,
     pub(super) told_dead: bool,
+    /// Whether it was stopped for a handoff. The handoff may be withdrawn before the shard has ended.
+    pub(super) is_handed_off: bool,
     pub(super) surveyed: Surveyed,
 }
 

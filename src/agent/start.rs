@@ -53,6 +53,7 @@ impl Agent {
             flapping: Flapping::default(),
             unready_since: None,
             told_dead: false,
+            is_handed_off: false,
             surveyed: Surveyed::default(),
         };
         let start = DeliveryStart {

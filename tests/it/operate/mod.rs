@@ -1,6 +1,7 @@
 //! Tests what operators do to a cluster of whole nodes, with the commands of the binary.
 
 mod backup;
+mod handoff;
 mod ipc;
 mod jobs;
 mod kv;

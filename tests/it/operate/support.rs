@@ -43,6 +43,7 @@ pub(crate) struct Cluster {
     _directory: TempDir,
     pub(crate) places: Vec<Place>,
     shards: u32,
+    bot: Arc<ClosureBot>,
 }
 
 /// A node's configuration, and the node itself while it runs.
@@ -67,6 +68,11 @@ struct Running {
 impl Cluster {
     /// Starts nodes that form a cluster, and waits until `shards` shards are connected.
     pub(crate) async fn of(nodes: usize, shards: u32) -> Self {
+        Self::with_bot(nodes, shards, ClosureBot::default()).await
+    }
+
+    /// The same as [`Self::of`], with this bot on each node.
+    pub(crate) async fn with_bot(nodes: usize, shards: u32, bot: ClosureBot) -> Self {
         let options = crate::small_bot::options(shards, f64::from(shards) * 20.0);
         let discord = Simulator::start(options).await.expect("the simulator starts");
         let directory = TempDir::new().expect("a directory");
@@ -89,7 +95,8 @@ impl Cluster {
             Place { name, config, id: None, ipc: None, kv: None, jobs: None, running: None }
         };
         let places = addresses.iter().enumerate().map(place).collect();
-        let mut cluster = Self { discord, _directory: directory, places, shards };
+        let mut cluster =
+            Self { discord, _directory: directory, places, shards, bot: Arc::new(bot) };
         cluster.start((0..nodes).collect()).await;
         cluster.whole(nodes).await;
         cluster
@@ -99,7 +106,7 @@ impl Cluster {
     pub(crate) async fn start(&mut self, which: Vec<usize>) {
         let starts = which.iter().map(|nth| {
             let config = self.places[*nth].config.clone();
-            Node::start(Options::new(config, Arc::new(ClosureBot::default())))
+            Node::start(Options::new(config, self.bot.clone()))
         });
         let nodes = timeout(DEADLINE, join_all(starts)).await.expect("they start");
         for (nth, node) in which.into_iter().zip(nodes) {
@@ -118,7 +125,7 @@ impl Cluster {
     /// Starts a node that may refuse to start.
     pub(crate) async fn try_start(&self, nth: usize) -> Result<Node, NodeError> {
         let config = self.places[nth].config.clone();
-        let start = Node::start(Options::new(config, Arc::new(ClosureBot::default())));
+        let start = Node::start(Options::new(config, self.bot.clone()));
         timeout(DEADLINE, start).await.expect("there is an answer")
     }
 
