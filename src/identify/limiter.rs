@@ -17,8 +17,8 @@ pub const PERMIT_LIFETIME: Duration = Duration::from_millis(500);
 
 /// The time from the receipt of READY to the next IDENTIFY in the same bucket. Discord received the first IDENTIFY
 /// before it sent READY, so at least 5 seconds have passed for Discord, however long the messages took. The rest is for
-/// clocks that run at different speeds.
-pub const ANSWERED_PERIOD: Duration = Duration::from_millis(5_010);
+/// a clock that runs 2 % fast, as while a time service corrects it.
+pub const ANSWERED_PERIOD: Duration = Duration::from_millis(5_110);
 
 /// The time from an IDENTIFY to the next one in the same bucket if no READY comes: Discord's 5 seconds, and 2 more in
 /// case the IDENTIFY was delayed on its way or in a queue at Discord. On a busy machine, the simulator received one
@@ -296,6 +296,18 @@ mod tests {
         fixture.now = ready + ANSWERED_PERIOD;
         assert_eq!(fixture.step(Duration::ZERO), [1]);
         assert!(fixture.sent[1].0 - Duration::from_millis(40) >= Duration::from_secs(5));
+    }
+
+    #[test]
+    fn a_clock_that_runs_fast_still_leaves_five_seconds_between_identifies() {
+        let mut fixture = Fixture::new(1, Duration::ZERO);
+        fixture.ask(0..2);
+        fixture.step(Duration::ZERO);
+
+        fixture.limiter.answered(fixture.now, 0, ShardId(0));
+
+        fixture.now += Duration::from_secs(5).mul_f64(1.02);
+        assert_eq!(fixture.step(Duration::ZERO), [0_u32; 0]);
     }
 
     #[test]
