@@ -69,6 +69,11 @@ impl GatewayLink {
         }
     }
 
+    #[cfg(all(test, feature = "simulation"))]
+    pub(super) fn with_twin(self, twin: TwinLink) -> Self {
+        Self { twin: Some(twin), ..self }
+    }
+
     /// Reads the next message. Also sends what is due: heartbeats, RESUME, IDENTIFY and commands.
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<SocketRead> {
         #[cfg(feature = "simulation")]

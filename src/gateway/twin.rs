@@ -1,7 +1,7 @@
 //! Replaces twilight in the deterministic simulation, because twilight can only use real sockets.
 //!
 //! Like twilight, it sends only while it is polled: RESUME or IDENTIFY after HELLO, heartbeats, commands and the close
-//! frame. It asks the same gate for permission to identify.
+//! frame. It asks the same gate for permission to identify. `tests/twin.rs` runs the same tests on both.
 
 use std::{
     pin::Pin,
@@ -37,14 +37,17 @@ pub(super) struct TwinLink {
 impl TwinLink {
     /// Connects, if this process is a simulation.
     pub(super) fn dial() -> Option<Self> {
-        let socket = hooks::installed()?.dial_discord();
-        Some(Self {
+        Some(Self::new(hooks::installed()?.dial_discord()))
+    }
+
+    pub(super) fn new(socket: DiscordSocket) -> Self {
+        Self {
             socket,
             waiting: Mutex::default(),
             permission: None,
             heartbeats: None,
             sequence: None,
-        })
+        }
     }
 
     /// Sends a frame on the next poll.

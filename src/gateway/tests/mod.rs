@@ -3,6 +3,8 @@
 mod commands;
 mod numbering;
 mod readings;
+#[cfg(feature = "simulation")]
+mod twin;
 
 use std::{
     pin::pin,
