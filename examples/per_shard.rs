@@ -40,7 +40,7 @@ impl Cache {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cache = Cache::default();
-    let (filled, counted) = (cache.clone(), cache);
+    let (filled, emptied, counted) = (cache.clone(), cache.clone(), cache);
     Apolo::from_env()?
         // Both run for every shard, on the node that it runs on, whoever asks.
         .register_handler("get-guild-count", move |call: Call, (): ()| {
@@ -57,10 +57,20 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             },
         )
         .on_event(move |context, event| guild_created(filled.clone(), context, event))
-        .on_notice(|context, notice| async move {
-            if context.shard() == ShardId(0) && matches!(notice, Notice::ShardReady { .. }) {
-                tokio::spawn(show(context));
+        .on_notice(move |context, notice| {
+            match notice {
+                Notice::ShardReady { .. } if context.shard() == ShardId(0) => {
+                    tokio::spawn(show(context));
+                }
+                // The shard's number stands for other guilds now.
+                Notice::Resharded { to, .. } => {
+                    emptied
+                        .guilds()
+                        .retain(|shard, _| *shard != context.shard() && shard.0 < to.get());
+                }
+                _ => {}
             }
+            async {}
         })
         .run()
         .await?;
