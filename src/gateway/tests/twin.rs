@@ -85,12 +85,10 @@ async fn read(link: &mut GatewayLink) -> SocketRead {
 impl Connection {
     /// Sends a payload to the shard, which must pass it on unchanged.
     async fn deliver(&mut self, payload: Value) {
-        self.to_shard.send(DiscordFrame::Text(payload.to_string())).unwrap();
+        let sent = payload.to_string();
+        self.to_shard.send(DiscordFrame::Text(sent.clone())).unwrap();
         let read = read(&mut self.link).await;
-        assert!(
-            matches!(&read, SocketRead::Text(json) if *json == payload.to_string()),
-            "{read:?}"
-        );
+        assert!(matches!(&read, SocketRead::Text(json) if *json == sent), "{read:?}");
     }
 
     /// Polls the shard until it sends a payload.
