@@ -179,6 +179,14 @@ impl Bot {
         !of(&self.reports.borrow(), "ready").is_empty()
     }
 
+    /// Leaves the bot only the processor time that nothing else wants, as if it ran on another machine.
+    pub(super) async fn give_way(&self) {
+        let id = self.child.id().expect("it runs").to_string();
+        let lowered =
+            Command::new("chrt").args(["--all-tasks", "--idle", "--pid", "0", &id]).status();
+        assert!(lowered.await.expect("util-linux is installed").success());
+    }
+
     /// Ends the process at once, as a crash does.
     pub(super) async fn kill(&mut self) {
         self.child.kill().await.expect("it runs");

@@ -87,6 +87,9 @@ impl Load {
 /// Runs a load for some seconds. Returns what Discord has seen.
 async fn run(nodes: &Nodes, limits: RestLimits, per_second: u64, seconds: u64) -> Vec<RestRecord> {
     let load = Load::start(nodes, per_second, None).await;
+    for bot in &load.bots {
+        bot.give_way().await;
+    }
     nodes.discord.set_rest_limits(Some(limits));
     load.go();
     sleep(Duration::from_secs(seconds)).await;
