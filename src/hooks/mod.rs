@@ -67,6 +67,8 @@ pub enum PlantedFault {
     EarlySwitch,
     /// A resharding switches without a heartbeat that shows that all connections work.
     UnprobedSwitch,
+    /// The pause of a resharding goes on although an owner, a session or the leader has changed.
+    UncancelledPause,
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.

@@ -56,6 +56,8 @@ pub(crate) struct Discord {
     identified_at: BTreeMap<u32, Duration>,
     pub(crate) events: u64,
     next_event_at: Duration,
+    /// A session in whose guilds nothing happens, and until when.
+    quiet: Option<(usize, Duration)>,
     /// The sessions from before the last resharding did not have all events up to this one.
     pub(crate) owed_after: u64,
 }
@@ -178,6 +180,7 @@ impl Discord {
             identified_at: BTreeMap::new(),
             events: 0,
             next_event_at: Duration::ZERO,
+            quiet: None,
             owed_after: 0,
         }
     }
@@ -220,7 +223,10 @@ impl Discord {
             let pause = rand::random_range(0.0..2.0) / self.events_per_second;
             self.next_event_at = now + Duration::from_secs_f64(pause);
             let guild = *self.guilds.keys().choose(&mut rand::rng()).expect("there are guilds");
-            self.happen(guild);
+            let quiet = self.quiet.filter(|(_, until)| now < *until);
+            if !quiet.is_some_and(|(session, _)| self.sessions[session].has(guild)) {
+                self.happen(guild);
+            }
         }
     }
 
@@ -265,15 +271,22 @@ impl Discord {
         }
     }
 
-    /// Lets one of a machine's connections die unnoticed.
+    /// Lets one of a machine's connections die unnoticed. Half of them miss only one event, so that nothing but a
+    /// heartbeat shows that they are dead.
     pub(crate) fn silence(&mut self, machine: usize, span: Duration) {
-        let own = self.connections.values_mut().filter(|it| it.machine == machine);
-        if let Some(connection) = own.choose(&mut rand::rng()) {
-            connection.silent_until = Some(now() + span);
+        let Some(session) = self.choose_session(machine) else { return };
+        let connection =
+            self.sessions[session].connection.and_then(|id| self.connections.get_mut(&id));
+        connection.expect("the session was chosen for it").silent_until = Some(now() + span);
+        let guild = self.guilds.keys().copied().find(|guild| self.sessions[session].has(*guild));
+        if let Some(guild) = guild.filter(|_| rand::random()) {
+            self.quiet = Some((session, now() + span));
+            self.happen(guild);
         }
     }
 
     pub(crate) fn end_silence(&mut self) {
+        self.quiet = None;
         self.connections.retain(|_, connection| connection.silent_until.is_none());
     }
 

@@ -18,7 +18,7 @@ pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 6] = [
     ("the lease server has read the clock", PausePoint::LeaseServerAfterClock),
 ];
 
-pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 14] = [
+pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 15] = [
     ("stale-ownership", PlantedFault::StaleOwnership),
     ("early-vote", PlantedFault::EarlyVote),
     ("early-append", PlantedFault::EarlyAppend),
@@ -33,6 +33,7 @@ pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 14] = [
     ("unskipped-events", PlantedFault::UnskippedEvents),
     ("early-switch", PlantedFault::EarlySwitch),
     ("unprobed-switch", PlantedFault::UnprobedSwitch),
+    ("uncancelled-pause", PlantedFault::UncancelledPause),
 ];
 
 /// The part of the runs in which the number of shards changes.

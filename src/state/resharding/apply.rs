@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Attempt, CallChanges, ReshardCommand, ReshardOptions, SideSet, Switch};
+use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{
     Epoch, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis, shard_for_guild,
 };
@@ -57,7 +58,10 @@ impl State {
                 | Command::YieldLead { .. }
                 | Command::Recover { .. }
         );
-        if disturbs && self.resharding.pause().is_some() {
+        if disturbs
+            && self.resharding.pause().is_some()
+            && !is_planted(PlantedFault::UncancelledPause)
+        {
             self.cancel_pause();
         }
     }
