@@ -96,7 +96,7 @@ impl EventQueue {
         self.take_back(from, is_new, needs);
         if needs == Needs::Guilds {
             self.supersede(from, taken);
-            self.gap = Some(taken);
+            (self.gap, self.last_shown) = (Some(taken), id);
         }
         let careful = if is_new { self.skip_condemned(shard) } else { None };
         let opening = self.opening(from, taken);

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{
     Acknowledgement, Delivery,
     entry::{Entry, EntryKind},
-    send::{Predecessor, Reader},
+    send::{Predecessor, Reader, ReaderId},
 };
 use crate::bot::Suspects;
 use crate::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
@@ -40,6 +40,8 @@ pub(super) struct EventQueue {
     pub(super) predecessor: Option<Predecessor>,
     /// The claim of the last subscription.
     pub(super) last_claim: Epoch,
+    /// The last subscription that has asked for the guilds.
+    pub(super) last_shown: ReaderId,
     /// Events up to this one are handled, even if Discord has not repeated them here yet.
     pub(super) handled: Checkpoint,
     /// Events up to this one have been written to a process that is still there.
@@ -80,6 +82,7 @@ impl EventQueue {
             reader: None,
             predecessor: None,
             last_claim: Epoch::default(),
+            last_shown: ReaderId(0),
             handled: Checkpoint::default(),
             written: Checkpoint::default(),
             gap: None,
@@ -130,6 +133,15 @@ impl EventQueue {
             }
         }
         self.pop_closed();
+    }
+
+    /// The same for a process whose successor has been shown the guilds. The successor still needs their changes.
+    pub(super) fn acknowledge_late(&mut self, acknowledgement: &Acknowledgement) {
+        let handled = self.entries.range(..self.after(acknowledgement.handled));
+        let mut singles: Vec<_> =
+            handled.filter(|it| !it.kind.changes_guilds()).map(|it| it.position).collect();
+        singles.extend(&acknowledgement.singles);
+        self.acknowledge(&Acknowledgement { singles, ..Acknowledgement::default() });
     }
 
     /// Drops the oldest event.

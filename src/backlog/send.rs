@@ -172,7 +172,11 @@ impl EventQueue {
         acknowledgement: &Acknowledgement,
         now: Instant,
     ) {
-        self.acknowledge(acknowledgement);
+        if id.0 < self.last_shown.0 {
+            self.acknowledge_late(acknowledgement);
+        } else {
+            self.acknowledge(acknowledgement);
+        }
         let credit = i64::from(acknowledgement.credit);
         if let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) {
             reader.credit += credit;

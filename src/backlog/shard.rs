@@ -241,7 +241,11 @@ impl ShardBacklog {
     ) -> Result<(ReaderId, Opening), SubscribeRefusal> {
         let Subscribe { bot_shard, claim, .. } = subscribe;
         let is_other = bot_shard.total != self.total;
-        let is_early = subscribe.needs != Needs::Nothing && self.taken < self.shows_guilds_from;
+        // After a failover, Discord still has to repeat what a process has got. That is not sent again, so the guilds
+        // must contain it.
+        let handled = self.queue(bot_shard).map(|queue| queue.handled).unwrap_or_default();
+        let passed = self.shows_guilds_from.max(handled).max(subscribe.written);
+        let is_early = subscribe.needs != Needs::Nothing && self.taken < passed;
         let is_closed = !self.is_serving || self.run != Run::Running;
         if is_closed || is_early || is_other && claim < self.newest_claim {
             return Err(SubscribeRefusal::NotNow);

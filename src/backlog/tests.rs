@@ -61,6 +61,18 @@ impl Rig {
     /// Subscribes and starts a process that has got the events up to `written`.
     fn subscribe(
         &mut self,
+        claim: (u64, u64),
+        needs: Needs,
+        written: u64,
+    ) -> Result<Process, SubscribeRefusal> {
+        let process = self.open(claim, needs, written)?;
+        self.backlog.queue(process.bot_shard).unwrap().start(process.id, self.now);
+        Ok(process)
+    }
+
+    /// Subscribes a process, which gets no events yet.
+    fn open(
+        &mut self,
         (index, claim): (u64, u64),
         needs: Needs,
         written: u64,
@@ -71,7 +83,7 @@ impl Rig {
         let (sender, deliveries) = mpsc::channel();
         let sink = Box::new(move |delivery| drop(sender.send(delivery)));
         let (id, opening) = self.backlog.subscribe(subscribe, sink, self.now)?;
-        self.backlog.queue(bot_shard).unwrap().start(id, self.now);
+
         Ok(Process { bot_shard, id, opening, deliveries })
     }
 
@@ -161,6 +173,34 @@ fn a_new_process_gets_each_guild_as_it_was_before_its_first_waiting_change() {
 
     let before = |guild, sequence| ListedGuild { guild, before: Some(Sequence(sequence)) };
     assert_eq!(listed, [before(GUILDS[0], 2), before(left, 5)]);
+}
+
+#[test]
+fn after_a_failover_guilds_are_shown_only_once_they_have_the_changes_that_a_process_has_handled() {
+    let mut rig = Rig::after(10, None);
+    let old = rig.subscribe((0, 5), Needs::Nothing, 11).unwrap();
+    assert_eq!(rig.open((0, 5), Needs::Guilds, 11).err(), Some(SubscribeRefusal::NotNow));
+    rig.acknowledge(&old, 11, 11);
+    assert_eq!(rig.open((0, 6), Needs::Guilds, 0).err(), Some(SubscribeRefusal::NotNow));
+
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+
+    let listed = rig.start(0, 6).opening.list(vec![GUILDS[0]], [].into_iter());
+    assert_eq!(listed, [ListedGuild { guild: GUILDS[0], before: Some(Sequence(12)) }]);
+}
+
+#[test]
+fn a_late_acknowledgement_takes_no_change_from_a_process_that_is_getting_its_guilds() {
+    let mut rig = Rig::new();
+    let old = rig.start(0, 5);
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    let new = rig.open((0, 6), Needs::Guilds, 0).unwrap();
+
+    rig.acknowledge(&old, 2, 2);
+
+    rig.backlog.queue(new.bot_shard).unwrap().start(new.id, rig.now);
+    assert_eq!(new.got(), [1]);
 }
 
 #[test]
