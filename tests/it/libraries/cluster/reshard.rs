@@ -2,25 +2,40 @@
 
 use std::collections::BTreeSet;
 
-use apolo::api::ReshardStage;
+use apolo::{api::ReshardStage, http::RaftRole};
 
 use super::{Bot, DISCORD_JS, DISCORD_PY, Share, assert_undisturbed, repeated, service::Service};
 use crate::relay::{
     Chat,
-    nodes::{Nodes, until},
+    nodes::{Nodes, name, until},
 };
 
 fn setting(name: &str, default: u32) -> u32 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Kills a node other than the entry node at this stage, or as soon as the stage is over, and starts it again.
-async fn kill_at(nodes: &mut Nodes, stage: ReshardStage, nth: usize) {
-    let is_due =
-        async || nodes.side_set(0).await.is_none_or(|side| side.stage as u8 >= stage as u8);
-    until("the stage", is_due).await;
-    nodes.kill(nth);
-    nodes.run(nth);
+/// At each stage of a resharding, kills one of the nodes other than `spared`, and starts it again. Returns how many of
+/// them were the leader.
+async fn kill_at_each_stage(nodes: &mut Nodes, spared: usize, first: usize) -> usize {
+    use ReshardStage::{Calls, Comparing, Connecting, Pausing};
+    let mut leaders = 0;
+    for (stage, turn) in [Connecting, Comparing, Pausing, Calls].into_iter().zip(first..) {
+        let victim = (spared + 1 + turn % 2) % 3;
+        // A short stage may be over before it is seen.
+        let is_due = async || {
+            nodes.side_set(spared).await.is_none_or(|side| side.stage as u8 >= stage as u8)
+        };
+        until("the stage", is_due).await;
+        let known = nodes.view(spared).await.map(|view| view.nodes).unwrap_or_default();
+        leaders += known
+            .iter()
+            .filter(|it| it.name == name(victim) && it.role == RaftRole::Leader)
+            .count();
+        nodes.kill(victim);
+        nodes.run(victim);
+        until("it is back", async || nodes.view(victim).await.is_some_and(|it| it.lease)).await;
+    }
+    leaders
 }
 
 /// How late the latest of the messages after the first `known` ones was, in milliseconds.
@@ -30,7 +45,8 @@ fn longest_wait(bot: &Bot, known: usize) -> i64 {
 }
 
 /// `TRIAL_RESHARDINGS` is their number, and `TRIAL_RATE` the messages a second. With `TRIAL_BOT_SHARDS=1`, discord.js has
-/// all guilds; with 5, it shares them with discord.py. With `TRIAL_KILLS=1`, a node is killed at each stage.
+/// all guilds; with 5, it shares them with discord.py. With `TRIAL_KILLS=1`, a node is killed at each stage, and
+/// in every second resharding the entry node is among them.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes"]
 #[expect(clippy::print_stderr, reason = "it measures, too")]
@@ -46,34 +62,37 @@ async fn bots_go_on_through_many_reshardings() {
     for bot in &mut bots {
         bot.ready().await;
     }
-    let mut pauses = Vec::new();
+    let (mut pauses, has_kills) = (Vec::new(), setting("TRIAL_KILLS", 0) > 0);
 
     for (total, round) in [16, 24, 7].into_iter().cycle().zip(0..setting("TRIAL_RESHARDINGS", 20)) {
-        assert!(nodes.reshard(0, "--end-calls").await.status.success());
+        // The bots move to the spared node when their entry node is killed.
+        let spared = if has_kills { round.div_ceil(2) as usize % 3 } else { 0 };
+        let loses_entry = has_kills && round % 2 == 1;
+        service.list(vec![nodes.gateway(spared)]);
+        assert!(nodes.reshard(spared, "--end-calls").await.status.success());
         let known: Vec<_> = bots.iter().map(|bot| bot.reports("message").len()).collect();
         let identifies = nodes.discord.truth().identifies_accepted;
-        let (chat, changed) =
-            (Chat::at(&nodes, setting("TRIAL_RATE", 500)), nodes.change_total(0, total));
-        until("it begins", async || nodes.side_set(0).await.is_some()).await;
-        if setting("TRIAL_KILLS", 0) > 0 {
-            use ReshardStage::{Calls, Comparing, Connecting, Pausing};
-            for (stage, nth) in
-                [Connecting, Comparing, Pausing, Calls].into_iter().zip(round as usize..)
-            {
-                kill_at(&mut nodes, stage, 1 + nth % 2).await;
-                until("it is back", async || {
-                    nodes.view(1 + nth % 2).await.is_some_and(|it| it.lease)
-                })
-                .await;
-            }
+        let (rate, repeats) = (setting("TRIAL_RATE", 500), repeated(&bots, &[]).await);
+        let (chat, changed) = (Chat::at(&nodes, rate), nodes.change_total(spared, total));
+        until("it begins", async || nodes.side_set(spared).await.is_some()).await;
+        if has_kills {
+            let leaders = kill_at_each_stage(&mut nodes, spared, round as usize / 2).await;
+            eprintln!("four kills, {leaders} of the leader");
         }
         nodes.shards = changed.await;
         chat.goes_on(500).await;
-        assert_eq!(repeated(&bots, &chat.stop().await).await, 0, "in round {round}");
+        let repeats = repeated(&bots, &chat.stop().await).await - repeats;
+        // A crash of the entry node repeats about two seconds of events.
+        assert!(
+            repeats <= if loses_entry { 3 * rate as usize } else { 0 },
+            "{repeats} in round {round}"
+        );
         let pause = bots.iter().zip(known).map(|(bot, known)| longest_wait(bot, known)).max();
         pauses.extend(pause);
         let identifies = nodes.discord.truth().identifies_accepted - identifies;
-        eprintln!("to {total} shards: {identifies} identifies, a pause of {pause:?} ms");
+        eprintln!(
+            "to {total} shards: {identifies} identifies, {repeats} repeats, a pause of {pause:?} ms"
+        );
     }
 
     for (bot, share) in bots.iter_mut().zip(shares) {
