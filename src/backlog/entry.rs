@@ -69,6 +69,11 @@ pub(super) enum Stage {
 }
 
 impl EntryKind {
+    /// Whether such an event may be handled before earlier ones.
+    pub(super) const fn may_overtake(self) -> bool {
+        matches!(self, Self::Other | Self::Interaction)
+    }
+
     /// The kind of an event that is no READY, GUILD_CREATE or GUILD_DELETE.
     pub(super) fn of(name: &str) -> Self {
         match name {

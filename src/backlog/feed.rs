@@ -121,9 +121,10 @@ impl BacklogFeed {
         }
     }
 
-    /// The events that a process has handled while earlier ones still wait, in order. The next owner must skip them.
-    pub(crate) fn handled_early(&self) -> Vec<Sequence> {
-        self.shared.lock().handled_early()
+    /// The events that a process has handled before earlier ones, in order. The next owner must skip them, if it resumes at
+    /// `checkpoint`.
+    pub(crate) fn handled_early(&self, checkpoint: Sequence) -> Vec<Sequence> {
+        self.shared.lock().handled_early(checkpoint)
     }
 
     /// The note for the next owner, if it resumes at `checkpoint`.

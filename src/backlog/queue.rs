@@ -6,8 +6,9 @@ use tokio::time::Instant;
 
 use super::{
     Acknowledgement, Delivery,
-    entry::{Entry, EntryKind},
+    entry::{Entry, EntryKind, Stage},
     send::{Predecessor, Reader, ReaderId},
+    shard::REPLAYED_MAX,
 };
 use crate::bot::Suspects;
 use crate::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
@@ -44,6 +45,9 @@ pub(super) struct EventQueue {
     pub(super) last_shown: ReaderId,
     /// Events up to this one are handled, even if Discord has not repeated them here yet.
     pub(super) handled: Checkpoint,
+    /// The last events that have left the queue although they are after [`Self::handled`]. No later process knows of them,
+    /// and another queue may keep the checkpoint before them.
+    overtaken: VecDeque<Checkpoint>,
     /// Events up to this one have been written to a process that is still there.
     pub(super) written: Checkpoint,
     /// A process that lacks events up to this one needs its guilds anew.
@@ -84,6 +88,7 @@ impl EventQueue {
             last_claim: Epoch::default(),
             last_shown: ReaderId(0),
             handled: Checkpoint::default(),
+            overtaken: VecDeque::new(),
             written: Checkpoint::default(),
             gap: None,
             is_claimed: false,
@@ -177,7 +182,20 @@ impl EventQueue {
     }
 
     pub(super) fn pop_closed(&mut self) {
-        while self.entries.pop_front_if(|entry| !entry.is_open()).is_some() {}
+        while let Some(entry) = self.entries.pop_front_if(|entry| !entry.is_open()) {
+            if entry.stage != Stage::Waiting && entry.kind.may_overtake() {
+                if self.overtaken.len() == REPLAYED_MAX {
+                    self.overtaken.pop_front();
+                }
+                self.overtaken.push_back(entry.position);
+            }
+        }
+    }
+
+    /// The events that are done with, although an earlier one was not. They change no guild, so no process needs them.
+    pub(super) fn handled_early(&self) -> impl Iterator<Item = Checkpoint> {
+        let done = self.entries.iter().filter(|it| !it.is_open() && it.kind.may_overtake());
+        self.overtaken.iter().copied().chain(done.map(|it| it.position))
     }
 
     pub(super) fn count_dropped(&mut self, reason: DropReason, events: u64) {

@@ -373,14 +373,12 @@ impl ShardBacklog {
         (!behind.is_empty()).then_some(BacklogNote { counted, behind })
     }
 
-    /// The events that have overtaken others and are done with, in order. They change no guild, so no process needs them.
-    pub(super) fn handled_early(&self) -> Vec<Sequence> {
-        let entries = self.queues.values().flat_map(|queue| &queue.entries);
-        let done = entries.filter(|it| {
-            !it.is_open() && matches!(it.kind, EntryKind::Other | EntryKind::Interaction)
-        });
-        let own = done.map(|it| it.position).filter(|it| it.session == self.taken.session);
-        let mut sequences: Vec<_> = own.map(|it| it.sequence).collect();
+    /// The events after `checkpoint` that have overtaken others and are done with, in order.
+    pub(super) fn handled_early(&self, checkpoint: Sequence) -> Vec<Sequence> {
+        let checkpoint = Checkpoint { sequence: checkpoint, ..self.taken };
+        let done = self.queues.values().flat_map(EventQueue::handled_early);
+        let mut sequences: Vec<_> =
+            done.filter(|it| *it > checkpoint).map(|it| it.sequence).collect();
         sequences.sort_unstable();
         sequences
     }

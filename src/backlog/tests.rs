@@ -146,7 +146,23 @@ fn the_next_owner_learns_of_a_message_that_was_handled_before_an_earlier_change(
     let acknowledgement = Acknowledgement { singles: vec![at(2)], ..Acknowledgement::default() };
     rig.backlog.queue(process.bot_shard).unwrap().acknowledge(&acknowledgement);
 
-    assert_eq!(rig.backlog.handled_early(), [Sequence(2)]);
+    assert_eq!(rig.backlog.handled_early(Sequence(0)), [Sequence(2)]);
+}
+
+#[test]
+fn the_next_owner_learns_of_a_message_that_was_handled_out_of_order_while_another_bot_shard_waits()
+{
+    let mut rig = Rig::new();
+    let process = rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[1], 1);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+
+    let acknowledgement = Acknowledgement { singles: vec![at(2)], ..Acknowledgement::default() };
+    rig.backlog.queue(process.bot_shard).unwrap().acknowledge(&acknowledgement);
+
+    assert_eq!(rig.backlog.checkpoint(), Sequence(0));
+    assert_eq!(rig.backlog.handled_early(Sequence(0)), [Sequence(2)]);
+    assert_eq!(rig.backlog.handled_early(Sequence(2)), []);
 }
 
 #[test]

@@ -35,12 +35,12 @@ impl Deliverer {
     pub(super) async fn commit_final_note(&mut self) {
         self.read_committed_checkpoint();
         let Some(backlog) = &self.backlog else { return };
-        let checkpoint = self.progress.lock().unpoisoned().kept();
-        let handled = backlog.handled_early();
+        let checkpoint = self.progress.lock().unpoisoned().kept().max(self.committed);
+        let handled = backlog.handled_early(checkpoint);
         if !handled.is_empty() {
             self.log.skip_events(self.session, handled).await;
         }
-        let note = backlog.final_note(checkpoint.max(self.committed));
+        let note = backlog.final_note(checkpoint);
         if note.as_ref() != self.states.borrow().backlog_notes().get(&self.shared.shard) {
             self.log.note_backlog(note).await;
         }
