@@ -34,6 +34,8 @@ pub enum PausePoint {
     DispatcherAfterLease,
     /// The lease server has read the clock, and has not taken its lock yet.
     LeaseServerAfterClock,
+    /// The leader has decided to switch to the new shards, and has not proposed that yet.
+    LeaderBeforeSwitch,
 }
 
 /// A bug that the simulation can turn on.
@@ -67,8 +69,8 @@ pub enum PlantedFault {
     EarlySwitch,
     /// A resharding switches without a heartbeat that shows that all connections work.
     UnprobedSwitch,
-    /// The pause of a resharding goes on although an owner, a session or the leader has changed.
-    UncancelledPause,
+    /// The switch of a resharding takes effect although its pause was cancelled.
+    LateSwitch,
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.

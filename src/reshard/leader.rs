@@ -17,7 +17,7 @@ use super::{
     problem::Problem,
     wire::NodeRequest,
 };
-use crate::hooks::spawn_blocking;
+use crate::hooks::{self, PausePoint, spawn_blocking};
 use crate::model::{ShardId, ShardSet, UnixMillis};
 use crate::raft::{Leadership, Proposer};
 use crate::state::{
@@ -174,6 +174,7 @@ impl Leading<'_> {
     }
 
     async fn switch(&self, comparison: &mut Comparison, switch: Switch) {
+        hooks::pause(PausePoint::LeaderBeforeSwitch).await;
         let switch = Switch { at: UnixMillis::now(), ..switch };
         if !self.propose(ReshardCommand::Switch(switch)).await {
             // If it is committed after all, the next round finds the side set gone.

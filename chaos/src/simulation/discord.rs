@@ -271,13 +271,19 @@ impl Discord {
         }
     }
 
-    /// Lets one of a machine's connections die unnoticed. Half of them miss only one event, so that nothing but a
-    /// heartbeat shows that they are dead.
+    /// Lets one of a machine's connections die unnoticed.
     pub(crate) fn silence(&mut self, machine: usize, span: Duration) {
-        let Some(session) = self.choose_session(machine) else { return };
+        if let Some(session) = self.choose_session(machine) {
+            self.silence_session(session, span);
+        }
+    }
+
+    /// Half of the dead connections miss only one event, so that nothing but a heartbeat shows that they are dead.
+    pub(crate) fn silence_session(&mut self, session: usize, span: Duration) {
         let connection =
             self.sessions[session].connection.and_then(|id| self.connections.get_mut(&id));
-        connection.expect("the session was chosen for it").silent_until = Some(now() + span);
+        let Some(connection) = connection else { return };
+        connection.silent_until = Some(now() + span);
         let guild = self.guilds.keys().copied().find(|guild| self.sessions[session].has(*guild));
         if let Some(guild) = guild.filter(|_| rand::random()) {
             self.quiet = Some((session, now() + span));

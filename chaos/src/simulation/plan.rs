@@ -9,13 +9,14 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 
 use crate::faults::Fault;
 
-pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 6] = [
+pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
     ("between the views of the state", PausePoint::BetweenStateViews),
     ("between members and leadership", PausePoint::BetweenMembersAndLeadership),
     ("the agent has read the state", PausePoint::AgentAfterState),
     ("the renewer has read the state", PausePoint::RenewerAfterState),
     ("the dispatcher has checked the lease", PausePoint::DispatcherAfterLease),
     ("the lease server has read the clock", PausePoint::LeaseServerAfterClock),
+    ("the leader has decided to switch", PausePoint::LeaderBeforeSwitch),
 ];
 
 pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 15] = [
@@ -33,7 +34,7 @@ pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 15] = [
     ("unskipped-events", PlantedFault::UnskippedEvents),
     ("early-switch", PlantedFault::EarlySwitch),
     ("unprobed-switch", PlantedFault::UnprobedSwitch),
-    ("uncancelled-pause", PlantedFault::UncancelledPause),
+    ("late-switch", PlantedFault::LateSwitch),
 ];
 
 /// The part of the runs in which the number of shards changes.
@@ -116,7 +117,9 @@ impl Plan {
         self.reshards = true;
         self.fault_every *= 8;
         self.events_per_second *= one_of(random, &[0.1, 1.0, 4.0]);
-        self.pauses.retain(|(_, chance)| *chance < 0.01);
+        self.pauses
+            .retain(|(point, chance)| *chance < 0.01 && *point != PausePoint::LeaderBeforeSwitch);
+        self.pauses.extend(some_of(random, &[(PausePoint::LeaderBeforeSwitch, 1.0)], 0.5));
         self.faults.extend(some_of(random, &[Fault::Silence, Fault::Abort], 0.4));
     }
 

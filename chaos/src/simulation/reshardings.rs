@@ -5,13 +5,17 @@ use std::time::Duration;
 use apolo::{
     LogIndex, ShardTotal,
     api::{ReshardEnd, ReshardRequest},
+    model::ShardSet,
     state::State,
 };
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
+use crate::checks::states::session_of;
 use crate::cluster::Cluster;
+use crate::faults::Fault;
 use crate::machine::Machine;
 use crate::plan::{any_span, millis};
+use crate::record;
 use crate::system::now;
 use crate::world::World;
 
@@ -24,8 +28,13 @@ const DISTURBED_SHARE: f64 = 0.5;
 /// The latest that such a fault comes. Most pauses have ended with their switch by then.
 const DISTURBED_WITHIN: Duration = Duration::from_secs(1);
 
+/// The part of the reshardings in which an old shard's connection dies, if the run has such faults.
+const SILENCED_SHARE: f64 = 0.5;
+
 #[derive(Debug, Default)]
 pub(crate) struct Reshardings {
+    /// The last set whose shards have all got a session.
+    connected: ShardSet,
     asks_at: Duration,
     last_pause: Option<LogIndex>,
 }
@@ -37,11 +46,32 @@ impl Reshardings {
             self.asks_at = now() + millis(500, 3_000);
             cluster.machines.choose(&mut rand::rng()).inspect(|it| begin(world, it, state));
         }
+        self.silence_an_old_shard(world, state);
         let Some(pause) = state.resharding().pause() else { return Duration::MAX };
         if self.last_pause.replace(pause) == Some(pause) || !rand::random_bool(DISTURBED_SHARE) {
             return Duration::MAX;
         }
         now() + any_span(Duration::from_millis(1), DISTURBED_WITHIN)
+    }
+
+    /// Lets a connection die as the comparison begins, for long enough to outlast it.
+    fn silence_an_old_shard(&mut self, world: &World, state: &State) {
+        let Some((new, _)) = state.resharding().pending() else { return };
+        if self.connected == new.set || new.shards().values().any(|it| it.session().is_none()) {
+            return;
+        }
+        self.connected = new.set;
+        if world.plan.faults.contains(&Fault::Silence)
+            && rand::random_bool(SILENCED_SHARE)
+            && let Some(session) =
+                state.shards().values().filter_map(session_of).choose(&mut rand::rng())
+        {
+            let span = millis(10_000, 30_000);
+            record::count(Fault::Silence.name());
+            record::tell(&format!("{}: session {session}", Fault::Silence.name()));
+            world.events.lock().allow_repeats(now() + span);
+            world.discord.lock().silence_session(session, span);
+        }
     }
 }
 

@@ -58,10 +58,7 @@ impl State {
                 | Command::YieldLead { .. }
                 | Command::Recover { .. }
         );
-        if disturbs
-            && self.resharding.pause().is_some()
-            && !is_planted(PlantedFault::UncancelledPause)
-        {
+        if disturbs && self.resharding.pause().is_some() {
             self.cancel_pause();
         }
     }
@@ -161,7 +158,7 @@ impl State {
         let ((new, attempt), old_config) = (self.resharding.pending()?, self.cluster_config?);
         let mut resumes =
             new.shards.values().map(|shard| shard.checkpoint().sequence).zip(&skipped);
-        let fits = attempt.pause == Some(pause)
+        let fits = (attempt.pause == Some(pause) || is_planted(PlantedFault::LateSwitch))
             && (delivered.len(), skipped.len()) == (self.shards.len(), new.shards.len())
             && resumes.all(|(checkpoint, skipped)| checkpoint < skipped.first_kept());
         let may_repeat = fits.then_some(attempt.options.allows_repeats)?;
