@@ -36,6 +36,7 @@ use super::{
 use crate::gateway::RefusedUrl;
 use crate::listener::{Busy, ConnectionPlaces, accept_each, accept_upgrade, switch_to_websocket};
 use crate::model::{BOT_SHARDS_MAX, Token};
+use crate::reshard::PortProcess;
 use crate::vital::vital;
 
 /// The maximum number of connections for HTTP requests. A new connection then replaces the oldest idle one.
@@ -88,11 +89,11 @@ enum Behind {
 }
 
 impl Server {
-    /// Tells, at any later time, into how many processes bots on the per-node port are divided.
-    pub(crate) fn process_counts(&self) -> impl Fn() -> Vec<u32> + Send + Sync + use<> {
+    /// Tells, at any later time, which processes the per-node port has.
+    pub(crate) fn processes(&self) -> impl Fn() -> Vec<PortProcess> + Send + Sync + use<> {
         let behind = Arc::downgrade(&self.shared.behind);
         move || match behind.upgrade().as_deref().and_then(OnceLock::get) {
-            Some(Behind::Node(hub)) => hub.process_counts(),
+            Some(Behind::Node(hub)) => hub.processes(),
             _ => Vec::new(),
         }
     }

@@ -43,7 +43,10 @@ use tracing::info;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use wire::fuzz;
-pub(crate) use {view::view, wire::NodeFacts};
+pub(crate) use {
+    view::view,
+    wire::{NodeFacts, PortProcess},
+};
 
 use crate::agent::ShardRegistry;
 use crate::api::{ChangeResult, RequestError, ReshardEnd, ReshardPlan, ReshardRequest};

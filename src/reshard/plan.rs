@@ -1,6 +1,9 @@
 //! Decides whether a resharding may begin, and what it costs. Pure.
 
-use super::{comparison::needs_other_intents, wire::NodeFacts};
+use super::{
+    comparison::needs_other_intents,
+    wire::{NodeFacts, PortProcess},
+};
 use crate::api::ReshardPlan;
 use crate::identify::limiter::identify_time;
 use crate::model::{
@@ -61,7 +64,7 @@ pub(super) fn plan(
         let facts = facts
             .as_ref()
             .ok_or_else(|| format!("{name} does not answer; try again when it is back or lost"))?;
-        check_node(name, facts, to.total)?;
+        check_node(name, facts, to)?;
         plan.disk_bytes = plan.disk_bytes.max(facts.copy_bytes);
         plan.warnings.extend(facts.renews_sessions.then(|| {
             format!("{name} was started with --new-sessions: remove the flag, or its next start will undo this change and drop every session")
@@ -117,13 +120,18 @@ fn connect_ms(state: &State, shards: u32) -> u64 {
     whole_millis(identify_time(shards, state.ledger().limits().map_or(1, |it| it.max_concurrency)))
 }
 
-fn check_node(name: &str, facts: &NodeFacts, total: ShardTotal) -> Result<(), String> {
-    if let Some(count) =
-        facts.process_counts.iter().find(|count| !total.get().is_multiple_of(**count))
-    {
-        return Err(format!(
-            "the bot has {count} processes on the per-node port of {name}, which needs a multiple of {count} shards"
-        ));
+fn check_node(name: &str, facts: &NodeFacts, to: ClusterConfig) -> Result<(), String> {
+    for &PortProcess { count, intents } in &facts.processes {
+        if !to.total.get().is_multiple_of(count) {
+            return Err(format!(
+                "the bot has {count} processes on the per-node port of {name}, which needs a multiple of {count} shards"
+            ));
+        }
+        if intents & !to.intents != 0 {
+            return Err(format!(
+                "the process on the per-node port of {name} has asked for an intent that the new shards lack; deploy the bot without it first"
+            ));
+        }
     }
     let needed = facts.copy_bytes + FREE_MIN;
     match facts.free_bytes.filter(|free| facts.copy_bytes > 0 && *free < needed) {

@@ -9,7 +9,7 @@ use super::{
     guilds::GuildDifference,
     plan::plan,
     problem::Problem,
-    wire::{NodeFacts, NodeSample, SampledEvent, ShardSample, encode},
+    wire::{NodeFacts, NodeSample, PortProcess, SampledEvent, ShardSample, encode},
 };
 use crate::agent::ShardActivity;
 use crate::model::{
@@ -217,8 +217,12 @@ fn a_plan_is_refused_with_its_cause() {
         let to = ClusterConfig { application: ApplicationId(42), total, intents: 1 };
         plan(state, to, &[("node-1".to_owned(), facts)]).err().unwrap_or_default()
     };
+    let with_process = |count, intents| {
+        Some(NodeFacts { processes: vec![PortProcess { count, intents }], ..fine.clone() })
+    };
     let state = with_limits(Format::RESHARDING, 900);
     assert_eq!(refusal(&state, 3, Some(fine.clone())), "");
+    assert_eq!(refusal(&state, 3, with_process(3, 1)), "");
 
     for (said, cause) in [
         (refusal(&with_side_set(), 4, None), "--abort"),
@@ -226,7 +230,8 @@ fn a_plan_is_refused_with_its_cause() {
         (refusal(&with_limits(Format::RESHARDING, 4), 3, None), "only 4 are left"),
         (refusal(&state, 3, None), "node-1 does not answer"),
         (refusal(&state, 3, Some(NodeFacts { free_bytes: Some(1), ..fine.clone() })), "free disk"),
-        (refusal(&state, 3, Some(NodeFacts { process_counts: vec![2], ..fine })), "multiple of 2"),
+        (refusal(&state, 3, with_process(2, 1)), "multiple of 2"),
+        (refusal(&state, 3, with_process(1, 0b11)), "an intent that the new shards lack"),
     ] {
         assert!(said.contains(cause), "{cause}: {said}");
     }

@@ -24,8 +24,16 @@ pub(crate) struct NodeFacts {
     pub(crate) copy_bytes: u64,
     /// Whether it was started with `--new-sessions`.
     pub(crate) renews_sessions: bool,
-    /// Into how many processes the bots on its per-node port are divided.
-    pub(crate) process_counts: Vec<u32>,
+    pub(crate) processes: Vec<PortProcess>,
+}
+
+/// A process of the bot on a node's per-node port.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PortProcess {
+    /// Among how many processes the node's shards are divided.
+    pub(crate) count: u32,
+    /// The intents that it has asked for.
+    pub(crate) intents: u64,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

@@ -210,12 +210,12 @@ impl Parts {
         stop: &CancellationToken,
     ) -> Resharder {
         let (copies, space) = (Guilds::folder_in(&self.config.data_dir), member.space.clone());
-        let counts = self.endpoints.per_node.as_ref().map(|it| it.server.process_counts());
+        let processes = self.endpoints.per_node.as_ref().map(|it| it.server.processes());
         let facts = Arc::new(move || NodeFacts {
             free_bytes: space.borrow().map(|it| it.free_bytes),
             copy_bytes: bytes_in(&copies),
             renews_sessions,
-            process_counts: counts.as_ref().map(|counts| counts()).unwrap_or_default(),
+            processes: processes.as_ref().map(|read| read()).unwrap_or_default(),
         });
         let resharder =
             Resharder::new(member.raft.clone(), member.transport.clone(), registry.clone(), facts);

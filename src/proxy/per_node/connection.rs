@@ -257,6 +257,7 @@ impl<'a> Connection<'a> {
                 (guard, subscription, opening)
             })
             .await?;
+        self.hub.claims.with_record(share, |record| record.intents = identify.intents);
         self.take_presence(share, identify.presence);
         let lent = take(&mut self.lent);
         let (handled, waiting) = opening

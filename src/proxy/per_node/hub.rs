@@ -10,6 +10,7 @@ use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voi
 use crate::agent::ShardRegistry;
 use crate::groups::{Group, Groups};
 use crate::model::{GuildId, NodeId, ShardSet, ShardShare, ShardTotal, Token};
+use crate::reshard::PortProcess;
 use crate::state::State;
 
 /// The parts of the node that the endpoint uses once the node is a member of a cluster.
@@ -117,9 +118,13 @@ impl Hub {
         self.states.borrow().resharding().live
     }
 
-    /// The numbers of processes among which this node's shards are divided.
-    pub(crate) fn process_counts(&self) -> Vec<u32> {
-        self.claims.shares().into_iter().map(|share| share.get().1).collect()
+    /// The processes that have shards of this node.
+    pub(crate) fn processes(&self) -> Vec<PortProcess> {
+        let process = |share: ShardShare| PortProcess {
+            count: share.get().1,
+            intents: self.claims.with_record(share, |record| record.intents),
+        };
+        self.claims.shares().into_iter().map(process).collect()
     }
 
     pub(super) fn total(&self) -> Option<ShardTotal> {

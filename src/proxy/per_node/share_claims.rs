@@ -67,6 +67,8 @@ pub(super) struct ShareRecord {
     pub(super) has_begun: bool,
     /// Whether Discord shows a presence that a process has set.
     pub(super) has_presence: bool,
+    /// The intents that the last process has asked for.
+    pub(super) intents: u64,
     /// When a process was last asked to identify again.
     renewed: Option<Instant>,
     /// When a process last ended after it had taken over from one that is still running.
