@@ -91,6 +91,12 @@ impl GuildReader {
         self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == CopyCondition::Lacking)
     }
 
+    /// Like [`Self::is_lacking`], but after the copy has taken all events that wait for it.
+    pub(crate) async fn is_still_lacking(&self) -> bool {
+        self.holds(READY).await;
+        self.is_lacking()
+    }
+
     /// Whether all guilds are up to date, or were when the node suspended its copies. False while the file is being
     /// read, and while guilds are missing.
     #[must_use]

@@ -105,6 +105,7 @@ impl Agent {
         let survey = Survey {
             supervisor,
             feed: handles.feed,
+            guilds: held.shared.guilds.clone(),
             filler,
             permit: permit.clone(),
             own: held.status.clone(),

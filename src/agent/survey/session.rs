@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::gateway::{
     self, ConnectionStatus, Feed, GatewayItem, PermitError, Permits, Stop, Supervisor,
 };
-use crate::guilds::GuildFiller;
+use crate::guilds::{GuildFiller, GuildReader};
 use crate::lease::Fence;
 use crate::model::ShardId;
 
@@ -91,6 +91,7 @@ impl Permits for Permit {
 pub(super) struct Survey {
     pub(super) supervisor: Supervisor,
     pub(super) feed: Feed,
+    pub(super) guilds: GuildReader,
     pub(super) filler: GuildFiller,
     pub(super) permit: Permit,
     /// The status of the shard's own connection.
@@ -102,8 +103,18 @@ pub(super) struct Survey {
 
 impl Survey {
     pub(super) async fn run(self) -> SurveyEnd {
-        // 1. Open the session, and take guilds until all have arrived or something else ends the survey.
-        let Self { supervisor, mut feed, mut filler, permit, own, fence, stop } = self;
+        // 1. Make sure that it is needed. After the shard's own READY, a copy looks incomplete until its thread gets to that.
+        let Self { supervisor, mut feed, guilds, mut filler, permit, own, fence, stop } = self;
+        let is_needed = tokio::select! {
+            biased;
+            () = stop.cancelled() => false,
+            () = lost(own.clone()) => false,
+            is_lacking = guilds.is_still_lacking() => is_lacking,
+        };
+        if !is_needed {
+            return SurveyEnd::Withdrawn;
+        }
+        // 2. Open the session, and take guilds until all have arrived or something else ends the survey.
         let down = fence.clone();
         let connection = Stop::guarded(move || down.is_down()).ending_session();
         let mut gateway = tokio::spawn(supervisor.run(connection.clone()));
@@ -119,7 +130,7 @@ impl Survey {
             _ = &mut gateway => Some(SurveyEnd::Failed("Discord refused it")),
             end = fill(&mut feed, &mut filler, &permit) => end,
         };
-        // 2. End the session. Otherwise, Discord would keep collecting events for it.
+        // 3. End the session. Otherwise, Discord would keep collecting events for it.
         connection.drain();
         if !gateway.is_finished() {
             // Keeps reading in the meantime, because the close must not wait behind a full queue.
@@ -129,7 +140,7 @@ impl Survey {
                 () = async { while feed.recv_many(&mut rest, BATCH).await > 0 { rest.clear() } } => {}
             }
         }
-        // 3. Complete the copy.
+        // 4. Complete the copy.
         let guilds = filler.guilds();
         match end {
             Some(end) => end,
@@ -180,4 +191,49 @@ async fn at(moment: Option<Instant>) {
 async fn lost(mut own: watch::Receiver<ConnectionStatus>) {
     let session = own.borrow_and_update().session;
     let _ = own.wait_for(|status| status.session.is_none() || status.session != session).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::gateway::{Granted, ScriptedGateway};
+    use crate::guilds::Guilds;
+    use crate::model::{Sequence, SessionId, SessionNumber};
+
+    #[tokio::test]
+    async fn a_copy_that_has_not_got_to_its_ready_yet_costs_no_identify() {
+        let (folder, discord) = (tempfile::tempdir().unwrap(), ScriptedGateway::start().await);
+        fs::write(folder.path().join("identity"), "").unwrap();
+        let all = Guilds::open(folder.path());
+        let mut copy = all.shard(ShardId(0), None, Sequence::default());
+        let guilds = copy.reader();
+        copy.begin_session(&SessionId("own".to_owned()));
+        assert!(guilds.is_still_lacking().await);
+        let permit = Permit::new(Arc::new(Granted::default()));
+        let (supervisor, handles) =
+            Supervisor::new(discord.options(), Arc::new(permit.clone())).unwrap();
+        let session = Some(SessionNumber(1));
+        let own =
+            watch::Sender::new(ConnectionStatus { session, ..handles.status.borrow().clone() });
+        let survey = Survey {
+            supervisor,
+            feed: handles.feed,
+            filler: guilds.filler().unwrap(),
+            guilds,
+            permit: permit.clone(),
+            own: own.subscribe(),
+            fence: Fence::default(),
+            stop: CancellationToken::new(),
+        };
+
+        let ready = r#"{"t":"READY","s":1,"op":0,"d":{"user":{"id":"1"},"guilds":[]}}"#;
+        copy.take("READY", Sequence(1), &Arc::new(ready.to_owned()));
+
+        assert_eq!(timeout(QUIET, survey.run()).await, Ok(SurveyEnd::Withdrawn));
+        assert!(!permit.is_used());
+    }
 }
