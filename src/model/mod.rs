@@ -51,6 +51,7 @@ pub use sharding::{
     DISCORD_GUILDS_PER_SHARD_MAX, GUILDS_PER_SHARD_DEFAULT, LARGE_BOT_GUILDS, SHARDS_MAX, ShardId,
     ShardTotal, ShardTotalError, recommended_total, shard_count, shard_for_guild, shard_multiple,
 };
+pub(crate) use share::PortProcess;
 pub use share::ShardShare;
 pub use time::UnixMillis;
 pub(crate) use time::whole_millis;

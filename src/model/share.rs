@@ -1,5 +1,7 @@
 //! How several processes of a bot divide its shards.
 
+use serde::{Deserialize, Serialize};
+
 use super::{ShardId, ShardTotal};
 
 /// The shards of one of several bot processes: every `processes`-th shard, beginning with `index`.
@@ -64,6 +66,15 @@ pub(super) const fn greatest_divisor(mut a: u32, mut b: u32) -> u32 {
         (a, b) = (b, a % b);
     }
     a
+}
+
+/// A process of the bot on a node's per-node port.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PortProcess {
+    /// Among how many processes the node's shards are divided.
+    pub(crate) count: u32,
+    /// The intents that it has asked for.
+    pub(crate) intents: u64,
 }
 
 #[cfg(test)]

@@ -35,8 +35,7 @@ use super::{
 };
 use crate::gateway::RefusedUrl;
 use crate::listener::{Busy, ConnectionPlaces, accept_each, accept_upgrade, switch_to_websocket};
-use crate::model::{BOT_SHARDS_MAX, Token};
-use crate::reshard::PortProcess;
+use crate::model::{BOT_SHARDS_MAX, PortProcess, Token};
 use crate::vital::vital;
 
 /// The maximum number of connections for HTTP requests. A new connection then replaces the oldest idle one.

@@ -43,10 +43,7 @@ use tracing::info;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use wire::fuzz;
-pub(crate) use {
-    view::view,
-    wire::{NodeFacts, PortProcess},
-};
+pub(crate) use {view::view, wire::NodeFacts};
 
 use crate::agent::ShardRegistry;
 use crate::api::{ChangeResult, RequestError, ReshardEnd, ReshardPlan, ReshardRequest};

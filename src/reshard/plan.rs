@@ -1,13 +1,11 @@
 //! Decides whether a resharding may begin, and what it costs. Pure.
 
-use super::{
-    comparison::needs_other_intents,
-    wire::{NodeFacts, PortProcess},
-};
+use super::{comparison::needs_other_intents, wire::NodeFacts};
 use crate::api::ReshardPlan;
 use crate::identify::limiter::identify_time;
 use crate::model::{
-    DISCORD_GUILDS_PER_SHARD_MAX, Format, ShardTotal, shard_for_guild, shard_multiple, whole_millis,
+    DISCORD_GUILDS_PER_SHARD_MAX, Format, PortProcess, ShardTotal, shard_for_guild, shard_multiple,
+    whole_millis,
 };
 use crate::state::{ClusterConfig, State};
 

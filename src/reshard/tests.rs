@@ -9,12 +9,12 @@ use super::{
     guilds::GuildDifference,
     plan::plan,
     problem::Problem,
-    wire::{NodeFacts, NodeSample, PortProcess, SampledEvent, ShardSample, encode},
+    wire::{NodeFacts, NodeSample, SampledEvent, ShardSample, encode},
 };
 use crate::agent::ShardActivity;
 use crate::model::{
-    ApplicationId, Checkpoint, Format, LogIndex, Sequence, SessionNumber, ShardId, ShardSet,
-    ShardTotal,
+    ApplicationId, Checkpoint, Format, LogIndex, PortProcess, Sequence, SessionNumber, ShardId,
+    ShardSet, ShardTotal,
 };
 use crate::state::{
     ClusterConfig, Command, State,

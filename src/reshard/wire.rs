@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::agent::ShardActivity;
 use crate::codec::{self, CodecError};
-use crate::model::{Checkpoint, Epoch, GuildId, Sequence, ShardId};
+use crate::model::{Checkpoint, Epoch, GuildId, PortProcess, Sequence, ShardId};
 
 const VERSION: u8 = 1;
 
@@ -25,15 +25,6 @@ pub(crate) struct NodeFacts {
     /// Whether it was started with `--new-sessions`.
     pub(crate) renews_sessions: bool,
     pub(crate) processes: Vec<PortProcess>,
-}
-
-/// A process of the bot on a node's per-node port.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PortProcess {
-    /// Among how many processes the node's shards are divided.
-    pub(crate) count: u32,
-    /// The intents that it has asked for.
-    pub(crate) intents: u64,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

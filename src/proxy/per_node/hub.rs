@@ -9,8 +9,7 @@ use tokio_util::task::TaskTracker;
 use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
 use crate::agent::ShardRegistry;
 use crate::groups::{Group, Groups};
-use crate::model::{GuildId, NodeId, ShardSet, ShardShare, ShardTotal, Token};
-use crate::reshard::PortProcess;
+use crate::model::{GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token};
 use crate::state::State;
 
 /// The parts of the node that the endpoint uses once the node is a member of a cluster.
