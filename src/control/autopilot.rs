@@ -186,13 +186,14 @@ fn allowed(sight: &MembersView<'_>) -> Option<Format> {
     allowed.min().flatten().filter(|format| *format > sight.format)
 }
 
-/// Whether a lost node has come back with a new identity: a node with the same name is present.
+/// Whether a lost node has come back with a new identity: a node with the same name is present. Only connections show
+/// which of the two is alive, because the new one may be recorded as lost before the old one is.
 fn is_replaced(id: NodeId, sight: &MembersView<'_>) -> bool {
-    let Some(old) = sight.nodes.get(&id).filter(|node| node.presence == NodePresence::Lost) else {
-        return false;
-    };
+    let is_connected = |id: &NodeId| sight.allowed.contains_key(id);
+    let is_gone = |node: &&NodeRecord| node.presence == NodePresence::Lost && !is_connected(&id);
+    let Some(old) = sight.nodes.get(&id).filter(is_gone) else { return false };
     sight.nodes.iter().any(|(other, node)| {
-        *other != id && node.name == old.name && node.presence == NodePresence::Present
+        node.name == old.name && node.presence == NodePresence::Present && is_connected(other)
     })
 }
 
@@ -258,6 +259,7 @@ mod tests {
 
         fn lose(&mut self, id: u64) {
             self.nodes.get_mut(&NodeId(id)).unwrap().presence = NodePresence::Lost;
+            self.allowed.remove(&NodeId(id));
         }
     }
 
@@ -337,6 +339,19 @@ mod tests {
         rig.members.voters = [1, 3, 4].map(NodeId).into();
         rig.members.learners = [2].map(NodeId).into();
         assert_eq!(rig.decide_after(Duration::ZERO), Some(MembershipChange::Forget(NodeId(2))));
+    }
+
+    #[test]
+    fn a_new_node_is_not_forgotten_for_its_dead_namesake_that_still_counts_as_present() {
+        let mut rig = Rig::new(3, 1);
+        rig.nodes.get_mut(&NodeId(4)).unwrap().name = "apolo-2".to_owned();
+        rig.lose(4);
+
+        rig.allowed.remove(&NodeId(2));
+        assert_eq!(rig.observe_members(), None);
+
+        rig.allowed.extend([2, 4].map(|id| (NodeId(id), Format(5))));
+        assert_eq!(rig.observe_members(), None, "a dead node's connection takes a while to end");
     }
 
     #[test]
