@@ -213,11 +213,13 @@ pub(super) struct Follower {
     acknowledged: Option<Sequence>,
     /// Since when it has had something to acknowledge.
     waits_since: Option<Instant>,
+    /// How far the checkpoint has been allowed to go.
+    allowed: Sequence,
 }
 
 impl Follower {
     pub(super) const fn new(feed: Feed, position: Sequence) -> Self {
-        Self { feed, told: position, acknowledged: None, waits_since: None }
+        Self { feed, told: position, acknowledged: None, waits_since: None, allowed: position }
     }
 
     /// Tells the follower that no more events will come.
@@ -267,12 +269,16 @@ impl Follower {
         self.waits_since = (position < self.told).then_some(now);
     }
 
-    /// How far the checkpoint may go, considering the follower.
-    pub(super) fn allows(&self, now: Instant, written: Sequence) -> Sequence {
-        match self.acknowledged {
-            Some(acknowledged) if self.is_awaited(now) => written.min(acknowledged),
+    /// How far the checkpoint may go, considering the follower. That is never taken back when the follower begins to count,
+    /// because a stopping shard may have been told that its events are written.
+    pub(super) fn allows(&mut self, now: Instant, written: Sequence) -> Sequence {
+        self.allowed = match self.acknowledged {
+            Some(acknowledged) if self.is_awaited(now) => {
+                written.min(acknowledged.max(self.allowed))
+            }
             _ => written,
-        }
+        };
+        self.allowed
     }
 }
 
@@ -287,8 +293,8 @@ mod tests {
         let mut follower = Follower::new(feed, Sequence(5));
         let now = Instant::now();
 
+        assert_eq!(follower.allows(now, Sequence(6)), Sequence(6), "it still gets the guilds");
         assert!(follower.send_position(now, Sequence(7), Sequence(0)));
-        assert_eq!(follower.allows(now, Sequence(7)), Sequence(7), "it still gets the guilds");
         follower.acknowledged(now, Sequence(6));
         assert_eq!(follower.allows(now, Sequence(7)), Sequence(6));
         assert_eq!(follower.allows(now + WAITED_MAX, Sequence(7)), Sequence(7), "it is late");
@@ -296,5 +302,18 @@ mod tests {
         assert_eq!(follower.allows(now + WAITED_MAX, Sequence(7)), Sequence(7));
 
         assert!(!follower.send_position(now, Sequence(8), Sequence(0)), "the channel is full");
+    }
+
+    #[test]
+    fn the_first_answer_of_a_standby_takes_back_nothing_that_was_allowed() {
+        let (changes, _inbox) = mpsc::channel(1);
+        let mut follower = Follower::new(Feed { changes, bell: Arc::default() }, Sequence(3));
+        let now = Instant::now();
+        assert!(follower.send_position(now, Sequence(4), Sequence(0)));
+        assert_eq!(follower.allows(now, Sequence(4)), Sequence(4));
+
+        follower.acknowledged(now, Sequence(3));
+
+        assert_eq!(follower.allows(now, Sequence(5)), Sequence(4));
     }
 }
