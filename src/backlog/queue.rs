@@ -45,9 +45,9 @@ pub(super) struct EventQueue {
     pub(super) last_shown: ReaderId,
     /// Events up to this one are handled, even if Discord has not repeated them here yet.
     pub(super) handled: Checkpoint,
-    /// The last events that have left the queue although they are after [`Self::handled`]. No later process knows of them,
-    /// and another queue may keep the checkpoint before them.
-    overtaken: VecDeque<Checkpoint>,
+    /// The last events that have left the queue unhandled since a process last had its guilds. The next owner must not
+    /// skip them, or a process would resume across them.
+    pub(super) missed: VecDeque<Checkpoint>,
     /// Events up to this one have been written to a process that is still there.
     pub(super) written: Checkpoint,
     /// A process that lacks events up to this one needs its guilds anew.
@@ -88,7 +88,7 @@ impl EventQueue {
             last_claim: Epoch::default(),
             last_shown: ReaderId(0),
             handled: Checkpoint::default(),
-            overtaken: VecDeque::new(),
+            missed: VecDeque::new(),
             written: Checkpoint::default(),
             gap: None,
             is_claimed: false,
@@ -151,8 +151,10 @@ impl EventQueue {
 
     /// Drops the oldest event.
     pub(super) fn drop_oldest(&mut self, reason: DropReason) {
-        let Some(oldest) = self.entries.front() else { return };
+        let Some(oldest) = self.entries.front_mut() else { return };
         self.gap = self.gap.max(Some(oldest.position));
+        // Even if it was sent, no process has handled it.
+        oldest.stage = Stage::Waiting;
         self.discard(0, reason);
         self.pop_closed();
     }
@@ -183,19 +185,20 @@ impl EventQueue {
 
     pub(super) fn pop_closed(&mut self) {
         while let Some(entry) = self.entries.pop_front_if(|entry| !entry.is_open()) {
-            if entry.stage != Stage::Waiting && entry.kind.may_overtake() {
-                if self.overtaken.len() == REPLAYED_MAX {
-                    self.overtaken.pop_front();
+            if self.gap.is_some() && (entry.stage == Stage::Waiting || !entry.kind.may_overtake()) {
+                if self.missed.len() == REPLAYED_MAX {
+                    self.missed.pop_front();
                 }
-                self.overtaken.push_back(entry.position);
+                self.missed.push_back(entry.position);
             }
         }
     }
 
-    /// The events that are done with, although an earlier one was not. They change no guild, so no process needs them.
-    pub(super) fn handled_early(&self) -> impl Iterator<Item = Checkpoint> {
-        let done = self.entries.iter().filter(|it| !it.is_open() && it.kind.may_overtake());
-        self.overtaken.iter().copied().chain(done.map(|it| it.position))
+    /// The events that the next owner must deliver, if Discord repeats them.
+    pub(super) fn unhandled(&self) -> impl Iterator<Item = Checkpoint> {
+        let waiting = self.entries.iter().filter(|it| it.is_open() || !it.kind.may_overtake());
+        let missed = self.missed.iter().copied().filter(|it| *it > self.handled);
+        missed.chain(waiting.map(|it| it.position))
     }
 
     pub(super) fn count_dropped(&mut self, reason: DropReason, events: u64) {

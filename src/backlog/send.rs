@@ -1,6 +1,9 @@
 //! Sends a queue's events: in order to the process that has the claim, and some of them to its predecessor.
 
-use std::{collections::HashSet, fmt};
+use std::{
+    collections::{HashSet, VecDeque},
+    fmt,
+};
 
 use tokio::time::Instant;
 
@@ -155,6 +158,7 @@ impl EventQueue {
     pub(super) fn start(&mut self, id: ReaderId, now: Instant) {
         let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return };
         (reader.is_started, self.gap, self.heard) = (true, None, now);
+        self.missed = VecDeque::new();
         if let Some(Predecessor { reader, .. }) =
             self.predecessor.as_mut().filter(|it| it.reader.is_started)
         {

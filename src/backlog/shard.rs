@@ -373,14 +373,15 @@ impl ShardBacklog {
         (!behind.is_empty()).then_some(BacklogNote { counted, behind })
     }
 
-    /// The events after `checkpoint` that have overtaken others and are done with, in order.
+    /// The events after `checkpoint` that are done with, in order. They have overtaken others, or another bot shard's
+    /// events keep the checkpoint before them.
     pub(super) fn handled_early(&self, checkpoint: Sequence) -> Vec<Sequence> {
-        let checkpoint = Checkpoint { sequence: checkpoint, ..self.taken };
-        let done = self.queues.values().flat_map(EventQueue::handled_early);
-        let mut sequences: Vec<_> =
-            done.filter(|it| *it > checkpoint).map(|it| it.sequence).collect();
-        sequences.sort_unstable();
-        sequences
+        if self.run == Run::Freed {
+            return Vec::new();
+        }
+        let unhandled: BTreeSet<_> = self.queues.values().flat_map(EventQueue::unhandled).collect();
+        let is_done = |sequence| !unhandled.contains(&Checkpoint { sequence, ..self.taken });
+        self.recent.iter().copied().skip(1).filter(|it| *it > checkpoint && is_done(*it)).collect()
     }
 
     /// The cluster has committed this note.

@@ -166,6 +166,34 @@ fn the_next_owner_learns_of_a_message_that_was_handled_out_of_order_while_anothe
 }
 
 #[test]
+fn the_next_owner_learns_of_events_that_were_handled_in_order_while_another_bot_shard_waits() {
+    let mut rig = Rig::new();
+    let process = rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[1], 1);
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+
+    rig.acknowledge(&process, 4, 3);
+
+    assert_eq!(rig.backlog.checkpoint(), Sequence(0));
+    assert_eq!(rig.backlog.handled_early(Sequence(0)), [Sequence(2), Sequence(3)]);
+}
+
+#[test]
+fn the_next_owner_skips_no_event_that_was_dropped_or_freed() {
+    let mut rig = Rig::new();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+    rig.has_room_after(600, usize::MAX);
+    assert_eq!(rig.dropped(), [(DropReason::Age, 2)]);
+    assert_eq!(rig.backlog.handled_early(Sequence(0)), []);
+
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    rig.backlog.free(rig.now);
+
+    assert_eq!(rig.backlog.handled_early(Sequence(0)), []);
+}
+
+#[test]
 fn an_interaction_goes_to_one_process_at_most() {
     let mut rig = Rig::new();
     let old = rig.start(0, 5);
