@@ -116,13 +116,12 @@ impl BacklogFeed {
     /// The shard takes no more events. Waits until the processes that read have acknowledged theirs.
     pub(crate) async fn stop(&self) {
         self.shared.lock().stop();
-        while !self.shared.lock().is_settled(Instant::now()) {
+        while !self.shared.lock().settle(Instant::now()) {
             let _ = timeout(SETTLED_EVERY, self.changed()).await;
         }
     }
 
-    /// The events that a process has handled before earlier ones, in order. The next owner must skip them, if it resumes at
-    /// `checkpoint`.
+    /// The events after `checkpoint` that are done with, in order. The next owner must skip them, if it resumes there.
     pub(crate) fn handled_early(&self, checkpoint: Sequence) -> Vec<Sequence> {
         self.shared.lock().handled_early(checkpoint)
     }

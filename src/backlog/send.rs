@@ -224,6 +224,14 @@ impl EventQueue {
         self.send(now);
     }
 
+    /// Lets no further event be sent to the present subscriptions.
+    pub(super) fn close_windows(&mut self) {
+        let predecessor = self.predecessor.as_mut().map(|it| &mut it.reader);
+        for reader in self.reader.iter_mut().chain(predecessor) {
+            (reader.window, reader.credit) = (0, 0);
+        }
+    }
+
     /// Removes a subscription, of either kind.
     pub(super) fn leave(&mut self, id: ReaderId, now: Instant) {
         if self.reader.as_ref().is_some_and(|reader| reader.id == id) {

@@ -419,8 +419,17 @@ impl ShardBacklog {
         self.queues.values().map(flow).max().unwrap_or(BacklogFlow::Empty)
     }
 
-    /// Whether a stopping shard has nothing more to wait for.
-    pub(super) fn is_settled(&self, now: Instant) -> bool {
+    /// Returns whether a stopping shard has nothing more to wait for. From then on it sends nothing, not even to a process
+    /// that has only just got its guilds: the acknowledgement would come after the last checkpoint.
+    pub(super) fn settle(&mut self, now: Instant) -> bool {
+        let is_settled = self.is_settled(now);
+        if is_settled {
+            self.queues.values_mut().for_each(EventQueue::close_windows);
+        }
+        is_settled
+    }
+
+    fn is_settled(&self, now: Instant) -> bool {
         self.queues.values().all(|queue| {
             let reads = queue.reader.as_ref().is_some_and(|reader| reader.is_started);
             let is_lent = queue.predecessor.is_some()

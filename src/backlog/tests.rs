@@ -194,6 +194,20 @@ fn the_next_owner_skips_no_event_that_was_dropped_or_freed() {
 }
 
 #[test]
+fn a_process_that_gets_its_guilds_after_a_stopping_shard_has_settled_gets_no_events() {
+    let mut rig = Rig::new();
+    let process = rig.open((0, 5), Needs::Guilds, 0).unwrap();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    rig.push("INTERACTION_CREATE", GUILDS[0], 1);
+    rig.backlog.stop();
+    assert!(rig.backlog.settle(rig.now));
+
+    rig.backlog.queue(process.bot_shard).unwrap().start(process.id, rig.now);
+
+    assert_eq!((process.got(), rig.backlog.checkpoint()), (vec![], Sequence(0)));
+}
+
+#[test]
 fn an_interaction_goes_to_one_process_at_most() {
     let mut rig = Rig::new();
     let old = rig.start(0, 5);
