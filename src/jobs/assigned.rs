@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::dispatcher::{DispatcherNotice, ServerId};
+use crate::lease::Fence;
 use crate::model::{JobId, RunToken};
 use crate::state::jobs::JobRecord;
 
@@ -24,16 +25,25 @@ pub struct AssignedJob {
     /// Is cancelled when this run is over although it was not ended here: the node has lost its lease, or the job was
     /// removed.
     pub cancelled: CancellationToken,
+    /// The lease under which this node got the job.
+    pub(super) fence: Fence,
     /// Tells the dispatcher when the run is over.
     pub(super) _running: RunGuard,
 }
 
-#[cfg(test)]
 impl AssignedJob {
+    /// Whether a handler may still begin. If the process was frozen while the job was on its way to the handler, another
+    /// node may have done it since.
+    pub(crate) fn may_begin(&self) -> bool {
+        !self.fence.is_down()
+    }
+
     /// A job that no node was given, for tests of what holds one.
+    #[cfg(test)]
     pub(crate) fn sample(id: JobId, run: RunToken, job: JobRecord) -> Self {
         let running = RunGuard { run, notices: mpsc::unbounded_channel().0 };
-        Self { id, run, job, cancelled: CancellationToken::new(), _running: running }
+        let (cancelled, fence) = (CancellationToken::new(), Fence::default());
+        Self { id, run, job, cancelled, fence, _running: running }
     }
 }
 

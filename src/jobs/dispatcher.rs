@@ -21,7 +21,7 @@ use super::{
     assigned::{AssignedJob, RunGuard},
 };
 use crate::hooks::{PausePoint, pause};
-use crate::lease::OwnLease;
+use crate::lease::{Fence, OwnLease};
 use crate::model::{BootEpoch, Format, JobId, NodeId, RunToken};
 use crate::state::{
     State,
@@ -238,6 +238,8 @@ impl LocalRuns {
 pub(super) struct Dispatcher {
     jobs: Jobs,
     runs: LocalRuns,
+    /// The lease under which jobs are started.
+    fence: Fence,
     inbox: mpsc::UnboundedReceiver<DispatcherNotice>,
     sinks: BTreeMap<ServerId, mpsc::UnboundedSender<AssignedJob>>,
     cancels: BTreeMap<RunToken, CancellationToken>,
@@ -258,6 +260,7 @@ impl Dispatcher {
         Self {
             jobs,
             runs: LocalRuns::new(node, boot),
+            fence: Fence::default(),
             inbox,
             sinks: BTreeMap::new(),
             cancels: BTreeMap::new(),
@@ -271,7 +274,7 @@ impl Dispatcher {
     pub(super) async fn run(mut self, lease: OwnLease) {
         let mut states = self.jobs.states.clone();
         let mut begun = lease.begun();
-        let mut fence = lease.fence();
+        self.fence = lease.fence();
         // Not the same as `fence.is_down()`, which can become true while another branch is handled.
         let mut has_cancelled = false;
         let mut compare = interval(COMPARE_EVERY);
@@ -285,23 +288,23 @@ impl Dispatcher {
                 },
                 Some(_) = self.steps.join_next() => {}
                 Some(_) = self.announcing.join_next() => {}
-                _ = compare.tick(), if !fence.is_down() => {
+                _ = compare.tick(), if !self.fence.is_down() => {
                     let state = Arc::clone(&states.borrow());
                     let actions = self.runs.compare(&state);
                     self.act(actions);
                 }
                 // Another node may have the jobs soon.
-                () = fence.fallen(), if !has_cancelled => {
+                () = self.fence.fallen(), if !has_cancelled => {
                     has_cancelled = true;
                     self.cancels.values().for_each(CancellationToken::cancel);
                 }
-                Ok(()) = begun.changed() => (fence, has_cancelled) = (lease.fence(), false),
+                Ok(()) = begun.changed() => (self.fence, has_cancelled) = (lease.fence(), false),
             }
             // The lease first: a state from before it may show jobs that other nodes have taken over.
-            let had_lease = !fence.is_down();
+            let had_lease = !self.fence.is_down();
             pause(PausePoint::DispatcherAfterLease).await;
             let state = Arc::clone(&states.borrow_and_update());
-            let has_lease = had_lease && !fence.is_down();
+            let has_lease = had_lease && !self.fence.is_down();
             let actions = self.runs.find_new_jobs(&state, has_lease);
             self.act(actions);
             if has_lease && self.announcing.is_empty() {
@@ -389,7 +392,8 @@ impl Dispatcher {
         let running = RunGuard { run, notices: self.jobs.notices.clone() };
         if let Some(sink) = self.sinks.get(&server) {
             self.jobs.traffic.begin(run, &job);
-            let _ = sink.send(AssignedJob { id, run, job, cancelled, _running: running });
+            let fence = self.fence.clone();
+            let _ = sink.send(AssignedJob { id, run, job, cancelled, fence, _running: running });
         }
     }
 }

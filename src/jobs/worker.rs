@@ -125,7 +125,8 @@ pub(crate) enum FinishedRun {
     Refused(JobRefusal),
 }
 
-type Run = dyn Fn(RunningJob) -> BoxFuture<'static, Result<Option<JobEnd>, JobError>> + Send + Sync;
+pub(super) type Run =
+    dyn Fn(RunningJob) -> BoxFuture<'static, Result<Option<JobEnd>, JobError>> + Send + Sync;
 
 /// The job handlers of a bot, by queue.
 #[derive(Clone, Default)]
@@ -187,8 +188,17 @@ impl Workers {
 }
 
 /// Handles one job, and reports how it ended.
-async fn handle(assigned: AssignedJob, worker: Worker, run: Arc<Run>, jobs: Jobs, kv: Kv) {
+pub(super) async fn handle(
+    assigned: AssignedJob,
+    worker: Worker,
+    run: Arc<Run>,
+    jobs: Jobs,
+    kv: Kv,
+) {
     let job = RunningJob::new(&assigned, jobs.clone(), kv);
+    if !assigned.may_begin() {
+        return jobs.give_back(assigned.id, assigned.run).await;
+    }
     let handled = AssertUnwindSafe(async { run(job).await }).catch_unwind();
     let end = match timeout(worker.within, handled).await {
         Ok(Ok(Ok(Some(end)))) => Ok(end),

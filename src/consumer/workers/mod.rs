@@ -173,6 +173,9 @@ impl ConsumerWorkers {
     }
 
     fn start(self: &Arc<Self>, assigned: AssignedJob) {
+        if !assigned.may_begin() {
+            return self.give_back(assigned);
+        }
         let (run, cancelled) = (assigned.run, assigned.cancelled.clone());
         let started = self.known().table.start(assigned);
         match started {

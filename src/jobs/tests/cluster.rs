@@ -8,6 +8,7 @@ use std::{
 use futures_util::future::join_all;
 
 use super::*;
+use crate::kv::Kv;
 use crate::lease::{Clock, Timing};
 use crate::model::UnixMillis;
 use crate::raft::{
@@ -173,6 +174,30 @@ async fn the_end_of_the_lease_cancels_handlers_while_the_dispatcher_is_busy() {
         jobs.end(assigned.id, assigned.run, JobEnd::new(RunEnd::Done)).await.unwrap();
         nodes.lease.lead_alone(1);
     }
+}
+
+#[tokio::test]
+async fn a_job_is_returned_if_the_lease_ends_on_its_way_to_the_handler() {
+    let nodes = JobCluster::of(1, Format::JOBS).await;
+    let jobs = &nodes.jobs[&NODE];
+    let mut server = jobs.serve("mail", 1);
+    let added = jobs.queue("mail").add("a", &()).await.unwrap();
+    let assigned = next_job(&mut server).await;
+    let began = Arc::new(AtomicU64::new(0));
+    let counter = Arc::clone(&began);
+    let handler: Arc<worker::Run> = Arc::new(move |_| {
+        counter.fetch_add(1, Ordering::SeqCst);
+        Box::pin(async { Ok(None) })
+    });
+
+    nodes.lease.revoke();
+    nodes.lease.lead_alone(1);
+    let kv = Kv::stopped(jobs.states.clone());
+    worker::handle(assigned, Worker::default(), handler, jobs.clone(), kv).await;
+
+    assert_eq!(began.load(Ordering::SeqCst), 0);
+    let again = next_job(&mut server).await;
+    assert_eq!((again.id, again.job.losses, again.may_begin()), (added.id, 0, true));
 }
 
 #[tokio::test]
