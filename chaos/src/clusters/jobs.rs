@@ -32,6 +32,9 @@ const DONE_WITHIN: Duration = Duration::from_secs(120);
 /// The number of counters that are read at once.
 const PAGE: usize = 400;
 
+/// The most jobs that the report names for each violation, so that it fits on a screen.
+const SHOWN_MAX: usize = 5;
+
 /// What is done to a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Fault {
@@ -48,6 +51,8 @@ enum Fault {
 pub struct JobsReport {
     /// What the records show.
     pub verdict: Verdict,
+    /// What the processes have recorded about the first jobs that were repeated.
+    repeats: Vec<String>,
     nodes: usize,
     faults: BTreeMap<String, usize>,
     took: Duration,
@@ -100,8 +105,12 @@ pub async fn jobs(
     test.cluster.whole("all nodes are back", WELL_WITHIN).await?;
     std::fs::remove_file(&adds)?;
     let ended = test.ended().await?;
-    let verdict = check(&test.lives(), &ended);
-    Ok(JobsReport { verdict, nodes: options.nodes, faults: counts, took: began.elapsed() })
+    let lives = test.lives();
+    let verdict = check(&lives, &ended);
+    let shown = verdict.repeated.iter().take(SHOWN_MAX);
+    let repeats = shown.flat_map(|number| lives.iter().filter_map(|it| it.runs_of(*number)));
+    let repeats = repeats.collect();
+    Ok(JobsReport { verdict, repeats, nodes: options.nodes, faults: counts, took: began.elapsed() })
 }
 
 impl Test {
@@ -226,8 +235,11 @@ impl fmt::Display for JobsReport {
         writeln!(f, "took               {:.0?}", self.took)?;
         let remarks = [("lost", lost), ("ended twice", ended_twice), ("repeated", repeated)];
         for (what, numbers) in remarks {
-            numbers.iter().take(5).try_for_each(|number| writeln!(f, "  {what}: {number}"))?;
+            numbers
+                .iter()
+                .take(SHOWN_MAX)
+                .try_for_each(|number| writeln!(f, "  {what}: {number}"))?;
         }
-        Ok(())
+        self.repeats.iter().try_for_each(|runs| writeln!(f, "  {runs}"))
     }
 }

@@ -16,6 +16,18 @@ pub struct JobLife {
     pub disturbed: Vec<Disturbance>,
 }
 
+impl JobLife {
+    /// Describes when this process ran a job, and what was done to it. `None` if it never began the job.
+    pub(crate) fn runs_of(&self, job: u64) -> Option<String> {
+        let is_of_job = |record: &&JobRecord| match **record {
+            JobRecord::Began { number, .. } | JobRecord::Returned { number, .. } => number == job,
+            JobRecord::Added { .. } => false,
+        };
+        let runs: Vec<_> = self.records.iter().filter(is_of_job).collect();
+        (!runs.is_empty()).then(|| format!("{runs:?} in a process with {:?}", self.disturbed))
+    }
+}
+
 /// A time in which a process may have lost its jobs, in milliseconds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Disturbance {
