@@ -218,7 +218,7 @@ impl Drop for ConsumerConnection<'_> {
 /// Writes frames to the consumer. Answers have priority over events.
 struct ConsumerWriter<'a> {
     consumers: &'a super::Consumers,
-    workers: &'a ConsumerWorkers,
+    workers: &'a Arc<ConsumerWorkers>,
     id: ConsumerId,
     wake: Arc<Notify>,
     known: Arc<SentGuilds>,

@@ -26,7 +26,7 @@ pub struct AssignedJob {
     /// removed.
     pub cancelled: CancellationToken,
     /// The lease under which this node got the job.
-    pub(super) fence: Fence,
+    pub(crate) fence: Fence,
     /// Tells the dispatcher when the run is over.
     pub(super) _running: RunGuard,
 }

@@ -80,17 +80,22 @@ impl ConsumerWorkers {
         served
     }
 
-    /// The next frame about jobs for a consumer.
-    pub(super) fn next_frame(&self, id: ConsumerId) -> Option<String> {
-        let (job, id, run) = {
-            let table = &mut self.known().table;
-            match table.next_news(id, Instant::now())? {
+    /// The next frame about jobs for a consumer. A job whose lease has ended while it waited is returned instead.
+    pub(super) fn next_frame(self: &Arc<Self>, id: ConsumerId) -> Option<String> {
+        // Each round takes one of the consumer's messages.
+        let (job, id, run) = loop {
+            let mut known = self.known();
+            let run = match known.table.next_news(id, Instant::now())? {
                 JobNews::Cancelled(job, run) => return Some(outgoing::job_cancelled(job, run)),
-                JobNews::Run(run) => {
-                    let assigned = &table.get(run)?.assigned;
-                    (assigned.job.clone(), assigned.id, run)
-                }
+                JobNews::Run(run) => run,
+            };
+            let assigned = &known.table.get(run)?.assigned;
+            if assigned.may_begin() {
+                break (assigned.job.clone(), assigned.id, run);
             }
+            let assigned = known.table.end(run)?.assigned;
+            self.show_slots(&mut known, &assigned.job.spec.queue);
+            self.give_back(assigned);
         };
         Some(outgoing::job(self.jobs.state().cluster(), (id, run), &job))
     }
@@ -173,9 +178,6 @@ impl ConsumerWorkers {
     }
 
     fn start(self: &Arc<Self>, assigned: AssignedJob) {
-        if !assigned.may_begin() {
-            return self.give_back(assigned);
-        }
         let (run, cancelled) = (assigned.run, assigned.cancelled.clone());
         let started = self.known().table.start(assigned);
         match started {

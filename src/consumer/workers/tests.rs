@@ -11,6 +11,20 @@ use crate::model::UnixMillis;
 const ONE: ConsumerId = ConsumerId(1);
 const TWO: ConsumerId = ConsumerId(2);
 
+/// A job of the queue `mail`, whose id and run are `number`.
+fn mail_job(number: u64) -> AssignedJob {
+    let spec = JobSpec::new("mail".into(), "a".into(), Bytes::from_static(b"1"));
+    let job = JobRecord {
+        spec: Arc::new(spec),
+        added_at: UnixMillis(0),
+        attempts: 0,
+        losses: 0,
+        error: None,
+        status: JobStatus::Waiting { since_ms: 0 },
+    };
+    AssignedJob::sample(JobId(number), RunToken(number), job)
+}
+
 /// A table with a queue, and the wakers of its consumers.
 struct Fixture {
     table: RunTable,
@@ -33,18 +47,7 @@ impl Fixture {
     /// Starts a job, and returns its run, or `None` if no consumer has a free slot.
     fn start(&mut self) -> Option<RunToken> {
         self.last += 1;
-        let data = Bytes::from_static(b"1");
-        let spec = JobSpec::new(self.queue.clone(), "a".into(), data);
-        let job = JobRecord {
-            spec: Arc::new(spec),
-            added_at: UnixMillis(0),
-            attempts: 0,
-            losses: 0,
-            error: None,
-            status: JobStatus::Waiting { since_ms: 0 },
-        };
-        let run = RunToken(self.last);
-        self.table.start(AssignedJob::sample(JobId(self.last), run, job)).ok().map(|_| run)
+        self.table.start(mail_job(self.last)).ok().map(|_| RunToken(self.last))
     }
 
     /// All that a consumer is told now.
@@ -136,4 +139,24 @@ fn a_job_that_is_cancelled_before_it_is_sent_is_never_sent() {
     assert!(fixture.table.cancel(run).is_some());
 
     assert_eq!(fixture.told(ONE, now), []);
+}
+
+#[tokio::test]
+async fn a_job_whose_lease_ends_before_it_is_sent_is_skipped_and_frees_its_slot() {
+    let workers = ConsumerWorkers::new(Jobs::stopped(watch::channel(Arc::default()).1));
+    workers.serve((ONE, &Arc::default()), &"mail".into(), Worker::at_once(2), &[]).unwrap();
+    let sent_job = || {
+        let frame: serde_json::Value = serde_json::from_str(&workers.next_frame(ONE)?).unwrap();
+        Some(serde_json::from_value::<JobId>(frame["job"].clone()).unwrap())
+    };
+    let first = mail_job(1);
+    let fence = first.fence.clone();
+    workers.start(first);
+    workers.start(mail_job(2));
+
+    fence.take_down();
+
+    assert_eq!([sent_job(), sent_job()], [Some(JobId(2)), None]);
+    workers.start(mail_job(3));
+    assert_eq!(sent_job(), Some(JobId(3)));
 }
