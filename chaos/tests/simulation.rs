@@ -1,5 +1,7 @@
 //! Runs a few seeds of the deterministic simulation. A debug build is too slow for many: see `chaos/simulation`.
 
+#![cfg(any(debug_assertions, feature = "simulation"))]
+
 use std::process::Command;
 
 /// Returns the exit status and the output.

@@ -27,7 +27,7 @@ use twilight_gateway::{
 };
 
 use super::identify_gate::IdentifyGate;
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 use {super::twin::TwinLink, crate::hooks::DiscordFrame};
 
 /// What a poll of the socket returned.
@@ -53,7 +53,7 @@ pub(super) struct GatewayLink {
     closing: bool,
     ended: bool,
     /// Is used instead of `shard` in the deterministic simulation.
-    #[cfg(feature = "simulation")]
+    #[cfg(simulation)]
     twin: Option<TwinLink>,
 }
 
@@ -64,19 +64,19 @@ impl GatewayLink {
             opened: false,
             closing: false,
             ended: false,
-            #[cfg(feature = "simulation")]
+            #[cfg(simulation)]
             twin: TwinLink::dial(),
         }
     }
 
-    #[cfg(all(test, feature = "simulation"))]
+    #[cfg(all(test, simulation))]
     pub(super) fn with_twin(self, twin: TwinLink) -> Self {
         Self { twin: Some(twin), ..self }
     }
 
     /// Reads the next message. Also sends what is due: heartbeats, RESUME, IDENTIFY and commands.
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<SocketRead> {
-        #[cfg(feature = "simulation")]
+        #[cfg(simulation)]
         if let Some(twin) = &mut self.twin {
             let read = std::task::ready!(twin.poll_read(&self.shard, cx));
             (self.opened, self.ended) = (true, matches!(read, SocketRead::Closed(_)));
@@ -127,7 +127,7 @@ impl GatewayLink {
 
     /// Sends a command on the next poll.
     pub(super) fn send(&self, json: String) {
-        #[cfg(feature = "simulation")]
+        #[cfg(simulation)]
         if let Some(twin) = &self.twin {
             return twin.send(DiscordFrame::Text(json));
         }
@@ -144,7 +144,7 @@ impl GatewayLink {
         }
         self.closing = true;
         let frame = if ends_session { CloseFrame::NORMAL } else { CloseFrame::RESUME };
-        #[cfg(feature = "simulation")]
+        #[cfg(simulation)]
         if let Some(twin) = &self.twin {
             twin.send(DiscordFrame::Close(frame.code));
         }

@@ -57,7 +57,7 @@ mod stop;
 mod supervisor;
 #[cfg(test)]
 mod tests;
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 mod twin;
 
 pub use control::{

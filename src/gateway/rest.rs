@@ -264,7 +264,7 @@ impl DiscordRest {
 
     async fn once<T: DeserializeOwned>(&self, path: &'static str) -> Result<T, RestRefusal> {
         let malformed = RestError::Malformed { path, reason: "not the JSON that was expected" };
-        #[cfg(feature = "simulation")]
+        #[cfg(simulation)]
         if let Some(simulation) = crate::hooks::installed() {
             let body = simulation.discord_answer(path);
             return serde_json::from_str(&body).map_err(|_| malformed.into());

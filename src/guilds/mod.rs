@@ -203,7 +203,7 @@ impl WriterHandle {
     fn new(folder: PathBuf, free_bytes: FreeBytes) -> io::Result<Self> {
         let queue = Arc::new(WorkQueue::default());
         let work = Arc::clone(&queue);
-        #[cfg(feature = "simulation")]
+        #[cfg(simulation)]
         if crate::hooks::installed().is_some() {
             tokio::spawn(CopyWriter::run_simulated(folder, work));
             return Ok(Self { queue, thread: None });

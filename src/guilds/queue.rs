@@ -301,13 +301,13 @@ impl WorkQueue {
     }
 
     /// Whether the waiting work must not wait for more.
-    #[cfg(feature = "simulation")]
+    #[cfg(simulation)]
     pub(super) fn is_urgent(&self) -> bool {
         let waiting = self.lock();
         waiting.is_urgent || waiting.is_closed
     }
 
-    #[cfg(feature = "simulation")]
+    #[cfg(simulation)]
     pub(super) fn is_empty(&self) -> bool {
         self.lock().work.is_empty()
     }

@@ -1,22 +1,22 @@
 //! The places where the deterministic simulation (`chaos/simulation`) steers the product's own code.
 //!
-//! Without the feature `simulation`, each hook does nothing, and the compiler removes it. With it, a hook does nothing
-//! until a process has called `install`.
+//! Only debug builds of a clone, and builds with the feature `simulation`, have them (`build.rs`). Even there, a hook
+//! does nothing until a process has called `install`.
 //!
 //! - `pause` stands where another thread could run between two reads or writes that must agree.
 //! - `is_planted` turns on a known bug, to show that the simulation finds it.
 //! - `spawn_blocking`, `uptime` and `log_bytes` replace a thread, a clock, and a limit that a short run would not reach.
 
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 mod simulation;
 
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 pub(crate) use simulation::installed;
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 pub use simulation::{DiscordFrame, DiscordSocket, Simulation, install};
 
 /// A place where the simulation may let a task wait, as if the system had taken its thread's processor.
@@ -75,7 +75,7 @@ pub enum PlantedFault {
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.
 pub(crate) async fn pause(point: PausePoint) {
-    #[cfg(feature = "simulation")]
+    #[cfg(simulation)]
     if let Some(span) = installed().and_then(|simulation| simulation.pause(point)) {
         tokio::time::sleep(span).await;
     }
@@ -85,7 +85,7 @@ pub(crate) async fn pause(point: PausePoint) {
 /// Whether the simulation has turned this bug on.
 #[inline]
 pub(crate) fn is_planted(fault: PlantedFault) -> bool {
-    #[cfg(feature = "simulation")]
+    #[cfg(simulation)]
     if let Some(simulation) = installed() {
         return simulation.planted() == Some(fault);
     }
@@ -97,7 +97,7 @@ pub(crate) fn is_planted(fault: PlantedFault) -> bool {
 pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    #[cfg(feature = "simulation")]
+    #[cfg(simulation)]
     if let Some(delay) = installed().map(Simulation::blocking_delay) {
         return tokio::spawn(async move {
             tokio::time::sleep(delay).await;
@@ -110,7 +110,7 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
 /// The uptime of the simulated machine, if there is one.
 #[inline]
 pub(crate) fn uptime() -> Option<Duration> {
-    #[cfg(feature = "simulation")]
+    #[cfg(simulation)]
     if let Some(simulation) = installed() {
         return Some(simulation.uptime());
     }
@@ -119,7 +119,7 @@ pub(crate) fn uptime() -> Option<Duration> {
 
 /// A limit on the size of Raft's log. A simulation may lower it, so that a short run has snapshots.
 pub(crate) fn log_bytes(limit: u64) -> u64 {
-    #[cfg(feature = "simulation")]
+    #[cfg(simulation)]
     if let Some(simulation) = installed() {
         return simulation.log_bytes(limit);
     }

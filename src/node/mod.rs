@@ -16,7 +16,7 @@ pub mod host;
 mod monitors;
 mod recover;
 mod rest;
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 #[doc(hidden)]
 pub mod simulated;
 mod start;

@@ -31,7 +31,7 @@ mod session;
 mod traffic;
 
 pub use server::Server;
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 pub(crate) use server::SimulatedPort;
 pub(crate) use {
     first_intents::FirstIntents,

@@ -192,11 +192,11 @@ impl Drop for Server {
 }
 
 /// Accepts connections in memory, for the deterministic simulation.
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 #[derive(Debug)]
 pub(crate) struct SimulatedPort(Arc<EndpointState>, tokio::runtime::Handle);
 
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 impl Server {
     /// Its connections are served on the caller's runtime.
     pub(crate) fn simulated_port(&self) -> SimulatedPort {
@@ -204,7 +204,7 @@ impl Server {
     }
 }
 
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 impl SimulatedPort {
     /// As many bytes as a socket buffers by default.
     const BUFFER_BYTES: usize = 128 * 1024;

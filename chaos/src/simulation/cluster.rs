@@ -8,9 +8,9 @@ use apolo::{
 };
 use tokio::runtime::Handle;
 
-use crate::machine::{Machine, address};
-use crate::thread::Thread;
-use crate::world::World;
+use super::machine::{Machine, address};
+use super::thread::Thread;
+use super::world::World;
 
 /// How often threads may wake each other at one moment. After that, they go on in the next step.
 const ROUNDS_MAX: usize = 8;

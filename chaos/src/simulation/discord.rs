@@ -19,11 +19,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::checks::{Condition, check};
-use crate::plan::{Plan, millis};
-use crate::record;
-use crate::system::now;
-use crate::world::World;
+use super::checks::{Condition, check};
+use super::plan::{Plan, millis};
+use super::record;
+use super::system::now;
+use super::world::World;
 
 /// Nothing is ever sent there, because the hooks answer first.
 pub(crate) const API: &str = "http://discord.invalid/api/v10";

@@ -11,10 +11,10 @@ use apolo::{
 };
 use tokio::sync::watch;
 
-use crate::plan::{any_span, millis};
-use crate::record;
-use crate::system::now;
-use crate::world::{Shared, World};
+use super::plan::{any_span, millis};
+use super::record;
+use super::system::now;
+use super::world::{Shared, World};
 
 /// A data directory. It outlives the processes that use it.
 pub(crate) struct Disk {

@@ -10,14 +10,14 @@ use apolo::{
 };
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
-use crate::cluster::{Cluster, Effect};
-use crate::load::process::Fleet;
-use crate::machine::{Drift, Machine};
-use crate::plan::{BotKind, Plan, any_span};
-use crate::record;
-use crate::reshardings::{self, Reshardings};
-use crate::system::now;
-use crate::world::{Phase, World};
+use super::cluster::{Cluster, Effect};
+use super::load::process::Fleet;
+use super::machine::{Drift, Machine};
+use super::plan::{BotKind, Plan, any_span};
+use super::record;
+use super::reshardings::{self, Reshardings};
+use super::system::now;
+use super::world::{Phase, World};
 
 /// The longest fault.
 const SPAN_MAX: Duration = Duration::from_secs(8);

@@ -20,14 +20,14 @@ use futures_util::FutureExt as _;
 use tokio::{runtime::Handle, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::checks::{Condition, check};
-use crate::discord::{API, TOKEN};
-use crate::disk::Disk;
-use crate::load;
-use crate::record;
-use crate::system::{self, ClockError, now};
-use crate::thread::Thread;
-use crate::world::{Shared, StartedNode, World, set_running_machine};
+use super::checks::{Condition, check};
+use super::discord::{API, TOKEN};
+use super::disk::Disk;
+use super::load;
+use super::record;
+use super::system::{self, ClockError, now};
+use super::thread::Thread;
+use super::world::{Shared, StartedNode, World, set_running_machine};
 
 /// How far a wall clock is wrong at most.
 const WALL_ERROR_MAX_NS: i64 = 500_000_000;

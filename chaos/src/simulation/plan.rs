@@ -7,7 +7,7 @@ use std::{fmt, time::Duration};
 use apolo::hooks::{PausePoint, PlantedFault};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
-use crate::faults::Fault;
+use super::faults::Fault;
 
 pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
     ("between the views of the state", PausePoint::BetweenStateViews),

@@ -23,8 +23,8 @@ use tracing_subscriber::{
     layer::{Context, SubscriberExt as _},
 };
 
-use crate::system::now;
-use crate::world::{Shared, running_machine};
+use super::system::now;
+use super::world::{Shared, running_machine};
 
 static RECORD: LazyLock<Shared<Record>> = LazyLock::new(Shared::default);
 

@@ -10,14 +10,14 @@ use apolo::{
 };
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
-use crate::checks::states::session_of;
-use crate::cluster::Cluster;
-use crate::faults::Fault;
-use crate::machine::Machine;
-use crate::plan::{any_span, millis};
-use crate::record;
-use crate::system::now;
-use crate::world::World;
+use super::checks::states::session_of;
+use super::cluster::Cluster;
+use super::faults::Fault;
+use super::machine::Machine;
+use super::plan::{any_span, millis};
+use super::record;
+use super::system::now;
+use super::world::World;
 
 /// The totals to choose from. The runs begin with three to six shards.
 const TOTALS: std::ops::RangeInclusive<u32> = 1..=7;

@@ -10,20 +10,20 @@ use std::{
 
 use apolo::{GuildId, hooks::PlantedFault, state::NodePresence};
 
-use crate::checks::{
+use super::checks::{
     Condition, check,
     events::{self, DropCounter, Reader},
     states::{States, session_of},
 };
-use crate::cluster::Cluster;
-use crate::discord::shard_of;
-use crate::faults::Faults;
-use crate::load::process::Fleet;
-use crate::machine::Machine;
-use crate::plan::{BotKind, Load, Plan, millis};
-use crate::record::{self, Outcome};
-use crate::system::{self, now};
-use crate::world::{Phase, World};
+use super::cluster::Cluster;
+use super::discord::shard_of;
+use super::faults::Faults;
+use super::load::process::Fleet;
+use super::machine::Machine;
+use super::plan::{BotKind, Load, Plan, millis};
+use super::record::{self, Outcome};
+use super::system::{self, now};
+use super::world::{Phase, World};
 
 const START_WITHIN: Duration = Duration::from_secs(20);
 const FAULTS_FOR: Duration = Duration::from_secs(60);

@@ -14,13 +14,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use nix::sys::resource::{UsageWho, getrusage};
 use tokio::time::Instant;
 
-use crate::checks::Condition;
-use crate::disk::{SENT_SNAPSHOTS, SNAPSHOTS};
-use crate::faults::Fault;
-use crate::plan::PAUSE_POINTS;
-use crate::record::Outcome;
-use crate::world::Shared;
-use crate::{Arguments, describe_failure, plant_arguments};
+use super::checks::Condition;
+use super::disk::{SENT_SNAPSHOTS, SNAPSHOTS};
+use super::faults::Fault;
+use super::plan::PAUSE_POINTS;
+use super::record::Outcome;
+use super::world::Shared;
+use super::{Arguments, describe_failure, plant_arguments};
 
 #[derive(Debug, Default)]
 struct Totals {

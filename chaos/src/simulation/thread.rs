@@ -8,7 +8,7 @@ use tokio::{
     task::yield_now,
 };
 
-use crate::record;
+use super::record;
 
 #[derive(Debug)]
 pub(crate) struct Thread {

@@ -14,12 +14,12 @@ use apolo::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::checks::{events::EventLedger, owners::Owners, votes::DurableVotes};
-use crate::discord::{self, Discord};
-use crate::load::{jobs::JobLedger, keys::KeyHistory, messages::MessageLedger};
-use crate::plan::{PAUSE_POINTS, Plan, any_span, millis};
-use crate::record;
-use crate::system::{self, now};
+use super::checks::{events::EventLedger, owners::Owners, votes::DurableVotes};
+use super::discord::{self, Discord};
+use super::load::{jobs::JobLedger, keys::KeyHistory, messages::MessageLedger};
+use super::plan::{PAUSE_POINTS, Plan, any_span, millis};
+use super::record;
+use super::system::{self, now};
 
 /// The longest pause at a pause point: longer than a lease.
 const PAUSE_MAX: Duration = Duration::from_secs(3);

@@ -3,7 +3,7 @@
 mod commands;
 mod numbering;
 mod readings;
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 mod twin;
 
 use std::{

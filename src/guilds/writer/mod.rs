@@ -3,7 +3,7 @@
 //! It suspends the copies while the disk is nearly full or can't be written, and `check` looks for damaged files.
 
 mod check;
-#[cfg(feature = "simulation")]
+#[cfg(simulation)]
 mod simulated;
 #[cfg(test)]
 mod tests;

@@ -14,9 +14,9 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, Share
 use serde_json::Value;
 
 use super::{Condition, check};
-use crate::discord::GuildRoles;
-use crate::record;
-use crate::system::now;
+use crate::simulation::discord::GuildRoles;
+use crate::simulation::record;
+use crate::simulation::system::now;
 
 /// For how long after a fault events may still be handled twice. Its consequences, such as an election, take time.
 const AFTERMATH: Duration = Duration::from_secs(5);

@@ -5,7 +5,7 @@ pub(crate) mod owners;
 pub(crate) mod states;
 pub(crate) mod votes;
 
-use crate::record;
+use crate::simulation::record;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Condition {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use apolo::{Epoch, ShardId};
 
 use super::{Condition, check};
-use crate::world::running_machine;
+use crate::simulation::world::running_machine;
 
 /// The highest epoch that has acted for each shard.
 #[derive(Debug, Default)]

@@ -8,9 +8,9 @@ use apolo::{
 };
 
 use super::{Condition, check, events};
-use crate::plan::BotKind;
-use crate::record;
-use crate::world::World;
+use crate::simulation::plan::BotKind;
+use crate::simulation::record;
+use crate::simulation::world::World;
 
 #[derive(Debug, Default)]
 pub(crate) struct States {

@@ -6,7 +6,7 @@
 use apolo::store::StoredVote;
 
 use super::{Condition, check};
-use crate::plan::Plan;
+use crate::simulation::plan::Plan;
 
 #[derive(Debug)]
 pub(crate) struct DurableVotes {

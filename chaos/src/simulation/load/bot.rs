@@ -6,9 +6,9 @@ use apolo::{Bot, Context, Epoch, Event, GuildId, HandlerResult};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::checks::{Condition, check, events::Reader};
-use crate::plan::any_span;
-use crate::world::{Shared, World};
+use crate::simulation::checks::{Condition, check, events::Reader};
+use crate::simulation::plan::any_span;
+use crate::simulation::world::{Shared, World};
 
 /// The part of the handlers that wait.
 const SLOW_SHARE: f64 = 0.3;

@@ -10,8 +10,8 @@ use apolo::{
 use tokio::time::sleep;
 
 use super::is_time_for_more;
-use crate::plan::millis;
-use crate::world::World;
+use crate::simulation::plan::millis;
+use crate::simulation::world::World;
 
 const QUEUE: &str = "work";
 

@@ -8,9 +8,9 @@ use apolo_chaos::linear::{
 };
 
 use super::is_time_for_more;
-use crate::checks::{Condition, check};
-use crate::system::now;
-use crate::world::World;
+use crate::simulation::checks::{Condition, check};
+use crate::simulation::system::now;
+use crate::simulation::world::World;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 

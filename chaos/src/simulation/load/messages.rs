@@ -9,10 +9,10 @@ use apolo::{
 use tokio::time::sleep;
 
 use super::is_time_for_more;
-use crate::checks::{Condition, check};
-use crate::plan::millis;
-use crate::record;
-use crate::world::World;
+use crate::simulation::checks::{Condition, check};
+use crate::simulation::plan::millis;
+use crate::simulation::record;
+use crate::simulation::world::World;
 
 const EVENT: &str = "note";
 

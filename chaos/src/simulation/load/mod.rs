@@ -17,8 +17,8 @@ use apolo::{
 };
 use tokio::time::sleep;
 
-use crate::plan::{BotKind, Load, millis};
-use crate::world::{Phase, World};
+use crate::simulation::plan::{BotKind, Load, millis};
+use crate::simulation::world::{Phase, World};
 
 /// The bot and the handlers of a node.
 pub(crate) fn node_options(world: &'static World, machine: usize, config: Config) -> Options {

@@ -20,12 +20,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tokio_websockets::{ClientBuilder, Message, WebSocketStream};
 
-use crate::checks::{Condition, check, events::Reader};
-use crate::discord::TOKEN;
-use crate::plan::{BotKind, millis};
-use crate::record;
-use crate::system::now;
-use crate::world::World;
+use crate::simulation::checks::{Condition, check, events::Reader};
+use crate::simulation::discord::TOKEN;
+use crate::simulation::plan::{BotKind, millis};
+use crate::simulation::record;
+use crate::simulation::system::now;
+use crate::simulation::world::World;
 
 /// `GUILDS` and `GUILD_MESSAGES`.
 const INTENTS: u64 = 1 | 1 << 9;

@@ -71,7 +71,7 @@ struct Arguments {
     json: bool,
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let passed = match (arguments.seed, &arguments.seeds) {
         (Some(seed), _) => run_one(seed, &arguments),
