@@ -50,6 +50,7 @@
 #[doc(hidden)]
 pub mod codec;
 pub mod config;
+mod data_dir;
 #[doc(hidden)]
 pub mod hooks;
 pub mod model;

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
+use crate::data_dir;
 use crate::model::text;
-use crate::store;
 
 use super::{
     Config, ConfigError, ConfigErrors, Environment, Invalid, Origin, SETTINGS, Setting, Sources,
@@ -149,7 +149,7 @@ fn conflict(config: &Config) -> Option<ConfigError> {
 
 /// Finds the directory of the node's files, which can be below the data directory. Returns a warning in this case.
 fn place(config: &mut Config) -> Option<String> {
-    let place = store::locate(&config.data_dir);
+    let place = data_dir::locate(&config.data_dir);
     let named = std::mem::replace(&mut config.data_dir, place);
     (named != config.data_dir).then(|| {
         format!(

@@ -5,12 +5,13 @@ use std::{fs, io, panic::catch_unwind, path::Path, sync::mpsc, thread, time::Dur
 
 use tracing::warn;
 
+use crate::data_dir;
 use crate::model::panic_text;
 
 use super::{
     Damage, DirectoryIdentity, OpenError, Repair, StoreOptions, StoredSnapshot,
     database::{Barrier, Database, DatabaseError, DatabaseScan},
-    directory::{SLED, refused},
+    directory::refused,
     identity::FORMAT,
     open::owner,
     reserved_space, snapshot,
@@ -68,7 +69,7 @@ fn database(
     identity: &DirectoryIdentity,
     repairs: &mut Vec<Repair>,
 ) -> Result<Result<(Database, DatabaseScan), Damage>, OpenError> {
-    let sled = path.join(SLED);
+    let sled = path.join(data_dir::SLED);
     if identity.ready && !sled.join("db").exists() {
         return Ok(Err(Damage::LogMissing));
     }
@@ -126,7 +127,7 @@ pub(super) fn open_within(
     path: &Path,
     options: &StoreOptions,
 ) -> Result<Result<(Database, DatabaseScan), DatabaseError>, OpenError> {
-    let sled = path.join(SLED);
+    let sled = path.join(data_dir::SLED);
     let StoreOptions { open_within: within, barrier, .. } = *options;
     let (answer, answered) = mpsc::sync_channel(1);
     thread::Builder::new()

@@ -13,18 +13,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
+use crate::data_dir;
 use crate::model::{ClusterId, NodeId, UnixMillis};
 
 use super::sync;
-
-/// The name of the departure marker.
-pub(super) const FILE: &str = "left";
-
-/// The name of the marker while the node is leaving. The process may be killed before it hears the answer.
-pub(super) const INTENDED: &str = "leaving";
-
-/// All files that this module writes.
-pub(super) const FILES: [&str; 4] = [FILE, "left.new", INTENDED, "leaving.new"];
 
 /// The format of a departure marker. The directory can't be used until an operator empties it.
 const VERSION: u8 = 1;
@@ -61,7 +53,7 @@ impl fmt::Display for DepartureMarker {
 ///
 /// The error of the file system.
 pub fn write_departure(directory: &Path, departure: &DepartureMarker) -> io::Result<()> {
-    sync::replace(&directory.join(FILE), &[&encode(departure)])
+    sync::replace(&directory.join(data_dir::LEFT), &[&encode(departure)])
 }
 
 /// Notes that the node is about to leave, and returns once that is durable. The note has no effect while the node is
@@ -71,7 +63,7 @@ pub fn write_departure(directory: &Path, departure: &DepartureMarker) -> io::Res
 ///
 /// The error of the file system.
 pub fn intend_departure(directory: &Path, departure: &DepartureMarker) -> io::Result<()> {
-    sync::replace(&directory.join(INTENDED), &[&encode(departure)])
+    sync::replace(&directory.join(data_dir::LEAVING), &[&encode(departure)])
 }
 
 /// Turns the note of [`intend_departure`] into a departure marker, because the node has now left.
@@ -80,7 +72,7 @@ pub fn intend_departure(directory: &Path, departure: &DepartureMarker) -> io::Re
 ///
 /// The error of the file system. This includes the case that there is no such note.
 pub fn confirm_departure(directory: &Path) -> io::Result<()> {
-    sync::rename(&directory.join(INTENDED), &directory.join(FILE))?;
+    sync::rename(&directory.join(data_dir::LEAVING), &directory.join(data_dir::LEFT))?;
     sync::directory(directory)
 }
 
@@ -90,7 +82,7 @@ pub fn confirm_departure(directory: &Path) -> io::Result<()> {
 ///
 /// The error of the file system.
 pub fn meant_to_leave(directory: &Path, cluster: ClusterId, node: NodeId) -> io::Result<bool> {
-    let meant = read(&directory.join(INTENDED))?;
+    let meant = read(&directory.join(data_dir::LEAVING))?;
     Ok(meant.is_some_and(|it| (it.cluster, it.node) == (Some(cluster), Some(node))))
 }
 
@@ -100,23 +92,23 @@ pub fn meant_to_leave(directory: &Path, cluster: ClusterId, node: NodeId) -> io:
 ///
 /// The error of the file system.
 pub fn withdraw_departure(directory: &Path) -> io::Result<()> {
-    sync::remove(&directory.join(INTENDED))
+    sync::remove(&directory.join(data_dir::LEAVING))
 }
 
 /// Whether the node of this directory has left its cluster. This does not open the directory.
 #[must_use]
 pub fn has_left(directory: &Path) -> bool {
-    directory.join(FILE).exists()
+    directory.join(data_dir::LEFT).exists()
 }
 
 /// Deletes the departure marker. The directory must be empty by now, and may be used again.
 pub(super) fn take_back(directory: &Path) -> io::Result<()> {
-    sync::remove(&directory.join(FILE))
+    sync::remove(&directory.join(data_dir::LEFT))
 }
 
 /// Reads the departure marker. An unreadable one counts too: its existence shows that the node has left.
 pub(super) fn load(directory: &Path) -> io::Result<Option<DepartureMarker>> {
-    read(&directory.join(FILE))
+    read(&directory.join(data_dir::LEFT))
 }
 
 fn read(path: &Path) -> io::Result<Option<DepartureMarker>> {
@@ -159,7 +151,7 @@ mod tests {
         assert!(has_left(directory.path()));
         assert_eq!(load(directory.path()).unwrap(), Some(departure));
 
-        fs::write(directory.path().join(FILE), [9]).unwrap();
+        fs::write(directory.path().join(data_dir::LEFT), [9]).unwrap();
         assert_eq!(load(directory.path()).unwrap().map(|found| found.node), Some(None));
     }
 

@@ -13,6 +13,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use crate::data_dir;
 use crate::model::{BootEpoch, ClusterId, NodeId};
 
 use super::{
@@ -22,9 +23,6 @@ use super::{
 
 /// The newest data directory format that this version of apolo reads. It also writes this one.
 pub(super) const FORMAT: u16 = 1;
-
-/// The file's name.
-pub(super) const FILE: &str = "identity";
 
 const MAGIC: [u8; 8] = *b"apolo-id";
 
@@ -108,14 +106,14 @@ impl IdentityFile {
     pub(super) fn create(directory: &Path, identity: &DirectoryIdentity) -> io::Result<Self> {
         let slot = encode(identity, 1);
         let gap = [0; SLOT_DISTANCE as usize - SLOT_BYTES];
-        let path = directory.join(FILE);
+        let path = directory.join(data_dir::IDENTITY);
         sync::replace(&path, &[&slot, &gap, &slot])?;
         Self::open(&path, 1)
     }
 
     /// Reads the file.
     pub(super) fn read(directory: &Path) -> io::Result<FoundIdentity> {
-        match std::fs::read(directory.join(FILE)) {
+        match std::fs::read(directory.join(data_dir::IDENTITY)) {
             Ok(bytes) => Ok(decode(&bytes)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(FoundIdentity::Nothing),
             Err(error) => Err(error),
@@ -124,7 +122,7 @@ impl IdentityFile {
 
     /// Opens a file that was read before. The next write gets the number after `sequence`.
     pub(super) fn resume(directory: &Path, sequence: u64) -> io::Result<Self> {
-        Self::open(&directory.join(FILE), sequence)
+        Self::open(&directory.join(data_dir::IDENTITY), sequence)
     }
 
     fn open(path: &Path, sequence: u64) -> io::Result<Self> {

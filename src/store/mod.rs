@@ -51,12 +51,12 @@ mod tests;
 mod write;
 mod writer;
 
+pub use crate::data_dir::locate;
 pub use database::Barrier;
 pub use departure::{
     DepartureMarker, confirm_departure, has_left, intend_departure, meant_to_leave,
     withdraw_departure, write_departure,
 };
-pub use directory::locate;
 pub use disk::DiskStore;
 pub use error::{Damage, OpenError, WriteError};
 pub use identity::DirectoryIdentity;

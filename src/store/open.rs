@@ -11,6 +11,7 @@ use std::{
 use rand::random_range;
 use tracing::{error, warn};
 
+use crate::data_dir;
 use crate::model::{ClusterId, NodeId, UnixMillis};
 
 use super::{
@@ -18,12 +19,12 @@ use super::{
     check::{check, open_within},
     database::{Barrier, Database, DatabaseError, Owner},
     departure::{self, DepartureMarker},
-    directory::{self, SLED, refused},
-    identity::{self, FORMAT, FoundIdentity, IdentityFile},
+    directory::{self, refused},
+    identity::{FORMAT, FoundIdentity, IdentityFile},
     promise,
     quarantine::{self, quarantine},
     reinstate::reinstate,
-    reserved_space, snapshot,
+    reserved_space,
     startup_check::StartupVerdict,
     sync,
 };
@@ -94,7 +95,7 @@ pub enum Repair {
 /// Whether `path` is the data directory of a node. This creates nothing.
 #[must_use]
 pub fn is_begun(path: &Path) -> bool {
-    path.join(identity::FILE).exists()
+    path.join(data_dir::IDENTITY).exists()
 }
 
 /// Opens the data directory at `path`, and creates it if it doesn't exist. Blocks: usually for a few tens of
@@ -147,7 +148,7 @@ pub fn open(path: &Path, options: &StoreOptions) -> Result<OpenStore, OpenError>
     repairs.extend(verdict.trim_from.map(|_| Repair::Trimmed));
     repairs.extend(verdict.purge_to.map(|_| Repair::PurgeFinished));
     if repairs.contains(&Repair::Reinstated) {
-        sync::remove(&path.join(quarantine::TOMBSTONE))
+        sync::remove(&path.join(data_dir::TOMBSTONE))
             .map_err(|source| refused(path, "remove the tombstone file", source))?;
     }
     for repair in &repairs {
@@ -219,7 +220,7 @@ fn identify(
                     let tombstone = Box::new(tombstone);
                     return Err(OpenError::Lost { path: path.to_owned(), tombstone });
                 }
-            } else if [SLED, snapshot::FILE, promise::FILE]
+            } else if [data_dir::SLED, data_dir::SNAPSHOT, data_dir::PROMISE]
                 .iter()
                 .any(|name| path.join(name).exists())
             {
@@ -238,8 +239,8 @@ fn begin(
     cluster: Option<ClusterId>,
 ) -> Result<(IdentityFile, DirectoryIdentity), OpenError> {
     let told = |source| refused(path, "initialize the data directory", source);
-    sync::remove_all(&path.join(SLED)).map_err(told)?;
-    sync::remove(&path.join(snapshot::FILE)).map_err(told)?;
+    sync::remove_all(&path.join(data_dir::SLED)).map_err(told)?;
+    sync::remove(&path.join(data_dir::SNAPSHOT)).map_err(told)?;
     let identity = DirectoryIdentity::new(node, cluster);
     let file = IdentityFile::create(path, &identity).map_err(told)?;
     sync::parent(path).map_err(told)?;
@@ -294,7 +295,7 @@ fn begin_boot(
     identity.truncated = None;
     log.note("owner", &owner(identity))?;
     log.barrier()?;
-    let sled = path.join(SLED);
+    let sled = path.join(data_dir::SLED);
     File::open(sled.join("conf"))
         .and_then(|conf| conf.sync_all())
         .and_then(|()| sync::directory(&sled.join("blobs")))
@@ -311,7 +312,7 @@ pub(super) const fn owner(identity: &DirectoryIdentity) -> Owner {
 /// The owner according to the database, for a directory without a readable identity file. This is used only for the
 /// tombstone.
 fn witness(path: &Path, options: &StoreOptions) -> Result<Option<Owner>, OpenError> {
-    if !path.join(SLED).join("db").exists() {
+    if !path.join(data_dir::SLED).join("db").exists() {
         return Ok(None);
     }
     let opened = open_within(path, options)?;

@@ -4,11 +4,8 @@ use std::{fs, io, path::Path};
 
 use tempfile::TempDir;
 
-use super::{
-    OpenError, OpenStore, Recovered, StoreOptions,
-    directory::{SLED, refused},
-    identity, is_begun, open, promise, snapshot,
-};
+use super::{OpenError, OpenStore, Recovered, StoreOptions, directory::refused, is_begun, open};
+use crate::data_dir;
 use crate::model::NodeId;
 
 /// Returns the node and the content of a data directory, or `None` if it is new. Opening sled changes its files, so this
@@ -24,7 +21,7 @@ pub(crate) fn preview(path: &Path) -> Result<Option<(NodeId, Recovered)>, OpenEr
     let copied = || {
         let copy = TempDir::with_prefix("apolo-preview-")?;
         fs::create_dir(copy.path().join(COPY))?;
-        for name in [identity::FILE, SLED, snapshot::FILE, promise::FILE] {
+        for name in [data_dir::IDENTITY, data_dir::SLED, data_dir::SNAPSHOT, data_dir::PROMISE] {
             copy_all(&path.join(name), &copy.path().join(COPY).join(name))?;
         }
         Ok(copy)

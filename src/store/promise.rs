@@ -13,12 +13,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
+use crate::data_dir;
 use crate::model::{ClusterId, NodeId};
 
 use super::{sealed, sync};
-
-/// The file's name.
-pub(super) const FILE: &str = "promise";
 
 /// The file's format.
 const VERSION: u8 = 1;
@@ -55,12 +53,12 @@ impl FoundPromise {
 
 /// Writes the promise, and returns once it is durable.
 pub(super) fn save(directory: &Path, promise: &Promise) -> io::Result<()> {
-    sync::replace(&directory.join(FILE), &[&encode(promise)])
+    sync::replace(&directory.join(data_dir::PROMISE), &[&encode(promise)])
 }
 
 /// Reads the promise.
 pub(super) fn load(directory: &Path) -> io::Result<FoundPromise> {
-    match fs::read(directory.join(FILE)) {
+    match fs::read(directory.join(data_dir::PROMISE)) {
         Ok(bytes) => Ok(decode(&bytes)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(FoundPromise::Nothing),
         Err(error) => Err(error),

@@ -13,15 +13,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use crate::data_dir::{self, QUARANTINE_PREFIX};
 use crate::model::{ClusterId, NodeId, UnixMillis};
 
-use super::{departure, directory, identity, promise, reserved_space, sealed, snapshot, sync};
-
-/// The names of quarantine directories begin with this and end in the Unix time in seconds.
-pub(super) const PREFIX: &str = "quarantine-";
-
-/// The name of the tombstone file.
-pub(super) const TOMBSTONE: &str = "tombstone";
+use super::{sealed, sync};
 
 /// How many names to try. Two quarantines in the same second happen only if a start is repeated without a pause.
 const NAMES_MAX: u32 = 1000;
@@ -77,16 +72,17 @@ impl fmt::Display for Advice<'_> {
 
 /// The files that make up a node's data. The identity file is moved away first and moved back last, because no start
 /// uses the other files without it.
-const CONTENT: [&str; 4] = [identity::FILE, directory::SLED, snapshot::FILE, promise::FILE];
+const CONTENT: [&str; 4] =
+    [data_dir::IDENTITY, data_dir::SLED, data_dir::SNAPSHOT, data_dir::PROMISE];
 
 /// Moves the directory's content to quarantine. Only the tombstone, the lock and earlier quarantines remain.
 pub(super) fn quarantine(directory: &Path, tombstone: &Tombstone) -> io::Result<PathBuf> {
     let bytes = encode(tombstone);
     // The tombstone must be first. Otherwise, a start after an interruption would find what looks like a new directory.
-    sync::replace(&directory.join(TOMBSTONE), &[&bytes])?;
+    sync::replace(&directory.join(data_dir::TOMBSTONE), &[&bytes])?;
     let aside = make(directory, tombstone.at)?;
     relocate(directory, &aside, CONTENT)?;
-    for name in [reserved_space::FILE, departure::INTENDED] {
+    for name in [data_dir::RESERVED_SPACE, data_dir::LEAVING] {
         sync::remove(&directory.join(name))?;
     }
     Ok(aside)
@@ -150,7 +146,7 @@ pub(super) fn all(directory: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let Some(age) = name.strip_prefix(PREFIX) else { continue };
+        let Some(age) = name.strip_prefix(QUARANTINE_PREFIX) else { continue };
         let (seconds, attempt) = age.split_once('-').unwrap_or((age, "0"));
         found.push((seconds.parse::<u64>().ok(), attempt.parse::<u32>().ok(), path));
     }
@@ -177,10 +173,11 @@ fn relocate<'a>(
 /// Deletes the directory's content, which is no longer needed. Only the tombstone, the lock and earlier quarantines
 /// remain.
 pub(super) fn clear(directory: &Path, tombstone: &Tombstone) -> io::Result<()> {
-    sync::replace(&directory.join(TOMBSTONE), &[&encode(tombstone)])?;
-    sync::remove_all(&directory.join(directory::SLED))?;
-    let small = [snapshot::FILE, promise::FILE, identity::FILE, reserved_space::FILE];
-    for name in small.into_iter().chain([departure::INTENDED]) {
+    sync::replace(&directory.join(data_dir::TOMBSTONE), &[&encode(tombstone)])?;
+    sync::remove_all(&directory.join(data_dir::SLED))?;
+    let small =
+        [data_dir::SNAPSHOT, data_dir::PROMISE, data_dir::IDENTITY, data_dir::RESERVED_SPACE];
+    for name in small.into_iter().chain([data_dir::LEAVING]) {
         sync::remove(&directory.join(name))?;
     }
     Ok(())
@@ -190,8 +187,8 @@ fn make(directory: &Path, at: UnixMillis) -> io::Result<PathBuf> {
     let seconds = at.0 / 1000;
     for attempt in 0..NAMES_MAX {
         let name = match attempt {
-            0 => format!("{PREFIX}{seconds}"),
-            _ => format!("{PREFIX}{seconds}-{attempt}"),
+            0 => format!("{QUARANTINE_PREFIX}{seconds}"),
+            _ => format!("{QUARANTINE_PREFIX}{seconds}-{attempt}"),
         };
         let path = directory.join(name);
         sync::cut()?;
@@ -206,7 +203,7 @@ fn make(directory: &Path, at: UnixMillis) -> io::Result<PathBuf> {
 
 /// The tombstone in `directory`, if there is one. An unreadable one still counts, but contains no details.
 pub(super) fn tombstone(directory: &Path) -> io::Result<Option<Tombstone>> {
-    match fs::read(directory.join(TOMBSTONE)) {
+    match fs::read(directory.join(data_dir::TOMBSTONE)) {
         Ok(bytes) => Ok(Some(decode(&bytes).unwrap_or_else(|| Tombstone {
             cluster: None,
             node: None,

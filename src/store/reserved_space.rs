@@ -9,12 +9,10 @@ use std::{
 
 use rustix::fs::statvfs;
 
+use crate::data_dir;
 use crate::model::DiskSpace;
 
 use super::sync::{self, FILE_MODE};
-
-/// The file's name.
-pub(super) const FILE: &str = "ballast";
 
 /// The size of the file, in bytes. sled needs about a tenth of it to open. It is also enough for a few hours of a small
 /// bot's log.
@@ -22,7 +20,7 @@ pub(super) const BYTES: u64 = 8 * 1024 * 1024;
 
 /// Creates the reserved space if it doesn't exist. Returns `false` if the disk has no room for it.
 pub(super) fn load(directory: &Path) -> io::Result<bool> {
-    let path = directory.join(FILE);
+    let path = directory.join(data_dir::RESERVED_SPACE);
     if path.metadata().is_ok_and(|metadata| metadata.len() == BYTES) {
         return Ok(true);
     }
@@ -50,7 +48,7 @@ pub fn space(path: &Path) -> io::Result<DiskSpace> {
 }
 
 fn space_by(directory: &Path, free: impl Fn() -> io::Result<u64>) -> io::Result<DiskSpace> {
-    let found = directory.join(FILE).metadata();
+    let found = directory.join(data_dir::RESERVED_SPACE).metadata();
     let mut held = found.is_ok_and(|metadata| metadata.len() == BYTES);
     let mut free_bytes = free()?;
     if !held && free_bytes >= BYTES + DiskSpace::FREE_BYTES_MIN {
@@ -62,7 +60,7 @@ fn space_by(directory: &Path, free: impl Fn() -> io::Result<u64>) -> io::Result<
 
 /// Releases the reserved space. Returns `false` if there was none.
 pub(super) fn release(directory: &Path) -> io::Result<bool> {
-    let path = directory.join(FILE);
+    let path = directory.join(data_dir::RESERVED_SPACE);
     let held = path.exists();
     sync::remove(&path)?;
     Ok(held)
@@ -98,7 +96,10 @@ mod tests {
         let using_it = look(23);
         assert!(using_it.reserve_in_use && using_it.is_full(), "{using_it:?}");
         assert!(!look(24).is_full());
-        assert_eq!(directory.path().join(FILE).metadata().unwrap().len(), BYTES);
+        assert_eq!(
+            directory.path().join(data_dir::RESERVED_SPACE).metadata().unwrap().len(),
+            BYTES
+        );
         assert!(!look(16).reserve_in_use, "it is held again");
     }
 }

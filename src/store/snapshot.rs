@@ -12,9 +12,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{LogPosition, SnapshotWriter, StoredSnapshot, sync};
-
-/// The file's name.
-pub(super) const FILE: &str = "snapshot";
+use crate::data_dir;
 
 const MAGIC: [u8; 8] = *b"apolo-sn";
 
@@ -46,7 +44,7 @@ pub(super) enum FoundSnapshot {
 
 /// Replaces the snapshot, and returns once the new one is durable.
 pub(super) fn save(directory: &Path, snapshot: &StoredSnapshot) -> io::Result<()> {
-    sync::replace(&directory.join(FILE), &[&head(snapshot)?, &snapshot.state])
+    sync::replace(&directory.join(data_dir::SNAPSHOT), &[&head(snapshot)?, &snapshot.state])
 }
 
 /// Replaces the snapshot by one whose state is produced by `state`. That function is called twice: once to compute the
@@ -62,7 +60,7 @@ pub(super) fn save_written(
     let length = sums.length;
     let head =
         encode_head(&SnapshotHeader { last, meta: meta.to_vec(), length, sums: sums.finish() })?;
-    sync::replace_with(&directory.join(FILE), |file| {
+    sync::replace_with(&directory.join(data_dir::SNAPSHOT), |file| {
         file.write_all(&head)?;
         sync::cut()?;
         let mut noted = Noted { file, written: 0, error: None };
@@ -162,7 +160,7 @@ fn encode_head(header: &SnapshotHeader) -> io::Result<Vec<u8>> {
 
 /// Reads the snapshot.
 pub(super) fn load(directory: &Path) -> io::Result<FoundSnapshot> {
-    match fs::read(directory.join(FILE)) {
+    match fs::read(directory.join(data_dir::SNAPSHOT)) {
         Ok(bytes) => Ok(decode(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(FoundSnapshot::Nothing),
         Err(error) => Err(error),

@@ -15,13 +15,13 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("system", &[]),
     // Every module may import this one.
     ("hooks", &[]),
-    // For the names of a node's files in its data directory.
-    ("config", &["model", "store"]),
+    ("data_dir", &[]),
+    ("config", &["model", "data_dir"]),
     ("telemetry", &["model", "config"]),
     ("state", &["model", "codec"]),
     ("placement", &["model", "state"]),
     ("backup", &["model", "state"]),
-    ("store", &["model", "codec"]),
+    ("store", &["model", "codec", "data_dir"]),
     ("transport", &["model", "vital"]),
     ("cluster", &["model", "vital", "codec", "store", "transport"]),
     ("lease", &["model", "system", "vital", "codec", "state"]),

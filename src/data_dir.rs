@@ -1,0 +1,79 @@
+//! The names of a node's files, and which directory holds them.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+};
+
+/// The directory of the database.
+pub(crate) const SLED: &str = "sled";
+pub(crate) const LOCK: &str = "LOCK";
+pub(crate) const IDENTITY: &str = "identity";
+pub(crate) const SNAPSHOT: &str = "snapshot";
+pub(crate) const PROMISE: &str = "promise";
+pub(crate) const TOMBSTONE: &str = "tombstone";
+pub(crate) const RESERVED_SPACE: &str = "ballast";
+
+/// The departure marker.
+pub(crate) const LEFT: &str = "left";
+
+/// The marker while the node is leaving. The process may be killed before it hears the answer.
+pub(crate) const LEAVING: &str = "leaving";
+
+/// The names of quarantine directories begin with this and end in the Unix time in seconds.
+pub(crate) const QUARANTINE_PREFIX: &str = "quarantine-";
+
+/// The set-group-ID bit. The kubelet sets it, together with write access for the group, on a volume that a pod uses
+/// with `fsGroup`.
+const GROUP_BY_PLATFORM: u32 = 0o2000;
+
+/// The subdirectory for the node's files, if other users can write to the configured directory.
+const BELOW: &str = "data";
+
+/// Returns where a node keeps its files if it is configured to use `path`: there, or in a subdirectory.
+///
+/// Volumes of kind, k3s and minikube have mode 0777 and belong to root, so a node can't restrict the access to them. It
+/// uses a subdirectory there. A directory that is already in use stays in use, even if the mode of `path` changes
+/// later. This function creates nothing.
+#[must_use]
+pub fn locate(path: &Path) -> PathBuf {
+    let below = path.join(BELOW);
+    let is_open = || {
+        fs::metadata(path)
+            .is_ok_and(|found| found.is_dir() && is_exposed(found.permissions().mode()))
+    };
+    // A directory that has other files in it, such as `/tmp`, gets no subdirectory. It is refused later.
+    let is_free = || {
+        let names = fs::read_dir(path).into_iter().flatten().flatten();
+        names
+            .map(|entry| entry.file_name())
+            .all(|name| name.to_str().is_some_and(|name| name == BELOW || is_ours(name)))
+    };
+    if !is_used(path) && (is_used(&below) || is_open() && is_free()) {
+        below
+    } else {
+        path.to_owned()
+    }
+}
+
+/// Whether the directory has a node's files in it.
+fn is_used(path: &Path) -> bool {
+    [IDENTITY, TOMBSTONE, PROMISE, SNAPSHOT, SLED].iter().any(|name| path.join(name).exists())
+}
+
+/// Whether other users can change files in a directory with this mode.
+pub(crate) const fn is_exposed(mode: u32) -> bool {
+    let by_group = mode & 0o020 != 0 && mode & GROUP_BY_PLATFORM == 0;
+    mode & 0o002 != 0 || by_group
+}
+
+/// Whether a directory that has no identity yet may have this file. `lost+found` is created by file systems.
+pub(crate) fn is_ours(name: &str) -> bool {
+    let is_replaced =
+        |name| [SNAPSHOT, PROMISE, IDENTITY, TOMBSTONE, LEFT, LEAVING].contains(&name);
+    [LOCK, SLED, RESERVED_SPACE, SNAPSHOT, PROMISE, LEFT, LEAVING].contains(&name)
+        || ["apolo.sock", "ca", "guilds", "lost+found"].contains(&name)
+        || name.strip_suffix(".new").is_some_and(is_replaced)
+        || name.starts_with(QUARANTINE_PREFIX)
+}
