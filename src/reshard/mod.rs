@@ -19,18 +19,16 @@
 //! - **No event comes twice.** The switch needs a pair for every event that the old shards have taken in those seconds.
 //!
 //! `state/resharding` has the rules of the log, and `agent/deliver/resharding` a shard's part. Call `Resharder::new`,
-//! and spawn `Resharder::run`. [`Resharder::request`] carries out what an operator asks, on any node.
+//! and spawn `Resharder::run`. `node/admin/reshard` carries out what an operator asks, on any node.
 
 mod comparison;
 mod guilds;
 mod leader;
 mod pairing;
-mod plan;
 mod problem;
 mod sampler;
 #[cfg(test)]
 mod tests;
-mod view;
 mod wire;
 
 use std::{sync::Arc, time::Duration};
@@ -39,19 +37,15 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
-use tracing::info;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use wire::fuzz;
-pub(crate) use {view::view, wire::NodeFacts};
+pub(crate) use {comparison::needs_other_intents, wire::NodeFacts};
 
 use crate::agent::ShardRegistry;
-use crate::api::{ChangeResult, RequestError, ReshardEnd, ReshardPlan, ReshardRequest};
-use crate::model::{NodeId, UnixMillis};
+use crate::model::NodeId;
 use crate::raft::RaftHandle;
-use crate::state::{
-    ClusterConfig, Command, NodePresence, Outcome, State, resharding::ReshardCommand,
-};
+use crate::state::{NodePresence, State};
 use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
 use sampler::{ReadFacts, Sampler};
 use wire::{NodeRequest, decode, encode};
@@ -88,70 +82,19 @@ impl Resharder {
         Self { raft, transport, sampler }
     }
 
-    /// Plans a resharding, and begins it unless the request is a dry run. Repeating a request changes nothing.
-    ///
-    /// # Errors
-    ///
-    /// Why it is refused.
-    pub async fn request(&self, request: ReshardRequest) -> Result<ReshardPlan, RequestError> {
-        let (options, state) = (request.options().map_err(RequestError::Malformed)?, self.state());
-        let unknown =
-            || RequestError::Unavailable("the number of shards is not known yet".to_owned());
-        let from = state.cluster_config().ok_or_else(unknown)?;
-        let (total, intents) =
-            (request.total.unwrap_or(from.total), request.intents.unwrap_or(from.intents));
-        let to = ClusterConfig { total, intents, ..from };
+    /// The name of each running node, and its facts if it answers.
+    pub(crate) async fn facts(&self, state: &State) -> Vec<(String, Option<NodeFacts>)> {
         let present =
             state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
         let answers = self.ask(present.map(|(id, _)| *id), &NodeRequest::Facts, FACTS_WITHIN).await;
         let named = |(id, answer): (NodeId, Option<(Instant, NodeFacts)>)| {
             (state.nodes()[&id].name.clone(), answer.map(|it| it.1))
         };
-        let nodes: Vec<_> = answers.into_iter().map(named).collect();
-        let plan = plan::plan(&self.state(), to, &nodes).map_err(RequestError::Conflict)?;
-        if request.dry_run || plan.set.is_some() {
-            return Ok(plan);
-        }
-        self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() }).await?;
-        info!(from = %from.total, to = %to.total, "a resharding begins");
-        Ok(ReshardPlan { set: Some(self.state().resharding().last.0), ..plan })
+        answers.into_iter().map(named).collect()
     }
 
-    /// Closes the side set.
-    ///
-    /// # Errors
-    ///
-    /// If it is not of the kind that the operator means.
-    pub async fn end(&self, end: ReshardEnd) -> Result<ChangeResult, RequestError> {
-        let state = self.state();
-        let side = state.resharding().side.as_ref();
-        let done = match (end, side.map(|side| side.attempt.is_some())) {
-            (ReshardEnd::Abort, Some(true)) => {
-                "the resharding is aborted; the bot keeps its shards"
-            }
-            (ReshardEnd::Calls, Some(false)) => {
-                "the old sessions are closed, which ends their calls"
-            }
-            (ReshardEnd::Abort, _) => {
-                return Ok(ChangeResult { done: "no resharding is in progress".to_owned() });
-            }
-            (ReshardEnd::Calls, _) => {
-                return Ok(ChangeResult { done: "no call uses an old session".to_owned() });
-            }
-        };
-        let set = side.map(|side| side.set).unwrap_or_default();
-        self.propose(ReshardCommand::Close(set, "an operator has aborted it".to_owned())).await?;
-        Ok(ChangeResult { done: done.to_owned() })
-    }
-
-    async fn propose(&self, command: ReshardCommand) -> Result<(), RequestError> {
-        match self.raft.propose(Command::Resharding(command)).await {
-            Ok(Outcome::Applied) => Ok(()),
-            Ok(_) => Err(RequestError::Conflict(
-                "the shards have changed in the meantime; `apolo reshard` shows them".to_owned(),
-            )),
-            Err(error) => Err(RequestError::Unavailable(error.to_string())),
-        }
+    pub(crate) const fn raft(&self) -> &RaftHandle {
+        &self.raft
     }
 
     /// Asks these nodes at once. Each answer comes with the time at which it has arrived.
@@ -173,7 +116,7 @@ impl Resharder {
         join_all(nodes.into_iter().map(ask)).await
     }
 
-    fn state(&self) -> Arc<State> {
+    pub(crate) fn state(&self) -> Arc<State> {
         Arc::clone(&self.raft.states().borrow())
     }
 }

@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use crate::model::{BotShard, GuildId, ShardId};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Problem {
+pub(crate) enum Problem {
     Unconnected(ShardId),
     Moves(ShardId),
     Restarted(ShardId),

@@ -1,4 +1,4 @@
-//! Tests of the comparison and the plan, with two old shards and three new ones.
+//! Tests of the comparison, with two old shards and three new ones.
 
 use std::time::Duration;
 
@@ -7,19 +7,15 @@ use tokio::time::Instant;
 use super::{
     comparison::{Comparison, Step},
     guilds::GuildDifference,
-    plan::plan,
     problem::Problem,
-    wire::{NodeFacts, NodeSample, SampledEvent, ShardSample, encode},
+    wire::{NodeSample, SampledEvent, ShardSample, encode},
 };
 use crate::agent::ShardActivity;
-use crate::model::{
-    ApplicationId, Checkpoint, Format, LogIndex, PortProcess, Sequence, SessionNumber, ShardId,
-    ShardSet, ShardTotal,
-};
+use crate::model::{Checkpoint, LogIndex, Sequence, SessionNumber, ShardId, ShardSet};
 use crate::state::{
-    ClusterConfig, Command, State,
+    Command, State,
     resharding::{ReshardCommand, ReshardOptions, Switch},
-    tests::resharding::{with_limits, with_side_set},
+    tests::resharding::with_side_set,
 };
 
 const OLD: ShardId = ShardId(1);
@@ -207,34 +203,6 @@ fn a_lost_sample_ends_the_pause() {
     leader.shards[1].before += 1;
 
     assert_eq!((leader.round(), leader.state.resharding().pause()), (None, None));
-}
-
-#[test]
-fn a_plan_is_refused_with_its_cause() {
-    let fine = NodeFacts { free_bytes: Some(1 << 30), copy_bytes: 1 << 20, ..NodeFacts::default() };
-    let refusal = |state: &State, total, facts: Option<NodeFacts>| {
-        let total = ShardTotal::new(total).unwrap();
-        let to = ClusterConfig { application: ApplicationId(42), total, intents: 1 };
-        plan(state, to, &[("node-1".to_owned(), facts)]).err().unwrap_or_default()
-    };
-    let with_process = |count, intents| {
-        Some(NodeFacts { processes: vec![PortProcess { count, intents }], ..fine.clone() })
-    };
-    let state = with_limits(Format::RESHARDING, 900);
-    assert_eq!(refusal(&state, 3, Some(fine.clone())), "");
-    assert_eq!(refusal(&state, 3, with_process(3, 1)), "");
-
-    for (said, cause) in [
-        (refusal(&with_side_set(), 4, None), "--abort"),
-        (refusal(&with_limits(Format::CLAIMS, 900), 3, None), "data format 8"),
-        (refusal(&with_limits(Format::RESHARDING, 4), 3, None), "only 4 are left"),
-        (refusal(&state, 3, None), "node-1 does not answer"),
-        (refusal(&state, 3, Some(NodeFacts { free_bytes: Some(1), ..fine.clone() })), "free disk"),
-        (refusal(&state, 3, with_process(2, 1)), "multiple of 2"),
-        (refusal(&state, 3, with_process(1, 0b11)), "an intent that the new shards lack"),
-    ] {
-        assert!(said.contains(cause), "{cause}: {said}");
-    }
 }
 
 #[test]

@@ -91,10 +91,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "groups",
         ],
     ),
-    (
-        "reshard",
-        &["model", "codec", "state", "raft", "transport", "gateway", "identify", "agent", "api"],
-    ),
+    ("reshard", &["model", "codec", "state", "raft", "transport", "gateway", "agent"]),
     (
         "rest_limit",
         // Its tests run against the simulator's rate limits.

@@ -5,7 +5,7 @@
 //!
 //! - Status: `rows`, `bot_shards` and `gauges` describe the state. `peer_status` asks the other nodes.
 //! - Data: `kv`, `jobs`, `backup` and `guilds`.
-//! - Changes: `changes`, `respawn` and `tokens`.
+//! - Changes: `changes`, `reshard`, `respawn` and `tokens`.
 
 mod backup;
 pub(super) mod bot_shards;
@@ -16,6 +16,7 @@ pub(super) mod jobs;
 pub(super) mod kv;
 pub(super) mod node_core;
 pub(super) mod peer_status;
+mod reshard;
 mod respawn;
 mod rows;
 pub(super) mod startup_status;

@@ -16,7 +16,7 @@ use super::{
     kv,
     node_core::NodeCore,
     peer_status::{OwnStatus, PeerStatus},
-    respawn,
+    reshard, respawn,
     rows::{add, as_known_here, halt, row},
     tokens,
 };
@@ -38,7 +38,7 @@ use crate::node::{
     stop::leave,
 };
 use crate::raft::RaftHandle;
-use crate::reshard::{self, Resharder};
+use crate::reshard::Resharder;
 use crate::rest_limit;
 use crate::state::kv::{RestoreStep, Restored};
 use crate::state::{self, Command, Drain, NodePresence, Outcome, Shard, State};

@@ -1,12 +1,12 @@
 //! Decides whether a resharding may begin, and what it costs. Pure.
 
-use super::{comparison::needs_other_intents, wire::NodeFacts};
 use crate::api::ReshardPlan;
 use crate::identify::limiter::identify_time;
 use crate::model::{
     DISCORD_GUILDS_PER_SHARD_MAX, Format, PortProcess, ShardTotal, shard_for_guild, shard_multiple,
     whole_millis,
 };
+use crate::reshard::{NodeFacts, needs_other_intents};
 use crate::state::{ClusterConfig, State};
 
 /// How much of a disk must stay free. With less, a node suspends its copies of guilds.
@@ -139,5 +139,44 @@ fn check_node(name: &str, facts: &NodeFacts, to: ClusterConfig) -> Result<(), St
             free >> 20
         )),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::ApplicationId;
+    use crate::state::tests::resharding::{with_limits, with_side_set};
+
+    #[test]
+    fn a_plan_is_refused_with_its_cause() {
+        let fine =
+            NodeFacts { free_bytes: Some(1 << 30), copy_bytes: 1 << 20, ..NodeFacts::default() };
+        let refusal = |state: &State, total, facts: Option<NodeFacts>| {
+            let total = ShardTotal::new(total).unwrap();
+            let to = ClusterConfig { application: ApplicationId(42), total, intents: 1 };
+            plan(state, to, &[("node-1".to_owned(), facts)]).err().unwrap_or_default()
+        };
+        let with_process = |count, intents| {
+            Some(NodeFacts { processes: vec![PortProcess { count, intents }], ..fine.clone() })
+        };
+        let state = with_limits(Format::RESHARDING, 900);
+        assert_eq!(refusal(&state, 3, Some(fine.clone())), "");
+        assert_eq!(refusal(&state, 3, with_process(3, 1)), "");
+
+        for (said, cause) in [
+            (refusal(&with_side_set(), 4, None), "--abort"),
+            (refusal(&with_limits(Format::CLAIMS, 900), 3, None), "data format 8"),
+            (refusal(&with_limits(Format::RESHARDING, 4), 3, None), "only 4 are left"),
+            (refusal(&state, 3, None), "node-1 does not answer"),
+            (
+                refusal(&state, 3, Some(NodeFacts { free_bytes: Some(1), ..fine.clone() })),
+                "free disk",
+            ),
+            (refusal(&state, 3, with_process(2, 1)), "multiple of 2"),
+            (refusal(&state, 3, with_process(1, 0b11)), "an intent that the new shards lack"),
+        ] {
+            assert!(said.contains(cause), "{cause}: {said}");
+        }
     }
 }

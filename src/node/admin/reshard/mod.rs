@@ -1,0 +1,75 @@
+//! An operator's requests about reshardings: `plan` checks one, and `view` shows its progress.
+
+mod plan;
+mod view;
+
+use tracing::info;
+
+pub(super) use view::view;
+
+use crate::api::{ChangeResult, RequestError, ReshardEnd, ReshardPlan, ReshardRequest};
+use crate::model::UnixMillis;
+use crate::reshard::Resharder;
+use crate::state::{ClusterConfig, Command, Outcome, resharding::ReshardCommand};
+
+impl Resharder {
+    /// Plans a resharding, and begins it unless the request is a dry run. Repeating a request changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// Why it is refused.
+    pub async fn request(&self, request: ReshardRequest) -> Result<ReshardPlan, RequestError> {
+        let (options, state) = (request.options().map_err(RequestError::Malformed)?, self.state());
+        let unknown =
+            || RequestError::Unavailable("the number of shards is not known yet".to_owned());
+        let from = state.cluster_config().ok_or_else(unknown)?;
+        let (total, intents) =
+            (request.total.unwrap_or(from.total), request.intents.unwrap_or(from.intents));
+        let to = ClusterConfig { total, intents, ..from };
+        let nodes = self.facts(&state).await;
+        let plan = plan::plan(&self.state(), to, &nodes).map_err(RequestError::Conflict)?;
+        if request.dry_run || plan.set.is_some() {
+            return Ok(plan);
+        }
+        self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() }).await?;
+        info!(target: "apolo::reshard", from = %from.total, to = %to.total, "a resharding begins");
+        Ok(ReshardPlan { set: Some(self.state().resharding().last.0), ..plan })
+    }
+
+    /// Closes the side set.
+    ///
+    /// # Errors
+    ///
+    /// If it is not of the kind that the operator means.
+    pub async fn end(&self, end: ReshardEnd) -> Result<ChangeResult, RequestError> {
+        let state = self.state();
+        let side = state.resharding().side.as_ref();
+        let done = match (end, side.map(|side| side.attempt.is_some())) {
+            (ReshardEnd::Abort, Some(true)) => {
+                "the resharding is aborted; the bot keeps its shards"
+            }
+            (ReshardEnd::Calls, Some(false)) => {
+                "the old sessions are closed, which ends their calls"
+            }
+            (ReshardEnd::Abort, _) => {
+                return Ok(ChangeResult { done: "no resharding is in progress".to_owned() });
+            }
+            (ReshardEnd::Calls, _) => {
+                return Ok(ChangeResult { done: "no call uses an old session".to_owned() });
+            }
+        };
+        let set = side.map(|side| side.set).unwrap_or_default();
+        self.propose(ReshardCommand::Close(set, "an operator has aborted it".to_owned())).await?;
+        Ok(ChangeResult { done: done.to_owned() })
+    }
+
+    async fn propose(&self, command: ReshardCommand) -> Result<(), RequestError> {
+        match self.raft().propose(Command::Resharding(command)).await {
+            Ok(Outcome::Applied) => Ok(()),
+            Ok(_) => Err(RequestError::Conflict(
+                "the shards have changed in the meantime; `apolo reshard` shows them".to_owned(),
+            )),
+            Err(error) => Err(RequestError::Unavailable(error.to_string())),
+        }
+    }
+}
