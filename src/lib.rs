@@ -53,6 +53,7 @@ pub mod config;
 mod data_dir;
 #[doc(hidden)]
 pub mod hooks;
+mod log;
 pub mod model;
 mod system;
 pub mod telemetry;

@@ -15,6 +15,7 @@ use tracing::Subscriber;
 use tracing_subscriber::{EnvFilter, fmt::MakeWriter};
 
 use crate::config::{Config, LogFormat};
+use crate::log::error;
 use crate::model::{escaped, panic_text};
 
 /// Crates whose INFO tells of their own insides: one level less, unless the operator names them.
@@ -114,7 +115,7 @@ fn log_panics() {
             return previous(panic);
         }
         let thread = thread::current();
-        tracing::error!(
+        error!(
             thread = thread.name().unwrap_or("unnamed"),
             place = panic.location().map(tracing::field::display),
             backtrace = on_one_line(&Backtrace::capture()),

@@ -9,10 +9,10 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
 
 use crate::hooks::{PausePoint, pause};
 use crate::lease::{self, LeaseAnswer, LeaseRefusal, LeaseRenewal, Moment, OwnLease, Translation};
+use crate::log::{debug, warn};
 use crate::model::{BootEpoch, LogIndex, NodeId};
 use crate::raft::{Leadership, RaftHandle};
 use crate::state::{ShardReport, State};

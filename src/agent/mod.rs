@@ -52,7 +52,6 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use crate::backlog::Backlogs;
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
@@ -63,6 +62,7 @@ use crate::ipc::Ipc;
 use crate::jobs::Jobs;
 use crate::kv::Kv;
 use crate::lease::OwnLease;
+use crate::log::{info, warn};
 use crate::model::{BootEpoch, NodeId, ShardId, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::state::{ShardReport, State};

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use tracing::warn;
-
 use super::{Agent, shard::RunningShard};
 use crate::bot::Notice;
 use crate::gateway::{FatalClose, Intents};
 use crate::guilds::OpenSets;
+use crate::log::warn;
 use crate::model::{ShardId, ShardSet, ShardTotal};
 use crate::state::{Command, Shard, State, resharding::ReshardCommand};
 

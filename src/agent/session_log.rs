@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::sleep;
-use tracing::warn;
 
 use super::deliver::SessionLog;
+use crate::log::warn;
 use crate::model::{Epoch, Sequence, Session, SessionNumber, ShardId};
 use crate::raft::RaftHandle;
 use crate::state::resharding::{CallChanges, ReshardCommand};

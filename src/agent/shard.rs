@@ -13,7 +13,6 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::tap::ShardTap;
 use super::{
@@ -30,6 +29,7 @@ use crate::gateway::{
     ConnectionPhase, ConnectionStatus, Exit, FatalClose, Feed, ReceivedSequence, Stop, Supervisor,
 };
 use crate::lease::Fence;
+use crate::log::warn;
 use crate::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _};
 use crate::state::ClusterConfig;
 use crate::vital::vital;

@@ -54,8 +54,8 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
-use tracing::warn;
 
+use crate::log::warn;
 use crate::model::{BotShard, Checkpoint, Epoch, ShardId, ShardTotal, Unpoisoned as _};
 use crate::state::{Shard, State, claims::BacklogNote};
 use shard::{Run, ShardBacklog};

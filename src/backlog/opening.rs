@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use tokio::time::Instant;
-use tracing::warn;
 
 use super::{
     Acknowledgement, Delivery, ListedGuild, Needs, Subscribe,
@@ -14,6 +13,7 @@ use super::{
     queue::{DropReason, EventQueue},
     send::{Careful, Reader, ReaderId, Sink},
 };
+use crate::log::warn;
 use crate::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
 
 /// The most events in a group of suspects. A long backlog then takes longer, but a crash costs few events.

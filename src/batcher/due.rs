@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use tracing::debug;
 
+use crate::log::debug;
 use crate::raft::RaftHandle;
 use crate::state::{Command, State};
 

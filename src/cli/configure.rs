@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use crate::config::{Config, Environment, Flags, LogFormat, load};
+use crate::log::warn;
 use crate::model::escaped;
 use crate::telemetry;
 
@@ -26,7 +27,7 @@ pub(super) fn warn_in_log(config: &Config, warning: &str) {
         LogFormat::Text => warn(warning),
         LogFormat::Json => {
             let log = telemetry::subscriber(config, io::stderr);
-            tracing::subscriber::with_default(log, || tracing::warn!("{warning}"));
+            tracing::subscriber::with_default(log, || warn!("{warning}"));
         }
     }
 }

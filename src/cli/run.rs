@@ -11,6 +11,7 @@ use super::{
 };
 use crate::config::{Config, NodeFlags, Origin};
 use crate::consumer::{Consumers, Group};
+use crate::log::info;
 use crate::node::{Node, NodeError, Options, shutdown_requested};
 use crate::telemetry;
 
@@ -78,7 +79,7 @@ pub(super) async fn node(
         node = Node::start(options) => node?,
         () = stop.cancelled() => return Ok(()),
     };
-    tracing::info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
+    info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
     let supervisor = (!bot.is_empty()).then(|| {
         Supervisor::new(BotCommand::local(bot, node.gateway_addr())?).with_deploys(node.states())
     });
@@ -91,7 +92,7 @@ pub(super) async fn node(
     };
     let running = async { Ok(node.run(stop.clone()).await?) };
     beside(supervisor, &stop, Box::pin(running)).await?;
-    tracing::info!("every session can be resumed");
+    info!("every session can be resumed");
     Ok(())
 }
 

@@ -21,8 +21,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
+use crate::log::{debug, info, warn};
 use crate::vital::vital;
 use crate::{
     model::{ClusterId, NodeId},
@@ -262,7 +262,7 @@ impl DirectoryState {
             }
         };
         tokio::join!(asking, looking);
-        tracing::debug!(missing = missing.len(), "looked for missing members");
+        debug!(missing = missing.len(), "looked for missing members");
     }
 
     fn question(&self) -> PeerQuestion {

@@ -12,8 +12,8 @@ use tokio::{
     sync::{oneshot, watch},
     time::Instant,
 };
-use tracing::{info, warn};
 
+use crate::log::{info, warn};
 use crate::{
     model::{ClusterId, NodeId},
     store::{Backend, Promise, StoreWrite, WriteError},

@@ -15,8 +15,8 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use thiserror::Error;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::info;
 
+use crate::log::info;
 use crate::{
     model::{ClusterId, NodeId},
     store::{Backend, Promise, WriteError},

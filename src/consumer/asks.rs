@@ -7,7 +7,6 @@ use futures_util::future::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, value::RawValue};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
-use tracing::error;
 
 use super::{
     connection::ConsumerConnection,
@@ -22,6 +21,7 @@ use crate::groups::{DeliverableEvent, Group, NotJoined, WantedEvents};
 use crate::ipc::{
     Answers, Everyone, Failure, Ipc, IpcError, MessageId, Receiver, RequestOptions, TIMEOUT, Target,
 };
+use crate::log::error;
 use crate::model::{NodeId, ShardId};
 use crate::state::NodePresence;
 

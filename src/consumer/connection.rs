@@ -15,7 +15,6 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tokio_websockets::{CloseCode, Config, Limits, Message, ServerBuilder, WebSocketStream};
-use tracing::{debug, info, warn};
 
 use super::{
     bot::{ConsumerLine, OutgoingFrame},
@@ -29,6 +28,7 @@ use super::{
     workers::ConsumerWorkers,
 };
 use crate::groups::{ConsumerId, count_connected};
+use crate::log::{debug, info, warn};
 
 /// The maximum number of frames that wait to be sent, without events. If the outbox is full, messages are refused and
 /// notices are missed. An answer waits, which also delays the consumer's next requests.

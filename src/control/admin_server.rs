@@ -8,8 +8,8 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep, timeout},
 };
-use tracing::warn;
 
+use crate::log::warn;
 use crate::model::NodeId;
 use crate::raft::{Leadership, RaftHandle};
 use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use tracing::{info, warn};
-
 use crate::lease::Moment;
+use crate::log::{info, warn};
 use crate::model::NodeId;
 use crate::placement;
 use crate::state::State;

@@ -7,13 +7,13 @@ use std::{
 
 use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
-use tracing::warn;
 
 use crate::hooks::{PausePoint, pause};
 use crate::lease::{
     self, KnownNode, LeaderTerm, LeaseAnswer, LeaseRefusal, LeaseRenewal, NoGrant, OwnLease,
     Quorum, Translation,
 };
+use crate::log::warn;
 use crate::model::{NodeId, Unpoisoned as _};
 use crate::raft::{Leadership, RaftHandle};
 use crate::state::{NodePresence, NodeRecord, ShardReport};

@@ -4,10 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{task::JoinHandle, time::Instant};
-use tracing::{info, warn};
 
 use super::autopilot::{Autopilot, MembersView, MembershipChange};
 use crate::lease::OwnLease;
+use crate::log::{info, warn};
 use crate::raft::{Proposer, RaftHandle};
 use crate::state::{Command, State};
 

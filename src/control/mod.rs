@@ -42,11 +42,11 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
 
 use crate::hooks::{PlantedFault, is_planted};
 use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
 use crate::lease::{LeaderTerm, OwnLease};
+use crate::log::{debug, info};
 use crate::model::{BootEpoch, NodeId, whole_millis};
 use crate::placement::{self, NodeGroups};
 use crate::raft::{Leadership, Proposer, RaftHandle};

@@ -8,8 +8,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
 
+use crate::log::{info, warn};
 use crate::model::NodeId;
 use crate::raft::{ClusterMembers, Leadership, Proposer, RaftHandle};
 use crate::state::{Command, Drain, NodePresence, NodeRecord, Outcome, State};

@@ -6,6 +6,7 @@ use super::{
     feed::{Intake, Level},
     port::{Dispatch, FeedMarker, GatewayItem},
 };
+use crate::log::error;
 
 /// Places in the queue that only markers may take: enough for a dozen connections with [`MARKERS_PER_CONNECTION`] each.
 const MARKERS_RESERVED: usize = 64;
@@ -77,10 +78,7 @@ impl ItemBatch {
         self.seen = self.intake.level();
         if self.level().items >= self.places() {
             debug_assert!(false, "no room for {marker:?}");
-            tracing::error!(
-                ?marker,
-                "the event queue had no room for a marker; this is a bug in apolo"
-            );
+            error!(?marker, "the event queue had no room for a marker; this is a bug in apolo");
             return;
         }
         self.items.push_back(GatewayItem::Marker(marker));

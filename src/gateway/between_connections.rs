@@ -11,6 +11,7 @@ use super::{
     sequencer::Sequencer,
     status_publisher::StatusPublisher,
 };
+use crate::log::warn;
 use crate::model::{Sequence, Session, SessionId, SessionNumber};
 
 /// What a shard keeps between its connections.
@@ -89,7 +90,7 @@ impl ShardMemory {
         let after = self.sequencer.last();
         self.sequencer = Sequencer::default();
         self.publisher.session(None);
-        tracing::warn!(session = %session.number, %after, %reason, "session lost");
+        warn!(session = %session.number, %after, %reason, "session lost");
         let received = after.max(self.publisher.received.sequence());
         self.feed.mark(FeedMarker::SessionLost {
             session: session.number,

@@ -13,6 +13,7 @@ use super::{
     reconnect::{Cause, ConnectionAttempt},
     sequencer::DispatchVerdict,
 };
+use crate::log::{debug, warn};
 use crate::model::Sequence;
 
 /// The opcodes that Discord sends (Gateway docs, "Gateway Opcodes").
@@ -60,7 +61,7 @@ impl GatewayConnection<'_> {
             }
             unknown => {
                 metrics::counter!("apolo_gateway_unknown_opcodes_total").increment(1);
-                tracing::debug!(opcode = unknown, "unknown opcode");
+                debug!(opcode = unknown, "unknown opcode");
                 PASS
             }
         }
@@ -185,7 +186,7 @@ impl GatewayConnection<'_> {
             }
             DispatchVerdict::Implausible => {
                 let last = self.core.sequencer.last();
-                tracing::warn!(%sequence, %last, "dropped an event with an impossible sequence number");
+                warn!(%sequence, %last, "dropped an event with an impossible sequence number");
                 count_undecodable();
                 return PASS;
             }
@@ -193,7 +194,7 @@ impl GatewayConnection<'_> {
         self.core.publisher.received.set(sequence);
         if let Some(Oddity::Gap { after }) = found {
             self.core.publisher.counters.gaps.increment(1);
-            tracing::debug!(%after, before = %sequence, "Discord skipped sequence numbers");
+            debug!(%after, before = %sequence, "Discord skipped sequence numbers");
         }
         let dispatch = Dispatch { sequence, name, json, oddity: oddity.or(found) };
         match self.core.feed.dispatch(dispatch) {
@@ -221,12 +222,7 @@ impl GatewayConnection<'_> {
         if !self.has_session() {
             return ended(Cause::Garbage, reason);
         }
-        tracing::warn!(
-            sequence = envelope.sequence,
-            name = envelope.name,
-            reason,
-            "skipped an event"
-        );
+        warn!(sequence = envelope.sequence, name = envelope.name, reason, "skipped an event");
         PASS
     }
 
@@ -240,7 +236,7 @@ impl GatewayConnection<'_> {
         if in_order && self.core.sequencer.breaks_again() {
             self.core.sequencer.skip_next();
             let sequence = self.core.sequencer.last();
-            tracing::warn!(%sequence, "skipped an event that could not be decompressed");
+            warn!(%sequence, "skipped an event that could not be decompressed");
         }
         ended(Cause::Garbage, "a message that could not be decompressed")
     }
@@ -255,7 +251,7 @@ impl GatewayConnection<'_> {
 /// bring it unchanged.
 fn unreadable(reason: &'static str) -> PayloadOutcome {
     count_undecodable();
-    tracing::debug!(reason, "skipped an unreadable payload");
+    debug!(reason, "skipped an unreadable payload");
     PASS
 }
 

@@ -12,6 +12,7 @@ use tokio::{
 use url::Url;
 
 use super::retry_after::retry_after;
+use crate::log::warn;
 use crate::model::{ApplicationId, Token, UnixMillis};
 
 /// The answer to `GET /gateway/bot` (Gateway docs, "Get Gateway Bot"). Its values change, so it must not be cached for
@@ -237,7 +238,7 @@ impl DiscordRest {
             {
                 return Err(error);
             }
-            tracing::warn!(%error, attempt, "a request to Discord's API failed; trying again");
+            warn!(%error, attempt, "a request to Discord's API failed; trying again");
             attempt += 1;
             spacing = (spacing * 2).min(self.limits.spacing_max);
         }

@@ -25,6 +25,7 @@ use super::{
     status_publisher::{ReceivedSequence, StatusPublisher},
     stop::Stop,
 };
+use crate::log::{error, info, warn};
 use crate::model::Session;
 
 /// After Discord has closed a connection with 4008 (rate limited): for how long commands are slowed down, and the least
@@ -140,7 +141,7 @@ impl Supervisor {
                 ReconnectStep::Halt(fatal) => {
                     // The advice is not for a side shard, whose refusal only aborts a resharding.
                     if !self.options.shard.is_side() {
-                        tracing::error!(
+                        error!(
                             shard = self.options.shard.number().0,
                             code = fatal.0,
                             "{}",
@@ -158,7 +159,7 @@ impl Supervisor {
                 ReconnectStep::Park { until } => {
                     attempt = ConnectionAttempt::Identify;
                     metrics::counter!("apolo_gateway_parked_total").increment(1);
-                    tracing::warn!(
+                    warn!(
                         shard = self.options.shard.number().0,
                         identifies = self.reconnect.failed_identifies(),
                         "the shard's last identifies led to no lasting session, so it waits before the next one"
@@ -242,7 +243,7 @@ impl Supervisor {
                     Ok(admitted) => config = config.resume_url(admitted),
                     Err(error) => {
                         metrics::counter!("apolo_gateway_refused_urls_total").increment(1);
-                        tracing::warn!(shard = self.options.shard.number().0, %error, "resume URL refused");
+                        warn!(shard = self.options.shard.number().0, %error, "resume URL refused");
                         *url = ResumeUrl::Main;
                     }
                 }
@@ -263,11 +264,7 @@ impl Supervisor {
             Cause::Own => "own".to_owned(),
         };
         metrics::counter!("apolo_gateway_disconnects_total", "cause" => code).increment(1);
-        tracing::info!(
-            shard = self.options.shard.number().0,
-            reason = end.reason,
-            "connection ended"
-        );
+        info!(shard = self.options.shard.number().0, reason = end.reason, "connection ended");
         if end.cause == Cause::Closed(Some(4008)) {
             self.slowed_until = Some(Instant::now() + SLOWED.0);
         }

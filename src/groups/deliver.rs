@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use tokio::{sync::oneshot, time::Instant};
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::{
     Groups,
@@ -12,6 +11,7 @@ use super::{
     pool::{ConsumerId, Offered},
 };
 use crate::bot::{EventOutcome, PendingOutcome};
+use crate::log::warn;
 
 /// Withdraws an offer when it is dropped, unless the event was handled. The deliverer no longer waits for it then.
 struct OfferGuard<C: Fn(u64, &[ConsumerId])> {

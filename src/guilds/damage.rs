@@ -7,9 +7,9 @@ use std::io;
 
 use metrics::counter;
 use tokio::time::Instant;
-use tracing::warn;
 
 use super::{shard::ShardCopy, window::Window};
+use crate::log::warn;
 use crate::model::{GuildId, ShardId};
 
 /// The kinds of files.

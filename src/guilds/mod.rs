@@ -79,7 +79,6 @@ use std::{
 
 use metrics::gauge;
 use tokio::{sync::watch, time::Instant};
-use tracing::warn;
 
 pub(crate) use availability::{Availability, availability, named_by_ready};
 pub use change::table::changes_guilds;
@@ -92,6 +91,7 @@ pub(crate) use members::MemberRequest;
 pub use reader::GuildReader;
 pub(crate) use reader::Revision;
 
+use crate::log::warn;
 use crate::model::{Sequence, SessionId, ShardId, ShardSet};
 use crate::vital::vital_thread;
 use queue::WorkQueue;

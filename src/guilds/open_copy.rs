@@ -6,7 +6,6 @@ use tokio::{
     sync::{oneshot, watch},
     time::Instant,
 };
-use tracing::warn;
 
 use super::{
     change::table::{Change, DispatchEffect, VolatileChange},
@@ -19,6 +18,7 @@ use super::{
     volatile::VolatileParts,
     writer::path,
 };
+use crate::log::warn;
 use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// An open copy.

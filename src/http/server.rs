@@ -20,6 +20,7 @@ use tokio::{
 };
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
+use crate::log::warn;
 use crate::model::{Token, canonical};
 
 use super::{access::ConnectionKind, audit::ApiCaller, routes, socket::ApiSocket};
@@ -125,7 +126,7 @@ impl HttpServer {
                         });
                     }
                     Some(Err(error)) => {
-                        tracing::warn!(%error, way = ?kind, "could not accept a connection");
+                        warn!(%error, way = ?kind, "could not accept a connection");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                     }
                     None => return,

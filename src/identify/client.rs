@@ -13,9 +13,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 use crate::gateway::{Permit, PermitError, Permits};
+use crate::log::debug;
 use crate::model::{NodeId, ShardId, Unpoisoned as _};
 use crate::raft::{Leadership, RaftHandle};
 use crate::transport::{Protocol, Transport};

@@ -6,9 +6,9 @@ use tokio::{
     task::JoinSet,
     time::Instant,
 };
-use tracing::debug;
 
 use crate::gateway::Permit;
+use crate::log::debug;
 use crate::model::ShardId;
 use crate::raft::Proposer;
 use crate::state::{Command, CommandRefusal, IdentifyPurpose, Outcome, State};

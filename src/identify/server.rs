@@ -11,9 +11,9 @@ use tokio::{
     sync::oneshot,
     time::{Instant, sleep_until},
 };
-use tracing::warn;
 
 use crate::gateway::{Permit, Permits as _};
+use crate::log::warn;
 use crate::model::{NodeId, ShardId, Unpoisoned as _};
 use crate::raft::RaftHandle;
 use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};

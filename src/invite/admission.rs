@@ -10,13 +10,13 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::{Instant, timeout};
-use tracing::{debug, info, warn};
 
 use super::{
     Signer,
     attempts::Attempts,
     wire::{self, JoinRequest, JoinResponse, SignedCertificate},
 };
+use crate::log::{debug, info, warn};
 use crate::model::{TokenId, UnixMillis, Unpoisoned as _};
 use crate::raft::RaftHandle;
 use crate::state::{Command, Invitation, Outcome, TokenUse};

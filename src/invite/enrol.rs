@@ -11,10 +11,10 @@ use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
 
 use super::wire::{self, JoinRequest, JoinResponse, SignedCertificate};
 use crate::cluster::{Candidates, Waiting};
+use crate::log::{debug, info};
 use crate::model::{ClusterId, NodeId, UnixMillis};
 use crate::transport::{
     AuthorityError, CertificateIdentity, JoinConnection, JoinError, JoinToken, SigningRequest,

@@ -5,9 +5,9 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use rustls::pki_types::CertificateDer;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
+use crate::log::{info, warn};
 use crate::model::{NodeId, UnixMillis};
 use crate::transport::{
     AuthorityError, Credentials, Protocol, SigningRequest, StoredCertificate, Transport,

@@ -4,9 +4,9 @@ use std::{fmt, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
-use tracing::{info, warn};
 
 use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
+use crate::log::{info, warn};
 use crate::model::{NodeId, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::transport::{

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio_util::sync::CancellationToken;
-use tracing::error;
 
 use super::{
     message::{DATA_MAX, MessageId, MessageKind, Receiver, Sender},
     wire::Failure,
 };
+use crate::log::error;
 use crate::model::{UnixMillis, Unpoisoned as _};
 
 /// The longest error text of a handler, in bytes. It must fit into a frame.

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::{runtime::Handle, time::Instant};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use tracing::{debug, warn};
 
 use super::{
     client::TIMEOUT_MAX,
@@ -15,6 +14,7 @@ use super::{
     message::Sender,
     wire::{self, Failure, Json, ReplyFrame, RequestFrame},
 };
+use crate::log::{debug, warn};
 use crate::transport::{Peer, Protocol, Stream, StreamError, StreamRefused, Transport};
 
 /// How long a request frame may take to arrive once its stream is open.

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use tokio::time::sleep;
-use tracing::{debug, warn};
 
 use super::cron::CronSchedule;
+use crate::log::{debug, warn};
 use crate::model::UnixMillis;
 use crate::raft::{Leadership, RaftHandle};
 use crate::state::{

@@ -14,7 +14,6 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::{
     Jobs,
@@ -22,6 +21,7 @@ use super::{
 };
 use crate::hooks::{PausePoint, pause};
 use crate::lease::{Fence, OwnLease};
+use crate::log::warn;
 use crate::model::{BootEpoch, Format, JobId, NodeId, RunToken};
 use crate::state::{
     State,

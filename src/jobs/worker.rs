@@ -6,10 +6,10 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use rand::RngExt as _;
 use serde::de::DeserializeOwned;
 use tokio::{runtime::Handle, task::JoinSet, time::timeout};
-use tracing::{error, warn};
 
 use super::{AssignedJob, IntoJobEnd, JobEnd, JobError, JobRefusal, Jobs, JobsError, RunningJob};
 use crate::kv::Kv;
+use crate::log::{error, warn};
 use crate::model::{JobId, RunToken, panic_text, whole_millis};
 use crate::state::jobs::{JobRecord, RunEnd};
 use crate::vital::vital;

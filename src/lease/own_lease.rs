@@ -14,9 +14,9 @@ use std::{
 };
 
 use tokio::sync::watch;
-use tracing::warn;
 
 use super::{Clock, Moment, Timing};
+use crate::log::warn;
 use crate::model::Unpoisoned as _;
 use crate::vital::vital_thread;
 

@@ -7,9 +7,9 @@ use tokio::{
     time::sleep,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tracing::warn;
 
 use super::{Busy, ConnectionPlaces};
+use crate::log::warn;
 
 /// The pause after a failed attempt to accept a connection. The usual reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 
 use tokio::net::TcpListener;
-use tracing::info;
 
 use super::NodeError;
 use crate::api;
@@ -12,6 +11,7 @@ use crate::consumer::{
     self, ConsumerHub, ConsumerServer, Consumers, GROUP_DEFAULT, PATH, TOKEN_FILE,
 };
 use crate::http::{self, Port};
+use crate::log::info;
 use crate::model::Token;
 
 /// The open port, with its server and consumers.

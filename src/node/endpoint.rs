@@ -5,12 +5,12 @@ use std::{io, net::SocketAddr};
 
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
-use tracing::{info, warn};
 
 use super::{NodeError, consumers::BotPort, rest::RestService};
 use crate::config::{Config, Origin};
 use crate::consumer::Consumers;
 use crate::http::{self, Port};
+use crate::log::{info, warn};
 use crate::proxy::{Gateway, Hub, PortKind, Server};
 
 /// The ports, as far as they are open, and the rate limit of their REST requests.

@@ -50,7 +50,6 @@ use tokio::{
     task::JoinHandle,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::error;
 
 use crate::agent::{ShardRegistry, TokenStanding};
 use crate::bot::DynBot;
@@ -64,6 +63,7 @@ use crate::ipc::{Handlers, Ipc};
 use crate::jobs::{Jobs, Workers};
 use crate::kubernetes::Pod;
 use crate::kv::Kv;
+use crate::log::error;
 use crate::model::{NodeId, SystemHealth};
 use crate::state::State;
 use crate::telemetry::Metrics;

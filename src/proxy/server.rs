@@ -19,7 +19,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tracing::warn;
 use url::Url;
 
 use super::{
@@ -35,6 +34,7 @@ use super::{
 };
 use crate::gateway::RefusedUrl;
 use crate::listener::{Busy, ConnectionPlaces, accept_each, accept_upgrade, switch_to_websocket};
+use crate::log::warn;
 use crate::model::{BOT_SHARDS_MAX, PortProcess, Token};
 use crate::vital::vital;
 

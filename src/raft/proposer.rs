@@ -1,8 +1,7 @@
 //! Proposes commands within one term. A decision that was made in one term must not be proposed in another.
 
-use tracing::{debug, warn};
-
 use super::{error::ProposeError, handle::RaftHandle};
+use crate::log::{debug, warn};
 use crate::state::{Command, Outcome};
 
 /// Proposes commands while this node leads one term.

@@ -13,7 +13,6 @@ use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use tokio::{sync::mpsc, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 use super::{
     channel::{Inbox, Outlet, Tagged},
@@ -21,6 +20,7 @@ use super::{
     owner::Owner,
 };
 use crate::codec::{self, CodecError};
+use crate::log::debug;
 use crate::model::{NodeId, Unpoisoned as _};
 use crate::transport::{
     FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,

@@ -7,7 +7,6 @@ use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep},
 };
-use tracing::warn;
 
 use super::{
     channel::{Inbox, Outlet, next},
@@ -17,6 +16,7 @@ use crate::agent::{ShardRegistry, ShardTap};
 use crate::backlog::{Backlogs, Needs, Subscribe, SubscribeRefusal};
 use crate::gateway::{CommandError, Commands};
 use crate::guilds::{GuildReader, MemberRequest};
+use crate::log::warn;
 use crate::model::{BotShard, GuildId, Sequence, ShardId};
 use crate::state::State;
 

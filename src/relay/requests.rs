@@ -8,13 +8,13 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
 };
-use tracing::warn;
 
 use super::{
     Relay,
     channel::{Inbox, Outlet, next},
     message::{Request, ToEntry, ToOwner},
 };
+use crate::log::warn;
 use crate::model::{BotShard, GuildId, Sequence, ShardId, shard_for_guild};
 
 /// How long an owner may take to answer. It reads a few guilds from its disk at most.

@@ -7,9 +7,9 @@ use std::{
 };
 
 use tokio::{sync::watch, time::sleep};
-use tracing::debug;
 
 use super::Relay;
+use crate::log::debug;
 use crate::model::{SessionId, Unpoisoned as _};
 use crate::state::{
     Command, Outcome,

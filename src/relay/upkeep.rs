@@ -4,9 +4,9 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
-use tracing::{info, warn};
 
 use super::{Relay, timers::ClaimTimers};
+use crate::log::{info, warn};
 use crate::model::BotShard;
 use crate::state::claims::{BacklogNote, ClaimCommand};
 

@@ -8,7 +8,6 @@ use std::{
 
 use metrics::{counter, histogram};
 use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
 
 use super::{
     Resharder,
@@ -18,6 +17,7 @@ use super::{
     wire::NodeRequest,
 };
 use crate::hooks::{self, PausePoint, spawn_blocking};
+use crate::log::{info, warn};
 use crate::model::{ShardId, ShardSet, UnixMillis};
 use crate::raft::{Leadership, Proposer};
 use crate::state::{

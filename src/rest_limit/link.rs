@@ -8,11 +8,11 @@ use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, timeout},
 };
-use tracing::debug;
 
 use super::{RestLimiter, permits::Permits, wire};
 use crate::codec::CodecError;
 use crate::lease::Timing;
+use crate::log::debug;
 use crate::model::NodeId;
 use crate::raft::Leadership;
 use crate::transport::{

@@ -39,9 +39,9 @@ use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
 };
-use tracing::{info, warn};
 
 use crate::api::{INVALID_NEAR, RestView};
+use crate::log::{info, warn};
 use crate::model::{ApplicationId, Unpoisoned as _};
 use call::RestCall;
 use limiter::{INVALID_THROTTLED, Limiter};

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 use http::StatusCode;
 use metrics::{Counter, counter, histogram};
 use tokio::time::Instant;
-use tracing::{error, warn};
 
 use super::limiter::{InvalidAnswers, RefusalReason};
 use crate::api::{RestRouteRow, RestStatusCount};
+use crate::log::{error, warn};
 
 /// The most routes with a label of their own. Discord has a few hundred, of which a bot uses some dozens.
 const ROUTES_MAX: usize = 200;

@@ -13,6 +13,7 @@ use super::{
     inject,
     injection::Injection,
 };
+use crate::log::warn;
 
 /// A list of faults and changes of settings, each with its time since the start.
 ///
@@ -195,7 +196,7 @@ pub(super) async fn play(core: Arc<SimulatorCore>, scenario: Scenario) {
         match &step.action {
             Action::Inject(injection) => {
                 if let Err(error) = inject::inject(&core, injection) {
-                    tracing::warn!(%error, "a scenario's fault was not injected");
+                    warn!(%error, "a scenario's fault was not injected");
                 }
             }
             Action::Change(settings) => control::apply(&core, *settings),

@@ -20,6 +20,7 @@ use super::{
     core::{SimulatorCore, lock},
     fault::{Step, Url},
 };
+use crate::log::debug;
 
 /// Accepts connections until the simulator stops.
 pub(super) async fn accept(core: Arc<SimulatorCore>, listener: TcpListener, router: Router) {
@@ -30,7 +31,7 @@ pub(super) async fn accept(core: Arc<SimulatorCore>, listener: TcpListener, rout
                 Ok((stream, _)) => stream,
                 Err(error) => {
                     // The process has no file descriptors left, or the client has gone already.
-                    tracing::debug!(%error, "could not accept a connection");
+                    debug!(%error, "could not accept a connection");
                     sleep(ACCEPT_RETRY).await;
                     continue;
                 }
@@ -90,7 +91,7 @@ async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, router: Router) {
         .serve_connection(TokioIo::new(stream), service);
     tokio::select! {
         served = connection => if let Err(error) = served {
-            tracing::debug!(%error, "an HTTP connection failed");
+            debug!(%error, "an HTTP connection failed");
         },
         () = core.cut.notified(), if !is_control => {}
         () = core.stopped() => {}

@@ -4,13 +4,13 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::{sync::Semaphore, time::sleep};
-use tracing::{debug, info};
 
 use super::{
     intake::CopyAssembler,
     message::{CopyRequest, Item, Reaches, decode, encode},
 };
 use crate::guilds::GuildReader;
+use crate::log::{debug, info};
 use crate::model::{NodeId, SessionId, ShardId};
 use crate::transport::{Protocol, Transport};
 

@@ -17,7 +17,6 @@ use tokio::{
     },
     time::{Instant, sleep, sleep_until},
 };
-use tracing::{debug, info};
 
 use super::{
     keep::QUIET_MAX,
@@ -25,6 +24,7 @@ use super::{
     sending::{Frame, PART_MAX, SendProgress, Sending},
 };
 use crate::guilds::{CopyUpdate, Feed, Guilds};
+use crate::log::{debug, info};
 use crate::model::{NodeId, ShardId};
 use crate::transport::{Protocol, StreamError, StreamRefused, Transport, TransportError};
 

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
-use tracing::{debug, info};
 
 use super::{
     intake::CopyAssembler,
@@ -11,6 +10,7 @@ use super::{
     sending::{Frame, SendProgress, Sending},
 };
 use crate::guilds::{GuildCopy, Guilds};
+use crate::log::{debug, info};
 use crate::model::{NodeId, Sequence, ShardId};
 use crate::state::State;
 use crate::transport::{Peer, Protocol, Stream, StreamRefused, Transport};

@@ -3,9 +3,8 @@
 
 use std::{fs, io, panic::catch_unwind, path::Path, sync::mpsc, thread, time::Duration};
 
-use tracing::warn;
-
 use crate::data_dir;
+use crate::log::warn;
 use crate::model::panic_text;
 
 use super::{

@@ -12,7 +12,6 @@ use std::{
 };
 
 use tokio::sync::watch;
-use tracing::error;
 
 use super::{
     Backend, DirectoryIdentity, LogPosition, Pulse, SnapshotWriter, StoreWrite, StoredSnapshot,
@@ -22,6 +21,7 @@ use super::{
     snapshot,
     writer::{StoreWriter, WriteJob},
 };
+use crate::log::error;
 
 /// The most writes that may be queued. Raft limits what is in flight to far less. If the queue is full, callers block.
 const QUEUE_MAX: usize = 4096;

@@ -9,9 +9,9 @@ use std::{
 };
 
 use rand::random_range;
-use tracing::{error, warn};
 
 use crate::data_dir;
+use crate::log::{error, warn};
 use crate::model::{ClusterId, NodeId, UnixMillis};
 
 use super::{

@@ -6,8 +6,6 @@
 
 use std::path::Path;
 
-use tracing::{info, warn};
-
 use super::{
     OpenError, StoreOptions, Tombstone,
     check::check,
@@ -15,6 +13,7 @@ use super::{
     identity::{FoundIdentity, IdentityFile},
     quarantine,
 };
+use crate::log::{info, warn};
 
 /// Moves the newest quarantine back into use if it is intact. Returns `false` if it is not; then nothing has changed.
 pub(super) fn reinstate(

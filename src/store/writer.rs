@@ -7,8 +7,8 @@ use std::{
 };
 
 use tokio::{sync::watch, time::Instant};
-use tracing::error;
 
+use crate::log::error;
 use crate::model::ClusterId;
 
 use super::{

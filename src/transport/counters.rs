@@ -2,9 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use tracing::warn;
-
 use super::PeerRefusal;
+use crate::log::warn;
 
 /// Counts since the transport was started. Prometheus gets the same numbers.
 #[derive(Debug, Default)]

@@ -4,7 +4,6 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep, timeout};
-use tracing::debug;
 
 use super::{
     CloseCode, ConnectionEnded, greet, guard,
@@ -16,6 +15,7 @@ use super::{
     router,
     shared::Shared,
 };
+use crate::log::debug;
 
 /// Keeps a peer connected: dials whenever there is no connection, with back-off and jitter.
 pub(super) async fn keep(shared: Arc<Shared>, slot: Arc<PeerSlot>) {

@@ -7,8 +7,8 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
-use tracing::info;
 
+use crate::log::info;
 use crate::model::UnixMillis;
 
 use super::{

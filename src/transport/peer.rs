@@ -10,8 +10,8 @@ use std::{
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::sync::watch;
-use tracing::{debug, info};
 
+use crate::log::{debug, info};
 use crate::model::{BootEpoch, NodeId, Unpoisoned as _};
 
 use super::{

@@ -5,8 +5,8 @@ use std::{fmt, future::Future, sync::Arc};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _};
-use tracing::debug;
 
+use crate::log::debug;
 use crate::model::NodeId;
 
 use super::{

@@ -16,6 +16,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+use crate::log::warn;
 use crate::model::{BootEpoch, Format, NodeId, Unpoisoned as _};
 
 use super::{
@@ -253,7 +254,7 @@ impl Transport {
             self.shared.tasks.wait().await;
         });
         if closed.await.is_err() {
-            tracing::warn!("the transport's tasks did not end in time");
+            warn!("the transport's tasks did not end in time");
         }
         self.shared.router.clear();
         let mut peers = self.shared.peers.lock().unpoisoned();

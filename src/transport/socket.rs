@@ -6,8 +6,8 @@ use std::{
 };
 
 use socket2::{Domain, Protocol, Socket, Type};
-use tracing::{debug, info, warn};
 
+use crate::log::{debug, info, warn};
 use crate::model::without_ipv6;
 
 use super::limits::{SOCKET_BUFFER, SOCKET_BUFFER_WANTED};

@@ -13,8 +13,9 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("codec", &[]),
     ("vital", &[]),
     ("system", &[]),
-    // Every module may import this one.
+    // Every module may import these two.
     ("hooks", &[]),
+    ("log", &[]),
     ("data_dir", &[]),
     ("config", &["model", "data_dir"]),
     ("telemetry", &["model", "config"]),
@@ -272,7 +273,7 @@ fn imports_point_downward() {
             return Some(format!("`{module}` imports `{import}`, and has no row in MAY_IMPORT"));
         };
         let import = paths_after(line, "crate::").find(|import| {
-            ![&source.module, "hooks"].contains(import) && !allowed.contains(import)
+            ![&source.module, "hooks", "log"].contains(import) && !allowed.contains(import)
         })?;
         Some(format!("`{}` must not import `{import}`", source.module))
     });
@@ -318,6 +319,17 @@ fn code_for_one_operating_system_stays_in_one_folder() {
     let complaints = each_line(|source, line| {
         let is_home = source.module == "system" || source.path.ends_with("store/real_sync.rs");
         (line.contains("target_os") && !is_home).then(|| "move this to `system`".to_owned())
+    });
+
+    assert!(complaints.is_empty(), "{complaints}");
+}
+
+#[test]
+fn no_log_line_has_its_private_path_as_its_target() {
+    let complaints = each_line(|source, line| {
+        let is_home = ["log", "telemetry"].contains(&&*source.module);
+        let logs = names(line, "tracing") && !line.contains("tracing::subscriber");
+        (logs && !is_home && !line.contains("target: ")).then(|| "use `crate::log`".to_owned())
     });
 
     assert!(complaints.is_empty(), "{complaints}");

@@ -12,12 +12,12 @@ use std::{
 use futures_util::future::FutureExt as _;
 use metrics::histogram;
 use tokio::{task::JoinError, time::Instant};
-use tracing::{debug, error, warn};
 
 use super::{Deliverer, FenceClosed, unacknowledged::Acknowledging};
 use crate::agent::deliver::{lanes::Lane, outcome::HandlerFailure};
 use crate::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
 use crate::gateway::{EventName, EventTypeFlags};
+use crate::log::{debug, error, warn};
 use crate::model::{GuildId, Sequence};
 
 /// An event or a guild that a handler will be called for.

@@ -8,12 +8,12 @@ use std::future::pending;
 
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::error;
 
 use super::{Deliverer, FenceClosed, HandlerWork, PendingEvent};
 use crate::agent::deliver::outcome::HandlerFailure;
 use crate::bot::EventPosition;
 use crate::guilds::GuildReader;
+use crate::log::error;
 use crate::model::{GuildId, Sequence};
 
 /// How many guilds are introduced at the same time. The bot handles them one after the other anyway, and events need

@@ -36,7 +36,6 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 use self::resharding::ShardRole;
 use super::report::{
@@ -47,6 +46,7 @@ use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, GatewayItem};
 use crate::guilds::GuildCopy;
 use crate::hooks::{PlantedFault, is_planted};
+use crate::log::debug;
 use crate::model::{Sequence, Session, SessionNumber, Unpoisoned as _};
 use crate::state::resharding::CallChanges;
 use crate::state::{State, claims::BacklogNote};

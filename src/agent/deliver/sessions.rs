@@ -4,12 +4,12 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::{future::FutureExt as _, stream::StreamExt as _};
 use tokio::{sync::mpsc, time::timeout};
-use tracing::{error, info, warn};
 
 use super::{Deliverer, FenceClosed};
 use crate::agent::deliver::{outcome::HandlerFailure, tracker::Tracker};
 use crate::bot::{Context, DynBot, EventPosition, LostRange, Notice};
 use crate::gateway::LostReason;
+use crate::log::{error, info, warn};
 use crate::model::{Sequence, Session, SessionNumber};
 
 /// How long handlers of a lost session may delay the start of the next one.

@@ -7,7 +7,6 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
-use tracing::{error, warn};
 
 use crate::agent::{
     Agent,
@@ -15,6 +14,7 @@ use crate::agent::{
     shard::RunningShard,
 };
 use crate::gateway::FatalClose;
+use crate::log::{error, warn};
 use crate::model::{Epoch, ShardId, ShardStatus, UnixMillis};
 use crate::state::{Command, ShardReport, State};
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use tokio::time::Instant;
-use tracing::{info, warn};
 
 use crate::agent::{Agent, RunningShard};
 use crate::gateway::ConnectionPhase;
+use crate::log::{info, warn};
 
 impl Agent {
     pub(in crate::agent) fn look_for_suspects(&mut self, now: Instant) {

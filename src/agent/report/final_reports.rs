@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use tracing::warn;
-
 use super::{
     guild_count_proposer,
     proposing::Proposing,
     uncommitted_guild_counts::{self, UncommittedGuildCounts},
 };
 use crate::agent::lease_renewer::REPORTS_MAX;
+use crate::log::warn;
 use crate::model::{Epoch, ShardId};
 use crate::raft::RaftHandle;
 use crate::state::{Command, ShardReport, State};

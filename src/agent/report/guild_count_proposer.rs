@@ -1,8 +1,7 @@
 //! Commits the guild counts of the node's shards.
 
-use tracing::debug;
-
 use super::{proposing::Proposing, uncommitted_guild_counts};
+use crate::log::debug;
 use crate::raft::RaftHandle;
 use crate::state::{Command, GuildCountReport, Outcome};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use tracing::{debug, warn};
 
 use super::{guild_count_proposer, uncommitted_guild_counts};
 use crate::agent::{Agent, AgentOptions, lease_renewer};
+use crate::log::{debug, warn};
 use crate::model::{ShardStatus, UnixMillis, Unpoisoned as _};
 use crate::state::{Command, GuildCountReport, ShardReport, State};
 

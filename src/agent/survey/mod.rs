@@ -16,10 +16,10 @@ use futures_util::future::FutureExt as _;
 use metrics::{counter, gauge};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use tracing::{info, warn};
 
 use super::{Agent, shard::RunningShard};
 use crate::gateway::{ConnectionPhase, Supervisor};
+use crate::log::{info, warn};
 use crate::model::{Session, ShardId};
 use crate::standby::Copies;
 use crate::state::State;

@@ -17,7 +17,6 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
 
 use super::{
     BotCommand,
@@ -25,6 +24,7 @@ use super::{
     not_started, shell_status, silence,
 };
 use crate::cli::CommandFailure;
+use crate::log::{error, info, warn};
 use crate::model::SessionId;
 use crate::state::{
     State,

@@ -29,11 +29,11 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
 
 use super::outgoing;
 use crate::groups::ConsumerId;
 use crate::jobs::{AssignedJob, FinishedRun, JobEnd, JobId, Jobs, JobsError, RunToken, Worker};
+use crate::log::{debug, warn};
 use crate::model::Unpoisoned as _;
 use crate::state::{
     State,

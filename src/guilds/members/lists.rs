@@ -7,7 +7,6 @@ use std::{
 };
 
 use tokio::{sync::oneshot, time::Instant};
-use tracing::warn;
 
 use super::{
     block::{self, MemberChange},
@@ -24,6 +23,7 @@ use crate::guilds::{
     queue::CopyWork,
     shard::id,
 };
+use crate::log::warn;
 use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// The number of members in each chunk, except for the last one of an answer (Gateway docs, "Guild Members Chunk").

@@ -18,7 +18,6 @@ use std::{
 use metrics::{counter, gauge};
 use rustix::fs::statvfs;
 use tokio::time::Instant;
-use tracing::{info, warn};
 
 use super::{
     OpenSets,
@@ -32,6 +31,7 @@ use super::{
     shard::ShardCopy,
     volatile,
 };
+use crate::log::{info, warn};
 use crate::model::ShardId;
 use check::CHECK_EVERY;
 

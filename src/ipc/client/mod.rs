@@ -15,7 +15,6 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::route::{Location, total_of};
 use super::{
@@ -29,6 +28,7 @@ use super::{
     traffic,
     wire::EVENT_MAX,
 };
+use crate::log::warn;
 use crate::model::{BootEpoch, NodeId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _};
 use crate::state::State;
 use crate::transport::Transport;

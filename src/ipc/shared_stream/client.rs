@@ -13,7 +13,6 @@ use tokio::{
     task::{JoinSet, yield_now},
     time::{Instant, sleep, timeout_at},
 };
-use tracing::debug;
 
 use super::{
     FRAME_WITHIN, WRITE_WITHIN,
@@ -23,6 +22,7 @@ use crate::ipc::{
     message::Receiver,
     wire::{Failure, Json},
 };
+use crate::log::debug;
 use crate::model::{BootEpoch, NodeId, Unpoisoned as _};
 use crate::transport::{
     FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamRefused, StreamSender,

@@ -18,7 +18,6 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use tracing::{debug, warn};
 
 use super::{
     FRAME_WITHIN, WRITE_WITHIN,
@@ -32,6 +31,7 @@ use crate::ipc::{
     message::{MessageKind, Sender},
     wire::{Address, Failure, Json},
 };
+use crate::log::{debug, warn};
 use crate::model::Unpoisoned as _;
 use crate::transport::{FrameBatch, Peer, Protocol, Stream, StreamError, Transport};
 

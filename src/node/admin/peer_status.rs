@@ -15,12 +15,12 @@ use tokio::{
     sync::{Mutex, watch},
     time::{Instant, timeout},
 };
-use tracing::info;
 
 use super::bot_shards::{NodeBacklogs, OwnGateway};
 use crate::agent::ShardRegistry;
 use crate::api::{RestView, ShardRow};
 use crate::hooks::spawn_blocking;
+use crate::log::info;
 use crate::model::{LogIndex, NodeId, ShardId, ShardTotal};
 use crate::node::monitors::groups::OwnGroups;
 use crate::placement::NodeGroups;

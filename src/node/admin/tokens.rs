@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::api::{ChangeResult, TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};
+use crate::log::info;
 use crate::model::{TokenId, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::state::{Command, Invitation, NewToken, Outcome, State};
@@ -52,7 +53,7 @@ async fn create(
     let state = Arc::clone(&raft.states().borrow());
     let expires_at = state.tokens().get(&id).map(|token| token.expires_at);
     let expires_at = expires_at.ok_or("the token was revoked in the meantime")?;
-    tracing::info!(token = %id, ?expires_at, "created a join token");
+    info!(token = %id, ?expires_at, "created a join token");
     Ok(TokenAnswer::Created(TokenCreated { pin: pin.to_string(), expires_at }))
 }
 

@@ -7,10 +7,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use super::cluster_time::SET_MS;
 use crate::lease::{Clock, Moment};
+use crate::log::{info, warn};
 use crate::model::{Ahead, SeenClock, UnixMillis, WrongClock};
 use crate::state::State;
 use crate::transport::{Clocks, PeerClock, Transport};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
 
 use crate::hooks::spawn_blocking;
+use crate::log::{debug, info, warn};
 use crate::model::DiskSpace;
 use crate::store;
 

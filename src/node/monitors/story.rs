@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use crate::lease::Timing;
+use crate::log::{info, warn};
 use crate::model::{Profile, UnixMillis};
 use crate::raft::RaftHandle;
 use crate::state::State;

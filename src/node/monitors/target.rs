@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use crate::api::{ExcessShards, ShardTarget};
+use crate::log::{info, warn};
 use crate::model::NodeId;
 use crate::placement::over_target;
 use crate::raft::RaftHandle;

@@ -16,7 +16,6 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use tracing::warn;
 
 use super::{
     discord::DiscordApi, first_intents, local_shards::LocalShards, member::ClusterMember, presence,
@@ -36,6 +35,7 @@ use crate::ipc::{self, Handlers, Ipc};
 use crate::jobs::{self, Jobs, Workers};
 use crate::kubernetes::Pod;
 use crate::kv::Kv;
+use crate::log::warn;
 use crate::model::{ShardId, ShardTotal, Token};
 use crate::node::{
     Node, NodeError, Stops,

@@ -15,7 +15,6 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use super::{
     budget::{self, LimitObservation},
@@ -27,6 +26,7 @@ use crate::cluster::Waiting;
 use crate::config::Config;
 use crate::gateway::{DiscordRest, FatalClose, Hosts, RestError};
 use crate::identify::limiter::identify_time;
+use crate::log::{info, warn};
 use crate::model::{SHARDS_MAX, ShardTotal, UnixMillis};
 use crate::node::NodeError;
 use crate::raft::RaftHandle;

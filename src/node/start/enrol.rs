@@ -3,11 +3,11 @@
 use std::{net::SocketAddr, path::PathBuf};
 
 use tokio::time::sleep;
-use tracing::info;
 
 use super::{entry::NodeEntry, member::RETRY};
 use crate::cluster::{self, Waiting};
 use crate::invite::{Admission, Enrol, EnrolError, Enrolled, Signer};
+use crate::log::info;
 use crate::model::{ClusterId, NodeId};
 use crate::node::NodeError;
 use crate::raft::RaftHandle;

@@ -12,7 +12,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::{
     enrol,
@@ -25,6 +24,7 @@ use crate::cluster::{
 use crate::config::Config;
 use crate::hooks::spawn_blocking;
 use crate::lease::{OwnLease, Timing};
+use crate::log::warn;
 use crate::model::{BootEpoch, ClusterId, Formats, NodeId};
 use crate::node::host::Host;
 use crate::node::{

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use super::{cluster_config::is_free, commit::commit};
 use crate::config::{Config, Intents};
+use crate::log::{info, warn};
 use crate::proxy::FirstIntents;
 use crate::raft::RaftHandle;
 use crate::state::{ClusterConfig, Command};

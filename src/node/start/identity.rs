@@ -6,10 +6,10 @@ use std::{
 };
 
 use tokio_util::sync::CancellationToken;
-use tracing::info;
 
 use crate::config::Config;
 use crate::invite::CertificateRenewer;
+use crate::log::info;
 use crate::model::{NodeId, UnixMillis, text};
 use crate::node::NodeError;
 use crate::transport::{

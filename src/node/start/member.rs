@@ -8,12 +8,12 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use super::{commit::commit, entry::NodeEntry};
 use crate::cluster::Waiting;
 use crate::config::Config;
 use crate::lease::OwnLease;
+use crate::log::{info, warn};
 use crate::model::{BootEpoch, ClusterId, DiskSpace, NodeId, UnixMillis};
 use crate::node::{NodeError, monitors::ticks::Ticks, stop::leave::FORGOTTEN_WITHIN};
 use crate::raft::{Leadership, RaftHandle, VoterReach};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tracing::{info, warn};
 
+use crate::log::{info, warn};
 use crate::model::{BootEpoch, NodeId};
 use crate::raft::RaftHandle;
 use crate::state::{Command, State};

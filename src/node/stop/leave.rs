@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
 
 use crate::agent::JOBS_WITHIN;
 use crate::api::ChangeResult;
 use crate::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
 use crate::jobs::Jobs;
+use crate::log::{info, warn};
 use crate::model::NodeId;
 use crate::raft::RaftHandle;
 use crate::state::{Command, State};

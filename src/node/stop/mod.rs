@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
 
 use super::{Node, NodeError, start::member::ClusterMember};
 use crate::agent::JOBS_WITHIN;
 use crate::kubernetes::Pod;
+use crate::log::{error, info, warn};
 use leave::RemovalFailure;
 
 /// How long the agent may take to stop. After that, its tasks are dropped.

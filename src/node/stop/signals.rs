@@ -7,7 +7,8 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+
+use crate::log::{info, warn};
 
 /// The exit status that shells report for a process that SIGINT has ended.
 const EXIT_INTERRUPTED: i32 = 130;

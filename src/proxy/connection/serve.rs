@@ -4,7 +4,6 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use super::{
@@ -16,6 +15,7 @@ use super::{
     wire::{Heard, Wire},
 };
 use crate::listener::Busy;
+use crate::log::{debug, info, warn};
 use crate::model::{BotShard, SessionId};
 use crate::proxy::{
     Gateway, LastRefusal,

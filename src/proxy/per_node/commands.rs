@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::{Value, json};
-use tracing::{debug, warn};
 
 use crate::agent::ShardRegistry;
 use crate::gateway::CommandError;
+use crate::log::{debug, warn};
 use crate::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
 use crate::proxy::connection::bot_payload::Command;
 use crate::proxy::session::presence::{in_full, is_empty};

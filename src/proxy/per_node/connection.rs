@@ -13,7 +13,6 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
 
 use super::{
     Hub,
@@ -26,6 +25,7 @@ use super::{
 use crate::bot::EventIdentity;
 use crate::groups::Subscription;
 use crate::listener::Busy;
+use crate::log::{debug, info, warn};
 use crate::model::{ShardSet, ShardShare};
 use crate::proxy::{
     connection::admission::{self, Refusal},

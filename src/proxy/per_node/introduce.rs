@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use tokio::time::{Instant, interval};
-use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::{
@@ -15,6 +14,7 @@ use super::{
     succession::Predecessor,
 };
 use crate::groups::{Subscription, TakenEvent};
+use crate::log::{info, warn};
 use crate::model::{GuildId, ShardId, ShardShare};
 use crate::proxy::{
     connection::line::BotDisconnect,

@@ -13,7 +13,6 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
-use tracing::warn;
 
 use super::{
     known::{ProcessCache, Running},
@@ -24,6 +23,7 @@ use crate::agent::ShardRegistry;
 use crate::bot::{DeliveryPoint, EventIdentity};
 use crate::groups::{Subscription, TakenEvent};
 use crate::guilds::{GuildReader, Revision};
+use crate::log::warn;
 use crate::model::{Checkpoint, Epoch, GuildId, NodeId, Sequence, ShardId, ShardShare};
 use crate::proxy::{guilds::ready::Availability, traffic};
 use crate::state::{Shard, State};

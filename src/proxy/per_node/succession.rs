@@ -14,13 +14,13 @@ use tokio::{
     sync::mpsc,
     time::{Instant, interval, sleep_until},
 };
-use tracing::info;
 
 use super::{connection::Connection, session::interaction_id};
 use crate::bot::Event;
 use crate::bot::EventIdentity;
 use crate::groups::TakenEvent;
 use crate::guilds::changes_guilds;
+use crate::log::info;
 use crate::model::{GuildId, ShardShare};
 use crate::proxy::{
     connection::answers::{self, dispatch},

@@ -12,10 +12,10 @@ use std::{
 
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
-use tracing::{debug, info};
 use uuid::Uuid;
 
 use crate::agent::ShardRegistry;
+use crate::log::{debug, info};
 use crate::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
 use crate::proxy::connection::bot_payload::Command;
 

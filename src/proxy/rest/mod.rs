@@ -18,10 +18,10 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 use url::Url;
 
 use super::{LastRefusal, connection::admission::OTHER_TOKEN};
+use crate::log::warn;
 use crate::{gateway::RefusedUrl, model::Token};
 pub(crate) use limit::{PortKind, RestPort};
 use {

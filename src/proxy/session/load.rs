@@ -4,10 +4,10 @@ use std::{collections::VecDeque, fmt, future::pending};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::Instant;
-use tracing::{info, warn};
 
 use super::{Interruption, Phase, Session, feed::FeedStage};
 use crate::backlog::Needs;
+use crate::log::{info, warn};
 use crate::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare, shard_for_guild};
 use crate::proxy::{
     connection::line::BotDisconnect,

@@ -34,7 +34,6 @@ use tokio::{
     sync::mpsc,
     time::{Instant, Interval, MissedTickBehavior, interval},
 };
-use tracing::info;
 
 use super::{
     Gateway,
@@ -50,6 +49,7 @@ use super::{
 };
 use crate::backlog::{Needs, WaitingEvent};
 use crate::lease::Fence;
+use crate::log::info;
 use crate::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild};
 use crate::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
 use crate::state::claims::{Claim, ClaimChange, ClaimOrigin, Demand};

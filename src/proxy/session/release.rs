@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
-use tracing::{info, warn};
 
 use super::{Interruption, Phase, Session, SessionEnd, feed::FeedStage, write::Written};
 use crate::backlog::{DropReason, Needs};
+use crate::log::{info, warn};
 use crate::model::Checkpoint;
 use crate::proxy::connection::{line::BotDisconnect, wire::Heard};
 use crate::relay::ToOwner;

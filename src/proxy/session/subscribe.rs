@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tracing::{info, warn};
 
 use super::{
     Interruption, Phase, Session,
     feed::{Channel, FeedStage},
 };
 use crate::backlog::{Delivery, Needs, Subscribe};
+use crate::log::{info, warn};
 use crate::model::ShardId;
 use crate::relay::{Listing, Outlet, Request, Tagged, ToEntry};
 use crate::state::{Shard, State};

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use openraft::{Raft, raft::VoteResponse};
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
 
+use crate::log::{debug, info, warn};
 use crate::model::NodeId;
 use crate::state::decode_state;
 use crate::transport::{self, Peer, Protocol, Stream, StreamError, StreamRefused, Transport};

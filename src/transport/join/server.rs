@@ -11,9 +11,9 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::task::TaskTracker;
-use tracing::debug;
 
 use super::{ANSWER_MAX, JOIN_PREFIX, REQUEST, REQUEST_MAX, TALK, transport};
+use crate::log::debug;
 use crate::transport::{
     Credentials, PeerRefusal, StreamError, TransportStartError,
     counters::TransportCounters,

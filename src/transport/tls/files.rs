@@ -9,9 +9,9 @@ use std::{
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use tracing::debug;
 
 use super::AuthorityError;
+use crate::log::debug;
 use crate::model::text;
 
 /// The trusted CA certificates in PEM format. There is more than one while the CA is being replaced.

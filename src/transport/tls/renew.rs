@@ -4,9 +4,9 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use crate::hooks::spawn_blocking;
+use crate::log::{info, warn};
 use crate::model::UnixMillis;
 
 use super::{AuthorityError, CertificateAuthority, Credentials, NODE_CERTIFICATE_LIFETIME};

@@ -20,7 +20,6 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
-use tracing::warn;
 
 use self::{
     calls::OldCalls,
@@ -33,6 +32,7 @@ use crate::backlog::{BacklogFeed, BacklogFlow};
 use crate::bot::{Context, EventPosition, Notice, data_within, guild_of};
 use crate::gateway::ReceivedSequence;
 use crate::hooks::{PlantedFault, is_planted};
+use crate::log::warn;
 use crate::model::{Checkpoint, Sequence, SessionNumber, ShardId};
 use crate::state::{State, resharding::SkippedEvents};
 

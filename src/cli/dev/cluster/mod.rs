@@ -40,6 +40,7 @@ use crate::cli::{
 use crate::config::{Config, Origin};
 use crate::consumer::PATH;
 use crate::http::Port;
+use crate::log::warn;
 use crate::model::{Sequence, Token};
 use crate::node::SAME_SIGNAL_WITHIN;
 use crate::node::{NodeError, identify_time};
@@ -225,7 +226,7 @@ fn plan(
 async fn interrupted(stop: CancellationToken, at_once: CancellationToken) {
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
     let [Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)] = kinds.map(signal) else {
-        tracing::warn!("signals can't be caught");
+        warn!("signals can't be caught");
         return;
     };
     let mut next = async || {

@@ -3,8 +3,6 @@
 mod plan;
 mod view;
 
-use tracing::info;
-
 pub(super) use view::view;
 
 use crate::api::{ChangeResult, RequestError, ReshardEnd, ReshardPlan, ReshardRequest};
@@ -32,7 +30,7 @@ impl Resharder {
             return Ok(plan);
         }
         self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() }).await?;
-        info!(target: "apolo::reshard", from = %from.total, to = %to.total, "a resharding begins");
+        tracing::info!(target: "apolo::reshard", from = %from.total, to = %to.total, "a resharding begins");
         Ok(ReshardPlan { set: Some(self.state().resharding().last.0), ..plan })
     }
 
