@@ -44,97 +44,53 @@
     expect(dead_code, unused_imports, reason = "some internal items serve only the commands")
 )]
 
-// Hidden modules are public only for the tests, the benchmarks and `chaos`. They may change in any release.
-
-// Words: ids, encoding, settings, logs and metrics.
-#[doc(hidden)]
-pub mod codec;
-pub mod config;
-mod data_dir;
-#[doc(hidden)]
-pub mod hooks;
-mod log;
-pub mod model;
-mod system;
-pub mod telemetry;
-mod vital;
-
-// Core: pure values and functions.
-#[doc(hidden)]
-pub mod placement;
-#[doc(hidden)]
-pub mod state;
-
-// Machinery: disk, network, consensus and leases.
-#[doc(hidden)]
-pub mod cluster;
-#[doc(hidden)]
-pub mod invite;
-#[doc(hidden)]
-pub mod kubernetes;
-#[doc(hidden)]
-pub mod lease;
-#[doc(hidden)]
-pub mod raft;
-#[doc(hidden)]
-pub mod store;
-#[doc(hidden)]
-pub mod transport;
-
-// Services: connections to Discord, and the features for bots.
-mod backlog;
-#[doc(hidden)]
-pub mod backup;
-mod batcher;
-pub mod bot;
-#[doc(hidden)]
-pub mod gateway;
-#[doc(hidden)]
-pub mod guilds;
-#[doc(hidden)]
-pub mod identify;
-pub mod ipc;
-pub mod jobs;
-pub mod kv;
-mod standby;
-
-// Loops: the leader's, and every node's.
-#[doc(hidden)]
-pub mod agent;
-#[doc(hidden)]
-pub mod control;
-#[doc(hidden)]
-pub mod reshard;
-
-// Surface: the APIs, the node and the commands.
-#[doc(hidden)]
-pub mod api;
-mod apolo;
-#[cfg(feature = "cli")]
-pub mod cli;
-#[doc(hidden)]
-pub mod consumer;
-mod groups;
-#[doc(hidden)]
-pub mod http;
-mod listener;
-pub mod node;
-#[doc(hidden)]
-pub mod proxy;
-mod relay;
-mod rest_limit;
-#[doc(hidden)]
-pub mod timeline;
-
-// Beside the layers: the fuzz targets, and a simulated Discord.
-#[cfg(any(test, fuzzing))]
-pub mod fuzz;
+// The wings, which `ARCHITECTURE.md` describes. Inside and outside the crate, a module is named without its wing.
+mod app;
+mod base;
+mod consensus;
+mod discord;
+mod ports;
+mod services;
+mod shards;
 #[cfg(any(test, feature = "simulator"))]
 pub mod simulator;
 
-pub use apolo::Apolo;
+#[cfg(feature = "cli")]
+pub use app::cli;
+#[cfg(any(test, fuzzing))]
+pub use app::fuzz;
+pub use app::node;
+pub use base::{config, model, telemetry};
+pub use services::{ipc, jobs, kv};
+pub use shards::bot;
+
+// Hidden modules are public only for the tests, the benchmarks and `chaos`. They may change in any release.
+#[doc(hidden)]
+pub use app::kubernetes;
+#[doc(hidden)]
+pub use base::{codec, hooks};
+#[doc(hidden)]
+pub use consensus::{cluster, invite, lease, placement, raft, state, store, transport};
+#[doc(hidden)]
+pub use discord::{gateway, guilds};
+#[doc(hidden)]
+pub use ports::{api, consumer, http, proxy, timeline};
+#[doc(hidden)]
+pub use services::backup;
+#[doc(hidden)]
+pub use shards::{agent, control, identify, reshard};
+
+use base::{data_dir, log, system, vital};
+use ports::{groups, listener, relay, rest_limit};
+use services::batcher;
+use shards::{backlog, standby};
+
+pub use app::apolo::Apolo;
+#[doc(no_inline)]
 pub use bot::{Bot, Context, Event, GuildTotals, HandlerResult, LostRange, Notice, SendError};
 pub use gateway::EventTypeFlags;
+#[doc(no_inline)]
 pub use model::*;
+#[doc(no_inline)]
 pub use node::{Node, NodeError};
 pub use twilight_model;

@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { json } from 'node:stream/consumers';
 
-const PAGE = new URL('../../src/http/dashboard/', import.meta.url);
+const PAGE = new URL('../../src/ports/http/dashboard/', import.meta.url);
 const TYPES = { html: 'text/html; charset=utf-8', css: 'text/css; charset=utf-8', js: 'text/javascript; charset=utf-8', svg: 'image/svg+xml' };
 const CONDITIONS = ['member', 'lease', 'leader', 'store', 'draining', 'halt', 'shards'];
 

@@ -1,4 +1,4 @@
-// Which requests the files in `src/cli/launch` send to the node. Two small servers stand in for the node and for all
+// Which requests the files in `src/app/cli/launch` send to the node. Two small servers stand in for the node and for all
 // other hosts.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
@@ -90,7 +90,7 @@ async function arrange(test) {
   const folder = mkdtempSync(join(tmpdir(), 'apolo-redirects-'));
   test.after(() => rmSync(folder, { recursive: true }));
   for (const name of ['preload.cjs', 'sitecustomize.py']) {
-    cpSync(here(`../../src/cli/launch/${name}`), join(folder, name));
+    cpSync(here(`../../src/app/cli/launch/${name}`), join(folder, name));
   }
   const env = {
     APOLO_GATEWAY_URL: `http://${node.host}`,

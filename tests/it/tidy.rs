@@ -7,6 +7,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The folders of `src/` with their heights. A wing imports only lower ones.
+const WINGS: [(&str, u8); 8] = [
+    ("app", 5),
+    ("base", 0),
+    ("consensus", 1),
+    ("discord", 1),
+    ("ports", 4),
+    ("services", 2),
+    ("shards", 3),
+    ("simulator", 1),
+];
+
 /// What each module may import. A module without a row may import nothing.
 const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("model", &[]),
@@ -256,8 +268,37 @@ const ENVIRONMENT_READERS: &[&str] = &["config"];
 
 struct Source {
     path: PathBuf,
+    wing: String,
     module: String,
     text: String,
+}
+
+#[test]
+fn every_module_lies_in_one_of_the_wings() {
+    let mut found: Vec<_> = sources().into_iter().map(|source| source.wing).collect();
+    found.retain(|name| ROOTS.iter().all(|(root, _)| root != name));
+    found.dedup();
+
+    assert_eq!(found, WINGS.map(|(wing, _)| wing));
+}
+
+#[test]
+fn a_wing_may_import_only_lower_ones() {
+    let sources = sources();
+    let wing_of = |module: &str| {
+        let source = sources.iter().find(|source| source.module == module).expect(module);
+        *WINGS.iter().find(|(wing, _)| *wing == source.wing).expect(module)
+    };
+
+    for (module, imports) in MAY_IMPORT {
+        for import in *imports {
+            let ((wing, height), (other, other_height)) = (wing_of(module), wing_of(import));
+            assert!(
+                wing == other || other_height < height,
+                "`{wing}/{module}` must not import `{other}/{import}`"
+            );
+        }
+    }
 }
 
 #[test]
@@ -272,7 +313,9 @@ fn imports_point_downward() {
             let module = &source.module;
             return Some(format!("`{module}` imports `{import}`, and has no row in MAY_IMPORT"));
         };
-        let import = paths_after(line, "crate::").find(|import| {
+        // A visibility has to name the wing.
+        let line = line.replace("pub(in crate::", "");
+        let import = paths_after(&line, "crate::").find(|import| {
             ![&source.module, "hooks", "log"].contains(import) && !allowed.contains(import)
         })?;
         Some(format!("`{}` must not import `{import}`", source.module))
@@ -493,7 +536,8 @@ fn sources() -> Vec<Source> {
 fn source(root: &Path, path: PathBuf) -> Source {
     let text = spell_out_groups(&fs::read_to_string(&path).expect("a source is UTF-8"));
     let inside = path.strip_prefix(root).expect("it was found below the root");
-    let first = inside.iter().next().expect("it has a name").to_string_lossy();
-    let module = first.trim_end_matches(".rs").to_owned();
-    Source { path: inside.to_owned(), module, text }
+    let part = |nth| Some(inside.iter().nth(nth)?.to_str()?.trim_end_matches(".rs").to_owned());
+    let wing = part(0).expect("it has a name");
+    let module = part(1).filter(|_| wing != "simulator").unwrap_or_else(|| wing.clone());
+    Source { path: inside.to_owned(), wing, module, text }
 }

@@ -18,7 +18,7 @@ def checks(root: Path) -> Iterator[tuple[str, list[str]]]:
     groups = yaml.load((root / "deploy/prometheus/rules.yml").read_text(), Loader)["groups"]
     alerts = {rule["alert"] for group in groups for rule in group["rules"] if "alert" in rule}
     yield f"{PAGES[0]}: every alert", sorted(it for it in alerts if it.lower() not in headings)
-    judged = (root / "src/api/ready.rs").read_text().split("#[cfg(test)]")[0]
+    judged = (root / "src/ports/api/ready.rs").read_text().split("#[cfg(test)]")[0]
     conditions = set(re.findall(r'condition\("(\w+)"', judged))
     missing = sorted(conditions - headings)
     yield f"{PAGES[0]}: every condition of /ready", missing or ([] if conditions else ["none was found in ready.rs"])

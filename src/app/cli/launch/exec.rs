@@ -1,0 +1,135 @@
+//! `apolo exec`.
+
+use std::{
+    ffi::OsString,
+    future::pending,
+    io::{self, IsTerminal as _},
+    os::unix::process::CommandExt as _,
+};
+
+use futures_util::{StreamExt as _, stream};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::signal::unix::{SignalKind, signal};
+use url::Url;
+
+use super::{BotCommand, not_started, shell_status, silence};
+use crate::cli::{CommandFailure, configure::warn, tether};
+use crate::config::GATEWAY_URL_VARIABLE;
+
+/// The exit statuses of shells for a command that can't be run, and for one that does not exist.
+pub(super) const NOT_RUNNABLE: u8 = 126;
+pub(super) const NOT_FOUND: u8 = 127;
+
+/// The signals that are passed on.
+const PASSED_ON: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];
+
+/// The signals that a terminal sends to the command itself. Without a terminal, they are passed on too.
+const OF_TERMINAL: [Signal; 2] = [Signal::INT, Signal::QUIT];
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(in crate::app::cli) struct Arguments {
+    /// Address of a node's gateway
+    #[arg(long, value_name = "URL", env = GATEWAY_URL_VARIABLE, hide_env_values = true, default_value = "http://127.0.0.1:7420", value_parser = gateway)]
+    gateway: String,
+    /// Become the command, and end as soon as this process does, which must be the parent
+    #[arg(long, hide = true, value_name = "PID")]
+    end_with: Option<i32>,
+    /// The bot's command, after --
+    #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
+    command: Vec<OsString>,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  apolo exec -- node bot.js                                 at the node on this machine
+  apolo exec --gateway http://apolo:7420 -- python bot.py   at a node elsewhere
+
+The command, and all Node.js and Python processes that it starts, reach the node
+instead of Discord's API and gateway. Signals are passed on, and the exit status
+is the command's.";
+
+/// Reads an address in any form that apolo prints, and returns its URL without a path.
+fn gateway(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let url = match text.split_once("://") {
+        None if text.contains(':') => format!("http://{text}"),
+        None => format!("http://{text}:7420"),
+        Some(("ws", rest)) => format!("http://{rest}"),
+        Some(("wss", rest)) => format!("https://{rest}"),
+        Some(_) => text.to_owned(),
+    };
+    let is_plain = |url: &Url| {
+        let path = url.path().trim_end_matches('/');
+        matches!(url.scheme(), "http" | "https") && matches!(path, "" | "/api" | "/api/v10")
+    };
+    let url = Url::parse(&url).ok().filter(is_plain);
+    url.map(|url| url.origin().ascii_serialization())
+        .ok_or_else(|| "expected the address of a node, such as http://apolo:7420".to_owned())
+}
+
+pub(in crate::app::cli) fn run(arguments: Arguments) -> Result<(), CommandFailure> {
+    let Arguments { gateway, end_with, command } = arguments;
+    match end_with {
+        Some(parent) => tether::end_with(parent).and_then(|()| Err(replace_process(&command))),
+        None => crate::cli::wait_for(watch(BotCommand::new(command, gateway)?)),
+    }
+}
+
+/// Replaces this process with the command. Returns only if that fails.
+fn replace_process(command: &[OsString]) -> CommandFailure {
+    let error = std::process::Command::new(&command[0]).args(&command[1..]).exec();
+    let status = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_RUNNABLE };
+    CommandFailure::failed(format!("can't run {}: {error}", command[0].display()))
+        .with_status(status)
+}
+
+/// Runs the bot to its end, and passes signals on to it.
+async fn watch(bot: BotCommand) -> Result<(), CommandFailure> {
+    let of_terminal = if io::stdin().is_terminal() { &OF_TERMINAL[..] } else { &[] };
+    let mut streams = Vec::new();
+    for kind in PASSED_ON.into_iter().chain(OF_TERMINAL) {
+        let mut caught =
+            signal(SignalKind::from_raw(kind.as_raw())).map_err(|error| not_started(&error))?;
+        streams.push(stream::poll_fn(move |it| caught.poll_recv(it)).map(move |()| kind));
+    }
+    let mut signals = stream::select_all(streams);
+    let mut process = bot.process().spawn().map_err(|error| not_started(&error))?;
+    let pid = process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+    let pass_on = async {
+        while let Some(kind) = signals.next().await {
+            if let Some(pid) = pid.filter(|_| !of_terminal.contains(&kind)) {
+                // The process has not been waited for, so its id can't belong to another one.
+                let _ = kill_process(pid, kind);
+            }
+        }
+    };
+    let advise = async {
+        silence::explain(&bot).await.as_deref().into_iter().for_each(warn);
+    };
+    let status = tokio::select! {
+        status = process.wait() => status.map_err(|error| not_started(&error))?,
+        never = async { tokio::join!(pass_on, advise); pending().await } => never,
+    };
+    match shell_status(status) {
+        0 => Ok(()),
+        status => Err(CommandFailure::silent(status)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_taken_in_every_form_that_apolo_prints() {
+        let forms = ["apolo", "apolo:7420", "ws://apolo:7420", "http://apolo:7420/api/v10/"];
+        for form in forms {
+            assert_eq!(gateway(form).as_deref(), Ok("http://apolo:7420"), "{form}");
+        }
+        assert_eq!(gateway("wss://apolo").as_deref(), Ok("https://apolo"));
+        for wrong in ["", "ftp://apolo", "http://apolo/below"] {
+            assert!(gateway(wrong).is_err(), "{wrong}");
+        }
+    }
+}

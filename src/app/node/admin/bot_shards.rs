@@ -1,0 +1,138 @@
+//! Builds the API's view of the cluster's gateway: the claims are in the state, and each node has a part of the backlogs.
+
+use std::{collections::BTreeMap, net::SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::{
+    BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
+};
+use crate::backlog::Backlogs;
+use crate::model::{BotShard, NodeId, ShardTotal, whole_millis};
+use crate::proxy::LastRefusal;
+use crate::state::State;
+use crate::state::claims::{BotProcess, Claim, ClaimStatus, Claims, Waiter, Wish};
+
+/// This node's part of the cluster's gateway.
+#[derive(Clone, Debug)]
+pub(in crate::app::node) struct OwnGateway {
+    /// `None` if the port is closed.
+    pub(in crate::app::node) address: Option<SocketAddr>,
+    pub(in crate::app::node) last_refusal: Option<LastRefusal>,
+    /// `None` if the node handles its events itself.
+    pub(in crate::app::node) backlogs: Option<Backlogs>,
+}
+
+/// A node's part of the backlogs, as it tells other nodes.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeBacklogs {
+    pub(super) is_serving: bool,
+    /// By the number of the bot shard. Those without waiting or dropped events are left out.
+    pub(in crate::app::node) parts: BTreeMap<u32, BacklogView>,
+}
+
+impl OwnGateway {
+    /// The gateway with this node's part of the backlogs. `None` if the node has no port and the bot uses none.
+    pub(in crate::app::node) fn view(&self, state: &State, name: &str) -> Option<GatewayView> {
+        let claims = state.claims();
+        let url = self.address.map(|address| format!("http://{address}/api"));
+        let refusal = self.last_refusal.as_ref().and_then(LastRefusal::recent);
+        let Some(total) = claims.total() else {
+            return url.is_some().then(|| GatewayView { url, refusal, ..GatewayView::default() });
+        };
+        let row = |index| {
+            let claim = claims.of(BotShard { total, index });
+            BotShardRow {
+                bot_shard: index,
+                status: claim.map_or(BotShardStatus::Missing, |claim| status(claim)),
+                process: claim.map(|claim| process(state, &claim.process, claim.node)),
+                backlog: BacklogView::default(),
+            }
+        };
+        let bot_shards: Vec<_> = (0..total.get()).map(row).collect();
+        let connected = bot_shards.iter().map(|row| u32::from(row.status.is_connected())).sum();
+        let own = self.backlogs(total);
+        let mut view = GatewayView {
+            url,
+            refusal,
+            total: Some(total.get()),
+            connected,
+            serving: own.is_serving,
+            bot_shards,
+            waiting_count: claims.waiting().len(),
+            waiting: claims.waiting().iter().map(|waiter| waiting(state, waiter)).collect(),
+            ..GatewayView::default()
+        };
+        own.add_to(&mut view, claims, name);
+        Some(view)
+    }
+
+    /// The status of this node's backlogs for the bot shards of `total`.
+    pub(super) fn backlogs(&self, total: ShardTotal) -> NodeBacklogs {
+        let Some(backlogs) = &self.backlogs else { return NodeBacklogs::default() };
+        let parts = backlogs.status().into_iter().filter_map(|(bot_shard, status)| {
+            let part = BacklogView {
+                events: status.events,
+                bytes: status.bytes,
+                oldest_ms: status.oldest.map(whole_millis),
+                dropped: status.dropped,
+            };
+            (bot_shard.total == total && part != BacklogView::default())
+                .then_some((bot_shard.index, part))
+        });
+        NodeBacklogs { is_serving: backlogs.is_serving(), parts: parts.collect() }
+    }
+}
+
+impl NodeBacklogs {
+    /// Adds the part of the node with this name to a view that has all bot shards.
+    pub(super) fn add_to(&self, view: &mut GatewayView, claims: &Claims, name: &str) {
+        if !self.is_serving && !claims.is_empty() {
+            view.bypassed_by.push(name.to_owned());
+            view.bypassed_by.sort_unstable();
+        }
+        for (index, part) in &self.parts {
+            if let Some(row) = view.bot_shards.get_mut(*index as usize) {
+                row.backlog.include(*part);
+                view.backlog.include(*part);
+            }
+        }
+    }
+}
+
+const fn status(claim: &Claim) -> BotShardStatus {
+    match claim.status {
+        ClaimStatus::Connected if claim.is_resumable => BotShardStatus::Connected,
+        ClaimStatus::Connected => BotShardStatus::Loading,
+        ClaimStatus::Broken | ClaimStatus::Released | ClaimStatus::Lost => {
+            BotShardStatus::Disconnected
+        }
+    }
+}
+
+fn process(state: &State, process: &BotProcess, node: NodeId) -> ProcessView {
+    ProcessView {
+        address: process.address.clone(),
+        library: process.library.clone(),
+        node: state.nodes().get(&node).map_or_else(|| node.to_string(), |it| it.name.clone()),
+    }
+}
+
+fn waiting(state: &State, waiter: &Waiter) -> WaitingProcess {
+    let reason = match state.claims().wish_of(waiter) {
+        Wish::Spare if waiter.wish == Wish::Takeover => WaitReason::Paused,
+        Wish::Spare => WaitReason::Spare,
+        Wish::Fallback => WaitReason::Fallback,
+        Wish::Takeover => WaitReason::Takeover,
+        Wish::Resume(_) => WaitReason::Resume,
+        Wish::Guilds => WaitReason::Guilds,
+    };
+    let BotShard { total, index } = waiter.process.bot_shard;
+    WaitingProcess {
+        bot_shard: index,
+        total: total.get(),
+        process: process(state, &waiter.process, waiter.node),
+        reason,
+    }
+}

@@ -1,0 +1,155 @@
+//! Carries out what operators ask of the cluster, as commands or through the leader.
+
+use crate::api::{ChangeRequest, ChangeResult};
+use crate::control::{AdminError, AdminRequest, AdminResponse, AdminServer};
+use crate::model::{NodeId, ShardId};
+use crate::raft::{ProposeError, RaftHandle};
+use crate::state::{Command, NodePresence, NodeRecord, Outcome, ShardMove, State};
+
+/// Makes a change. Returns what was done, or why it was not.
+pub(in crate::app::node) async fn change(
+    raft: &RaftHandle,
+    admin: &AdminServer,
+    change: ChangeRequest,
+) -> Result<ChangeResult, String> {
+    let state = raft.states().borrow().as_ref().clone();
+    let (command, done) = match change {
+        ChangeRequest::Drain { node, wanted } => drain(&state, &node, wanted)?,
+        ChangeRequest::Move { shard, to } => hand_off(&state, shard, &to)?,
+        ChangeRequest::Remove { node } => return remove(raft, &state, admin, &node).await,
+        ChangeRequest::Leave | ChangeRequest::Respawn { .. } => {
+            return Err("this is not for the log".to_owned());
+        }
+        ChangeRequest::TransferLeader { to } => return transfer_leader(&state, admin, to).await,
+    };
+    match raft.propose(command).await {
+        Ok(Outcome::Applied | Outcome::User(_) | Outcome::Restored(_) | Outcome::Jobs(_)) => {
+            Ok(ChangeResult { done })
+        }
+        Ok(Outcome::Stale) => Err("the shard has moved in the meantime; try again".to_owned()),
+        Ok(Outcome::Refused(refusal)) => Err(refusal.to_string()),
+        Err(error) => Err(no_outcome(&error)),
+    }
+}
+
+/// The message for an operator if the result of a command is unknown.
+pub(super) fn no_outcome(error: &ProposeError) -> String {
+    match error {
+        ProposeError::NotLeader { .. } => AdminError::NoLeader.to_string(),
+        ProposeError::Unknown { .. } | ProposeError::Stopped(_) => {
+            format!("{error}; `apolo status` shows whether it was done")
+        }
+        ProposeError::Overloaded => format!("{error}; try again"),
+        ProposeError::TooLong { .. } => error.to_string(),
+    }
+}
+
+fn drain(state: &State, node: &str, wanted: bool) -> Result<(Command, String), String> {
+    let (id, known) = find(state, node)?;
+    let shards = state.owned_by(id).count();
+    let done = match wanted {
+        true if shards == 0 => format!("{} is drained; it had no shards", known.name),
+        true if !state.nodes().iter().any(|(other, it)| *other != id && it.takes_shards()) => {
+            format!(
+                "{} is drained, but keeps its {shards} shards for now, because no other node accepts any; they move \
+                 to the next node that is started or undrained",
+                known.name
+            )
+        }
+        true => format!("{}'s {shards} shards are being moved to the other nodes", known.name),
+        false => format!("{} accepts shards again", known.name),
+    };
+    Ok((Command::DrainNode { node: id, wanted }, done))
+}
+
+fn hand_off(state: &State, shard: ShardId, to: &str) -> Result<(Command, String), String> {
+    let (to, known) = find(state, to)?;
+    let held = state.shards().get(&shard).ok_or_else(|| {
+        format!(
+            "there is no shard {shard}: they are numbered from 0 to {}",
+            state.shards().len().saturating_sub(1)
+        )
+    })?;
+    let name = &known.name;
+    if held.is_owned_by(to) {
+        return Err(format!("{name} already owns shard {shard}"));
+    }
+    if !known.takes_shards() {
+        return Err(format!("{name} accepts no shards: it is lost or drained"));
+    }
+    let from = held.epoch();
+    if from.is_none() {
+        return Err(format!("no node owns shard {shard} at the moment; the leader will assign it"));
+    }
+    let done = format!("shard {shard} is being moved to {name}");
+    Ok((Command::HandOff(vec![ShardMove { shard, from, to }]), done))
+}
+
+async fn transfer_leader(
+    state: &State,
+    admin: &AdminServer,
+    to: Option<String>,
+) -> Result<ChangeResult, String> {
+    let to = to.map(|to| find(state, &to)).transpose()?;
+    let request = AdminRequest::TransferLeader { to: to.map(|(id, _)| id) };
+    match (admin.ask(request).await, to) {
+        (Ok(AdminResponse::Leads(leader)), _) => {
+            let name = name_of(state, leader);
+            Ok(ChangeResult {
+                done: format!("{name} is now the leader; the shards stay where they are"),
+            })
+        }
+        (Ok(other), _) => Err(format!(
+            "unexpected answer from the leader ({other:?}); run the same version of apolo on all nodes"
+        )),
+        (Err(AdminError::Refused(refusal)), Some((_, known))) => {
+            Err(format!("{} can't take over the leadership: {refusal}", known.name))
+        }
+        (Err(error), _) => Err(error.to_string()),
+    }
+}
+
+async fn remove(
+    raft: &RaftHandle,
+    state: &State,
+    admin: &AdminServer,
+    node: &str,
+) -> Result<ChangeResult, String> {
+    // A node that was lost before its first start was complete has an id but no name.
+    let nameless = raft.members().borrow().all().find(|member| member.to_string() == node);
+    let id = match (find_first(state, node, NodePresence::Lost), nameless) {
+        (Ok((id, _)), _) | (Err(_), Some(id)) => id,
+        (Err(unknown), None) => return Err(unknown),
+    };
+    let name = name_of(state, id);
+    match admin.ask(AdminRequest::Remove(id)).await {
+        Ok(_) => Ok(ChangeResult {
+            done: format!(
+                "{name} is removed from the cluster; before it can join again, its data directory must be emptied"
+            ),
+        }),
+        Err(AdminError::Refused(refusal)) => Err(format!("{name} can't be removed: {refusal}")),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+pub(super) fn name_of(state: &State, id: NodeId) -> String {
+    state.nodes().get(&id).map_or_else(|| id.to_string(), |node| node.name.clone())
+}
+
+/// Finds a node by name or id. If two have the same name, the one that is running is returned.
+fn find<'a>(state: &'a State, wanted: &str) -> Result<(NodeId, &'a NodeRecord), String> {
+    find_first(state, wanted, NodePresence::Present)
+}
+
+/// Finds a node by name or id. If two have the same name, the one with this presence is returned.
+fn find_first<'a>(
+    state: &'a State,
+    wanted: &str,
+    presence: NodePresence,
+) -> Result<(NodeId, &'a NodeRecord), String> {
+    state.node_called(wanted, presence).ok_or_else(|| {
+        let names: Vec<_> = state.nodes().values().map(|node| node.name.as_str()).collect();
+        format!("there is no node {wanted:?}; the nodes are {}", names.join(", "))
+    })
+}

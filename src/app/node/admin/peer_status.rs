@@ -1,0 +1,385 @@
+//! Direct requests between nodes, to read the status of shards or to restart them.
+//!
+//! The replicated state says who owns a shard, and what its checkpoint is. Only the owner knows what the shard's
+//! connection is doing right now.
+//!
+//! The messages are JSON, because they contain rows of the API. New versions add fields to these, and nodes of
+//! different versions must understand each other.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::{Mutex, watch},
+    time::{Instant, timeout},
+};
+
+use super::bot_shards::{NodeBacklogs, OwnGateway};
+use crate::agent::ShardRegistry;
+use crate::api::{RestView, ShardRow};
+use crate::hooks::spawn_blocking;
+use crate::log::info;
+use crate::model::{LogIndex, NodeId, ShardId, ShardTotal};
+use crate::node::monitors::groups::OwnGroups;
+use crate::placement::NodeGroups;
+use crate::state::{NodePresence, State};
+use crate::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
+
+/// How long a node may take to answer. After that, it is shown as the replicated state knows it.
+const ANSWER_WITHIN: Duration = Duration::from_millis(400);
+
+/// How long a node may take to carry out a request to restart shards.
+const ORDER_WITHIN: Duration = Duration::from_secs(2);
+
+/// For how long answers are reused. A hundred readers then cost no more than one.
+const FRESH: Duration = Duration::from_millis(500);
+
+/// How long the last answer of a node is used if it does not answer again.
+const KEPT_FOR: Duration = Duration::from_secs(3);
+
+/// The most rows in one answer. Each takes half a kilobyte, and a frame may have one mebibyte.
+const ROWS_MAX: usize = 1_024;
+
+/// A request to another node.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+enum StatusRequest {
+    /// Asks for the node's status, and its shards from `from` on.
+    How {
+        /// The first shard to return.
+        from: ShardId,
+    },
+    /// Asks the node to restart these shards, if it runs them.
+    Respawn(Vec<ShardId>),
+    /// Asks for the node's consumer groups. Older nodes refuse this.
+    Groups,
+    /// Asks for the node's part of the backlogs of this many bot shards. Older nodes refuse this.
+    Backlogs(ShardTotal),
+}
+
+/// The answer to a request.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+enum StatusAnswer {
+    How(Box<StatusPage>),
+    Respawned(u32),
+    Groups(NodeGroups),
+    Backlogs(NodeBacklogs),
+}
+
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+struct StatusPage {
+    version: String,
+    uptime_ms: u64,
+    applied: LogIndex,
+    rows: Vec<ShardRow>,
+    /// The first shard of the next page, if there is one.
+    next: Option<ShardId>,
+    /// The node's REST requests. Only the first page has them, and older nodes leave them out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rest: Option<RestView>,
+}
+
+/// The status of a node, as it reports it.
+#[derive(Clone, Debug)]
+pub(super) struct PeerReport {
+    pub(super) version: String,
+    pub(super) uptime_ms: u64,
+    pub(in crate::app::node) applied: LogIndex,
+    pub(super) round_trip: Duration,
+    at: Instant,
+    /// The shards that run on the node.
+    pub(in crate::app::node) rows: BTreeMap<ShardId, ShardRow>,
+    /// The number of bot shards that the node was asked about, and its answer.
+    pub(in crate::app::node) backlogs: Option<(ShardTotal, NodeBacklogs)>,
+    pub(super) rest: Option<RestView>,
+}
+
+/// The answers of the other nodes.
+#[derive(Debug, Default)]
+pub(super) struct PeerAnswers {
+    /// How far this node had applied the log when the answers arrived.
+    pub(in crate::app::node) applied: LogIndex,
+    pub(in crate::app::node) nodes: BTreeMap<NodeId, PeerReport>,
+}
+
+/// The last answers, and when they arrived.
+type CachedAnswers = Option<(Instant, Arc<PeerAnswers>)>;
+
+/// Asks the other nodes for their status.
+#[derive(Clone, Debug)]
+pub(in crate::app::node) struct PeerStatus {
+    me: NodeId,
+    transport: Transport,
+    remembered: Arc<Mutex<CachedAnswers>>,
+}
+
+impl PeerStatus {
+    pub(in crate::app::node) fn new(me: NodeId, transport: Transport) -> Self {
+        Self { me, transport, remembered: Arc::default() }
+    }
+
+    /// The quality of the connection to each connected node.
+    pub(super) fn paths(&self) -> BTreeMap<NodeId, PathQuality> {
+        self.transport.paths().into_iter().collect()
+    }
+
+    /// Asks all running nodes. Those that do not answer in time are left out.
+    pub(super) async fn ask(&self, states: &watch::Receiver<Arc<State>>) -> Arc<PeerAnswers> {
+        let mut remembered = self.remembered.lock().await;
+        if let Some((at, answers)) = remembered.as_ref()
+            && at.elapsed() < FRESH
+        {
+            return Arc::clone(answers);
+        }
+        let others = self.others(&states.borrow());
+        let total = states.borrow().claims().total();
+        let asked = others.iter().copied().map(async |node| {
+            let how = timeout(ANSWER_WITHIN, self.how(node));
+            let (said, backlogs) = join(how, self.backlogs(node, total)).await;
+            // Half an answer would make the sum of the backlogs jump.
+            let is_whole = backlogs.is_some() || total.is_none();
+            is_whole.then_some((node, PeerReport { backlogs, ..said.ok()?? }))
+        });
+        let mut answers: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
+        for (node, said) in remembered.iter().flat_map(|(_, before)| before.nodes.iter()) {
+            if said.at.elapsed() < KEPT_FOR && others.contains(node) {
+                answers.entry(*node).or_insert_with(|| said.clone());
+            }
+        }
+        let answers = PeerAnswers { applied: states.borrow().applied(), nodes: answers };
+        let answers = Arc::new(answers);
+        *remembered = Some((Instant::now(), Arc::clone(&answers)));
+        answers
+    }
+
+    pub(in crate::app::node) fn others(&self, state: &State) -> Vec<NodeId> {
+        let present =
+            state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
+        present.map(|(id, _)| *id).filter(|id| *id != self.me).collect()
+    }
+
+    async fn how(&self, node: NodeId) -> Option<PeerReport> {
+        let mut said: Option<PeerReport> = None;
+        let mut from = ShardId(0);
+        loop {
+            let sent = Instant::now();
+            let StatusAnswer::How(page) =
+                self.request(node, &StatusRequest::How { from }, ANSWER_WITHIN).await?
+            else {
+                return None;
+            };
+            let StatusPage { version, uptime_ms, applied, rows, next, rest } = *page;
+            let round_trip = sent.elapsed();
+            let known = said.get_or_insert_with(|| PeerReport {
+                version,
+                uptime_ms,
+                applied,
+                round_trip,
+                at: sent,
+                rows: BTreeMap::new(),
+                backlogs: None,
+                rest,
+            });
+            known.rows.extend(rows.into_iter().map(|row| (row.shard, row)));
+            match next {
+                // Stops if the peer's pages do not advance, or this loop would never end.
+                Some(next) if next > from => from = next,
+                _ => return said,
+            }
+        }
+    }
+
+    /// Asks `node` for its part of the backlogs, if the bot uses the cluster's gateway. Every node then knows this
+    /// request, because it can read the claims.
+    async fn backlogs(
+        &self,
+        node: NodeId,
+        total: Option<ShardTotal>,
+    ) -> Option<(ShardTotal, NodeBacklogs)> {
+        let total = total?;
+        match self.request(node, &StatusRequest::Backlogs(total), ANSWER_WITHIN).await? {
+            StatusAnswer::Backlogs(backlogs) => Some((total, backlogs)),
+            _ => None,
+        }
+    }
+
+    /// Asks `node` to restart shards. Returns how many it restarts.
+    pub(in crate::app::node) async fn respawn(
+        &self,
+        node: NodeId,
+        shards: Vec<ShardId>,
+    ) -> Option<u32> {
+        match self.request(node, &StatusRequest::Respawn(shards), ORDER_WITHIN).await? {
+            StatusAnswer::Respawned(count) => Some(count),
+            _ => None,
+        }
+    }
+
+    /// Asks `node` for its consumer groups.
+    pub(in crate::app::node) async fn groups(&self, node: NodeId) -> Option<NodeGroups> {
+        match self.request(node, &StatusRequest::Groups, ORDER_WITHIN).await? {
+            StatusAnswer::Groups(groups) => Some(groups),
+            _ => None,
+        }
+    }
+
+    async fn request(
+        &self,
+        node: NodeId,
+        ask: &StatusRequest,
+        within: Duration,
+    ) -> Option<StatusAnswer> {
+        let request = serde_json::to_vec(ask).ok()?;
+        let asked = self.transport.request(node, Protocol::Neighbour, &request, within);
+        serde_json::from_slice(&asked.await.ok()?).ok()
+    }
+}
+
+/// Answers requests of other nodes.
+pub(in crate::app::node) fn serve(
+    transport: &Transport,
+    registry: ShardRegistry,
+    groups: OwnGroups,
+    gateway: OwnGateway,
+    own_status: impl Fn() -> OwnStatus + Send + Sync + 'static,
+) {
+    let answer = move |ask| match ask {
+        StatusRequest::How { from } => StatusAnswer::How(Box::new(page(own_status(), from))),
+        StatusRequest::Groups => StatusAnswer::Groups(groups.now()),
+        StatusRequest::Backlogs(total) => StatusAnswer::Backlogs(gateway.backlogs(total)),
+        StatusRequest::Respawn(shards) => {
+            let count = shards.iter().filter(|shard| registry.respawn(**shard)).count();
+            info!(shards = count, "restarting shards, as another node requested");
+            StatusAnswer::Respawned(u32::try_from(count).unwrap_or(u32::MAX))
+        }
+    };
+    let answer = Arc::new(answer);
+    transport.register(
+        Protocol::Neighbour,
+        transport::answer(move |_, request: Bytes| {
+            let answer = Arc::clone(&answer);
+            async move {
+                let ask = serde_json::from_slice(&request).map_err(|_| StreamRefused::Failed)?;
+                // Uses another thread, because thousands of rows take milliseconds, and this one also renews the lease.
+                let answered = spawn_blocking(move || serde_json::to_vec(&answer(ask))).await;
+                let answer = answered.map_err(|_| StreamRefused::Failed)?;
+                Ok(answer.map_err(|_| StreamRefused::Failed)?.into())
+            }
+        }),
+    );
+}
+
+/// The status of this node.
+#[derive(Debug, Default)]
+pub(in crate::app::node) struct OwnStatus {
+    pub(super) uptime_ms: u64,
+    pub(in crate::app::node) applied: LogIndex,
+    /// The shards that run here, in order.
+    pub(in crate::app::node) rows: Vec<ShardRow>,
+    pub(super) rest: Option<RestView>,
+}
+
+fn page(own_status: OwnStatus, from: ShardId) -> StatusPage {
+    let OwnStatus { uptime_ms, applied, rows, rest } = own_status;
+    let mut rows = rows.into_iter().filter(|row| row.shard >= from);
+    let page = rows.by_ref().take(ROWS_MAX).collect();
+    let next = rows.next().map(|row| row.shard);
+    StatusPage {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_ms,
+        applied,
+        rows: page,
+        next,
+        rest: rest.filter(|_| from == ShardId(0)),
+    }
+}
+
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let _ = serde_json::from_slice::<StatusRequest>(bytes);
+    let _ = serde_json::from_slice::<StatusAnswer>(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::UnixMillis;
+
+    fn own_status(shards: u32) -> OwnStatus {
+        let rows = (0..shards).map(|shard| ShardRow::new(ShardId(shard))).collect();
+        OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows, rest: None }
+    }
+
+    #[test]
+    fn the_pages_hold_every_shard_once_and_end() {
+        let shards = crate::model::SHARDS_MAX;
+        let (mut seen, mut from) = (Vec::new(), ShardId(0));
+        loop {
+            let page = page(own_status(shards), from);
+            seen.extend(page.rows.iter().map(|row| row.shard.0));
+            match page.next {
+                Some(next) => from = next,
+                None => break,
+            }
+        }
+
+        assert_eq!(seen, (0..shards).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_full_page_of_talkative_shards_fits_into_a_frame() {
+        let mut own_status = own_status(ROWS_MAX as u32);
+        for row in &mut own_status.rows {
+            row.node = Some("n".repeat(63));
+            row.note = Some("w".repeat(120));
+            row.last_disconnect = Some("w".repeat(120));
+            row.waits_until_ms = Some(UnixMillis(1_795_820_000_000));
+        }
+
+        let answer = StatusAnswer::How(Box::new(page(own_status, ShardId(0))));
+        let bytes = serde_json::to_vec(&answer).unwrap();
+
+        assert!(bytes.len() < Protocol::Neighbour.frame_max(), "{}", bytes.len());
+    }
+
+    #[test]
+    fn the_backlogs_of_all_bot_shards_fit_into_a_frame() {
+        let most = u64::MAX;
+        let part = crate::api::BacklogView {
+            events: most,
+            bytes: most,
+            oldest_ms: Some(most),
+            dropped: most,
+        };
+        let parts = (0..crate::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
+        let answer = StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts });
+
+        let bytes = serde_json::to_vec(&answer).unwrap();
+
+        assert!(bytes.len() < Protocol::Neighbour.frame_max(), "{}", bytes.len());
+        assert_eq!(serde_json::from_slice::<StatusAnswer>(&bytes).unwrap(), answer);
+    }
+
+    /// New versions may add fields. So this checks that old messages can still be read, and not that new ones look the
+    /// same.
+    #[test]
+    fn status_messages_of_version_1_are_still_read() {
+        let recorded = include_str!("../../../../tests/data/node/neighbours-v1.txt");
+        let rows = vec![ShardRow::new(ShardId(3))];
+        let own_status = OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows, rest: None };
+        let page = StatusPage { version: "0.1.0".to_owned(), ..page(own_status, ShardId(0)) };
+        let asks =
+            [StatusRequest::How { from: ShardId(3) }, StatusRequest::Respawn(vec![ShardId(3)])];
+        let answers = [StatusAnswer::How(Box::new(page)), StatusAnswer::Respawned(2)];
+
+        let mut lines = recorded.lines();
+        let read: Vec<StatusRequest> =
+            lines.by_ref().take(2).map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert_eq!(read, asks);
+        let read: Vec<StatusAnswer> =
+            lines.map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert_eq!(read, answers);
+    }
+}

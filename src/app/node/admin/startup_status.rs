@@ -1,0 +1,144 @@
+//! The API's source from the start of the process. It shows what the node waits for, and later the running node.
+
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::{BoxFuture, FutureExt as _, ready};
+use tokio::{sync::watch, time::Instant};
+
+use super::{gauges, node_core::NodeCore, peer_status::OwnStatus, view::NodeView};
+use crate::api::{self, NotStarted, Operations, Source, StatusView};
+use crate::cluster::Waiting;
+use crate::model::{UnixMillis, whole_millis};
+use crate::node::monitors::clocks::NodeClocks;
+use crate::telemetry::Metrics;
+use crate::timeline::Timeline;
+
+/// The source of the API's data. It works from the beginning, and passes requests on to the [`NodeView`] once there is
+/// one.
+#[derive(Debug)]
+pub(in crate::app::node) struct StartupStatus {
+    name: String,
+    metrics: Option<Metrics>,
+    waiting: watch::Receiver<Option<Waiting>>,
+    core: watch::Receiver<Option<NodeCore>>,
+    clocks: NodeClocks,
+    timeline: Timeline,
+    started: Instant,
+    node: OnceLock<NodeView>,
+}
+
+impl StartupStatus {
+    pub(in crate::app::node) fn new(
+        name: String,
+        metrics: Option<Metrics>,
+        waiting: watch::Receiver<Option<Waiting>>,
+        core: watch::Receiver<Option<NodeCore>>,
+        clocks: NodeClocks,
+    ) -> Self {
+        let (timeline, started) = (Timeline::new(UnixMillis::now()), Instant::now());
+        Self { name, metrics, waiting, core, clocks, timeline, started, node: OnceLock::new() }
+    }
+
+    /// What other nodes are told about this one.
+    pub(in crate::app::node) fn own_status(&self) -> OwnStatus {
+        self.node.get().map(NodeView::own_status).unwrap_or_default()
+    }
+
+    /// The timeline, which records events of the cluster.
+    pub(in crate::app::node) fn told(&self) -> Timeline {
+        self.timeline.clone()
+    }
+
+    /// The clocks of the other nodes.
+    pub(in crate::app::node) fn clocks(&self) -> NodeClocks {
+        self.clocks.clone()
+    }
+
+    /// Shows the node from now on.
+    pub(in crate::app::node) fn open(&self, node: NodeView) {
+        let _opened_once = self.node.set(node);
+    }
+}
+
+impl Source for StartupStatus {
+    fn view(&self) -> StatusView {
+        if let Some(node) = self.node.get() {
+            return node.view();
+        }
+        let waiting = self.waiting.borrow().clone();
+        let started = waiting != Some(Waiting::Opening);
+        let let_in = matches!(waiting, Some(Waiting::Discord { .. }));
+        let waiting = waiting.map(|waiting| waiting.to_string());
+        let core = self.core.borrow().clone();
+        // There is no lease yet that would prove that the leader still leads. So it is only shown if it has admitted
+        // this node and a quorum is in reach.
+        let state = core.as_ref().map(|core| Arc::clone(&core.raft.states().borrow()));
+        let led = core.as_ref().filter(|core| let_in && core.raft.reaches_quorum());
+        StatusView {
+            started,
+            wrong_clocks: self.clocks.wrong(state.as_deref()),
+            leader: led.and_then(NodeCore::leader_name),
+            node: api::NodeStatus {
+                name: self.name.clone(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                uptime_ms: whole_millis(self.started.elapsed()),
+                ..api::NodeStatus::default()
+            },
+            waiting: Some(waiting.unwrap_or_else(|| {
+                "found its cluster; waiting for the leader to admit this node".to_owned()
+            })),
+            ..core.as_ref().map(NodeCore::pulse).unwrap_or_default()
+        }
+    }
+
+    fn survey(&self) -> BoxFuture<'_, StatusView> {
+        match self.node.get() {
+            Some(node) => node.survey().boxed(),
+            None => ready(self.view()).boxed(),
+        }
+    }
+
+    fn timeline(&self) -> Timeline {
+        self.told()
+    }
+
+    fn metrics(&self) -> String {
+        match self.node.get() {
+            Some(node) => node.metrics(),
+            None => {
+                gauges::publish_waiting(&self.view());
+                self.metrics.as_ref().map(Metrics::render).unwrap_or_default()
+            }
+        }
+    }
+
+    fn operations(&self) -> &dyn Operations {
+        self.node.get().map_or(&NotStarted, |node| node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_node_counts_as_started_once_its_store_is_open() {
+        let waiting = watch::Sender::new(Some(Waiting::Opening));
+        let nobody = watch::Sender::new(None);
+        let clocks = NodeClocks::new("apolo-0".to_owned());
+        let startup_status = StartupStatus::new(
+            "apolo-0".to_owned(),
+            None,
+            waiting.subscribe(),
+            nobody.subscribe(),
+            clocks,
+        );
+        assert!(!startup_status.view().started);
+
+        for next in [Some(Waiting::Looking), Some(Waiting::Discord { problem: None }), None] {
+            waiting.send_replace(next);
+            let view = startup_status.view();
+            assert!(view.started && view.waiting.is_some(), "{view:?}");
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The data that a running node shows over HTTP.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use futures_util::future::{BoxFuture, FutureExt as _};
+use tokio::{sync::Notify, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    backup,
+    bot_shards::OwnGateway,
+    changes,
+    gauges::{self, ExtraGauges},
+    guilds,
+    jobs::{self, JobsApi},
+    kv,
+    node_core::NodeCore,
+    peer_status::{OwnStatus, PeerStatus},
+    reshard, respawn,
+    rows::{add, as_known_here, halt, row},
+    tokens,
+};
+use crate::agent::{ShardNow, ShardRegistry};
+use crate::api::{
+    self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
+    KvAnswer, KvRequest, KvUsage, NodeRow, Operations, RaftRole, RequestError, ReshardEnd,
+    ReshardPlan, ReshardRequest, ShardRow, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
+};
+use crate::control::AdminServer;
+use crate::kv::{Kv, TOTAL_BYTES_MAX};
+use crate::lease::OwnLease;
+use crate::model::{GuildId, NodeId, ShardId, UnixMillis, whole_millis};
+use crate::node::{
+    consumers::ShownPort,
+    monitors::{clocks::NodeClocks, target},
+    rest::OwnRest,
+    start::member::without_leader,
+    stop::leave,
+};
+use crate::raft::RaftHandle;
+use crate::reshard::Resharder;
+use crate::rest_limit;
+use crate::state::kv::{RestoreStep, Restored};
+use crate::state::{self, Command, Drain, NodePresence, Outcome, Shard, State};
+use crate::telemetry::Metrics;
+use crate::transport::Credentials;
+
+/// A running node, as the source of the API's data.
+pub(in crate::app::node) struct NodeView {
+    pub(in crate::app::node) me: NodeId,
+    pub(in crate::app::node) name: String,
+    pub(in crate::app::node) raft: RaftHandle,
+    pub(in crate::app::node) admin: AdminServer,
+    /// Signalled when this node should leave the cluster.
+    pub(in crate::app::node) leave: Arc<Notify>,
+    pub(in crate::app::node) lease: OwnLease,
+    pub(in crate::app::node) kv: Kv,
+    pub(in crate::app::node) jobs: JobsApi,
+    pub(in crate::app::node) credentials: Arc<Credentials>,
+    pub(in crate::app::node) registry: ShardRegistry,
+    pub(in crate::app::node) peer_status: PeerStatus,
+    pub(in crate::app::node) metrics: Option<Metrics>,
+    pub(in crate::app::node) started: Instant,
+    pub(in crate::app::node) core: NodeCore,
+    pub(in crate::app::node) clocks: NodeClocks,
+    pub(in crate::app::node) draining: CancellationToken,
+    /// The soft target for the number of shards on a node.
+    pub(in crate::app::node) shards_per_pod: Option<u32>,
+    pub(in crate::app::node) bot_port: Option<ShownPort>,
+    pub(in crate::app::node) gateway: OwnGateway,
+    pub(in crate::app::node) rest: OwnRest,
+    pub(in crate::app::node) resharder: Resharder,
+}
+
+impl fmt::Debug for NodeView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeView").field("me", &self.me).finish_non_exhaustive()
+    }
+}
+
+impl NodeView {
+    fn nodes(&self, state: &State) -> Vec<NodeRow> {
+        let mut shards: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for held in state.shards().values().filter_map(Shard::assignment) {
+            *shards.entry(held.node).or_default() += 1;
+        }
+        let members = self.raft.members().borrow().clone();
+        let leader = self.core.leader();
+        let row = |(id, node): (&NodeId, &state::NodeRecord)| NodeRow {
+            id: id.to_string(),
+            name: node.name.clone(),
+            role: if leader == Some(*id) {
+                RaftRole::Leader
+            } else if members.voters.contains(id) {
+                RaftRole::Voter
+            } else if members.learners.contains(id) {
+                RaftRole::Learner
+            } else {
+                RaftRole::None
+            },
+            lost: node.presence == NodePresence::Lost,
+            drains: node.drain != Drain::No,
+            shards: shards.get(id).copied().unwrap_or_default(),
+            boot: node.boot.0,
+            said: None,
+        };
+        state.nodes().iter().map(row).collect()
+    }
+
+    /// Members that have never completed a start, so that the state does not contain them. They keep the cluster from
+    /// using a new data format, and can be removed by their id.
+    fn never_started(&self, state: &State) -> Vec<String> {
+        let members = self.raft.members().borrow().clone();
+        let unknown = members.all().filter(|id| !state.nodes().contains_key(id));
+        unknown.map(|id| id.to_string()).collect()
+    }
+
+    fn view_of(&self, state: &State) -> StatusView {
+        let gateway = self.gateway.view(state, &self.name);
+        let is_served = gateway.as_ref().is_some_and(|it| it.serving);
+        StatusView {
+            node: api::NodeStatus {
+                id: self.me.to_string(),
+                name: self.name.clone(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                uptime_ms: whole_millis(self.started.elapsed()),
+            },
+            health: state.health().map(|health| as_known_here(health, self.lease.holds())),
+            format: state.format(),
+            never_started: self.never_started(state),
+            term: state.lead().map_or(0, |lead| lead.term),
+            leader: self.core.leader_name(),
+            lease: self.lease.holds(),
+            lacks: (!self.lease.holds()).then(|| without_leader(&self.raft).to_string()),
+            started: true,
+            wrong_clocks: self.clocks.wrong(Some(state)),
+            waiting: None,
+            nodes: self.nodes(state),
+            draining: self.draining.is_cancelled(),
+            halted: state.ledger().halted().map(halt),
+            identifies: state.ledger().limits(),
+            target: self.shards_per_pod.map(|soft_target| target::target(state, soft_target)),
+            kept: KvUsage { bytes: state.kv().bytes(), limit: TOTAL_BYTES_MAX },
+            consumers: self.bot_port.as_ref().map(|port| port.view(is_served)),
+            gateway,
+            rest: Some(self.rest.view(&self.name)),
+            jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
+            resharding: reshard::view(state),
+            shards: self.rows(state),
+            ..self.core.pulse()
+        }
+    }
+
+    /// The view, including the current answers of the other nodes.
+    pub(super) async fn survey(&self) -> StatusView {
+        let answers = self.peer_status.ask(&self.raft.states()).await;
+        let state = self.state();
+        let mut view = self.view_of(&state);
+        let own = (self.me, whole_millis(self.started.elapsed()));
+        add(&mut view, &state, own, &answers, &self.raft.allowed_formats());
+        view
+    }
+
+    /// What other nodes are told about this one.
+    pub(super) fn own_status(&self) -> OwnStatus {
+        let (state, now) = (self.state(), Instant::now());
+        let row = |seen: ShardNow| {
+            let shard = state.shards().get(&seen.shard)?;
+            Some(row(&state, seen.shard, shard, Some(&seen), now))
+        };
+        let rows = self.registry.shards().into_iter().filter_map(row).collect();
+        OwnStatus {
+            uptime_ms: whole_millis(self.started.elapsed()),
+            applied: state.applied(),
+            rows,
+            rest: Some(self.rest.view(&self.name)),
+        }
+    }
+
+    fn state(&self) -> Arc<State> {
+        Arc::clone(&self.raft.states().borrow())
+    }
+
+    fn rows(&self, state: &State) -> Vec<ShardRow> {
+        let here: BTreeMap<ShardId, ShardNow> =
+            self.registry.shards().into_iter().map(|now| (now.shard, now)).collect();
+        let now = Instant::now();
+        state.shards().iter().map(|(id, shard)| row(state, *id, shard, here.get(id), now)).collect()
+    }
+}
+
+impl Source for NodeView {
+    fn view(&self) -> StatusView {
+        self.view_of(&self.state())
+    }
+
+    fn metrics(&self) -> String {
+        let more = ExtraGauges {
+            lease_left: self.lease.left(),
+            applied: self.state().applied().0,
+            certificate_until: self.credentials.validity().1,
+            now: UnixMillis::now(),
+        };
+        let view = self.view();
+        gauges::publish(&view, more);
+        view.rest.iter().for_each(rest_limit::publish);
+        let state = self.state();
+        gauges::publish_paths(&state, self.me, &self.peer_status.paths());
+        self.jobs.publish(&state);
+        if let Some(port) = &self.bot_port {
+            port.publish(view.gateway.as_ref().is_some_and(|it| it.serving));
+        }
+        let Some(metrics) = &self.metrics else { return String::new() };
+        let mut text = metrics.render();
+        if let Some(gateway) = view.gateway.filter(|it| it.total.is_some()) {
+            text.push_str(&Metrics::render_once(|| gauges::publish_gateway(gateway)));
+        }
+        text
+    }
+}
+
+impl Operations for NodeView {
+    fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
+        if let ChangeRequest::Respawn { shard } = change {
+            let (state, registry) = (self.state(), &self.registry);
+            return respawn::respawn(state, self.me, registry, &self.peer_status, shard).boxed();
+        }
+        if change != ChangeRequest::Leave {
+            return changes::change(&self.raft, &self.admin, change).boxed();
+        }
+        async move {
+            let may = leave::check(&self.state(), &self.admin, self.me, &self.name).await;
+            if may.is_ok() {
+                self.leave.notify_one();
+            }
+            may
+        }
+        .boxed()
+    }
+
+    fn tokens(&self, ask: TokenAsk) -> BoxFuture<'_, Result<TokenAnswer, String>> {
+        tokens::tokens(&self.raft, &self.credentials, ask).boxed()
+    }
+
+    fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
+        kv::kv(&self.kv, request).boxed()
+    }
+
+    fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, RequestError>> {
+        self.jobs.answer(request).boxed()
+    }
+
+    fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
+        guilds::show(self.state(), &self.registry, guild).boxed()
+    }
+
+    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
+        backup::backup(&self.kv).boxed()
+    }
+
+    fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
+        backup::restore(&self.raft, step).boxed()
+    }
+
+    fn reshard(&self, request: ReshardRequest) -> BoxFuture<'_, Result<ReshardPlan, RequestError>> {
+        self.resharder.request(request).boxed()
+    }
+
+    fn end_resharding(&self, end: ReshardEnd) -> BoxFuture<'_, Result<ChangeResult, RequestError>> {
+        self.resharder.end(end).boxed()
+    }
+
+    fn unhalt(&self) -> BoxFuture<'_, Result<Unhalted, String>> {
+        async move {
+            let lifted = self.state().ledger().halted().map(halt);
+            match self.raft.propose(Command::Unhalt).await {
+                Ok(Outcome::Applied) => Ok(Unhalted { lifted }),
+                Ok(outcome) => Err(format!("unexpected result {outcome:?}")),
+                Err(error) => Err(changes::no_outcome(&error)),
+            }
+        }
+        .boxed()
+    }
+}

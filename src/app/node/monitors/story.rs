@@ -1,0 +1,64 @@
+//! Records the events of the cluster: in the timeline of every node, and in the leader's log and metrics.
+
+use std::sync::Arc;
+
+use tokio::{sync::watch, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+use crate::lease::Timing;
+use crate::log::{info, warn};
+use crate::model::{Profile, UnixMillis};
+use crate::raft::RaftHandle;
+use crate::state::State;
+use crate::timeline::{Fact, FactKind, Narrator, Timeline};
+
+/// Records events until `stop`.
+pub(in crate::app::node) async fn record_timeline(
+    raft: RaftHandle,
+    timeline: Timeline,
+    profile: Profile,
+    stop: CancellationToken,
+) {
+    let mut states = raft.cluster_states();
+    let first = Arc::clone(&states.borrow_and_update());
+    // A follower keeps its vote for one election timeout, and then waits for about another.
+    let timing = Timing::of(profile);
+    let mut narrator =
+        Narrator::new(first).with_silences(timing.ttl + timing.margin, 2 * timing.election);
+    loop {
+        let changed = stop.run_until_cancelled(states.changed()).await;
+        if !matches!(changed, Some(Ok(()))) {
+            return;
+        }
+        let timeline_entries = observe(&mut narrator, &mut states);
+        if raft.is_leader() {
+            timeline_entries.iter().for_each(log);
+        }
+        timeline.push(timeline_entries, UnixMillis::now());
+    }
+}
+
+fn observe(narrator: &mut Narrator, states: &mut watch::Receiver<Arc<State>>) -> Vec<Fact> {
+    let state = Arc::clone(&states.borrow_and_update());
+    narrator.observe(&state, Instant::now())
+}
+
+/// Logs an event. Only the leader does so, because otherwise log collectors would store it once for each node.
+fn log(fact: &Fact) {
+    let (kind, text) = (fact.kind.as_str(), fact.text());
+    if fact.kind.is_grave() {
+        warn!(kind, "{text}");
+    } else {
+        info!(kind, "{text}");
+    }
+    let seconds = fact.took.unwrap_or_default().as_secs_f64();
+    match fact.kind {
+        FactKind::Failover => metrics::histogram!("apolo_failover_seconds").record(seconds),
+        FactKind::Handoff => metrics::histogram!("apolo_handoff_seconds").record(seconds),
+        FactKind::ShardMoved => {
+            metrics::counter!("apolo_shards_moved_total").increment(fact.shards.len() as u64);
+        }
+        FactKind::NodeLost => metrics::counter!("apolo_nodes_lost_total").increment(1),
+        _ => {}
+    }
+}

@@ -1,0 +1,517 @@
+//! Starts everything that runs in a node once it is a member of a cluster.
+
+use std::{
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::future::{FutureExt as _, join, join4};
+use tokio::{
+    runtime,
+    sync::{Notify, watch},
+    task::{JoinHandle, spawn_blocking},
+    time::{Instant, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{
+    discord::DiscordApi, first_intents, local_shards::LocalShards, member::ClusterMember, presence,
+};
+use crate::agent::{self, Agent, ShardRegistry};
+use crate::api;
+use crate::bot::DynBot;
+use crate::cluster::Waiting;
+use crate::config::{Config, host_name};
+use crate::consumer::{ConsumerHub, Consumers, GROUP_DEFAULT, Group};
+use crate::control::{self, AdminServer, LeaderLoop};
+use crate::gateway::{self, Hosts, IdentifyProfile, Intents};
+use crate::guilds::Guilds;
+use crate::http;
+use crate::identify::ClusterPermits;
+use crate::ipc::{self, Handlers, Ipc};
+use crate::jobs::{self, Jobs, Workers};
+use crate::kubernetes::Pod;
+use crate::kv::Kv;
+use crate::log::warn;
+use crate::model::{ShardId, ShardTotal, Token};
+use crate::node::{
+    Node, NodeError, Stops,
+    admin::{
+        bot_shards::OwnGateway,
+        jobs::JobsApi,
+        kv,
+        node_core::NodeCore,
+        peer_status::{self, PeerStatus},
+        startup_status::StartupStatus,
+        view::NodeView,
+    },
+    consumers::{self, BotPort},
+    endpoint::Endpoints,
+    monitors::{
+        cluster_time::ClusterTime,
+        groups::{self, OwnGroups},
+        story, target,
+    },
+    stop,
+    threads::Threads,
+};
+use crate::proxy;
+use crate::raft::RaftHandle;
+use crate::relay::{Relay, RelayOptions};
+use crate::reshard::{NodeFacts, Resharder};
+use crate::state::{Command, State};
+use crate::telemetry::Metrics;
+use crate::vital::vital;
+
+/// How often collected metric samples are summarised.
+const METRICS_FOLD_EVERY: Duration = Duration::from_secs(5);
+
+/// The parts of a node that exist before it is a member.
+pub(in crate::app::node) struct Parts {
+    pub(in crate::app::node) threads: Threads,
+    pub(in crate::app::node) config: Config,
+    pub(in crate::app::node) bot: Arc<dyn DynBot>,
+    pub(in crate::app::node) handlers: Handlers,
+    pub(in crate::app::node) workers: Workers,
+    pub(in crate::app::node) metrics: Option<Metrics>,
+    pub(in crate::app::node) token: Token,
+    pub(in crate::app::node) startup_status: Arc<StartupStatus>,
+    pub(in crate::app::node) http: http::HttpServer,
+    pub(in crate::app::node) http_addr: SocketAddr,
+    pub(in crate::app::node) endpoints: Endpoints,
+    pub(in crate::app::node) consumers: Option<Consumers>,
+}
+
+/// The services that the parts of a node share.
+#[derive(Debug)]
+pub(in crate::app::node) struct Services {
+    pub(in crate::app::node) registry: ShardRegistry,
+    pub(in crate::app::node) ipc: Ipc,
+    pub(in crate::app::node) kv: Kv,
+    pub(in crate::app::node) jobs: Jobs,
+    pub(in crate::app::node) resharder: Resharder,
+}
+
+impl Parts {
+    pub(in crate::app::node) async fn assemble(
+        self,
+        member: ClusterMember,
+        mut discord: DiscordApi,
+        waiting: &watch::Sender<Option<Waiting>>,
+    ) -> Result<Node, NodeError> {
+        let raft = member.raft.clone();
+        let stop = Stops::default();
+        let options = control::ControlOptions {
+            spawn_delay: self.config.shard_spawn_delay,
+            voters: self.config.voters,
+        };
+        let (control, handles) =
+            LeaderLoop::new(raft.clone(), member.lease.clone(), Some(&member.transport), options);
+        let heard_groups = control.groups();
+        // Must run before anything else, because a leader without this loop would grant and plan nothing.
+        let control = self.threads.spawn(control.run(stop.rest.clone()));
+        let (gateway, bot_token) = match self.wait_for_discord(&member, &mut discord, waiting).await
+        {
+            Ok(settled) => settled,
+            Err(error) => {
+                return Err(Box::pin(self.give_up(member, raft, control, stop, error)).await);
+            }
+        };
+        let here: Arc<dyn gateway::Permits> = Arc::new(handles.permits);
+        let permits = ClusterPermits::new(raft.clone(), Some(member.transport.clone()), here);
+        let registry = ShardRegistry::default();
+        let ipc = self.ipc(&member, &registry);
+        let (kv, jobs, committing) = self.open_kv_and_jobs(&member, &stop.rest);
+        let resharder = self.resharder(&member, &registry, discord.renews_sessions(), &stop.rest);
+        let services = Services { registry, ipc, kv, jobs, resharder };
+        let token = discord.token();
+        let agent = self.agent(&member, gateway, permits.clone(), handles.reports, &services);
+        let relay = self.relay(&member, &services.registry, &stop.rest);
+        let backlogs = relay.as_ref().map(|it| it.backlogs().clone());
+        let first_intents = first_intents::begin(&self.config, &raft, &stop.rest);
+        let agent = agent.with_token(token.clone()).with_backlogs(backlogs.clone());
+        let agent = agent.after(first_intents.as_ref().map(|first| first.committed.clone()));
+        let (draining, leave) = (CancellationToken::new(), Arc::new(Notify::new()));
+        let mut view = self.view(&member, &services, handles.admin.clone());
+        (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
+        view.gateway.backlogs = backlogs;
+        self.show(view, &member);
+        self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
+        self.let_bots_in(&member, bot_token, &services, (relay, first_intents));
+        let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
+        let upkeep = self.background(&member, join(committing, asking).map(drop), &stop.rest);
+        let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
+        let permits = permits.run(stop.rest.clone());
+        Ok(Node {
+            services,
+            http: self.http,
+            http_addr: self.http_addr,
+            endpoints: self.endpoints,
+            agent: self.threads.spawn(agent.run(stop.agent.clone())),
+            control,
+            discord: tokio::spawn(vital("the task that asks Discord", watching)),
+            upkeep,
+            permits: self.threads.spawn(vital("the task that gets identify permits", permits)),
+            token,
+            draining,
+            admin: handles.admin,
+            leave,
+            pod,
+            stop,
+            member,
+            _threads: self.threads,
+        })
+    }
+
+    /// Waits until shards can start. Returns how they connect, and the token of consumers.
+    async fn wait_for_discord(
+        &self,
+        member: &ClusterMember,
+        discord: &mut DiscordApi,
+        waiting: &watch::Sender<Option<Waiting>>,
+    ) -> Result<(gateway::GatewayOptions, Option<Token>), NodeError> {
+        let url = tokio::select! {
+            settled = Box::pin(discord.learn_about_bot(&member.raft, waiting)) => settled?,
+            ended = member.ended() => return Err(ended),
+        };
+        let gateway = connection(&self.config, &self.token, url)?;
+        let token = self.endpoints.bot_port.as_ref().map(|_| consumers::token(&self.config));
+        Ok((gateway, token.transpose()?))
+    }
+
+    /// Opens the key-value store and the job queue. The returned future must run until `stop`.
+    fn open_kv_and_jobs(
+        &self,
+        member: &ClusterMember,
+        stop: &CancellationToken,
+    ) -> (Kv, Jobs, impl Future<Output = ()> + Send + use<>) {
+        let (kv, committing) = kv::open(member, stop.clone());
+        let heard = self.startup_status.clocks().heard;
+        let options = jobs::Options {
+            raft: member.raft.clone(),
+            boot: member.boot,
+            lease: member.lease.clone(),
+            clock: Arc::new(ClusterTime::new(member.me, member.raft.members(), heard)),
+        };
+        let (jobs, working) = Jobs::new(options, stop.clone());
+        self.workers.start(&jobs, &kv, &runtime::Handle::current());
+        (kv, jobs, join(committing, working).map(drop))
+    }
+
+    /// Starts this node's part in reshardings, which runs until `stop`.
+    fn resharder(
+        &self,
+        member: &ClusterMember,
+        registry: &ShardRegistry,
+        renews_sessions: bool,
+        stop: &CancellationToken,
+    ) -> Resharder {
+        let (copies, space) = (Guilds::folder_in(&self.config.data_dir), member.space.clone());
+        let processes = self.endpoints.per_node.as_ref().map(|it| it.server.processes());
+        let facts = Arc::new(move || NodeFacts {
+            free_bytes: space.borrow().map(|it| it.free_bytes),
+            copy_bytes: bytes_in(&copies),
+            renews_sessions,
+            processes: processes.as_ref().map(|read| read()).unwrap_or_default(),
+        });
+        let resharder =
+            Resharder::new(member.raft.clone(), member.transport.clone(), registry.clone(), facts);
+        // On the node's own threads, so that a busy bot can't prolong a pause.
+        self.threads.spawn(stop.clone().run_until_cancelled_owned(vital(
+            "the task that leads reshardings",
+            resharder.clone().run(),
+        )));
+        resharder
+    }
+
+    /// This node's pod, if it may run on Kubernetes.
+    fn pod(&self) -> Option<Pod> {
+        let Config { name, kubernetes_api, service_account_dir, .. } = &self.config;
+        let pod = Pod::named(name, kubernetes_api.clone(), service_account_dir.clone())?;
+        tokio::spawn(stop::check_rights(pod.clone()));
+        Some(pod)
+    }
+
+    /// Stops a member that can't run shards.
+    async fn give_up(
+        self,
+        member: ClusterMember,
+        raft: RaftHandle,
+        control: JoinHandle<()>,
+        stop: Stops,
+        error: NodeError,
+    ) -> NodeError {
+        let is_member =
+            !matches!(error, NodeError::Failed(_) | NodeError::Removed | NodeError::OldCopy(_));
+        if is_member {
+            // The cluster knows that this node is running, and would give it shards until it counts as lost.
+            let stops = Command::StopNode { node: member.me, boot: member.boot };
+            if let Err(error) = raft.propose_at_the_end(stops).await {
+                warn!(%error, "could not tell the cluster that this node is stopping");
+            }
+        }
+        stop.rest.cancel();
+        let _ = control.await;
+        self.http.stop().await;
+        // These hold the store open, which has to be closed now.
+        drop((raft, self.startup_status));
+        if let NodeError::OldCopy(reason) = error {
+            return member.set_aside(reason).await;
+        }
+        member.leave().await;
+        error
+    }
+
+    fn view(
+        &self,
+        member: &ClusterMember,
+        Services { registry, kv, jobs, resharder, .. }: &Services,
+        admin: AdminServer,
+    ) -> NodeView {
+        NodeView {
+            me: member.me,
+            name: self.config.name.clone(),
+            raft: member.raft.clone(),
+            lease: member.lease.clone(),
+            admin,
+            leave: Arc::default(),
+            kv: kv.clone(),
+            jobs: JobsApi::new(jobs, kv, member.raft.clone()),
+            credentials: Arc::clone(&member.credentials),
+            registry: registry.clone(),
+            peer_status: PeerStatus::new(member.me, member.transport.clone()),
+            metrics: self.metrics.clone(),
+            started: Instant::now(),
+            core: NodeCore {
+                raft: member.raft.clone(),
+                ticks: member.ticks.clone(),
+                space: member.space.clone(),
+                vital: member.vital,
+            },
+            clocks: self.startup_status.clocks(),
+            draining: CancellationToken::new(),
+            shards_per_pod: self.config.shards_per_pod,
+            bot_port: self.endpoints.bot_port.as_ref().map(BotPort::shown),
+            rest: self.endpoints.rest.own.clone(),
+            resharder: resharder.clone(),
+            gateway: OwnGateway {
+                address: self.endpoints.gateway.as_ref().map(|it| it.address),
+                last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),
+                backlogs: None,
+            },
+        }
+    }
+
+    /// The background tasks, which run until `stop`.
+    fn background(
+        &self,
+        member: &ClusterMember,
+        committing: impl Future<Output = ()> + Send + 'static,
+        stop: &CancellationToken,
+    ) -> JoinHandle<()> {
+        let (raft, stop) = (member.raft.clone(), || stop.clone());
+        let telling = story::record_timeline(
+            raft.clone(),
+            self.startup_status.told(),
+            self.config.profile,
+            stop(),
+        );
+        let over = target::watch(raft, member.me, self.config.shards_per_pod, stop());
+        let committing = AbortOnDropHandle::new(
+            self.threads.spawn(vital("the task that commits keys and jobs", committing)),
+        );
+        let upkeep = upkeep(self.metrics.clone(), self.config.data_dir.clone(), stop());
+        tokio::spawn(vital(
+            "the background task",
+            join4(upkeep, over, committing, telling).map(drop),
+        ))
+    }
+
+    /// Shows the node over HTTP and to the other nodes.
+    fn show(&self, view: NodeView, member: &ClusterMember) {
+        let (registry, gateway) = (view.registry.clone(), view.gateway.clone());
+        self.startup_status.open(view);
+        // Weak, because the status holds the transport, which in turn would hold the status.
+        let shown = Arc::downgrade(&self.startup_status);
+        let look = move || {
+            shown.upgrade().map(|startup_status| startup_status.own_status()).unwrap_or_default()
+        };
+        peer_status::serve(&member.transport, registry, self.own_groups(), gateway, look);
+    }
+
+    fn own_groups(&self) -> OwnGroups {
+        let has_port = self.endpoints.bot_port.is_some() || self.endpoints.per_node.is_some();
+        OwnGroups(self.consumers.clone().filter(|_| has_port))
+    }
+
+    /// Lets bots connect, through apolo's own protocol and through Discord's.
+    fn let_bots_in(
+        &self,
+        member: &ClusterMember,
+        token: Option<Token>,
+        services: &Services,
+        (relay, first_intents): (Option<Relay>, Option<proxy::FirstIntents>),
+    ) {
+        let states = || member.raft.states();
+        if let Some((port, token)) = self.endpoints.bot_port.as_ref().zip(token) {
+            port.open(&self.config, self.hub(port, token, services, states()));
+        }
+        let Some((consumers, relay)) = self.consumers.as_ref().zip(relay) else { return };
+        let presence = self.config.presence.as_ref().and_then(presence::json);
+        let gateway = proxy::Gateway {
+            relay,
+            lease: member.lease.clone(),
+            token: self.token.clone(),
+            has_spares: self.config.spares,
+            presence: presence.clone(),
+            machine: host_name(),
+            first_intents,
+        };
+        let group = (consumers.all_groups().clone(), Group::new(GROUP_DEFAULT).expect("a name"));
+        let states = (states(), member.raft.restored_state());
+        let per_node = proxy::Hub::new(
+            group,
+            services.registry.clone(),
+            states,
+            member.me,
+            self.token.clone(),
+        );
+        self.endpoints.open(gateway, per_node.with_presence(presence));
+    }
+
+    /// Starts the relay, if the node passes its events on to other processes. It runs until `stop`. A node needs it
+    /// even without a gateway port, because processes at other nodes get the events of its shards.
+    fn relay(
+        &self,
+        member: &ClusterMember,
+        registry: &ShardRegistry,
+        stop: &CancellationToken,
+    ) -> Option<Relay> {
+        let relay = Relay::new(RelayOptions {
+            groups: self.consumers.as_ref()?.all_groups().clone(),
+            boot: member.boot,
+            raft: member.raft.clone(),
+            transport: member.transport.clone(),
+            registry: registry.clone(),
+            backlog_size: usize::try_from(self.config.backlog_size).unwrap_or(usize::MAX),
+            stop: stop.clone(),
+        });
+        tokio::spawn(vital("the relay", relay.clone().run()));
+        Some(relay)
+    }
+
+    /// Builds the hub through which consumers reach the node's services.
+    fn hub(
+        &self,
+        port: &BotPort,
+        token: Token,
+        Services { registry, ipc, jobs, .. }: &Services,
+        states: watch::Receiver<Arc<State>>,
+    ) -> ConsumerHub {
+        ConsumerHub {
+            consumers: port.consumers.clone(),
+            ipc: ipc.clone(),
+            jobs: jobs.clone(),
+            registry: registry.clone(),
+            source: Arc::clone(&self.startup_status) as Arc<dyn api::Source>,
+            states,
+            handlers: self.handlers.clone(),
+            token,
+        }
+    }
+
+    fn ipc(&self, member: &ClusterMember, registry: &ShardRegistry) -> Ipc {
+        Ipc::new(ipc::Options {
+            me: member.me,
+            boot: member.boot,
+            handlers: self.handlers.clone(),
+            residents: Arc::new(LocalShards {
+                me: member.me,
+                registry: registry.clone(),
+                lease: member.lease.clone(),
+                states: member.raft.states(),
+            }),
+            states: member.raft.states(),
+            transport: Some(member.transport.clone()),
+        })
+    }
+
+    /// The copies of the shards' guilds, if the bot wants them.
+    fn guilds(&self) -> Option<Guilds> {
+        let wanted = self.config.guild_state && self.bot.introductions().is_some();
+        wanted.then(|| Guilds::open(&self.config.data_dir))
+    }
+
+    fn agent(
+        &self,
+        member: &ClusterMember,
+        gateway: gateway::GatewayOptions,
+        permits: ClusterPermits,
+        local: agent::LocalReports,
+        services: &Services,
+    ) -> Agent {
+        let options = agent::AgentOptions {
+            me: member.me,
+            boot: member.boot,
+            bot: Arc::clone(&self.bot),
+            gateway,
+            permits: Arc::new(permits),
+            lease: member.lease.clone(),
+            transport: Some(member.transport.clone()),
+            local,
+            registry: services.registry.clone(),
+            ipc: services.ipc.clone(),
+            bots: runtime::Handle::current(),
+            kv: services.kv.clone(),
+            jobs: services.jobs.clone(),
+            guilds: self.guilds(),
+            health_check_interval: self.config.health_check_interval,
+            shard_timeout: self.config.shard_timeout,
+        };
+        Agent::new(member.raft.clone(), options)
+    }
+}
+
+fn connection(
+    config: &Config,
+    token: &Token,
+    url: String,
+) -> Result<gateway::GatewayOptions, NodeError> {
+    let intents = Intents::from_bits_truncate(config.intents.bits());
+    let mut profile = IdentifyProfile::new(token, intents);
+    if let Some(presence) = &config.presence {
+        profile = profile.presence(presence::payload(presence));
+    }
+    let hosts = Hosts::of_api(&config.discord_api).with_gateway(&url)?;
+    let options = gateway::GatewayOptions::new(ShardId(0), ShardTotal::ONE, profile, url);
+    Ok(gateway::GatewayOptions { hosts, ..options })
+}
+
+/// Summarises metric samples, so that their memory stays bounded between two scrapes. Also measures the data directory,
+/// because a scrape should not have to wait for that.
+async fn upkeep(metrics: Option<Metrics>, directory: PathBuf, stop: CancellationToken) {
+    let Some(metrics) = metrics else {
+        return;
+    };
+    while timeout(METRICS_FOLD_EVERY, stop.cancelled()).await.is_err() {
+        metrics.fold();
+        let directory = directory.clone();
+        if let Ok(bytes) = spawn_blocking(move || bytes_in(&directory)).await {
+            metrics::gauge!("apolo_store_bytes").set(bytes as f64);
+        }
+    }
+}
+
+/// The size of a data directory. Files that are deleted in the meantime count as empty.
+fn bytes_in(directory: &Path) -> u64 {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let bytes = entries.map(|entry| match entry.metadata() {
+        Ok(found) if found.is_dir() => bytes_in(&entry.path()),
+        Ok(found) => found.len(),
+        Err(_) => 0,
+    });
+    bytes.sum()
+}

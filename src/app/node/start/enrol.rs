@@ -1,0 +1,90 @@
+//! How a node without the certificate authority's key gets a certificate.
+
+use std::{net::SocketAddr, path::PathBuf};
+
+use tokio::time::sleep;
+
+use super::{entry::NodeEntry, member::RETRY};
+use crate::cluster::{self, Waiting};
+use crate::invite::{Admission, Enrol, EnrolError, Enrolled, Signer};
+use crate::log::info;
+use crate::model::{ClusterId, NodeId};
+use crate::node::NodeError;
+use crate::raft::RaftHandle;
+use crate::store;
+use crate::transport::{JoinToken, Protocol, SigningRequest, StoredCertificate, Transport};
+
+impl NodeEntry {
+    /// Presents the join token until a member accepts it, and stores the certificate.
+    pub(in crate::app::node) async fn enrol(
+        &self,
+        token: JoinToken,
+        identity: &store::DirectoryIdentity,
+    ) -> Result<Enrolled, NodeError> {
+        let enrol = Enrol {
+            token,
+            node: identity.node,
+            name: self.config.name.clone(),
+            cluster: identity.cluster,
+            candidates: self.candidates.clone(),
+            waiting: self.waiting.clone(),
+        };
+        let directory = &self.config.data_dir;
+        let enrolled = Box::pin(enrol.run_in(directory, self.stop.clone())).await?;
+        let kept = enrolled.kept.save(directory).and_then(|()| SigningRequest::forget(directory));
+        kept.map_err(|source| NodeError::Leaf { source })?;
+        info!(leaf = %StoredCertificate::path(directory).display(), "the join token has been used, and is no longer needed");
+        Ok(enrolled)
+    }
+
+    /// Finds members that can admit this node. Needed if the node got its certificate before a restart, but was not
+    /// admitted yet.
+    pub(super) async fn find_members(
+        &self,
+        transport: &Transport,
+    ) -> Result<Vec<(NodeId, SocketAddr)>, NodeError> {
+        let found = async {
+            loop {
+                let name = &self.config.name;
+                let found = cluster::members(transport, &self.candidates, name).await;
+                if !found.is_empty() {
+                    return found;
+                }
+                self.waiting.send_replace(Some(Waiting::Looking));
+                sleep(RETRY).await;
+            }
+        };
+        let found = self.stop.run_until_cancelled(found).await.ok_or(NodeError::Stopped);
+        self.waiting.send_replace(None);
+        found
+    }
+}
+
+/// The cluster that the certificate is for. It must match the data directory.
+pub(super) fn cluster_of(
+    kept: &StoredCertificate,
+    known: Option<ClusterId>,
+) -> Result<ClusterId, NodeError> {
+    let token = kept.identity().cluster;
+    match known.filter(|own| *own != token) {
+        Some(own) => Err(EnrolError::OtherCluster { token, own }.into()),
+        None => Ok(token),
+    }
+}
+
+/// Refuses requests of removed nodes, whose certificates remain valid for a while. They may still ask for the members,
+/// and learn through Raft that they were removed.
+pub(super) fn bar_removed(raft: &RaftHandle, transport: &Transport) {
+    let states = raft.states();
+    transport.bar(move |node, protocol| {
+        !matches!(protocol, Protocol::Raft | Protocol::Join) && states.borrow().is_gone(node)
+    });
+}
+
+/// Signs certificates for members without the CA's key, and admits nodes with a join token. Only members that have the
+/// CA in `directory` can sign.
+pub(super) fn receive(raft: &RaftHandle, transport: &Transport, directory: Option<PathBuf>) {
+    let signer = Signer::new(raft.clone(), directory);
+    signer.serve(transport);
+    transport.serve_join_requests(Admission::new(raft.clone(), transport.clone(), signer));
+}

@@ -1,0 +1,422 @@
+//! Opens the data directory and joins or forms a cluster. There is no time limit.
+//!
+//! Order of calls: [`NodeEntry::enter`] opens the store, `find_cluster` finds the cluster, and `start` starts Raft. `begin`
+//! then waits until the cluster knows that this node runs.
+
+use std::{collections::BTreeSet, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use futures_util::future::join;
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    enrol,
+    identity::{HeldAuthority, Proof, Trust},
+    member::{ClusterMember, name_members, watch_lease},
+};
+use crate::cluster::{
+    Candidates, Directory, FormationStanding, Seek, SeekOutcome as Found, Waiting, directory,
+};
+use crate::config::Config;
+use crate::hooks::spawn_blocking;
+use crate::lease::{OwnLease, Timing};
+use crate::log::warn;
+use crate::model::{BootEpoch, ClusterId, Formats, NodeId};
+use crate::node::host::Host;
+use crate::node::{
+    NodeError,
+    admin::node_core::NodeCore,
+    monitors::{clocks::NodeClocks, space, ticks::Ticks},
+};
+use crate::raft::{self, LogStandings, RaftFailure, RaftHandle};
+use crate::store::{self, Backend, OpenError, OpenStore, Promise, StoreWrite};
+use crate::transport::{
+    CertificateIdentity, Credentials, LocalHello, StoredCertificate, Transport, TransportStartError,
+};
+use crate::vital::{VitalTasks, vital};
+
+/// How long to wait until the UDP port is free. This process may have used it a moment ago.
+const PORT_WITHIN: Duration = Duration::from_secs(3);
+
+/// The wait between two attempts to open it.
+const PORT_EVERY: Duration = Duration::from_millis(20);
+
+/// What a node needs to become a member.
+pub(in crate::app::node) struct NodeEntry {
+    pub(in crate::app::node) host: Arc<dyn Host>,
+    pub(in crate::app::node) config: Config,
+    pub(in crate::app::node) candidates: Candidates,
+    /// Publishes what the node waits for.
+    pub(in crate::app::node) waiting: watch::Sender<Option<Waiting>>,
+    /// Set to true once this process owns the data directory.
+    pub(in crate::app::node) opened: watch::Sender<bool>,
+    /// Publishes the state of Raft and the disk, once Raft runs.
+    pub(in crate::app::node) core: watch::Sender<Option<NodeCore>>,
+    /// Collects the times that other nodes tell.
+    pub(in crate::app::node) clocks: NodeClocks,
+    pub(in crate::app::node) vital: VitalTasks,
+    pub(in crate::app::node) stop: CancellationToken,
+}
+
+/// An open store of a node that knows its cluster.
+struct OpenedNode {
+    store: Arc<dyn Backend>,
+    identity: store::DirectoryIdentity,
+    recovered: store::Recovered,
+    cluster: ClusterId,
+    promise: Option<Promise>,
+    /// Whether this node has to initialise the cluster.
+    founder: bool,
+    /// Members that were found on the way, with their addresses.
+    met: Vec<(NodeId, SocketAddr)>,
+}
+
+impl NodeEntry {
+    /// Becomes a member of a cluster: the one in the data directory, an existing one, or a new one.
+    pub(in crate::app::node) async fn enter(&self) -> Result<ClusterMember, NodeError> {
+        match self.enter_as_it_is().await {
+            // The old data has been quarantined, and a tombstone is left. The second attempt joins as a new node.
+            Err(error @ NodeError::OldCopy(_)) if !self.candidates.is_empty() => {
+                warn!(%error, "joining again as a new node");
+                self.enter_as_it_is().await
+            }
+            entered => entered,
+        }
+    }
+
+    async fn enter_as_it_is(&self) -> Result<ClusterMember, NodeError> {
+        let opened = self.open(None).await;
+        let opened = match opened {
+            Err(NodeError::Store(error)) => self.recover(error).await?,
+            opened => opened?,
+        };
+        self.opened.send_replace(true);
+        self.waiting.send_replace(Some(Waiting::Looking));
+        for repair in &opened.repairs {
+            warn!(?repair, "the data directory was repaired");
+        }
+        let new = opened.identity.cluster.is_none() && opened.recovered.is_empty();
+        let trust = Trust::open(&self.config, opened.identity.node, new)?;
+        let (settled, proof) = self.find_cluster(opened, trust).await?;
+        self.start(settled, proof).await
+    }
+
+    async fn open(
+        &self,
+        join: Option<ClusterId>,
+    ) -> Result<OpenStore<Arc<dyn Backend>>, NodeError> {
+        let (host, directory) = (Arc::clone(&self.host), self.config.data_dir.clone());
+        let options = store::StoreOptions { join, ..store::StoreOptions::default() };
+        let opened = spawn_blocking(move || host.open_store(&directory, &options)).await;
+        Ok(opened.expect("opening a store does not panic")?)
+    }
+
+    /// Opens a directory whose data is lost or quarantined. The node may only join the cluster that it belonged to, and
+    /// does so under a new id.
+    async fn recover(&self, error: OpenError) -> Result<OpenStore<Arc<dyn Backend>>, NodeError> {
+        let Some(lost) = error.tombstone().and_then(|tombstone| tombstone.cluster) else {
+            return Err(error.into());
+        };
+        if self.candidates.is_empty() {
+            return Err(error.into());
+        }
+        warn!(%error, "this node joins its cluster again, as a new member");
+        let node = store::StoreOptions::default().node;
+        let trust = match Trust::open(&self.config, node, false)? {
+            Trust::Proof(Proof::Held(held)) => held,
+            // The token names the cluster. It is presented once the directory is open.
+            Trust::Proof(Proof::Given(_)) | Trust::Invited(_) => {
+                return self.open(Some(lost)).await;
+            }
+        };
+        let memory: Arc<dyn Backend> = Arc::new(store::MemoryStore::default());
+        let standing = FormationStanding::Lost(Some(lost));
+        match self.seek(&trust, node, BootEpoch(1), memory, standing).await? {
+            Found::Join { cluster, .. } => self.open(Some(cluster)).await,
+            Found::Formed { .. } => Err(error.into()),
+        }
+    }
+
+    /// Finds out which cluster this node belongs to.
+    async fn find_cluster(
+        &self,
+        opened: OpenStore<Arc<dyn Backend>>,
+        trust: Trust,
+    ) -> Result<(OpenedNode, Proof), NodeError> {
+        let OpenStore { store, identity, recovered, .. } = opened;
+        let standing = FormationStanding::of(&identity, &recovered);
+        let mut settled = OpenedNode {
+            cluster: identity.cluster.unwrap_or_else(ClusterId::mint),
+            promise: recovered.promise.clone(),
+            founder: false,
+            met: Vec::new(),
+            store,
+            identity,
+            recovered,
+        };
+        let held = match trust {
+            Trust::Proof(Proof::Held(held)) => held,
+            Trust::Proof(Proof::Given(kept)) => return self.settle_with(settled, *kept).await,
+            Trust::Invited(token) => {
+                let enrolled = self.enrol(*token, &settled.identity).await?;
+                settled.met = enrolled.members;
+                return self.settle_with(settled, enrolled.kept).await;
+            }
+        };
+        let Some(standing) = standing else { return Ok((settled, Proof::Held(held))) };
+        let (node, boot) = (settled.identity.node, settled.identity.boot);
+        match self.seek(&held, node, boot, Arc::clone(&settled.store), standing).await? {
+            Found::Formed { promise, founder } => {
+                settled.cluster = promise.cluster;
+                settled.promise = Some(promise);
+                settled.founder = founder;
+            }
+            Found::Join { cluster, peers } => {
+                // Stored first, because a directory that loses its log must still know which cluster it belonged to.
+                name_cluster(settled.store.as_ref(), cluster).await?;
+                settled.cluster = cluster;
+                settled.met = peers;
+            }
+        }
+        Ok((settled, Proof::Held(held)))
+    }
+
+    /// Takes the cluster from the node's certificate, so there is no need to search.
+    async fn settle_with(
+        &self,
+        mut settled: OpenedNode,
+        kept: StoredCertificate,
+    ) -> Result<(OpenedNode, Proof), NodeError> {
+        let promised = settled.promise.as_ref().map(|promise| promise.cluster);
+        settled.cluster = enrol::cluster_of(&kept, settled.identity.cluster.or(promised))?;
+        if settled.identity.cluster.is_none() {
+            name_cluster(settled.store.as_ref(), settled.cluster).await?;
+        }
+        Ok((settled, Proof::Given(Box::new(kept))))
+    }
+
+    /// Opens the QUIC port. If the node has just searched for a cluster, the port may still be in use.
+    async fn listen(
+        &self,
+        credentials: &Arc<Credentials>,
+        boot: BootEpoch,
+        local: Arc<dyn LocalHello>,
+    ) -> Result<Transport, NodeError> {
+        let options = || {
+            let quic = self.host.transport(self.config.quic_addr, Arc::clone(credentials), boot);
+            let quic = quic.with_profile(self.config.profile).with_local(Arc::clone(&local));
+            quic.with_clocks(self.clocks.heard.clone())
+        };
+        let listening = async {
+            loop {
+                match Transport::start(options()) {
+                    Err(TransportStartError::Bind { reason, .. })
+                        if reason.kind() == io::ErrorKind::AddrInUse =>
+                    {
+                        sleep(PORT_EVERY).await;
+                    }
+                    started => return started,
+                }
+            }
+        };
+        match timeout(PORT_WITHIN, listening).await {
+            Ok(started) => Ok(started?),
+            Err(_) => Ok(Transport::start(options())?),
+        }
+    }
+
+    async fn seek(
+        &self,
+        held: &HeldAuthority,
+        node: NodeId,
+        boot: BootEpoch,
+        store: Arc<dyn Backend>,
+        standing: FormationStanding,
+    ) -> Result<Found, NodeError> {
+        let credentials = held.credentials(&CertificateIdentity::joiner(node))?;
+        let seeker = Arc::new(Formats::allowing(self.config.format_max));
+        let transport = self.listen(&credentials, boot, seeker).await?;
+        let seek = Seek {
+            transport: transport.clone(),
+            store,
+            candidates: self.candidates.clone(),
+            expect: self.config.expect,
+            name: self.config.name.clone(),
+            standing,
+            seed: None,
+            waiting: self.waiting.clone(),
+        };
+        let beside =
+            join(self.clocks.log_changes(None), held.look_after(credentials, self.stop.clone()));
+        let found = tokio::select! {
+            found = seek.run(self.stop.clone()) => found,
+            _ = beside => unreachable!("the clocks are watched for as long as that takes"),
+        };
+        transport.stop().await;
+        Ok(found?)
+    }
+
+    /// Starts Raft and everything around it. Returns once the cluster knows that this node runs.
+    async fn start(&self, settled: OpenedNode, proof: Proof) -> Result<ClusterMember, NodeError> {
+        let OpenedNode { store, identity, recovered, cluster, promise, founder, mut met } = settled;
+        let (me, boot) = (identity.node, identity.boot);
+        let empty = recovered.is_empty();
+        let credentials = proof.credentials(&CertificateIdentity::server(cluster, me))?;
+        let standings = Arc::new(LogStandings::new(&recovered, self.config.format_max));
+        let transport = self.listen(&credentials, boot, standings.clone()).await?;
+        // 1. Find members, if none are known yet.
+        if matches!(proof, Proof::Given(_)) && empty && met.is_empty() {
+            met = self.find_members(&transport).await?;
+        }
+        // 2. Start Raft.
+        let lease = self.host.lease(Timing::of(self.config.profile));
+        let promised = lease.clone();
+        let raft = RaftHandle::start(raft::RaftOptions {
+            node: me,
+            store: Arc::clone(&store),
+            recovered,
+            transport: Some(transport.clone()),
+            profile: self.config.profile,
+            on_vote: Some(Arc::new(move |term, own| promised.promise(term, own))),
+            standings: Some(standings.clone()),
+        })
+        .await?;
+        enrol::bar_removed(&raft, &transport);
+        // 3. Start the tasks that keep the member connected and observe it.
+        let authority = proof.directory();
+        let stop = CancellationToken::new();
+        let mut tasks = self.keep_finding(&raft, &transport, promise.as_ref(), met, &stop);
+        let NodeCore { ticks, space, .. } =
+            self.observe((&raft, &transport, &lease), &mut tasks, &stop);
+        let data_dir = self.config.data_dir.clone();
+        let (own, peers) = (Arc::clone(&credentials), transport.clone());
+        let renewal = proof.look_after(own, peers, data_dir.clone(), stop.clone());
+        tasks.push(tokio::spawn(vital("the renewal of the certificate", renewal)));
+        // Only Raft may hold the store now. Stopping the member waits until the store is closed.
+        let held = store;
+        let store = held.failure();
+        drop(held);
+        let told = standings.told();
+        let member = ClusterMember {
+            me,
+            cluster,
+            data_dir,
+            boot,
+            raft,
+            ticks,
+            space,
+            lease,
+            transport,
+            credentials,
+            store,
+            stop,
+            tasks,
+            told,
+            vital: self.vital,
+        };
+        self.begin(member, founder && empty, promise, authority).await
+    }
+
+    /// Starts the tasks that observe Raft's loop, the disk, the clocks and the lease, and publishes what they see.
+    fn observe(
+        &self,
+        (raft, transport, lease): (&RaftHandle, &Transport, &OwnLease),
+        tasks: &mut Vec<JoinHandle<()>>,
+        stop: &CancellationToken,
+    ) -> NodeCore {
+        let (ticks, (seen, space)) = (Ticks::new(), watch::channel(None));
+        let turns = ticks.clone().watch(raft.clone(), stop.clone());
+        let disk = space::watch(self.config.data_dir.clone(), seen, stop.clone());
+        let clocks = self.clocks.clone().watch(raft.states(), transport.clone(), stop.clone());
+        let lease = watch_lease(lease.clone(), raft.clone(), stop.clone());
+        tasks.extend([
+            tokio::spawn(vital("the check of Raft's loop", turns)),
+            tokio::spawn(vital("the check of the disk's space", disk)),
+            tokio::spawn(vital("the comparison of clocks", clocks)),
+            tokio::spawn(vital("the task that observes the lease", lease)),
+        ]);
+        let core = NodeCore { raft: raft.clone(), ticks, space, vital: self.vital };
+        self.core.send_replace(Some(core.clone()));
+        core
+    }
+
+    /// Keeps finding the addresses of the other members for as long as the node runs.
+    fn keep_finding(
+        &self,
+        raft: &RaftHandle,
+        transport: &Transport,
+        promise: Option<&Promise>,
+        met: Vec<(NodeId, SocketAddr)>,
+        stop: &CancellationToken,
+    ) -> Vec<JoinHandle<()>> {
+        let (members, known) = watch::channel(BTreeSet::new());
+        let options = directory::DirectoryOptions {
+            transport: transport.clone(),
+            candidates: self.candidates.clone(),
+            name: self.config.name.clone(),
+            members: known,
+            promise: promise.cloned(),
+        };
+        let (_directory, keeping) = Directory::start(options, stop.clone());
+        for (node, address) in met {
+            transport.peer(node, address);
+        }
+        let naming = tokio::spawn(vital(
+            "the search for peers",
+            name_members(raft.clone(), members, stop.clone()),
+        ));
+        vec![keeping, naming]
+    }
+
+    /// Waits until the cluster knows that this node runs.
+    async fn begin(
+        &self,
+        member: ClusterMember,
+        forms: bool,
+        promise: Option<Promise>,
+        authority: Option<PathBuf>,
+    ) -> Result<ClusterMember, NodeError> {
+        let entered = member.take_place(self, forms, promise);
+        let entered = tokio::select! {
+            entered = entered => entered,
+            ended = member.ended() => Err(ended),
+            () = self.stop.cancelled() => Err(NodeError::Stopped),
+        };
+        if entered.is_err() {
+            // This holds the store open, which has to be closed now.
+            self.core.send_replace(None);
+        }
+        match entered {
+            Ok(()) => {
+                enrol::receive(&member.raft, &member.transport, authority);
+                Ok(member)
+            }
+            Err(NodeError::OldCopy(reason)) => Err(member.set_aside(reason).await),
+            Err(NodeError::Removed) if member.has_left().await => {
+                // The data is quarantined, not deleted. A recovery may have removed this node although it knew less
+                // than this directory.
+                let reason = "this node was leaving when it was killed, and is no longer a member";
+                Err(member.set_aside(reason.to_owned()).await)
+            }
+            Err(error) => {
+                member.leave().await;
+                Err(error)
+            }
+        }
+    }
+}
+
+/// Stores in the data directory which cluster it belongs to.
+async fn name_cluster(store: &dyn Backend, cluster: ClusterId) -> Result<(), NodeError> {
+    let (done, written) = oneshot::channel();
+    store.submit(StoreWrite::Cluster(cluster), Box::new(move |result| drop(done.send(result))));
+    match written.await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(error)) => Err(NodeError::Failed(RaftFailure::Store(error))),
+        Err(_) => Err(NodeError::Ended("the store's writer")),
+    }
+}

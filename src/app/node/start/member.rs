@@ -1,0 +1,307 @@
+//! A member of a cluster: an open store, connections to the other nodes, and Raft on top of both.
+
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{commit::commit, entry::NodeEntry};
+use crate::cluster::Waiting;
+use crate::config::Config;
+use crate::lease::OwnLease;
+use crate::log::{info, warn};
+use crate::model::{BootEpoch, ClusterId, DiskSpace, NodeId, UnixMillis};
+use crate::node::{NodeError, monitors::ticks::Ticks, stop::leave::FORGOTTEN_WITHIN};
+use crate::raft::{Leadership, RaftHandle, VoterReach};
+use crate::state::{Command, Outcome};
+use crate::store::{self, Promise, WriteError};
+use crate::transport::{Credentials, Transport};
+use crate::vital::VitalTasks;
+
+/// How long Raft's tasks may take to release the store after Raft has stopped.
+const RELEASE_WITHIN: Duration = Duration::from_secs(2);
+
+/// The wait between two attempts to be admitted, or to commit the node's start.
+pub(in crate::app::node) const RETRY: Duration = Duration::from_millis(100);
+
+/// How often a node that is not a member yet asks to be admitted. The first attempt waits for this long too, because
+/// the first members of a cluster hear from its founder sooner.
+const ADMISSION_AFTER: Duration = Duration::from_millis(300);
+
+/// A member of a cluster.
+#[derive(Debug)]
+pub(in crate::app::node) struct ClusterMember {
+    pub(in crate::app::node) me: NodeId,
+    pub(in crate::app::node) cluster: ClusterId,
+    pub(in crate::app::node) data_dir: PathBuf,
+    pub(in crate::app::node) boot: BootEpoch,
+    pub(in crate::app::node) raft: RaftHandle,
+    pub(in crate::app::node) ticks: Ticks,
+    pub(in crate::app::node) space: watch::Receiver<Option<DiskSpace>>,
+    pub(in crate::app::node) lease: OwnLease,
+    pub(in crate::app::node) transport: Transport,
+    pub(in crate::app::node) credentials: Arc<Credentials>,
+    /// The store's failure, if there is one. The channel closes when the store is closed and its directory is free.
+    pub(in crate::app::node) store: watch::Receiver<Option<WriteError>>,
+    pub(in crate::app::node) stop: CancellationToken,
+    pub(super) tasks: Vec<JoinHandle<()>>,
+    pub(in crate::app::node) vital: VitalTasks,
+    /// Set when a leader reports that the data directory is an old copy.
+    pub(in crate::app::node) told: watch::Receiver<Option<String>>,
+}
+
+impl ClusterMember {
+    /// Makes the node a member, and commits its start.
+    pub(super) async fn take_place(
+        &self,
+        entry: &NodeEntry,
+        forms: bool,
+        promise: Option<Promise>,
+    ) -> Result<(), NodeError> {
+        let (raft, cluster) = (&self.raft, self.cluster);
+        // 1. The founder initialises the cluster.
+        if forms && !raft.is_formed().await? {
+            let voters = promise.into_iter().flat_map(|promise| promise.members.into_keys());
+            raft.form(voters.chain([self.me])).await?;
+        }
+        // 2. Wait until this node is a member. Ask for it if necessary.
+        let mut members = raft.members();
+        let is_member = members.wait_for(|members| members.contains(self.me));
+        tokio::select! {
+            // Nodes that have promised to form a cluster become members as soon as the founder has initialised it.
+            known = is_member => drop(known),
+            () = self.ask_admission() => unreachable!("it asks until it is dropped"),
+        }
+        // 3. Commit the node's start, once there is a leader.
+        tokio::select! {
+            started = self.commit_start(&entry.config, cluster) => started?,
+            () = say_no_leader(&entry.waiting, raft) => unreachable!("it goes on"),
+        }
+        // The node is a member, so an earlier attempt to leave no longer matters.
+        self.withdraw_departure();
+        let (node, boot) = (self.me, self.boot);
+        info!(%cluster, %node, %boot, data_dir = %entry.config.data_dir.display(), "the node is a member");
+        Ok(())
+    }
+
+    /// Asks to be admitted until the future is dropped.
+    async fn ask_admission(&self) {
+        loop {
+            sleep(ADMISSION_AFTER).await;
+            // Only connected members, because a request to one that is gone takes seconds to fail.
+            let connected: Vec<_> = self.transport.connected().iter().map(|it| it.node).collect();
+            self.raft.ask_admission(connected).await;
+        }
+    }
+
+    /// Commits the node's start. Tries again until a leader accepts it.
+    async fn commit_start(&self, config: &Config, cluster: ClusterId) -> Result<(), NodeError> {
+        let (node, boot, name) = (self.me, self.boot, config.name.clone());
+        loop {
+            let formed = commit(&self.raft, Command::Form { cluster }).await;
+            let started = match formed {
+                Ok(()) => {
+                    let start = Command::StartNode { node, name: name.clone(), boot };
+                    self.raft.propose(start).await
+                }
+                Err(NodeError::Propose(error)) => Err(error),
+                Err(error) => return Err(error),
+            };
+            match started {
+                Ok(Outcome::Refused(refusal)) => return Err(NodeError::Refused(refusal)),
+                Ok(_) => return Ok(()),
+                Err(error) if error.is_retryable() => sleep(RETRY).await,
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Waits for an error that ends the member.
+    pub(in crate::app::node) async fn ended(&self) -> NodeError {
+        tokio::select! {
+            failure = self.raft.fatal() => NodeError::Failed(failure),
+            task = self.vital.panic() => NodeError::Ended(task),
+            () = self.raft.is_removed() => NodeError::Removed,
+            reason = self.old_copy() => NodeError::OldCopy(reason),
+        }
+    }
+
+    /// Waits for a leader to report that the data directory is an old copy.
+    async fn old_copy(&self) -> String {
+        let mut told = self.told.clone();
+        if told.wait_for(Option::is_some).await.is_err() {
+            // The transport is gone, so no report can come.
+            return std::future::pending().await;
+        }
+        told.borrow().clone().unwrap_or_default()
+    }
+
+    /// Stops the member and quarantines its data directory. Returns the error for the operator.
+    pub(in crate::app::node) async fn set_aside(self, reason: String) -> NodeError {
+        let (cluster, node, directory) = (self.cluster, self.me, self.data_dir.clone());
+        self.leave().await;
+        match store::set_aside(&directory, cluster, node, reason.clone()) {
+            Ok(moved) => {
+                warn!(moved = %moved.display(), "the data directory's content was quarantined");
+                NodeError::OldCopy(reason)
+            }
+            Err(error) => NodeError::SetAside(error),
+        }
+    }
+
+    /// Stops Raft, and releases the data directory.
+    pub(in crate::app::node) async fn leave(self) {
+        let Self { raft, mut store, transport, stop, tasks, .. } = self;
+        raft.shutdown().await;
+        stop.cancel();
+        transport.stop().await;
+        for task in tasks {
+            let _ = task.await;
+        }
+        drop((raft, transport));
+        let released = async { while store.changed().await.is_ok() {} };
+        if timeout(RELEASE_WITHIN, released).await.is_err() {
+            warn!("the data directory stays locked until the process ends");
+        }
+    }
+
+    /// Writes the departure marker, which prevents the directory from being used again.
+    pub(in crate::app::node) fn write_departure(&self) -> Result<(), NodeError> {
+        store::write_departure(&self.data_dir, &self.departure(false)).map_err(NodeError::Farewell)
+    }
+
+    /// Notes that this node is about to leave, in case it is killed before it learns whether it was removed.
+    pub(in crate::app::node) fn intend_departure(&self) -> io::Result<()> {
+        store::intend_departure(&self.data_dir, &self.departure(true))
+    }
+
+    /// Confirms that this node has left.
+    pub(in crate::app::node) fn confirm_departure(&self) -> Result<(), NodeError> {
+        store::confirm_departure(&self.data_dir).map_err(NodeError::Farewell)
+    }
+
+    /// Removes the departure marker, because this node stays a member.
+    pub(in crate::app::node) fn withdraw_departure(&self) {
+        if let Err(error) = store::withdraw_departure(&self.data_dir) {
+            warn!(%error, "could not remove the departure marker from the data directory");
+        }
+    }
+
+    /// Whether this node, which was removed, was leaving when its process ended. If so, also removes it from the state,
+    /// which may still contain it.
+    pub(in crate::app::node) async fn has_left(&self) -> bool {
+        let meant = store::meant_to_leave(&self.data_dir, self.cluster, self.me);
+        let meant = meant.unwrap_or_else(|error| {
+            warn!(%error, "can't tell whether this node has left its cluster");
+            false
+        });
+        if meant {
+            let forget = self.raft.propose(Command::RemoveNode { node: self.me });
+            let _ = timeout(FORGOTTEN_WITHIN, forget).await;
+        }
+        meant
+    }
+
+    fn departure(&self, returns: bool) -> store::DepartureMarker {
+        let (cluster, node, at) = (Some(self.cluster), Some(self.me), UnixMillis::now());
+        store::DepartureMarker { cluster, node, at, returns }
+    }
+
+    /// Transfers the leadership, if this node has it, to the voter with the most complete log.
+    pub(in crate::app::node) async fn hand_leadership_over(&self) {
+        let mut leadership = self.raft.leadership();
+        for _ in 0..TRANSFERS_MAX {
+            if !self.raft.is_leader() || !self.raft.reaches_quorum() {
+                return;
+            }
+            let members = self.raft.members().borrow().clone();
+            let matched = self.raft.matched().unwrap_or_default();
+            let others = members.voters.iter().filter(|voter| **voter != self.me);
+            let Some(to) = others.max_by_key(|voter| matched.get(voter)) else { return };
+            if let Err(error) = self.raft.transfer_leadership(*to).await {
+                warn!(%error, "could not transfer the leadership");
+                return;
+            }
+            let gone = leadership.wait_for(|seen| !matches!(seen, Leadership::Leading { .. }));
+            let _ = timeout(TRANSFER_WITHIN, gone).await;
+        }
+    }
+}
+
+/// How long a transfer may take before it is requested again. The request may have been lost.
+const TRANSFER_WITHIN: Duration = Duration::from_millis(300);
+
+/// How often to request a transfer. After that, the other voters elect a leader by themselves.
+const TRANSFERS_MAX: usize = 3;
+
+/// How long an election may take before the operator is told that there is no leader.
+const ELECTION_MAX: Duration = Duration::from_secs(5);
+
+/// How often to check whether this node may run shards.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// While the node waits to start, publishes why nothing can be committed.
+async fn say_no_leader(waiting: &watch::Sender<Option<Waiting>>, raft: &RaftHandle) {
+    sleep(ELECTION_MAX).await;
+    warn!(reason = %without_leader(raft), "not started yet");
+    loop {
+        waiting.send_replace(Some(without_leader(raft)));
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// What a member waits for if no leader answers.
+pub(in crate::app::node) fn without_leader(raft: &RaftHandle) -> Waiting {
+    let VoterReach { voters, reached, missing } = raft.reach();
+    Waiting::NoLeader { voters, reached, missing }
+}
+
+/// Logs when this node has been without a lease for a while, and when it has one again.
+///
+/// This can't be derived from the leader, because openraft names the last one until there is another. A node that never
+/// had a lease is still starting, and reports itself what it waits for.
+pub(super) async fn watch_lease(lease: OwnLease, raft: RaftHandle, stop: CancellationToken) {
+    let (mut since, mut told) = (None, false);
+    let mut begun = lease.begun();
+    tokio::select! {
+        () = stop.cancelled() => return,
+        _ = begun.wait_for(|count| *count > 0) => {}
+    }
+    while timeout(LOOK_EVERY, stop.cancelled()).await.is_err() {
+        if lease.holds() {
+            if told {
+                info!("shards may run again");
+            }
+            (since, told) = (None, false);
+        } else if !told && since.get_or_insert_with(Instant::now).elapsed() >= ELECTION_MAX {
+            warn!(reason = %without_leader(&raft), "no shard runs");
+            told = true;
+        }
+    }
+}
+
+/// Tells the directory of peers which nodes to keep connected: the members, once they are known. Until then it uses the
+/// members in the promise.
+pub(super) async fn name_members(
+    raft: RaftHandle,
+    named: watch::Sender<BTreeSet<NodeId>>,
+    stop: CancellationToken,
+) {
+    let mut members = raft.members();
+    loop {
+        let known: BTreeSet<_> = members.borrow_and_update().all().collect();
+        named.send_if_modified(|before| {
+            let changed = *before != known;
+            *before = known;
+            changed
+        });
+        tokio::select! {
+            () = stop.cancelled() => return,
+            changed = members.changed() => if changed.is_err() { return },
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The steps of a node's start, in their order.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use tokio::{net::TcpListener, sync::watch};
+use tokio_util::sync::CancellationToken;
+
+use super::{assemble::Parts, discord::DiscordApi, entry::NodeEntry, member::ClusterMember};
+use crate::api;
+use crate::cluster::Waiting;
+use crate::config::Config;
+use crate::gateway::{DiscordRest, RestLimits};
+use crate::http::{self, HttpServer};
+use crate::node::{
+    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates,
+    endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
+};
+
+/// Starts a node on `host`.
+pub(in crate::app::node) async fn start(
+    mut options: Options,
+    host: Arc<dyn Host>,
+) -> Result<Node, NodeError> {
+    // 1. Check the settings, and open the ports.
+    install_crypto_provider();
+    let token = options.config.require_token()?.clone();
+    let candidates = candidates(&options.config)?;
+    let Ports { listener, http_addr, endpoints } = Ports::open(&mut options).await?;
+    let Options { config, bot, handlers, workers, consumers, metrics, reshard, .. } = options;
+    let discord = DiscordApi::new(rest_client(&config)?, &config, reshard);
+
+    // 2. Serve HTTP, which shows from now on what the node waits for.
+    let (waiting, core) = (watch::Sender::new(Some(Waiting::Opening)), watch::Sender::new(None));
+    let (name, waits) = (config.name.clone(), waiting.subscribe());
+    let clocks = NodeClocks::new(name.clone());
+    let startup_status = Arc::new(StartupStatus::new(
+        name,
+        metrics.clone(),
+        waits,
+        core.subscribe(),
+        clocks.clone(),
+    ));
+    let serve = http::HttpOptions { listener, data_dir: None, token: config.api_token.clone() };
+    let http = HttpServer::start(serve, Arc::clone(&startup_status) as Arc<dyn api::Source>)
+        .map_err(NodeError::Socket)?;
+
+    // 3. Become a member of a cluster.
+    let stop = CancellationToken::new();
+    let _stopped_if_dropped = stop.clone().drop_guard();
+    let threads = Threads::start(host.as_ref()).map_err(NodeError::Threads)?;
+    let (told, vital, own) = (waiting.clone(), threads.vital_tasks(), config.clone());
+    let opened = watch::Sender::new(false);
+    let entry =
+        NodeEntry { host, config: own, candidates, waiting, opened, core, clocks, vital, stop };
+    let member = match become_member(entry, &threads, &http).await {
+        Ok(member) => member,
+        Err(error) => {
+            http.stop().await;
+            return Err(error);
+        }
+    };
+
+    // 4. Ask Discord about the bot, and start everything else.
+    let parts = Parts {
+        threads,
+        config,
+        bot,
+        handlers,
+        workers,
+        metrics,
+        token,
+        startup_status,
+        http,
+        http_addr,
+        endpoints,
+        consumers,
+    };
+    Box::pin(parts.assemble(member, discord, &told)).await
+}
+
+/// The ports that are open from a node's start.
+struct Ports {
+    listener: TcpListener,
+    http_addr: SocketAddr,
+    endpoints: Endpoints,
+}
+
+impl Ports {
+    /// Takes the listeners out of `options`, and opens the others.
+    async fn open(options: &mut Options) -> Result<Self, NodeError> {
+        let Options { config, consumers, listener, discord_listener, bot_listener, .. } = options;
+        let listener = match listener.take() {
+            Some(listener) => listener,
+            None => http::bind(http::Port::Http, config.http_addr).await?,
+        };
+        let http_addr = listener.local_addr().map_err(NodeError::Socket)?;
+        let endpoints = match consumers {
+            Some(consumers) => {
+                let bound = [discord_listener.take(), bot_listener.take()];
+                Endpoints::listen(consumers.clone(), bound, config).await?
+            }
+            None => Endpoints::for_rest(discord_listener.take(), config)?,
+        };
+
+        Ok(Self { listener, http_addr, endpoints })
+    }
+}
+
+/// Joins or forms a cluster, on the node's own threads.
+async fn become_member(
+    entry: NodeEntry,
+    threads: &Threads,
+    http: &HttpServer,
+) -> Result<ClusterMember, NodeError> {
+    let (mut is_open, directory) = (entry.opened.subscribe(), entry.config.data_dir.clone());
+    // Once this process owns the data directory, `apolo status` can connect to the socket in it.
+    let socket = async {
+        match is_open.wait_for(|open| *open).await {
+            Ok(_) => http.serve_socket(&directory).map_err(NodeError::Socket),
+            Err(_never_opened) => Ok(()),
+        }
+    };
+    let entered = threads.run(Box::pin(async move { entry.enter().await }));
+    tokio::try_join!(entered, socket).map(|(member, ())| member)
+}
+
+/// The client for Discord's API. It tries each call once, so that the result can be shown before the next attempt.
+fn rest_client(config: &Config) -> Result<DiscordRest, NodeError> {
+    let limits = RestLimits { attempts: 1, ..RestLimits::default() };
+    Ok(DiscordRest::new(&config.discord_api, config.require_token()?.clone(), limits)?)
+}
+
+/// Installs rustls's cryptography provider for the process. Another provider may already be installed, and works as
+/// well.
+fn install_crypto_provider() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}

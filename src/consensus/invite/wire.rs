@@ -1,0 +1,168 @@
+//! The messages for joining with a token and for renewing certificates, encoded by apolo's [`codec`]. New variants are
+//! added at the end of each enum, and new fields at the end of each variant.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    codec::{self, CodecError},
+    model::{NodeId, TokenId},
+    transport::TrustBundle,
+};
+
+/// The version of these messages.
+const VERSION: u8 = 1;
+
+/// A request to join with a token. It has no `Debug`, because it contains the token's secret.
+#[derive(Clone, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct JoinRequest {
+    pub(super) token: TokenId,
+    pub(super) secret: [u8; 32],
+    pub(super) node: NodeId,
+    pub(super) name: String,
+    /// The signing request: PKCS #10 in DER format.
+    pub(super) request: Vec<u8>,
+}
+
+/// A certificate, and the CAs that its holder should trust.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct SignedCertificate {
+    pub(super) chain: Vec<Vec<u8>>,
+    pub(super) authorities: TrustBundle,
+}
+
+/// The answer to a request to join.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum JoinResponse {
+    /// The node is admitted.
+    In {
+        signed: SignedCertificate,
+        /// Other members and their addresses.
+        members: Vec<(NodeId, SocketAddr)>,
+    },
+    /// The node is refused.
+    Refused { reason: String },
+    /// The node may try again later.
+    Later { reason: String },
+    /// This member does not have the CA's key. Others may have it.
+    NoKey { members: Vec<SocketAddr> },
+}
+
+/// A member's request.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum RenewalRequest {
+    /// Asks for the trusted CAs.
+    Authorities,
+    /// Asks for a new certificate.
+    Certificate {
+        /// The signing request: PKCS #10 in DER format.
+        request: Vec<u8>,
+    },
+}
+
+/// The answer to a member's request.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum RenewalReply {
+    Authorities(TrustBundle),
+    Certificate(SignedCertificate),
+    /// This member does not have the CA's key.
+    NoKey,
+    Refused {
+        reason: String,
+    },
+}
+
+pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
+    codec::encode(VERSION, message)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    codec::decode(VERSION, bytes)
+}
+
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<JoinRequest>(bytes);
+    codec::fuzz::<JoinResponse>(bytes);
+    codec::fuzz::<RenewalRequest>(bytes);
+    codec::fuzz::<RenewalReply>(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Write as _;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Encodes a message, checks that decoding and encoding it again changes nothing, and returns the bytes.
+    fn again<T: Serialize + DeserializeOwned>(message: &T) -> Vec<u8> {
+        let bytes = encode(message);
+        assert_eq!(encode(&decode::<T>(&bytes).expect("it is read")), bytes);
+        bytes
+    }
+
+    fn messages() -> Vec<(&'static str, Vec<u8>)> {
+        let authorities: TrustBundle =
+            codec::read(&[1, 2, 7, 8, 0xac, 2, 2, 5, 6]).expect("a bundle");
+        let signed =
+            SignedCertificate { chain: vec![vec![1, 2]], authorities: authorities.clone() };
+        let members = vec![(NodeId(300), "10.0.0.7:7400".parse().expect("an address"))];
+        let reason = || "no".to_owned();
+        let join_request = JoinRequest {
+            token: TokenId(0xbeef),
+            secret: [3; 32],
+            node: NodeId(300),
+            name: "a".to_owned(),
+            request: vec![4, 5],
+        };
+        vec![
+            ("knock", again(&join_request)),
+            ("in", again(&JoinResponse::In { signed: signed.clone(), members: members.clone() })),
+            ("refused", again(&JoinResponse::Refused { reason: reason() })),
+            ("later", again(&JoinResponse::Later { reason: reason() })),
+            ("no-key", again(&JoinResponse::NoKey { members: vec![members[0].1] })),
+            ("ask-authorities", again(&RenewalRequest::Authorities)),
+            ("ask-leaf", again(&RenewalRequest::Certificate { request: vec![4, 5] })),
+            ("authorities", again(&RenewalReply::Authorities(authorities))),
+            ("leaf", again(&RenewalReply::Certificate(signed))),
+            ("reply-no-key", again(&RenewalReply::NoKey)),
+            ("reply-refused", again(&RenewalReply::Refused { reason: reason() })),
+        ]
+    }
+
+    #[test]
+    fn bytes_of_version_1_are_still_read_and_written_the_same() {
+        let mut written = String::new();
+        for (name, bytes) in messages() {
+            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            let _ = writeln!(written, "{name} {hex}");
+        }
+
+        assert_eq!(written, include_str!("../../../tests/data/invite/messages-v1.txt"));
+    }
+
+    #[test]
+    fn trailing_bytes_are_ignored_and_a_later_version_is_refused() {
+        let mut bytes = encode(&RenewalRequest::Certificate { request: vec![4, 5] });
+        bytes.extend([1, 2, 3]);
+
+        assert_eq!(decode(&bytes), Ok(RenewalRequest::Certificate { request: vec![4, 5] }));
+        assert_eq!(decode::<RenewalRequest>(&[2, 0]), Err(CodecError::Newer(2)));
+        assert!(matches!(decode::<RenewalRequest>(&[1, 9]), Err(CodecError::Malformed(_))));
+    }
+
+    proptest! {
+        #[test]
+        fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+            let versioned = [&[VERSION], &bytes[..]].concat();
+            let _ = decode::<JoinRequest>(&versioned);
+            let _ = decode::<JoinResponse>(&versioned);
+            let _ = decode::<RenewalRequest>(&versioned);
+            let _ = decode::<RenewalReply>(&versioned);
+        }
+    }
+}

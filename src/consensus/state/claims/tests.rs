@@ -1,0 +1,281 @@
+//! Tests of which process gets a bot shard, and when.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::model::{ClusterId, Format};
+use crate::state::{Command, NodeLoss, decode_state, encode_state};
+
+const BOOT: BootEpoch = BootEpoch(1);
+
+/// A cluster with the nodes 1 and 2.
+pub(crate) struct Cluster(pub(crate) State);
+
+impl Cluster {
+    pub(crate) fn new() -> Self {
+        let mut cluster = Self(State::default());
+        cluster.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(7)) });
+        cluster.apply(Command::RaiseFormat(Format::CLAIMS));
+        for node in [1, 2] {
+            let name = format!("node-{node}");
+            cluster.apply(Command::StartNode { node: NodeId(node), name, boot: BOOT });
+        }
+        cluster
+    }
+
+    fn apply(&mut self, command: Command) -> Outcome {
+        self.0.apply(LogIndex(self.0.applied().0 + 1), command)
+    }
+
+    fn claims(&mut self, command: ClaimCommand) -> Outcome {
+        self.apply(Command::Claims(command))
+    }
+
+    /// A process at node 1 identifies. Its session and its address are named after its ticket.
+    pub(crate) fn identify(&mut self, ticket: u64, shard: (u64, u64), wish: Wish) {
+        self.identify_from(ticket, (1, &format!("10.0.0.{ticket}")), shard, wish);
+    }
+
+    fn identify_from(
+        &mut self,
+        ticket: u64,
+        (node, address): (u64, &str),
+        (index, total): (u64, u64),
+        wish: Wish,
+    ) -> Outcome {
+        let process = BotProcess {
+            bot_shard: BotShard::new(index, total).unwrap(),
+            session: SessionId(ticket.to_string()),
+            address: address.to_owned(),
+            library: "test".to_owned(),
+            intents: 1,
+            presence: None,
+        };
+        let waiter = Waiter { ticket: Ticket(ticket), node: NodeId(node), process, wish };
+        self.claims(ClaimCommand::Wait { waiter, boot: BOOT })
+    }
+
+    /// The process that has identified with the ticket `of` resumes at node 2.
+    fn resume(&mut self, ticket: u64, of: u64) {
+        let (ticket, session) = (Ticket(ticket), SessionId(of.to_string()));
+        self.claims(ClaimCommand::Resume {
+            ticket,
+            node: NodeId(2),
+            boot: BOOT,
+            session,
+            sequence: 9,
+        });
+    }
+
+    pub(crate) fn change(&mut self, ticket: u64, change: ClaimChange) -> Outcome {
+        self.claims(ClaimCommand::Change(Ticket(ticket), change))
+    }
+
+    fn end(&mut self, ticket: u64) {
+        self.claims(ClaimCommand::End(Ticket(ticket)));
+    }
+
+    fn lose_first_node(&mut self) {
+        let loss = NodeLoss { node: NodeId(1), boot: BOOT, losses: 0 };
+        self.apply(Command::LoseNode { loss, reports: Vec::new(), moves: Vec::new() });
+    }
+
+    fn holders(&self) -> Vec<u64> {
+        self.0.claims().held().map(|claim| claim.ticket.0).collect()
+    }
+
+    fn claim(&self, ticket: u64) -> &Claim {
+        self.0.claims().with_ticket(Ticket(ticket)).expect("it has a claim")
+    }
+
+    fn demand(&self, ticket: u64) -> Option<Demand> {
+        self.0.claims().demand(self.claim(ticket))
+    }
+
+    fn wish(&self, ticket: u64) -> Option<Wish> {
+        self.0.claims().waiter(Ticket(ticket)).map(|waiter| self.0.claims().wish_of(waiter))
+    }
+}
+
+#[test]
+fn a_new_process_takes_over_only_after_the_entry_node_has_handed_over() {
+    let mut cluster = Cluster::new();
+    cluster.identify(1, (0, 1), Wish::Takeover);
+    let first = cluster.claim(1).epoch;
+
+    cluster.identify(2, (0, 1), Wish::Takeover);
+    assert_eq!((cluster.holders(), cluster.demand(1)), (vec![1], Some(Demand::Takeover)));
+    cluster.change(1, ClaimChange::HandOver);
+
+    assert_eq!((cluster.holders(), cluster.wish(1)), (vec![2], Some(Wish::Fallback)));
+    assert!(cluster.claim(2).epoch > first);
+}
+
+#[test]
+fn a_process_that_has_taken_its_bot_shard_back_is_not_displaced_until_the_pause_ends() {
+    let mut cluster = Cluster::new();
+    cluster.identify(1, (0, 1), Wish::Takeover);
+    cluster.identify(2, (0, 1), Wish::Takeover);
+    cluster.change(1, ClaimChange::HandOver);
+
+    cluster.end(2);
+    assert_eq!(cluster.claim(1).origin, ClaimOrigin::Fallback);
+    cluster.identify(3, (0, 1), Wish::Takeover);
+    assert_eq!(cluster.demand(1), Some(Demand::Spares { has_same_address: false }));
+
+    cluster.claims(ClaimCommand::Unpause(TakeoverPause::Fallback(BotShard::ONLY)));
+    assert_eq!(cluster.demand(1), Some(Demand::Takeover));
+}
+
+#[test]
+fn a_displaced_process_that_resumes_waits_again() {
+    let mut cluster = Cluster::new();
+    cluster.identify(1, (0, 1), Wish::Takeover);
+    cluster.identify(2, (0, 1), Wish::Takeover);
+    cluster.change(1, ClaimChange::HandOver);
+    cluster.end(1);
+
+    cluster.resume(3, 1);
+
+    assert_eq!((cluster.holders(), cluster.wish(3)), (vec![2], Some(Wish::Fallback)));
+}
+
+#[test]
+fn another_total_displaces_all_holders_which_then_cannot_take_over() {
+    let mut cluster = Cluster::new();
+    cluster.identify(1, (0, 2), Wish::Takeover);
+    cluster.identify(2, (1, 2), Wish::Takeover);
+
+    cluster.identify(3, (2, 3), Wish::Takeover);
+    cluster.change(1, ClaimChange::HandOver);
+    assert_eq!(cluster.holders(), [2], "the free bot shard does not go back to its process");
+    cluster.change(2, ClaimChange::HandOver);
+    cluster.identify(4, (0, 2), Wish::Takeover);
+
+    assert_eq!((cluster.holders(), cluster.wish(4)), (vec![3], Some(Wish::Spare)));
+}
+
+#[test]
+fn a_session_is_resumed_at_another_node_once_its_entry_node_is_lost() {
+    let mut cluster = Cluster::new();
+    cluster.identify(1, (0, 1), Wish::Takeover);
+    cluster.change(1, ClaimChange::Resumable);
+
+    cluster.resume(2, 1);
+    assert_eq!(cluster.demand(1), Some(Demand::Resume(9)));
+    cluster.lose_first_node();
+
+    let claim = cluster.claim(2);
+    assert_eq!(
+        (claim.node, claim.origin, claim.follows_loss),
+        (NodeId(2), ClaimOrigin::Resumed, true)
+    );
+}
+
+#[test]
+fn a_process_that_had_not_read_its_guilds_cannot_resume() {
+    let mut cluster = Cluster::new();
+    cluster.identify(1, (0, 1), Wish::Takeover);
+    cluster.resume(2, 1);
+
+    cluster.lose_first_node();
+
+    assert_eq!((cluster.holders(), cluster.wish(2)), (vec![1], None));
+}
+
+#[test]
+fn a_lost_claim_waits_for_its_own_address_unless_that_is_shared() {
+    for is_shared in [false, true] {
+        let mut cluster = Cluster::new();
+        cluster.identify(1, (0, 1), Wish::Spare);
+        cluster.change(
+            1,
+            ClaimChange::Calls { joined: vec![crate::model::GuildId(5)], left: Vec::new() },
+        );
+        if is_shared {
+            cluster.change(1, ClaimChange::SharesAddress);
+        }
+        cluster.identify_from(2, (2, "10.0.0.2"), (0, 1), Wish::Spare);
+        cluster.lose_first_node();
+
+        cluster.identify_from(3, (2, "10.0.0.1"), (0, 1), Wish::Spare);
+
+        assert_eq!(cluster.holders(), [if is_shared { 1 } else { 3 }]);
+        assert_eq!(cluster.0.claims().held().map(|claim| claim.calls.len()).sum::<usize>(), 1);
+    }
+}
+
+#[test]
+fn a_spare_that_waits_for_a_lower_bot_shard_gets_a_free_one_only_when_admitted() {
+    let mut cluster = Cluster::new();
+    cluster.identify(1, (0, 2), Wish::Spare);
+    cluster.identify_from(2, (1, "spare"), (0, 2), Wish::Spare);
+
+    cluster.identify_from(3, (1, "spare"), (1, 2), Wish::Spare);
+    assert_eq!(cluster.holders(), [1]);
+    cluster.claims(ClaimCommand::Admit(Ticket(3)));
+
+    assert_eq!(cluster.holders(), [1, 3]);
+}
+
+#[test]
+fn a_lost_node_can_neither_take_nor_change_a_claim() {
+    let mut cluster = Cluster::new();
+    cluster.identify(1, (0, 2), Wish::Takeover);
+    cluster.lose_first_node();
+
+    let taken = cluster.identify_from(2, (1, "here"), (1, 2), Wish::Takeover);
+
+    assert_eq!(taken, Outcome::Refused(CommandRefusal::Unknown));
+    assert_eq!(cluster.change(1, ClaimChange::Resumable), Outcome::Stale);
+}
+
+#[test]
+fn a_state_written_by_version_8_is_still_read_and_written_the_same() {
+    let golden = include_str!("../../../../tests/data/state/state-v8.txt").trim();
+    let mut cluster = Cluster::new();
+    for ticket in 1..=3 {
+        cluster.identify(ticket, (0, 2), Wish::Takeover);
+        cluster.change(ticket - 1, ClaimChange::HandOver);
+    }
+    cluster.end(3);
+    cluster.end(2);
+    cluster.identify(4, (0, 2), Wish::Spare);
+    let note = BacklogNote { counted: Checkpoint::default(), behind: vec![(BotShard::ONLY, 300)] };
+    cluster.0.backlog_notes.insert(ShardId(3), note);
+
+    let bytes = encode_state(&cluster.0);
+
+    assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden);
+    assert_eq!(decode_state(&bytes), Ok(cluster.0));
+}
+
+proptest! {
+    #[test]
+    fn a_claim_never_moves_while_its_entry_node_may_send_events(
+        steps in prop::collection::vec((0..8_u8, 1..12_u64, 0..2_u64, 1..3_u64), 0..80),
+    ) {
+        let mut cluster = Cluster::new();
+        for (kind, ticket, index, total) in steps {
+            let before = Arc::clone(cluster.0.claims());
+            let wish = [Wish::Takeover, Wish::Spare][usize::from(kind % 2)];
+            match kind {
+                0 | 1 => drop(cluster.identify_from(ticket, (2, "one"), (index % total, total), wish)),
+                2 => cluster.resume(ticket + 20, ticket),
+                3 => drop(cluster.claims(ClaimCommand::Admit(Ticket(ticket)))),
+                4 => drop(cluster.change(ticket, ClaimChange::Broken)),
+                5 => drop(cluster.change(ticket, ClaimChange::Release { is_resumable: true })),
+                6 => drop(cluster.change(ticket, ClaimChange::HandOver)),
+                _ => cluster.end(ticket),
+            }
+
+            let claims = cluster.0.claims();
+            for claim in before.held().filter(|claim| claim.is_at_its_node()) {
+                let has_let_go = kind >= 5 && claim.ticket.0 == ticket;
+                let now = claims.of(claim.process.bot_shard).map(|now| now.epoch);
+                prop_assert!(has_let_go || now == Some(claim.epoch));
+            }
+            prop_assert!(claims.held().all(|it| Some(it.process.bot_shard.total) == claims.total()));
+        }
+    }
+}

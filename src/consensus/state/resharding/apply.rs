@@ -1,0 +1,238 @@
+//! Applies the commands of a resharding.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Attempt, CallChanges, ReshardCommand, ReshardOptions, SideSet, Switch};
+use crate::hooks::{PlantedFault, is_planted};
+use crate::model::{
+    Epoch, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis, shard_for_guild,
+};
+use crate::state::{ClusterConfig, Command, Outcome, Shard, State, shared::CopyOnWrite};
+
+/// How many former configurations are remembered. Few manifests are further behind.
+const FORMER_MAX: usize = 8;
+
+impl State {
+    pub(in crate::consensus::state) fn apply_resharding(
+        &mut self,
+        index: LogIndex,
+        command: ReshardCommand,
+    ) -> Outcome {
+        let applied = match command {
+            ReshardCommand::Begin { from, to, options, at } => self.begin(from, to, options, at),
+            ReshardCommand::NoteProgress(set, progress) => {
+                self.attempt_of(set).map(|attempt| attempt.progress = progress)
+            }
+            ReshardCommand::NoteCalls(shard, epoch, changes) => {
+                self.note_calls(shard, epoch, changes)
+            }
+            ReshardCommand::Pause(set) => self.pause(index, set),
+            ReshardCommand::CancelPause(pause) => {
+                (self.resharding.pause() == Some(pause)).then(|| self.cancel_pause())
+            }
+            ReshardCommand::Switch(switch) => self.switch(index, switch),
+            ReshardCommand::Close(set, reason) => {
+                self.has_side(set).then(|| self.close_side(reason))
+            }
+            ReshardCommand::CloseIdle(set, shards) => self.close_idle(set, &shards),
+            ReshardCommand::Skip(shard, epoch, session, events) => {
+                self.skip_events(shard, epoch, session, &events)
+            }
+        };
+        applied.map_or(Outcome::Stale, |()| Outcome::Applied)
+    }
+
+    /// Ends a pause if the command may change an owner, a session or the leader. Call this before applying it.
+    pub(in crate::consensus::state) fn cancel_pause_for(&mut self, command: &Command) {
+        let disturbs = matches!(
+            command,
+            Command::StartNode { .. }
+                | Command::Assign(_)
+                | Command::Release(_)
+                | Command::StartSession { .. }
+                | Command::LoseSession { .. }
+                | Command::Halt { .. }
+                | Command::Lead { .. }
+                | Command::LoseNode { .. }
+                | Command::HandOff(_)
+                | Command::YieldLead { .. }
+                | Command::Recover { .. }
+        );
+        if disturbs && self.resharding.pause().is_some() {
+            self.cancel_pause();
+        }
+    }
+
+    /// Notes that a shard has begun or lost a session.
+    pub(in crate::consensus::state) fn follow_side_session(&mut self, id: ShardId) {
+        let has_session = self.shard(id).is_some_and(|shard| shard.session().is_some());
+        if !id.is_side() {
+            return;
+        }
+        match self.resharding.side.as_mut().and_then(|side| side.attempt.as_mut()) {
+            Some(attempt) => attempt.is_proven |= has_session,
+            // The calls of an old shard have ended with its session, and it needs no other one.
+            None => self.remove_old_shards(&BTreeSet::from([id])),
+        }
+    }
+
+    /// Forgets everything about the present sessions, because all of them are dropped.
+    pub(in crate::consensus::state) fn abandon_resharding(&mut self) {
+        if self.resharding.side.is_some() {
+            self.close_side("a node was started with --new-sessions and other settings".to_owned());
+        }
+        self.resharding.skipped.clear();
+    }
+
+    fn begin(
+        &mut self,
+        from: ClusterConfig,
+        config: ClusterConfig,
+        options: ReshardOptions,
+        since: UnixMillis,
+    ) -> Option<()> {
+        let fits = self.cluster_config == Some(from) && config.application == from.application;
+        (fits && self.resharding.side.is_none()).then_some(())?;
+        let resharding = &mut *self.resharding;
+        let next = |set: ShardSet| ShardSet(set.0.wrapping_add(1));
+        let set = Some(next(resharding.last)).filter(|set| *set != resharding.live);
+        let set = set.unwrap_or_else(|| next(resharding.live));
+        let mut shards = CopyOnWrite::<BTreeMap<_, _>>::default();
+        shards.extend(config.total.shards().map(|id| (id.side(), Shard::default())));
+        let (is_proven, pause, pauses, progress) = Default::default();
+        let attempt = Some(Attempt { options, is_proven, pause, pauses, progress });
+        let (calls, bot_user) = Default::default();
+        resharding.side = Some(SideSet { set, config, shards, since, calls, bot_user, attempt });
+        (resharding.last, resharding.aborted) = (set, None);
+        Some(())
+    }
+
+    fn note_calls(&mut self, shard: ShardId, epoch: Epoch, changes: CallChanges) -> Option<()> {
+        (shard.is_side() && self.shard(shard)?.epoch() == Some(epoch)).then_some(())?;
+        let side = self.resharding.side.as_mut()?;
+        side.bot_user = side.bot_user.max(changes.user);
+        for (guild, is_in_call) in changes.calls {
+            if is_in_call {
+                side.calls.insert(guild);
+            } else {
+                side.calls.remove(&guild);
+            }
+        }
+        Some(())
+    }
+
+    fn skip_events(
+        &mut self,
+        id: ShardId,
+        epoch: Epoch,
+        session: SessionNumber,
+        events: &[Sequence],
+    ) -> Option<()> {
+        let checkpoint = self.shards.get(&id).filter(|it| it.epoch() == Some(epoch))?.checkpoint();
+        (checkpoint.session == session).then_some(())?;
+        let before = self.skipped_by(id).cloned().unwrap_or_default();
+        let skipped = before.with(checkpoint.sequence, events);
+        self.resharding.skipped.insert(id, (session, skipped));
+        Some(())
+    }
+
+    fn pause(&mut self, index: LogIndex, set: ShardSet) -> Option<()> {
+        let is_steady = |shard: &Shard| {
+            shard.assignment().is_some() && shard.session().is_some() && shard.handoff().is_none()
+        };
+        self.all_shards().all(|(_, shard)| is_steady(shard)).then_some(())?;
+        let attempt = self.attempt_of(set).filter(|attempt| attempt.pause.is_none())?;
+        (attempt.pause, attempt.pauses) = (Some(index), attempt.pauses + 1);
+        Some(())
+    }
+
+    fn cancel_pause(&mut self) {
+        if let Some(attempt) = self.resharding.side.as_mut().and_then(|it| it.attempt.as_mut()) {
+            attempt.pause = None;
+        }
+    }
+
+    fn switch(&mut self, index: LogIndex, switch: Switch) -> Option<()> {
+        // 1. Check that nothing has changed since the leader's comparison.
+        let Switch { pause, delivered, skipped, at } = switch;
+        let ((new, attempt), old_config) = (self.resharding.pending()?, self.cluster_config?);
+        let mut resumes =
+            new.shards.values().map(|shard| shard.checkpoint().sequence).zip(&skipped);
+        let fits = (attempt.pause == Some(pause) || is_planted(PlantedFault::LateSwitch))
+            && (delivered.len(), skipped.len()) == (self.shards.len(), new.shards.len())
+            && resumes.all(|(checkpoint, skipped)| checkpoint < skipped.first_kept());
+        let may_repeat = fits.then_some(attempt.options.allows_repeats)?;
+        let new = self.resharding.side.take()?;
+
+        // 2. Give the new shards their plain ids, a new epoch and a new session number.
+        self.note_sessions(0);
+        let (epoch, session) =
+            (Epoch { generation: self.generation, index }, self.sessions_before.next());
+        let old_shards = std::mem::take(&mut *self.shards);
+        let mut counts = std::mem::take(&mut *self.guild_counts);
+        self.resharding.skipped.clear();
+        for ((id, shard), skipped) in new.shards.iter().zip(skipped) {
+            self.shards.insert(id.number(), shard.made_live(epoch, session, may_repeat));
+            self.resharding.skipped.insert(id.number(), (session, skipped));
+            let counts = counts.remove(id).map(|counts| counts.renumbered(session));
+            self.guild_counts.extend(counts.map(|counts| (id.number(), counts)));
+        }
+        self.cluster_config = Some(new.config);
+        self.backlog_notes.clear();
+        self.jobs.forget_events();
+
+        // 3. Keep the old shards whose sessions hold a voice call.
+        let resharding = &mut *self.resharding;
+        let (set, config) = (std::mem::replace(&mut resharding.live, new.set), old_config);
+        let mut old = SideSet {
+            set,
+            config,
+            since: at,
+            shards: CopyOnWrite::default(),
+            attempt: None,
+            ..new
+        };
+        let kept = old.shards_with_calls();
+        let old_shards =
+            old_shards.into_iter().zip(delivered).filter(|((id, _), _)| kept.contains(&id.side()));
+        old.shards.extend(
+            old_shards.map(|((id, shard), last)| (id.side(), shard.set_aside(epoch, last))),
+        );
+        resharding.side = Some(old).filter(|old| !old.shards.is_empty());
+        resharding.former.push(old_config);
+        resharding.former.drain(..resharding.former.len().saturating_sub(FORMER_MAX));
+        Some(())
+    }
+
+    fn close_side(&mut self, reason: String) {
+        let side = self.resharding.side.take();
+        if side.is_some_and(|side| side.attempt.is_some()) {
+            self.resharding.aborted = Some(reason);
+        }
+        self.guild_counts.retain(|id, _| !id.is_side());
+    }
+
+    fn close_idle(&mut self, set: ShardSet, shards: &[ShardId]) -> Option<()> {
+        let old =
+            self.resharding.side.as_ref().filter(|it| it.set == set && it.attempt.is_none())?;
+        let idle = &BTreeSet::from_iter(shards.iter().copied()) - &old.shards_with_calls();
+        self.remove_old_shards(&idle);
+        Some(())
+    }
+
+    fn remove_old_shards(&mut self, ids: &BTreeSet<ShardId>) {
+        self.resharding.side.take_if(|SideSet { shards, calls, config, .. }| {
+            shards.retain(|id, _| !ids.contains(id));
+            calls.retain(|guild| !ids.contains(&shard_for_guild(*guild, config.total).side()));
+            shards.is_empty()
+        });
+    }
+
+    fn has_side(&self, set: ShardSet) -> bool {
+        self.resharding.side.as_ref().is_some_and(|side| side.set == set)
+    }
+
+    fn attempt_of(&mut self, set: ShardSet) -> Option<&mut Attempt> {
+        self.resharding.side.as_mut().filter(|side| side.set == set)?.attempt.as_mut()
+    }
+}

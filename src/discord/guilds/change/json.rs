@@ -1,0 +1,258 @@
+//! JSON that is only parsed where something changes. The rest keeps its original bytes.
+
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+/// A value: either text, or an object or list that was parsed because something in it changes.
+#[derive(Clone, Debug)]
+pub(in crate::discord::guilds) enum JsonNode<'a> {
+    /// The original text.
+    Raw(&'a str),
+    /// New text.
+    Made(String),
+    /// The names have no quotes, but are still escaped as in the original.
+    Object(Vec<(&'a str, Self)>),
+    List(Vec<Self>),
+}
+
+/// Returns the value of an object's field, as text. What follows it is not read.
+pub(in crate::discord::guilds) fn field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+    let [value] = fields(object, [name]);
+    value
+}
+
+/// Returns the values of some fields of an object, as text. What follows the last one is not read.
+pub(in crate::discord::guilds) fn fields<'a, const N: usize>(
+    object: &'a str,
+    names: [&str; N],
+) -> [Option<&'a str>; N] {
+    let mut found = [None; N];
+    // The error is expected: the visitor stops early, but the parser wants to see the end of the object.
+    let _ = serde_json::Deserializer::from_str(object)
+        .deserialize_map(FindMembers { names: &names, found: &mut found });
+    found
+}
+
+/// Returns the elements of a list, as text.
+pub(in crate::discord::guilds) fn elements(list: &str) -> Option<Vec<&str>> {
+    let elements: Vec<&RawValue> = serde_json::from_str(list).ok()?;
+    Some(elements.into_iter().map(RawValue::get).collect())
+}
+
+impl<'a> JsonNode<'a> {
+    /// Returns the text at the end of a path of field names. A parsed value has no text.
+    pub(in crate::discord::guilds) fn at(&self, path: &[&str]) -> Option<&str> {
+        match self {
+            Self::Raw(text) => path.iter().try_fold(*text, |text, name| field(text, name)),
+            Self::Made(text) => path.is_empty().then_some(text),
+            Self::Object(members) => {
+                let (first, rest) = path.split_first()?;
+                members.iter().find(|(name, _)| name == first)?.1.at(rest)
+            }
+            Self::List(_) => None,
+        }
+    }
+
+    /// Whether `value` is the text at the end of a path of field names.
+    pub(in crate::discord::guilds) fn has_at(&self, path: &[&str], value: &str) -> bool {
+        // Searching the text is much faster than parsing it, and rules out most elements of a list.
+        !matches!(self, Self::Raw(text) if !text.contains(value)) && self.at(path) == Some(value)
+    }
+
+    /// Parses an object.
+    fn members(&mut self) -> Option<&mut Vec<(&'a str, Self)>> {
+        if let Self::Raw(text) = self {
+            let JsonMembers(members) = serde_json::from_str(text).ok()?;
+            *self = Self::Object(members);
+        }
+        match self {
+            Self::Object(members) => Some(members),
+            _ => None,
+        }
+    }
+
+    /// Returns a field of an object, so that it can be changed.
+    pub(in crate::discord::guilds) fn member(&mut self, name: &str) -> Option<&mut Self> {
+        self.members()?.iter_mut().find(|(other, _)| *other == name).map(|(_, value)| value)
+    }
+
+    /// Returns a list in an object, so that it can be changed.
+    pub(in crate::discord::guilds) fn list(&mut self, name: &str) -> Option<&mut Vec<Self>> {
+        let value = self.member(name)?;
+        if let Self::Raw(text) = value {
+            *value = Self::List(elements(text)?.into_iter().map(Self::Raw).collect());
+        }
+        match value {
+            Self::List(elements) => Some(elements),
+            _ => None,
+        }
+    }
+
+    /// Appends an element to a list in an object. Creates the list if it is missing.
+    pub(in crate::discord::guilds) fn push(&mut self, name: &'a str, element: Self) {
+        match self.list(name) {
+            Some(elements) => elements.push(element),
+            None => self.set(name, Self::List(vec![element])),
+        }
+    }
+
+    /// Sets a field of an object, or adds it at the end.
+    pub(in crate::discord::guilds) fn set(&mut self, name: &'a str, value: Self) {
+        let Some(members) = self.members() else { return };
+        match members.iter_mut().find(|(other, _)| *other == name) {
+            Some((_, old)) => *old = value,
+            None => members.push((name, value)),
+        }
+    }
+
+    /// Removes a field from an object.
+    pub(in crate::discord::guilds) fn remove(&mut self, name: &str) {
+        if let Some(members) = self.members() {
+            members.retain(|(other, _)| *other != name);
+        }
+    }
+
+    /// Sets all fields of `other` in this object. Other fields keep their values.
+    pub(in crate::discord::guilds) fn merge(&mut self, mut other: Self) {
+        let Some(members) = other.members() else { return };
+        for (name, value) in members.drain(..) {
+            self.set(name, value);
+        }
+    }
+
+    /// The same, but only for fields that the object already has.
+    pub(in crate::discord::guilds) fn merge_known(&mut self, other: &'a str) {
+        for (name, value) in self.members().into_iter().flatten() {
+            if let Some(new) = field(other, name) {
+                *value = Self::Raw(new);
+            }
+        }
+    }
+
+    /// Appends the value's text to `out`.
+    pub(in crate::discord::guilds) fn write(&self, out: &mut String) {
+        match self {
+            Self::Raw(text) => out.push_str(text),
+            Self::Made(text) => out.push_str(text),
+            Self::Object(members) => {
+                for (nth, (name, value)) in members.iter().enumerate() {
+                    out.push_str(if nth == 0 { "{\"" } else { ",\"" });
+                    out.push_str(name);
+                    out.push_str("\":");
+                    value.write(out);
+                }
+                out.push_str(if members.is_empty() { "{}" } else { "}" });
+            }
+            Self::List(elements) => {
+                out.push('[');
+                for (nth, element) in elements.iter().enumerate() {
+                    if nth > 0 {
+                        out.push(',');
+                    }
+                    element.write(out);
+                }
+                out.push(']');
+            }
+        }
+    }
+}
+
+/// The fields of an object.
+struct JsonMembers<'a>(Vec<(&'a str, JsonNode<'a>)>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for JsonMembers<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Collect;
+
+        impl<'de> Visitor<'de> for Collect {
+            type Value = Vec<(&'de str, JsonNode<'de>)>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+                let mut members = Vec::new();
+                while let Some(name) = map.next_key::<&'de RawValue>()? {
+                    let value: &'de RawValue = map.next_value()?;
+                    members.push((unquoted(name), JsonNode::Raw(value.get())));
+                }
+                Ok(members)
+            }
+        }
+
+        deserializer.deserialize_map(Collect).map(Self)
+    }
+}
+
+/// Stops as soon as all wanted fields are found.
+struct FindMembers<'a, 'f> {
+    names: &'f [&'f str],
+    found: &'f mut [Option<&'a str>],
+}
+
+impl<'de> Visitor<'de> for FindMembers<'de, '_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while self.found.contains(&None) {
+            let Some(name) = map.next_key::<&'de RawValue>()? else { break };
+            let name = unquoted(name);
+            match self.names.iter().zip(&mut *self.found).find(|(wanted, _)| **wanted == name) {
+                Some((_, found)) => *found = Some(map.next_value::<&'de RawValue>()?.get()),
+                None => drop(map.next_value::<IgnoredAny>()?),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn unquoted(name: &RawValue) -> &str {
+    let name = name.get();
+    name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unchanged_fields_keep_their_bytes() {
+        let text = r#"{"a":1.50,"b\u0041\"":"\u00e9 {[,","c":{"x" : [1, 2]},"d":[]}"#;
+        let mut node = JsonNode::Raw(text);
+
+        node.set("a", JsonNode::Raw("2"));
+        let mut out = String::new();
+        node.write(&mut out);
+
+        assert_eq!(out, text.replace("1.50", "2"));
+    }
+
+    #[test]
+    fn a_member_is_found_by_its_own_name_and_depth() {
+        let text = r#"{"x":{"id":"1"},"y":"\"id\":2","id":"3","broken"#;
+
+        assert_eq!(field(text, "id"), Some(r#""3""#));
+        assert_eq!(field(text, "z"), None);
+        assert_eq!(field("[]", "id"), None);
+        assert_eq!(JsonNode::Raw(text).at(&["x", "id"]), Some(r#""1""#));
+    }
+
+    #[test]
+    fn a_missing_or_unusable_list_begins_empty() {
+        for text in ["{}", r#"{"l":null}"#, r#"{"l":[]}"#] {
+            let mut node = JsonNode::Raw(text);
+            node.push("l", JsonNode::Raw("1"));
+            let mut out = String::new();
+            node.write(&mut out);
+
+            assert_eq!(out, r#"{"l":[1]}"#);
+        }
+    }
+}

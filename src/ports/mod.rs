@@ -1,0 +1,28 @@
+//! What bots and operators connect to.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `proxy` | the gateway and the REST API for unchanged bots; `proxy/per_node` is the per-node port |
+//! | `relay` | channels between owners and entry nodes; the timers of claims |
+//! | `rest_limit` | one REST rate limit for all nodes |
+//! | `consumer` | the WebSocket API, with workers in other languages |
+//! | `groups` | which process beside a node gets an event |
+//! | `http` | probes, metrics, API and dashboard |
+//! | `api` | the data types of the API |
+//! | `timeline` | what has happened in the cluster |
+//! | `listener` | the connections of a port |
+
+#[doc(hidden)]
+pub mod api;
+#[doc(hidden)]
+pub mod consumer;
+pub(crate) mod groups;
+#[doc(hidden)]
+pub mod http;
+pub(crate) mod listener;
+#[doc(hidden)]
+pub mod proxy;
+pub(crate) mod relay;
+pub(crate) mod rest_limit;
+#[doc(hidden)]
+pub mod timeline;

@@ -1,0 +1,194 @@
+//! Reads the frames that a bot sends to the gateway.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, de::Error as _};
+use serde_json::{Value, json, value::RawValue};
+
+use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+
+/// A frame from a bot.
+#[derive(Debug)]
+pub(in crate::ports::proxy) enum BotPayload {
+    Heartbeat,
+    Identify(Box<Identify>),
+    Resume(Resume),
+    Command(Command),
+    /// An opcode that bots do not send.
+    UnknownOpcode,
+}
+
+/// Op 2.
+#[derive(Debug, Deserialize)]
+pub(in crate::ports::proxy) struct Identify {
+    /// If the token is missing, the bot gets the error for a wrong token.
+    #[serde(default)]
+    pub(in crate::ports::proxy) token: String,
+    #[serde(default)]
+    pub(in crate::ports::proxy) shard: Option<[u64; 2]>,
+    #[serde(default)]
+    pub(in crate::ports::proxy) intents: u64,
+    #[serde(default)]
+    pub(in crate::ports::proxy) presence: Option<Value>,
+    #[serde(default)]
+    pub(in crate::ports::proxy) properties: Value,
+}
+
+/// Op 6.
+#[derive(Debug, Deserialize)]
+pub(in crate::ports::proxy) struct Resume {
+    pub(in crate::ports::proxy) token: String,
+    /// discord.py sends `null` if it has lost its connection between op 9 and its next IDENTIFY. It then goes on with
+    /// that until it gets op 9 again.
+    pub(in crate::ports::proxy) session_id: Option<String>,
+    #[serde(default)]
+    pub(in crate::ports::proxy) seq: Option<u64>,
+}
+
+/// A gateway command for Discord.
+#[derive(Debug)]
+pub(in crate::ports::proxy) enum Command {
+    /// For every shard.
+    Presence(Value),
+    /// Sent unchanged to the shard of this guild.
+    Guild { guild: GuildId, frame: String },
+    /// Must be split by shard.
+    Guilds { op: u64, guilds: Vec<GuildId> },
+}
+
+#[derive(Deserialize)]
+struct Frame<'a> {
+    op: u64,
+    #[serde(borrow, default)]
+    d: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+struct OfGuild {
+    guild_id: Option<Id>,
+    guild_ids: Option<Vec<Id>>,
+}
+
+/// An id, as text or as a number.
+struct Id(u64);
+
+impl<'de> Deserialize<'de> for Id {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let id = match Value::deserialize(from)? {
+            Value::String(text) => text.parse().ok(),
+            // Discord also accepts a list with one id.
+            Value::Array(one) if one.len() == 1 => {
+                one[0].as_u64().or_else(|| one[0].as_str()?.parse().ok())
+            }
+            other => other.as_u64(),
+        };
+        id.map(Self).ok_or_else(|| D::Error::custom("not an id"))
+    }
+}
+
+impl Command {
+    /// One frame for each shard that the command is for.
+    pub(in crate::ports::proxy) fn by_shard(self, total: ShardTotal) -> Vec<(ShardId, String)> {
+        match self {
+            Self::Presence(_) => Vec::new(),
+            Self::Guild { guild, frame } => vec![(shard_for_guild(guild, total), frame)],
+            Self::Guilds { op, guilds } => {
+                let frames = split_guilds(op, guilds, |guild| shard_for_guild(guild, total));
+                frames.map(|(guild, frame)| (shard_for_guild(guild, total), frame)).collect()
+            }
+        }
+    }
+}
+
+/// Makes a frame for each group of a command's guilds. Each comes with its first guild.
+pub(in crate::ports::proxy) fn split_guilds<K: Ord>(
+    op: u64,
+    guilds: Vec<GuildId>,
+    group_of: impl Fn(GuildId) -> K,
+) -> impl Iterator<Item = (GuildId, String)> {
+    let mut groups: BTreeMap<K, Vec<GuildId>> = BTreeMap::new();
+    guilds.into_iter().for_each(|guild| groups.entry(group_of(guild)).or_default().push(guild));
+    groups.into_values().map(move |guilds| {
+        let ids: Vec<_> = guilds.iter().map(ToString::to_string).collect();
+        (guilds[0], json!({ "op": op, "d": { "guild_ids": ids } }).to_string())
+    })
+}
+
+impl BotPayload {
+    /// Reads a frame. `None` if Discord would close the connection with 4002.
+    pub(in crate::ports::proxy) fn read(text: &str) -> Option<Self> {
+        let frame: Frame<'_> = serde_json::from_str(text).ok()?;
+        let data = frame.d.map_or("null", RawValue::get);
+        Some(match frame.op {
+            1 => Self::Heartbeat,
+            2 => Self::Identify(serde_json::from_str(data).ok()?),
+            3 => Self::Command(Command::Presence(serde_json::from_str(data).ok()?)),
+            6 => Self::Resume(serde_json::from_str(data).ok()?),
+            0 | 7 | 9 | 10 | 11 => Self::UnknownOpcode,
+            op => match serde_json::from_str(data) {
+                Ok(OfGuild { guild_id: Some(Id(guild)), .. }) => {
+                    let frame = text.to_owned();
+                    Self::Command(Command::Guild { guild: GuildId(guild), frame })
+                }
+                Ok(OfGuild { guild_ids: Some(ids), .. }) => {
+                    let guilds = ids.into_iter().map(|Id(guild)| GuildId(guild)).collect();
+                    Self::Command(Command::Guilds { op, guilds })
+                }
+                _ => Self::UnknownOpcode,
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> BotPayload {
+        BotPayload::read(text).expect("a frame")
+    }
+
+    #[test]
+    fn each_opcode_is_understood_as_libraries_send_it() {
+        assert!(matches!(read(r#"{"op":1,"d":251}"#), BotPayload::Heartbeat));
+        assert!(matches!(read(r#"{"op":1,"d":null}"#), BotPayload::Heartbeat));
+        let identify = r#"{"op":2,"d":{"token":"t","intents":513,"shard":[0,1],"properties":{"browser":"x"}}}"#;
+        let BotPayload::Identify(identify) = read(identify) else { panic!("an IDENTIFY") };
+        assert_eq!((&*identify.token, identify.shard, identify.intents), ("t", Some([0, 1]), 513));
+        let resume = r#"{"op":6,"d":{"token":"t","session_id":"s","seq":9}}"#;
+        let BotPayload::Resume(resume) = read(resume) else { panic!("a RESUME") };
+        assert_eq!((resume.session_id.as_deref(), resume.seq), (Some("s"), Some(9)));
+    }
+
+    #[test]
+    fn a_resume_can_name_no_session() {
+        let resume = r#"{"op":6,"d":{"seq":null,"session_id":null,"token":"t"}}"#;
+        let BotPayload::Resume(resume) = read(resume) else { panic!("a RESUME") };
+        assert_eq!((resume.session_id, resume.seq), (None, None));
+    }
+
+    #[test]
+    fn commands_name_their_guilds_as_text_or_number() {
+        for id in [r#""7""#, "7", r#"["7"]"#] {
+            let text = format!(r#"{{"op":8,"d":{{"guild_id":{id},"query":"","limit":0}}}}"#);
+            let BotPayload::Command(Command::Guild { guild, frame }) = read(&text) else {
+                panic!("a command: {text}")
+            };
+            assert_eq!((guild, frame), (GuildId(7), text));
+        }
+        let sounds = r#"{"op":31,"d":{"guild_ids":["1","2"]}}"#;
+        let BotPayload::Command(Command::Guilds { op, guilds }) = read(sounds) else {
+            panic!("op 31")
+        };
+        assert_eq!((op, guilds), (31, vec![GuildId(1), GuildId(2)]));
+    }
+
+    #[test]
+    fn malformed_frames_and_unknown_opcodes_are_told_apart() {
+        assert!(BotPayload::read("[]").is_none());
+        assert!(BotPayload::read(r#"{"op":2,"d":7}"#).is_none());
+        assert!(BotPayload::read(r#"{"op":6,"d":{}}"#).is_none());
+        assert!(matches!(read(r#"{"op":10,"d":{}}"#), BotPayload::UnknownOpcode));
+        assert!(matches!(read(r#"{"op":99,"d":{}}"#), BotPayload::UnknownOpcode));
+    }
+}

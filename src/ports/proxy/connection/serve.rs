@@ -1,0 +1,318 @@
+//! One connection to the cluster's gateway, from HELLO to its end.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::{
+    admission::{self, Refusal},
+    answers,
+    bot_payload::{BotPayload, Command, Identify, Resume},
+    compression::Compression,
+    line::{BotDisconnect, BotFrame, Socket},
+    wire::{Heard, Wire},
+};
+use crate::listener::Busy;
+use crate::log::{debug, info, warn};
+use crate::model::{BotShard, SessionId};
+use crate::proxy::{
+    Gateway, LastRefusal,
+    session::{LEASE_MISSED_MAX, Session, SessionEnd},
+    traffic,
+};
+use crate::relay::OwnTicket;
+use crate::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, Wish};
+
+/// How long a connection may stay without showing the token.
+const TOKEN_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long a process may take to identify again. Libraries wait some seconds first.
+const IDENTIFIES_WITHIN: Duration = Duration::from_secs(60);
+
+/// A waiting process that sends no heartbeat for this long is gone.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// How long a displaced process may keep running before the log warns of it.
+const DISPLACED_WARN_AFTER: Duration = Duration::from_secs(60);
+
+/// How often a waiting connection checks the lease and the lists of guilds.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// How many commands are kept that a process sends before its READY. Libraries send a presence at most.
+const EARLY_COMMANDS_MAX: usize = 16;
+
+/// The longest name of a library that is stored.
+const LIBRARY_BYTES_MAX: usize = 64;
+
+/// The longest session id that may get into Raft's log. Those of this gateway have half as many bytes.
+const SESSION_ID_BYTES_MAX: usize = 64;
+
+/// The longest presence that is stored. Discord accepts no longer command.
+const PRESENCE_BYTES_MAX: usize = 4_096;
+
+/// What the server knows of a connection.
+#[derive(Debug)]
+pub(in crate::ports::proxy) struct Accepted<'a> {
+    pub(in crate::ports::proxy) compression: Compression,
+    /// The URL at which the bot has reached the gateway.
+    pub(in crate::ports::proxy) url: String,
+    pub(in crate::ports::proxy) from: IpAddr,
+    /// Keeps the connection from being closed in favour of a new one.
+    pub(in crate::ports::proxy) busy: &'a Busy,
+    pub(in crate::ports::proxy) stop: &'a CancellationToken,
+    pub(in crate::ports::proxy) refusals: &'a LastRefusal,
+}
+
+/// A connection, from its handshake to its end.
+pub(in crate::ports::proxy) struct GatewayConnection<'a> {
+    pub(in crate::ports::proxy) gateway: &'a Gateway,
+    pub(in crate::ports::proxy) wire: Wire,
+    pub(in crate::ports::proxy) accepted: Accepted<'a>,
+    /// Commands that have come before the session.
+    pub(in crate::ports::proxy) commands: Vec<Command>,
+}
+
+impl<'a> GatewayConnection<'a> {
+    /// Serves a bot until it goes, or the node stops.
+    pub(in crate::ports::proxy) async fn serve(
+        gateway: &'a Gateway,
+        socket: Socket,
+        accepted: Accepted<'a>,
+    ) {
+        let (wire, io) = Wire::new(socket, accepted.compression);
+        let mut connection = Self { gateway, wire, accepted, commands: Vec::new() };
+        let run = async {
+            let Err(end) = Box::pin(connection.talk()).await;
+            connection.close(&end).await;
+        };
+        tokio::select! {
+            biased;
+            () = run => {}
+            never = io => match never {},
+        }
+    }
+
+    /// Tells the bot why its connection ends, unless it has ended it itself.
+    pub(in crate::ports::proxy) async fn close(&mut self, end: &BotDisconnect) {
+        debug!(?end, "a bot's connection ends");
+        match *end {
+            BotDisconnect::Done | BotDisconnect::Gone => {}
+            BotDisconnect::Stopping => {
+                self.wire.close(4000, "this node can't serve the bot now").await
+            }
+            BotDisconnect::Refused(code, reason) => {
+                traffic::refused(reason);
+                self.wire.close(code, reason).await;
+            }
+        }
+    }
+
+    /// Serves one session after the other, until the connection ends.
+    async fn talk(&mut self) -> Result<std::convert::Infallible, BotDisconnect> {
+        self.wire.write(answers::GATEWAY_HELLO.to_owned());
+        let (mut within, mut working) = (TOKEN_WITHIN, None);
+        loop {
+            // 1. Let the process wait for its bot shard.
+            let first = self.first_payload(Instant::now() + within).await?;
+            let ticket = self.gateway.relay.ticket();
+            let token = match &first {
+                Opening::Identify(identify) => &identify.token,
+                Opening::Resume(resume) => &resume.token,
+            };
+            admission::check_token(token, &self.gateway.token).map_err(|it| self.refused(it))?;
+            working.get_or_insert_with(|| self.accepted.busy.begin());
+            let resumed_at = match first {
+                Opening::Identify(identify) => {
+                    self.identify(&ticket, *identify).await.map(|()| None)?
+                }
+                Opening::Resume(resume) => Some(self.resume(&ticket, resume).await?),
+            };
+            // 2. Serve it while it has the claim. A displaced process waits again.
+            while let Some(claim) = self.claim(&ticket).await? {
+                if claim.origin == ClaimOrigin::Fallback {
+                    let bot_shard = claim.process.bot_shard;
+                    info!(%bot_shard, "the new process of the bot has ended, so the one before it takes over again");
+                    self.meanwhile(ticket.change(ClaimChange::Release { is_resumable: false }))
+                        .await?;
+                    break;
+                }
+                if Session::new(self, &ticket, claim, resumed_at).run().await?
+                    == SessionEnd::Invalid
+                {
+                    break;
+                }
+            }
+            self.wire.write(answers::INVALID_SESSION.to_owned());
+            within = IDENTIFIES_WITHIN;
+        }
+    }
+
+    async fn first_payload(&mut self, late: Instant) -> Result<Opening, BotDisconnect> {
+        loop {
+            let frame =
+                self.accepted.stop.run_until_cancelled(timeout_at(late, self.wire.next())).await;
+            let frame = frame.ok_or(BotDisconnect::Stopping)?;
+            match frame.map_err(|_| BotDisconnect::Refused(4009, "no IDENTIFY came"))?? {
+                BotFrame::Payload(BotPayload::Identify(identify)) => {
+                    return Ok(Opening::Identify(identify));
+                }
+                BotFrame::Payload(BotPayload::Resume(resume)) => {
+                    return Ok(Opening::Resume(resume));
+                }
+                // These may still belong to a session that has just ended.
+                _ => {}
+            }
+        }
+    }
+
+    /// Lets a new process wait: first until its shards know their guilds, so that it displaces no other in vain.
+    async fn identify(
+        &mut self,
+        ticket: &OwnTicket,
+        identify: Identify,
+    ) -> Result<(), BotDisconnect> {
+        let gateway = self.gateway;
+        if let Some(first) = &gateway.first_intents {
+            self.meanwhile(first.offer(identify.intents)).await?;
+        }
+        let bot_shard = admission::check_bot_shard(&identify, gateway.intents())
+            .map_err(|it| self.refused(it))?;
+        let library = identify.properties["browser"].as_str().unwrap_or("unknown");
+        let process = BotProcess {
+            bot_shard,
+            session: SessionId(Uuid::new_v4().simple().to_string()),
+            address: gateway.address_of(self.accepted.from),
+            library: library[..library.floor_char_boundary(LIBRARY_BYTES_MAX)].to_owned(),
+            intents: identify.intents,
+            presence: identify
+                .presence
+                .map(|it| it.to_string())
+                .filter(|it| it.len() <= PRESENCE_BYTES_MAX),
+        };
+        info!(%bot_shard, library = process.library, address = process.address, "a process of the bot has identified");
+        self.commands.clear();
+        if !knows_guilds(gateway, bot_shard) {
+            self.wait(ticket, process.clone(), Wish::Guilds).await?;
+            let known = async {
+                while !knows_guilds(gateway, bot_shard) {
+                    sleep(LOOK_EVERY).await;
+                }
+            };
+            self.meanwhile(known).await?;
+        }
+        self.wait(ticket, process, if gateway.has_spares { Wish::Spare } else { Wish::Takeover })
+            .await
+    }
+
+    async fn wait(
+        &mut self,
+        ticket: &OwnTicket,
+        process: BotProcess,
+        wish: Wish,
+    ) -> Result<(), BotDisconnect> {
+        let is_waiting = self.meanwhile(ticket.wait(process, wish)).await?;
+        is_waiting.then_some(()).ok_or(BotDisconnect::Stopping)
+    }
+
+    /// Asks for the claim of a session. Returns the last sequence number that the process has got.
+    async fn resume(&mut self, ticket: &OwnTicket, resume: Resume) -> Result<u64, BotDisconnect> {
+        let sequence = resume.seq.unwrap_or_default();
+        if let Some(session) = resume.session_id.filter(|id| id.len() <= SESSION_ID_BYTES_MAX) {
+            self.meanwhile(ticket.resume(SessionId(session), sequence)).await?;
+        }
+        let claims = self.gateway.relay.claims();
+        match claims.waiter(ticket.ticket) {
+            // Without an answer, its library would connect again and again.
+            Some(waiter) if waiter.wish == Wish::Fallback => {
+                self.wire.write(answers::resumed(sequence.saturating_add(1)))
+            }
+            None if claims.with_ticket(ticket.ticket).is_none() => traffic::began("resume_refused"),
+            _ => {}
+        }
+        Ok(sequence)
+    }
+
+    /// Waits until the ticket has a claim. `None` if its session can't be resumed.
+    async fn claim(&mut self, ticket: &OwnTicket) -> Result<Option<Arc<Claim>>, BotDisconnect> {
+        let (relay, ticket) = (&self.gateway.relay, ticket.ticket);
+        let granted = async {
+            let (mut changes, began) = (relay.claim_changes(), Instant::now());
+            let (mut logged, mut warns) = (None, true);
+            loop {
+                let claims = relay.claims();
+                let Some(waiter) = claims.waiter(ticket) else {
+                    let claim = claims.with_ticket(ticket).filter(|claim| claim.is_at_its_node());
+                    // The entry node of a process that waits for a new session must have been counted as lost.
+                    let is_lost =
+                        claim.is_none() && !matches!(logged, None | Some(Wish::Resume(_)));
+                    return if is_lost { Err(BotDisconnect::Stopping) } else { Ok(claim.cloned()) };
+                };
+                let (bot_shard, wish) = (waiter.process.bot_shard, claims.wish_of(waiter));
+                if logged.replace(wish) != Some(wish) && wish == Wish::Spare {
+                    let is_paused = waiter.wish == Wish::Takeover;
+                    info!(%bot_shard, is_paused, "a process of the bot waits until the one that has its shard ends");
+                }
+                let displaced_long = timeout_at(began + DISPLACED_WARN_AFTER, changes.changed());
+                if wish != Wish::Fallback || !warns {
+                    drop(displaced_long);
+                    let _ = changes.changed().await;
+                } else if displaced_long.await.is_err() {
+                    warns = false;
+                    warn!(%bot_shard, address = waiter.process.address, "a process of the bot was replaced a minute ago, and its timers still run: stop it, or start the nodes with --spares");
+                }
+            }
+        };
+        self.meanwhile(granted).await?
+    }
+
+    /// Logs and remembers why a bot was refused, because its library may not show the reason.
+    fn refused(&self, Refusal { code, reason, advice }: Refusal) -> BotDisconnect {
+        warn!(code, "a bot was refused: {advice}");
+        self.accepted.refusals.note(&advice);
+        BotDisconnect::Refused(code, reason)
+    }
+
+    /// Waits for `work`, and answers heartbeats in the meantime.
+    async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Result<T, BotDisconnect> {
+        tokio::pin!(work);
+        let (mut looks, mut had_lease) = (interval(LOOK_EVERY), Instant::now());
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                done = &mut work => return Ok(done),
+                heard = self.wire.hear() => if let Heard::Command(command) = heard?
+                    && self.commands.len() < EARLY_COMMANDS_MAX
+                {
+                    self.commands.push(command);
+                },
+                () = self.accepted.stop.cancelled() => return Err(BotDisconnect::Stopping),
+                now = looks.tick() => {
+                    if self.gateway.lease.holds() {
+                        had_lease = now;
+                    }
+                    if now >= had_lease + LEASE_MISSED_MAX {
+                        return Err(BotDisconnect::Stopping);
+                    }
+                    if now >= self.wire.heard_at + SILENCE_MAX {
+                        return Err(BotDisconnect::Gone);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// How a session begins.
+enum Opening {
+    Identify(Box<Identify>),
+    Resume(Resume),
+}
+
+/// Whether the cluster knows the guilds of all shards that have some of this bot shard's.
+fn knows_guilds(gateway: &Gateway, bot_shard: BotShard) -> bool {
+    let state = gateway.relay.state();
+    let Some(config) = state.cluster_config() else { return false };
+    bot_shard.shards(config.total).all(|shard| state.guild_counts().contains_key(&shard))
+}

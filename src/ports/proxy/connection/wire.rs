@@ -1,0 +1,131 @@
+//! A bot's WebSocket on the cluster's gateway. Writing never waits, so a session can always act, even if its process
+//! hangs. The session limits how much it writes ahead.
+
+use std::{convert::Infallible, future::pending};
+
+use futures_util::{SinkExt as _, StreamExt as _, future::join, stream::SplitSink};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep_until, timeout},
+};
+use tokio_websockets::{CloseCode, Message};
+
+use super::{
+    answers::{HEARTBEAT_ACK, HEARTBEAT_ACK_AFTER},
+    bot_payload::{BotPayload, Command},
+    compression::Compression,
+    line::{BotDisconnect, BotFrame, CLOSE_WITHIN, HEARD_MAX, Socket, listen, packed},
+};
+
+/// A bot's connection.
+#[derive(Debug)]
+pub(in crate::ports::proxy) struct Wire {
+    outgoing: mpsc::UnboundedSender<Message>,
+    heard: mpsc::Receiver<BotFrame>,
+    compression: Compression,
+    /// When to answer a heartbeat.
+    answers_at: Option<Instant>,
+    /// When the bot last sent anything.
+    pub(in crate::ports::proxy) heard_at: Instant,
+}
+
+/// What a bot may send during a session, besides heartbeats.
+#[derive(Debug)]
+pub(in crate::ports::proxy) enum Heard {
+    Command(Command),
+    Pong(Vec<u8>),
+}
+
+impl Wire {
+    /// Returns the connection, and a future that reads and writes. The future never ends, and must be polled together
+    /// with everything else.
+    pub(in crate::ports::proxy) fn new(
+        socket: Socket,
+        compression: Compression,
+    ) -> (Self, impl Future<Output = Infallible>) {
+        let (sink, stream) = socket.split();
+        let ((told, heard), (outgoing, to_write)) =
+            (mpsc::channel(HEARD_MAX), mpsc::unbounded_channel());
+        let wire =
+            Self { outgoing, heard, compression, answers_at: None, heard_at: Instant::now() };
+        (wire, async move { join(listen(stream, told), write(sink, to_write)).await.0 })
+    }
+
+    pub(in crate::ports::proxy) fn write(&mut self, payload: String) {
+        let _ = self.outgoing.send(packed(&mut self.compression, payload));
+    }
+
+    /// Sends a ping. The answer shows how far the process has read.
+    pub(in crate::ports::proxy) fn ping(&self, payload: [u8; 8]) {
+        let _ = self.outgoing.send(Message::ping(payload.to_vec()));
+    }
+
+    /// The next frame that is no heartbeat. Heartbeats are answered meanwhile. Cancel safe.
+    pub(in crate::ports::proxy) async fn next(&mut self) -> Result<BotFrame, BotDisconnect> {
+        loop {
+            let frame = match self.answers_at {
+                None => self.heard.recv().await,
+                Some(at) => tokio::select! {
+                    biased;
+                    () = sleep_until(at) => {
+                        self.answers_at = None;
+                        self.write(HEARTBEAT_ACK.to_owned());
+                        continue;
+                    }
+                    frame = self.heard.recv() => frame,
+                },
+            };
+            self.heard_at = Instant::now();
+            match frame {
+                Some(BotFrame::Payload(BotPayload::Heartbeat)) => {
+                    self.answers_at.get_or_insert(self.heard_at + HEARTBEAT_ACK_AFTER);
+                }
+                Some(BotFrame::Payload(BotPayload::UnknownOpcode)) => {
+                    return Err(BotDisconnect::Refused(4001, "an unknown opcode"));
+                }
+                Some(BotFrame::Malformed) => {
+                    return Err(BotDisconnect::Refused(4002, "a frame that can't be read"));
+                }
+                Some(BotFrame::Closed { for_good: true }) => return Err(BotDisconnect::Done),
+                Some(BotFrame::Closed { for_good: false }) | None => {
+                    return Err(BotDisconnect::Gone);
+                }
+                Some(frame) => return Ok(frame),
+            }
+        }
+    }
+
+    /// Like [`Wire::next`], after IDENTIFY or RESUME.
+    pub(in crate::ports::proxy) async fn hear(&mut self) -> Result<Heard, BotDisconnect> {
+        match self.next().await? {
+            BotFrame::Payload(BotPayload::Command(command)) => Ok(Heard::Command(command)),
+            BotFrame::Pong(payload) => Ok(Heard::Pong(payload)),
+            _ => Err(BotDisconnect::Refused(4005, "the session has begun already")),
+        }
+    }
+
+    /// Sends a close frame, and waits a moment for the answer.
+    pub(in crate::ports::proxy) async fn close(&mut self, code: u16, reason: &str) {
+        let _ = self.outgoing.send(Message::close(CloseCode::try_from(code).ok(), reason));
+        let answered = async {
+            while !matches!(self.heard.recv().await, Some(BotFrame::Closed { .. }) | None) {}
+        };
+        let _ = timeout(CLOSE_WITHIN, answered).await;
+    }
+}
+
+/// Writes until the socket fails, which its reader notices too.
+async fn write(
+    mut sink: SplitSink<Socket, Message>,
+    mut messages: mpsc::UnboundedReceiver<Message>,
+) -> Infallible {
+    while let Some(message) = messages.recv().await
+        && sink.feed(message).await.is_ok()
+    {
+        if messages.is_empty() && sink.flush().await.is_err() {
+            break;
+        }
+    }
+    drop(messages);
+    pending().await
+}

@@ -1,0 +1,142 @@
+//! Knows how to add guilds to a running bot in each library, so that the library does not report them as newly joined.
+//!
+//! Discord sends all guilds after READY, and later guilds are joins. Here, however, a shard can move to a node whose
+//! bot has been running for days. No sequence of events works for all libraries, so this module uses the library's name
+//! in IDENTIFY. An unknown library has to identify again, which Discord requires of all libraries now and then.
+
+use super::ready::{Availability, availability};
+use crate::model::GuildId;
+
+/// The intent `GUILD_MEMBERS`.
+const MEMBERS: u64 = 1 << 1;
+
+/// A library, or a group of libraries that behave in the same way.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(in crate::ports::proxy) enum Library {
+    DiscordJs,
+    /// discord.py and disnake. They add new channels to a known guild, but never remove missing ones.
+    Python,
+    /// Eris, Oceanic and hikari.
+    Others,
+    #[default]
+    Unknown,
+}
+
+/// What is sent before a GUILD_CREATE.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(in crate::ports::proxy) enum Prelude {
+    /// A GUILD_DELETE with `unavailable`. The GUILD_CREATE then looks like the end of an outage.
+    Outage,
+    /// Another READY that names the guild, for discord.js. It ignores outages of guilds that it does not have.
+    Ready,
+}
+
+impl Library {
+    /// The library with this name, which IDENTIFY has in `browser`.
+    pub(in crate::ports::proxy) fn of(browser: &str) -> Self {
+        let name = browser.split([' ', '/']).next().unwrap_or_default();
+        match name {
+            "@discordjs" | "discord.js" => Self::DiscordJs,
+            "discord.py" | "disnake" => Self::Python,
+            "Eris" | "Oceanic" | "hikari" => Self::Others,
+            _ => Self::Unknown,
+        }
+    }
+
+    /// What must be sent before a guild that the bot does not have, or that it has in its cache and must replace.
+    /// `None` if only a new READY helps.
+    pub(in crate::ports::proxy) const fn prelude(self, is_cached: bool) -> Option<Prelude> {
+        match (self, is_cached) {
+            (Self::DiscordJs, false) => Some(Prelude::Ready),
+            (Self::DiscordJs | Self::Others, _) | (Self::Python, false) => Some(Prelude::Outage),
+            (Self::Python, true) | (Self::Unknown, _) => None,
+        }
+    }
+
+    /// Whether the library gets each guild together with its members, if the node knows them. Otherwise, discord.py and
+    /// disnake would request them, 110 guilds a minute, and not be ready before.
+    pub(in crate::ports::proxy) fn gets_members(self, intents: u64) -> bool {
+        self == Self::Python && intents & MEMBERS != 0
+    }
+
+    /// Whether a process may still have guilds of an earlier session, which it keeps if READY does not name them. When
+    /// a node was down, most libraries identify again instead of resuming, so an old process looks like a new one.
+    pub(in crate::ports::proxy) fn keeps_guilds(self) -> bool {
+        self != Self::Python
+    }
+
+    /// The data of a GUILD_UPDATE that must follow an event, to correct the cache of discord.js 14.
+    ///
+    /// - A process that outlives its node may get the creation of a channel twice. discord.js then has the channel in
+    ///   its cache, but not in its guild. It adds all channels that a GUILD_UPDATE lists under `threads`, and keeps the
+    ///   rest of the guild.
+    /// - The bot may join a guild that the process considers unavailable. This happens if the bot left the guild while
+    ///   its shard was on another node, or if the join is sent twice. The guild would stay unavailable.
+    pub(in crate::ports::proxy) fn mend(
+        self,
+        name: &str,
+        guild: Option<GuildId>,
+        data: Option<&str>,
+        is_redelivered: bool,
+    ) -> Option<String> {
+        let (guild, data) = (guild?, data.filter(|_| self == Self::DiscordJs)?);
+        match name {
+            "CHANNEL_CREATE" | "THREAD_CREATE" if is_redelivered => {
+                Some(format!(r#"{{"id":"{guild}","threads":[{data}]}}"#))
+            }
+            "GUILD_CREATE" if availability(data) == Availability::JoinedOrLeft => {
+                Some(format!(r#"{{"id":"{guild}","unavailable":false}}"#))
+            }
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_library_is_known_by_what_it_calls_itself() {
+        let cases = [
+            ("@discordjs/ws 1.2.3", Library::DiscordJs),
+            ("discord.py", Library::Python),
+            ("disnake", Library::Python),
+            ("hikari (2.7.0, aiohttp 3.14.5)", Library::Others),
+            ("Eris", Library::Others),
+            ("Oceanic", Library::Others),
+            ("JDA", Library::Unknown),
+            ("", Library::Unknown),
+        ];
+        for (browser, library) in cases {
+            assert_eq!(Library::of(browser), library, "{browser}");
+        }
+    }
+
+    #[test]
+    fn a_channel_that_is_made_again_is_put_back_into_its_guild() {
+        let mend = |library: Library, name, again| {
+            library.mend(name, Some(GuildId(7)), Some(r#"{"id":"8","guild_id":"7"}"#), again)
+        };
+
+        let update = mend(Library::DiscordJs, "CHANNEL_CREATE", true);
+
+        let expected = r#"{"id":"7","threads":[{"id":"8","guild_id":"7"}]}"#;
+        assert_eq!(update.as_deref(), Some(expected));
+        assert_eq!(mend(Library::DiscordJs, "CHANNEL_CREATE", false), None);
+        assert_eq!(mend(Library::DiscordJs, "CHANNEL_UPDATE", true), None);
+        assert_eq!(mend(Library::Python, "CHANNEL_CREATE", true), None);
+    }
+
+    #[test]
+    fn a_guild_that_the_bot_joins_is_available_in_discord_js() {
+        let mend = |library: Library, data| {
+            library.mend("GUILD_CREATE", Some(GuildId(7)), Some(data), false)
+        };
+
+        let expected = r#"{"id":"7","unavailable":false}"#;
+        assert_eq!(mend(Library::DiscordJs, r#"{"id":"7"}"#).as_deref(), Some(expected));
+        assert_eq!(mend(Library::DiscordJs, r#"{"id":"7","unavailable":false}"#), None);
+        assert_eq!(mend(Library::Others, r#"{"id":"7"}"#), None);
+    }
+}

@@ -1,0 +1,98 @@
+//! The messages between a node and the leader, encoded by apolo's [`codec`]. A frame is a list of them.
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{
+    limiter::{GlobalLimits, InvalidCount, Verdict},
+    outcome::Outcome,
+    route::RequestKey,
+};
+use crate::codec::{self, CodecError};
+
+/// The version of these messages.
+const VERSION: u8 = 1;
+
+/// A node's message to the leader. The node numbers its requests.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum ToLeader {
+    /// The first message: what the node has from earlier leaders. It is answered like a heartbeat.
+    Hello { limits: GlobalLimits, pauses: Vec<(RequestKey, Outcome)> },
+    /// Asks for a [`FromLeader::Summary`].
+    Heartbeat,
+    /// Counts of invalid answers that have changed.
+    Invalid(Vec<InvalidCount>),
+    /// Asks for a permit.
+    Ask { number: u64, key: RequestKey, patience_ms: u32 },
+    /// The request was not sent, and will not be.
+    Cancel { number: u64 },
+    /// The request has ended.
+    Report { number: u64, key: RequestKey, outcome: Outcome },
+}
+
+/// The leader's message to a node.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum FromLeader {
+    /// What the node needs to go on without the leader. `invalid` has only the counts that have changed.
+    Summary { limits: GlobalLimits, invalid: Vec<InvalidCount> },
+    /// The answer to [`ToLeader::Ask`].
+    Decided { number: u64, verdict: Verdict },
+}
+
+pub(super) fn append<T: Serialize>(bytes: Vec<u8>, messages: &[T]) -> Vec<u8> {
+    codec::append(bytes, VERSION, &messages)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, CodecError> {
+    codec::decode(VERSION, bytes)
+}
+
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<Vec<ToLeader>>(bytes);
+    codec::fuzz::<Vec<FromLeader>>(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rest_limit::{
+        Caller, Refusal, RefusalReason,
+        outcome::{BucketHeaders, LimitScope, OutcomeKind},
+    };
+
+    #[test]
+    fn every_message_of_version_1_is_still_read_and_written_the_same() {
+        use {LimitScope::*, OutcomeKind::*};
+        let key = RequestKey { caller: Caller::Anonymous, route: 300, resource: 4 };
+        let bucket = Some(BucketHeaders { name: 9, limit: 5, remaining: 4, reset_ms: 1_000 });
+        let limited = [Route, Shared, Global, Address].map(|scope| Limited { scope, retry_ms: 7 });
+        let kinds = [Success, Failure, Lost, Forbidden, UnknownWebhook].into_iter().chain(limited);
+        let reports = kinds.map(|kind| ToLeader::Report {
+            number: 1,
+            key,
+            outcome: Outcome { kind, bucket },
+        });
+        let refusals =
+            RefusalReason::ALL.map(|reason| Verdict::Refused(Refusal { reason, retry_ms: 7 }));
+        let decided = |verdict| FromLeader::Decided { number: 1, verdict };
+        let invalid = vec![InvalidCount { process: 1, slot: 2, count: 3, left_ms: 4 }];
+        let limits = [Some(1_200), None];
+        let to = |name, messages: Vec<ToLeader>| codec::recorded(VERSION, name, &messages);
+        let from = |name, messages: Vec<FromLeader>| codec::recorded(VERSION, name, &messages);
+
+        let lines = [
+            to("hello", vec![ToLeader::Hello { limits, pauses: vec![(key, Outcome::LOST)] }]),
+            to("heartbeat", vec![ToLeader::Heartbeat]),
+            to("invalid", vec![ToLeader::Invalid(invalid.clone())]),
+            to("ask", vec![ToLeader::Ask { number: 1, key, patience_ms: 5_000 }]),
+            to("cancel", vec![ToLeader::Cancel { number: 1 }]),
+            to("reports", reports.collect()),
+            from("summary", vec![FromLeader::Summary { limits, invalid }]),
+            from("granted", vec![decided(Verdict::Granted { waited_ms: 7 })]),
+            from("refusals", refusals.map(decided).into()),
+        ];
+
+        assert_eq!(lines.concat(), include_str!("../../../tests/data/rest/messages-v1.txt"));
+    }
+}

@@ -1,0 +1,122 @@
+//! The frames on a shared stream, in apolo's [`codec`](crate::codec).
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{self, CodecError};
+use crate::ipc::{
+    message::{MessageId, Receiver},
+    route::ReceiverEpoch,
+    wire::{Failure, Json},
+};
+use crate::model::{ShardId, UnixMillis};
+use crate::transport::FrameBatch;
+
+const VERSION: u8 = 1;
+
+/// Sent by the side that has opened the stream.
+#[derive(Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum CallerFrame<'a> {
+    #[serde(borrow)]
+    Request(SharedRequest<'a>),
+    /// The caller no longer waits for the answer.
+    Cancel { number: u64 },
+    /// These answers have arrived. The receiver can forget them.
+    Confirm { numbers: Vec<u64> },
+}
+
+/// A message for one receiver.
+#[derive(Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(in crate::services::ipc) struct SharedRequest<'a> {
+    /// The request's number on this stream.
+    pub(in crate::services::ipc) number: u64,
+    pub(in crate::services::ipc) id: MessageId,
+    pub(in crate::services::ipc) receiver: Receiver,
+    /// The receiver's epoch as the sender knows it.
+    pub(in crate::services::ipc) epoch: ReceiverEpoch,
+    pub(in crate::services::ipc) sender: Option<ShardId>,
+    pub(in crate::services::ipc) sent_at: UnixMillis,
+    /// How long the sender waits for the answer.
+    pub(in crate::services::ipc) left_ms: u32,
+    pub(in crate::services::ipc) event: &'a str,
+    #[serde(borrow)]
+    pub(in crate::services::ipc) data: Json<'a>,
+}
+
+/// Sent by the other side, in any order.
+#[derive(Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum ReceiverFrame<'a> {
+    Answered {
+        number: u64,
+        #[serde(borrow)]
+        answer: Result<Json<'a>, Failure>,
+    },
+    /// There is currently no room for the request's data.
+    Busy { number: u64 },
+}
+
+pub(super) fn push(batch: &mut FrameBatch, frame: &impl Serialize) {
+    batch.push_with(|bytes| codec::append(bytes, VERSION, frame));
+}
+
+pub(super) fn decode<'a, T: Deserialize<'a>>(frame: &'a [u8]) -> Result<T, CodecError> {
+    codec::decode(VERSION, frame)
+}
+
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(in crate::services::ipc) fn fuzz(bytes: &[u8]) {
+    let _ = (decode::<CallerFrame<'_>>(bytes), decode::<ReceiverFrame<'_>>(bytes));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Write as _;
+
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::model::{Epoch, LogIndex};
+
+    #[test]
+    fn frames_of_version_1_are_still_read_and_written_the_same() {
+        let request = SharedRequest {
+            number: 300,
+            id: MessageId(Uuid::from_u128(7)),
+            receiver: Receiver::Shard(ShardId(300)),
+            epoch: ReceiverEpoch::Shard(Epoch { generation: 1, index: LogIndex(258) }),
+            sender: Some(ShardId(5)),
+            sent_at: UnixMillis(300),
+            left_ms: 30_000,
+            event: "e",
+            data: Json(b"[1]"),
+        };
+        let from_caller = [
+            CallerFrame::Request(request),
+            CallerFrame::Cancel { number: 300 },
+            CallerFrame::Confirm { numbers: vec![1, 300] },
+        ];
+        let from_receiver = [
+            ReceiverFrame::Answered { number: 300, answer: Ok(Json(b"1")) },
+            ReceiverFrame::Answered { number: 1, answer: Err(Failure::Late) },
+            ReceiverFrame::Busy { number: 300 },
+        ];
+
+        let mut recorded = String::new();
+        let mut note = |bytes: Vec<u8>| {
+            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            let _ = writeln!(recorded, "{hex}");
+        };
+        for frame in &from_caller {
+            let bytes = codec::encode(VERSION, frame);
+            assert_eq!(&decode::<CallerFrame<'_>>(&bytes).unwrap(), frame);
+            note(bytes);
+        }
+        for frame in &from_receiver {
+            let bytes = codec::encode(VERSION, frame);
+            assert_eq!(&decode::<ReceiverFrame<'_>>(&bytes).unwrap(), frame);
+            note(bytes);
+        }
+
+        assert_eq!(recorded, include_str!("../../../../tests/data/ipc/shared-stream-v1.txt"));
+    }
+}

@@ -1,0 +1,84 @@
+//! The final reports of shards that stopped for a handoff, until they are committed.
+
+use std::collections::BTreeMap;
+
+use super::{
+    guild_count_proposer,
+    proposing::Proposing,
+    uncommitted_guild_counts::{self, UncommittedGuildCounts},
+};
+use crate::agent::lease_renewer::REPORTS_MAX;
+use crate::log::warn;
+use crate::model::{Epoch, ShardId};
+use crate::raft::RaftHandle;
+use crate::state::{Command, ShardReport, State};
+
+/// Final reports of shards that no longer run here. Each is proposed until the shard has a new owner.
+#[derive(Debug)]
+pub(in crate::shards::agent) struct FinalReports {
+    raft: RaftHandle,
+    words: BTreeMap<ShardId, FinalReport>,
+    proposing: Proposing,
+}
+
+/// The data to commit for a stopped shard. Its guild counts are committed first, because the next owner resumes after
+/// them.
+#[derive(Debug)]
+pub(in crate::shards::agent) struct FinalReport {
+    pub(in crate::shards::agent) report: ShardReport,
+    pub(in crate::shards::agent) uncommitted: UncommittedGuildCounts,
+}
+
+impl FinalReports {
+    pub(in crate::shards::agent) fn new(raft: RaftHandle) -> Self {
+        Self { raft, words: BTreeMap::new(), proposing: Proposing::default() }
+    }
+
+    pub(in crate::shards::agent) fn add(&mut self, word: FinalReport) {
+        self.words.insert(word.report.shard, word);
+    }
+
+    /// The reported shards, with the epochs that they ran under.
+    pub(in crate::shards::agent) fn epochs(&self) -> BTreeMap<ShardId, Epoch> {
+        self.words.iter().map(|(shard, word)| (*shard, word.report.epoch)).collect()
+    }
+
+    /// Removes everything that is committed.
+    pub(in crate::shards::agent) fn forget_the_settled(&mut self, state: &State) {
+        self.words.retain(|shard, word| {
+            let known = state.shard(*shard);
+            let held = known.filter(|known| known.epoch() == Some(word.report.epoch));
+            if let Some(held) = held {
+                word.uncommitted.forget_the_settled(held, state.guild_counts().get(shard));
+            }
+            held.is_some()
+        });
+    }
+
+    /// Proposes the remaining reports, unless a proposal is in progress.
+    pub(in crate::shards::agent) fn propose(&mut self, state: &State) {
+        if self.words.is_empty() || self.proposing.is_under_way() {
+            return;
+        }
+        let words = self.words.iter().take(REPORTS_MAX);
+        let counted = words.clone().flat_map(|(shard, word)| {
+            word.uncommitted.reports(*shard, word.report.epoch, state.guild_counts().get(shard))
+        });
+        let counted = uncommitted_guild_counts::entries(counted.collect());
+        let words = words.map(|(_, word)| word.report).collect();
+        let raft = self.raft.clone();
+        self.proposing.begin(async move {
+            if !guild_count_proposer::commit(&raft, counted).await {
+                return;
+            }
+            if let Err(error) = raft.propose(Command::Release(words)).await {
+                warn!(%error, "could not release stopped shards yet");
+            }
+        });
+    }
+
+    /// Waits until the current proposal has finished.
+    pub(in crate::shards::agent) async fn settled(&mut self) {
+        self.proposing.settled().await;
+    }
+}

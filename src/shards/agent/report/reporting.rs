@@ -1,0 +1,130 @@
+//! Reports the progress of the node's shards to the cluster.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::{guild_count_proposer, uncommitted_guild_counts};
+use crate::agent::{Agent, AgentOptions, lease_renewer};
+use crate::log::{debug, warn};
+use crate::model::{ShardStatus, UnixMillis, Unpoisoned as _};
+use crate::state::{Command, GuildCountReport, ShardReport, State};
+
+/// How often to try to commit the last checkpoints before the process ends.
+const LAST_REPORTS_MAX: usize = 3;
+
+impl Agent {
+    /// Commits new guild counts first, because the checkpoints must not be ahead of them. The checkpoints are reported
+    /// when that is done, or at once if there is nothing to commit.
+    pub(in crate::shards::agent) fn count_and_report(&mut self, state: &State) {
+        let counted = self.counted(state);
+        if !self.guild_counts.propose(counted) {
+            self.report(state);
+        }
+    }
+
+    /// The guild counts that are not committed yet.
+    fn counted(&self, state: &State) -> Vec<GuildCountReport> {
+        let mut reports = Vec::new();
+        for (shard, held) in &self.running {
+            let Some(committed) = state.shard(*shard) else { continue };
+            if committed.epoch() != Some(held.epoch) {
+                continue;
+            }
+            let committed_counts = state.guild_counts().get(shard);
+            let mut uncommitted = held.uncommitted();
+            uncommitted.forget_the_settled(committed, committed_counts);
+            reports.extend(uncommitted.reports(*shard, held.epoch, committed_counts));
+        }
+        reports
+    }
+
+    /// Publishes what is not committed yet. The lease renewer sends it.
+    pub(in crate::shards::agent) fn report(&mut self, state: &State) {
+        let reports = self.due(state);
+        let any = !reports.is_empty();
+        self.reports.send_replace(Arc::new(reports));
+        if any {
+            self.renew_early.notify_one();
+        }
+    }
+
+    fn due(&mut self, state: &State) -> Vec<ShardReport> {
+        let now = Instant::now();
+        let AgentOptions { health_check_interval, shard_timeout, .. } = self.options;
+        let mut reports = Vec::new();
+        let mut dead = Vec::new();
+        for (shard, held) in &mut self.running {
+            let Some(committed) = state.shard(*shard) else {
+                continue;
+            };
+            held.uncommitted().forget_the_settled(committed, state.guild_counts().get(shard));
+            let seen = held.seen(*shard, now, shard_timeout);
+            if seen.status == ShardStatus::Dead && !held.told_dead && !shard.is_side() {
+                held.told_dead = true;
+                dead.push((
+                    Arc::clone(&held.shared),
+                    "no connection for longer than SHARD_TIMEOUT",
+                ));
+                warn!(
+                    shard = shard.0,
+                    "no connection for longer than the shard timeout; still trying"
+                );
+                metrics::counter!("apolo_shards_dead_total").increment(1);
+            }
+            let fits = committed.epoch() == Some(held.epoch);
+            let due = super::due(&seen, committed, UnixMillis::now(), health_check_interval);
+            reports.extend(due.filter(|_| fits));
+        }
+        let halted = self.halts.reports(state, UnixMillis::now(), health_check_interval);
+        reports.extend(halted);
+        for (shared, reason) in dead {
+            self.tell_dead(shared, reason);
+        }
+        reports
+    }
+
+    /// Tells the next owners which shards have stopped in an orderly way. If this fails, they mark some events as
+    /// redelivered that are not.
+    async fn tell_that_they_stopped(&self, state: &State) {
+        // The lease renewer must not send old reports any more. They would say that the shards are running.
+        self.reports.send_replace(Arc::default());
+        let stopped = self.running.iter().filter_map(|(shard, held)| {
+            let committed = state.shard(*shard).filter(|it| it.epoch() == Some(held.epoch))?;
+            let progress = *held.progress.lock().unpoisoned();
+            super::stopped(*shard, &progress, committed)
+        });
+        let stopped: Vec<_> = stopped.collect();
+        for chunk in stopped.chunks(lease_renewer::REPORTS_MAX) {
+            if let Err(error) = self.raft.propose_at_the_end(Command::Report(chunk.to_vec())).await
+            {
+                debug!(%error, "could not confirm that the orderly stop is committed");
+                return;
+            }
+        }
+    }
+
+    /// Commits the final progress of the shards, which have all stopped.
+    pub(in crate::shards::agent) async fn last_report(&mut self) {
+        for _ in 0..LAST_REPORTS_MAX {
+            let states = self.raft.states();
+            let state = Arc::clone(&states.borrow());
+            let counted = uncommitted_guild_counts::entries(self.counted(&state));
+            let all = guild_count_proposer::commit(&self.raft, counted).await;
+            let state = Arc::clone(&states.borrow());
+            let reports: Vec<_> =
+                self.due(&state).into_iter().filter(|report| report.checkpoint.is_some()).collect();
+            if all && reports.is_empty() {
+                return self.tell_that_they_stopped(&state).await;
+            }
+            for chunk in reports.chunks(lease_renewer::REPORTS_MAX) {
+                if let Err(error) =
+                    self.raft.propose_at_the_end(Command::Report(chunk.to_vec())).await
+                {
+                    warn!(%error, "could not confirm that the last checkpoint is committed");
+                    break;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! Runs each shard on one node, and delivers its events.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `control` | the leader's loop, which notices a loss and moves shards |
+//! | `agent` | every node's loop, which runs its shards and reports their checkpoints and health |
+//! | `agent/deliver` | passes each event to the copy, the backlog and the handlers; finds the checkpoint |
+//! | `bot` | the interface for bots in Rust |
+//! | `backlog` | a shard's events that wait for processes on the cluster's gateway |
+//! | `standby` | copies of guilds on other nodes; `agent/survey` opens a second session if there is none |
+//! | `identify` | the identify rate limiter of the whole cluster |
+//! | `reshard` | the leader's comparison, pause and switch |
+
+#[doc(hidden)]
+pub mod agent;
+pub(crate) mod backlog;
+pub mod bot;
+#[doc(hidden)]
+pub mod control;
+#[doc(hidden)]
+pub mod identify;
+#[doc(hidden)]
+pub mod reshard;
+pub(crate) mod standby;

@@ -1,0 +1,142 @@
+//! The messages that nodes exchange about copies of guilds.
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::codec;
+use crate::guilds::CopyPosition;
+use crate::model::{GuildId, Sequence, SessionId, ShardId};
+
+/// The version of the messages. A node with another version is treated as one that keeps no copies.
+const VERSION: u8 = 1;
+
+/// The first frame of a stream.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum CopyRequest {
+    /// Asks how far the peer's copies of these shards reach. The answer is [`Reaches`].
+    Have(Vec<ShardId>),
+    /// Asks for the peer's copy of a shard. The answer is a sequence of [`Item`]s that ends with [`Item::End`].
+    Fetch(ShardId),
+    /// Asks the peer to keep copies. Lists of [`Item`]s follow, and the peer answers each with [`ReceivedPositions`].
+    Keep,
+}
+
+/// The complete copies that a node has, and how far they reach.
+pub(super) type Reaches = Vec<(ShardId, Reach)>;
+
+/// How far a copy reaches.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct Reach {
+    pub(super) session: SessionId,
+    pub(super) position: Sequence,
+}
+
+/// A part of a copy, or a change to it.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) enum Item {
+    /// The copy of a shard starts. The receiver keeps what it has of the named guilds, and removes all others.
+    Begin { shard: ShardId, reach: Reach, own: Option<u64>, guilds: Vec<GuildId> },
+    /// A part of a guild's records. These contain all of its changes up to `up_to`.
+    Records { shard: ShardId, guild: GuildId, up_to: Sequence, is_last: bool, bytes: Vec<u8> },
+    /// All guilds have been sent.
+    End(ShardId),
+    /// An event that may change a guild.
+    Change { shard: ShardId, name: String, sequence: Sequence, payload: String },
+    /// All events up to `position` have been sent, and the checkpoint `committed` is committed.
+    Position { shard: ShardId, position: Sequence, committed: Sequence },
+    /// The receiver no longer has to keep the copy.
+    LetGo(ShardId),
+}
+
+/// How far the receiver has the copies of the shards in the last frame. `None` for a copy that it does not keep.
+pub(super) type ReceivedPositions = Vec<(ShardId, Option<Sequence>)>;
+
+impl Item {
+    pub(super) const fn shard(&self) -> ShardId {
+        match self {
+            Self::Begin { shard, .. }
+            | Self::Records { shard, .. }
+            | Self::End(shard)
+            | Self::Change { shard, .. }
+            | Self::Position { shard, .. }
+            | Self::LetGo(shard) => *shard,
+        }
+    }
+}
+
+impl From<CopyPosition> for Reach {
+    fn from(CopyPosition { session, position }: CopyPosition) -> Self {
+        Self { session, position }
+    }
+}
+
+impl From<Reach> for CopyPosition {
+    fn from(Reach { session, position }: Reach) -> Self {
+        Self { session, position }
+    }
+}
+
+/// Encodes a message.
+pub(super) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
+    codec::encode(VERSION, message)
+}
+
+/// Decodes a message. Returns `None` if this version can't read it.
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    codec::decode(VERSION, bytes).ok()
+}
+
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<CopyRequest>(bytes);
+    codec::fuzz::<Reaches>(bytes);
+    codec::fuzz::<Item>(bytes);
+    codec::fuzz::<ReceivedPositions>(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line<T: Serialize + DeserializeOwned>(name: &str, message: &T) -> String {
+        codec::recorded(VERSION, name, message)
+    }
+
+    #[test]
+    fn every_message_of_version_1_is_still_read_and_written_the_same() {
+        let shard = ShardId(300);
+        let reach = Reach { session: SessionId("ab".to_owned()), position: Sequence(300) };
+        let (guild, up_to) = (GuildId(7), Sequence(300));
+        let records =
+            |is_last| Item::Records { shard, guild, up_to, is_last, bytes: vec![1, 2, 255] };
+        let (name, payload) = ("GUILD_UPDATE".to_owned(), "{}".to_owned());
+        let begin = Item::Begin { shard, reach: reach.clone(), own: Some(5), guilds: vec![guild] };
+        let change = Item::Change { shard, name, sequence: up_to, payload };
+        let position = Item::Position { shard, position: up_to, committed: Sequence(2) };
+
+        let lines = [
+            line("have", &CopyRequest::Have(vec![ShardId(1), shard])),
+            line("fetch", &CopyRequest::Fetch(shard)),
+            line("keep", &CopyRequest::Keep),
+            line("reaches", &vec![(shard, reach)]),
+            line("begin", &vec![begin]),
+            line("records", &vec![records(false), records(true)]),
+            line("end", &vec![Item::End(shard)]),
+            line("change", &vec![change]),
+            line("position", &vec![position]),
+            line("let-go", &vec![Item::LetGo(shard)]),
+            line("taken", &vec![(shard, Some(up_to)), (ShardId(1), None)]),
+        ];
+
+        assert_eq!(lines.concat(), include_str!("../../../tests/data/guilds/messages-v1.txt"));
+    }
+
+    #[test]
+    fn messages_of_another_version_are_none() {
+        let mut bytes = encode(&CopyRequest::Keep);
+        bytes[0] += 1;
+
+        assert_eq!(decode::<CopyRequest>(&bytes), None);
+        assert_eq!(decode::<CopyRequest>(&[]), None);
+    }
+}
