@@ -1,6 +1,6 @@
-//! Compares the settings and commands in `docs/configuration.md` with those in the code.
+//! Compares `docs/configuration.md` and `docs/commands.md` with the settings and commands in the code.
 //!
-//! `APOLO_WRITE_DOCS=1 cargo test --workspace --test it -- docs::reference` updates the page.
+//! `APOLO_WRITE_DOCS=1 cargo test --workspace --test it -- docs::reference` updates the pages.
 
 use std::{env, fmt::Write as _, fs};
 
@@ -9,21 +9,29 @@ use clap::{Arg, Command};
 
 use super::root;
 
-const PAGE: &str = "docs/configuration.md";
+#[test]
+fn the_page_has_every_setting() {
+    compare_or_write("docs/configuration.md", "settings", &settings());
+}
 
 #[test]
-fn the_page_has_every_setting_and_command() {
-    let path = root().join(PAGE);
+fn the_page_has_every_command() {
+    compare_or_write("docs/commands.md", "commands", &commands());
+}
+
+/// Asserts that `part` of the page `name` is `text`. With `APOLO_WRITE_DOCS`, writes it instead.
+fn compare_or_write(name: &str, part: &str, text: &str) {
+    let path = root().join(name);
     let page = fs::read_to_string(&path).expect("the page");
 
-    let written = with_part(&with_part(&page, "settings", &settings()), "commands", &commands());
+    let written = with_part(&page, part, text);
 
     if env::var_os("APOLO_WRITE_DOCS").is_some() {
         return fs::write(path, written).expect("the page can be written");
     }
     assert!(
         page == written,
-        "{PAGE} is not what the code says: run this test again with APOLO_WRITE_DOCS=1"
+        "{name} is not what the code says: run this test again with APOLO_WRITE_DOCS=1"
     );
 }
 
@@ -88,7 +96,7 @@ fn describe(text: &mut String, command: &Command, parent: &str) {
         return;
     }
     let name = format!("{parent} {}", command.get_name());
-    let _ = write!(text, "\n### {name}\n\n{}.\n", about(command));
+    let _ = write!(text, "\n## {name}\n\n{}.\n", about(command));
     // An argument with the same name may be something else than the setting: the `--name` of a token is not a node's
     // name.
     let is_setting = |argument: &Arg| {
@@ -124,7 +132,7 @@ fn describe(text: &mut String, command: &Command, parent: &str) {
             text.push_str("\nAlso `--data-dir`, `--endpoint` and `--config`.\n")
         }
         Some(_) => text
-            .push_str("\nAlso every [setting](#settings) except `--endpoint`, and `--config`.\n"),
+            .push_str("\nAlso every [setting](configuration.md#settings) except `--endpoint`, and `--config`.\n"),
         None => {}
     }
     if let Some(more) = command.get_after_help() {
