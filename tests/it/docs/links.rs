@@ -70,7 +70,7 @@ fn the_architecture_names_files_that_exist() {
 #[test]
 fn the_readme_has_the_figures_of_the_other_pages() {
     let read = |page: &str| fs::read_to_string(root().join(page)).expect("the page");
-    let pages = read("docs/benchmarks.md") + &read("docs/fault-tests.md");
+    let pages = read("docs/benchmarks.md") + &read("docs/internals/fault-tests.md");
     let readme = read("README.md");
     let section = readme.split("## Figures").nth(1).expect("the section").split("\n## ").next();
     let rows = section.expect("the section's text").lines().filter(|line| line.starts_with("| "));

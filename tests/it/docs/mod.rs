@@ -25,7 +25,7 @@ fn root() -> &'static Path {
 
 /// Every page, sorted by name.
 fn pages() -> Vec<Page> {
-    let folders = ["", "docs", "deploy", "deploy/kubernetes"];
+    let folders = ["", "docs", "docs/internals", "deploy", "deploy/kubernetes"];
     let files = folders.into_iter().flat_map(|folder| {
         let entries = fs::read_dir(root().join(folder)).expect("a folder of the repository");
         entries.map(|entry| entry.expect("an entry").path())
