@@ -18,9 +18,10 @@ use crate::operate::support::{DEADLINE, free_address};
 /// Programs that the tests do not run, with the reasons.
 const OTHERS: &[(&[&str], &str)] = &[
     (&["cargo", ".ci/run", "apolo-chaos"], "builds for minutes; `.ci/run` does the same"),
+    (&["chaos/long-tests"], "it runs the long tests"),
     (&["tests/fuzz/run"], "runs for hours; `fuzz::tests` gives each target its seeds"),
     (&["chaos/simulation"], "makes a release build; chaos/tests/simulation.rs runs its program"),
-    (&["npm", "pip", "node", "python"], "tests/it/examples.rs runs the examples"),
+    (&["npm", "pip", "node", "python"], "tests/system/examples.rs runs the examples"),
     (&["docker", "deploy/image/build", "deploy/image/test"], "deploy/image/test needs Docker"),
     (&["kubectl", "helm", "openssl", "base64", "sed"], "deploy/kubernetes/check reads them"),
     (&["install", "systemd-sysusers", "systemctl", "chown"], "they change the machine"),
