@@ -54,13 +54,13 @@ async fn a_single_node_that_is_killed_while_it_writes_large_values_keeps_every_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn members_that_are_killed_while_they_write_large_values_keep_every_acknowledged_one() {
     killed_while_writing(3, 15).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn killed_nodes_of_five_lose_nothing_either() {
     let _alone = crate::MACHINE.lock().await;
 
@@ -80,7 +80,7 @@ async fn a_rolling_restart_loses_nothing_and_delivers_nothing_twice() {
 
 /// `apolo-chaos cluster upgrade --from` tests an upgrade from a real earlier version.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_cluster_writes_a_new_format_once_every_node_reads_it_and_loses_nothing_on_the_way() {
     let _alone = crate::MACHINE.lock().await;
 
@@ -91,7 +91,7 @@ async fn a_cluster_writes_a_new_format_once_every_node_reads_it_and_loses_nothin
 
 /// `apolo-chaos cluster outage` tests an outage of an hour.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn while_discord_is_down_nodes_stay_alive_and_say_so_and_then_every_shard_resumes() {
     let _alone = crate::MACHINE.lock().await;
     let seconds = Duration::from_secs;
@@ -123,7 +123,7 @@ async fn partitions_of_three_nodes_lose_nothing_and_heal_by_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn partitions_of_five_nodes_lose_nothing_and_heal_by_themselves() {
     partitioned(5, &Shape::OF_FIVE).await;
 }
@@ -150,7 +150,7 @@ async fn a_voter_without_its_disk_votes_again_under_a_new_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_voter_restored_from_an_old_copy_begins_anew() {
     let _alone = crate::MACHINE.lock().await;
 
@@ -160,7 +160,7 @@ async fn a_voter_restored_from_an_old_copy_begins_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn nodes_that_join_and_leave_lose_nothing_and_deliver_nothing_twice() {
     let _alone = crate::MACHINE.lock().await;
 
@@ -170,7 +170,7 @@ async fn nodes_that_join_and_leave_lose_nothing_and_deliver_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_majority_without_its_disks_stops_safely_and_forms_nothing() {
     let _alone = crate::MACHINE.lock().await;
 
@@ -180,7 +180,7 @@ async fn a_majority_without_its_disks_stops_safely_and_forms_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn nodes_that_all_moved_find_each_other_and_resume() {
     let _alone = crate::MACHINE.lock().await;
 
@@ -190,7 +190,7 @@ async fn nodes_that_all_moved_find_each_other_and_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn acknowledged_writes_survive_a_power_loss_on_all_nodes() {
     let _alone = crate::MACHINE.lock().await;
     if crate::volume::skipped() {
@@ -203,7 +203,7 @@ async fn acknowledged_writes_survive_a_power_loss_on_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_storm_of_requests_from_half_a_processor_costs_no_lease_and_no_election() {
     let _alone = crate::MACHINE.lock().await;
     if let Err(reason) = can_cap() {

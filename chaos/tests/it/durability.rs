@@ -34,7 +34,7 @@ fn acknowledged_writes_survive_power_loss() {
 }
 
 #[test]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 fn acknowledged_writes_survive_power_loss_at_every_storage_operation() {
     if skipped() {
         return;

@@ -29,7 +29,7 @@ const LOCK_TTL: Duration = Duration::from_secs(3);
 const CLIENTS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_flood_of_jobs_costs_no_lease_no_election_and_no_lock() {
     let _alone = crate::MACHINE.lock().await;
     let recommended_shards = ShardTotal::new(3).unwrap();

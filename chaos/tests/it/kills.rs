@@ -29,7 +29,7 @@ async fn a_killed_node_resumes_every_shard_and_loses_nothing() {
 
 /// `apolo-chaos early-kills` runs the full test, with a hundred kills.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_node_that_is_killed_soon_after_its_start_resumes_as_fast_as_any() {
     let _alone = crate::MACHINE.lock().await;
     for replay_ready in [false, true] {
@@ -49,7 +49,7 @@ async fn a_node_that_is_killed_soon_after_its_start_resumes_as_fast_as_any() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn where_discord_forgets_at_heartbeats_every_event_is_handled_or_told_of() {
     let _alone = crate::MACHINE.lock().await;
     let options = KillOptions {

@@ -29,7 +29,7 @@ async fn a_rolling_update_loses_nothing_and_delivers_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_deleted_pod_hands_its_shards_off_and_comes_back_on_its_disk() {
     let report = run(Scenario::Deleted).await;
 
@@ -37,7 +37,7 @@ async fn a_deleted_pod_hands_its_shards_off_and_comes_back_on_its_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn pods_that_are_all_deleted_at_once_come_back_and_resume_every_shard() {
     let report = run(Scenario::AllDeleted).await;
 
@@ -45,7 +45,7 @@ async fn pods_that_are_all_deleted_at_once_come_back_and_resume_every_shard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn three_pods_become_five_and_three_again_under_load() {
     let report = run(Scenario::Scale).await;
 
@@ -53,7 +53,7 @@ async fn three_pods_become_five_and_three_again_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_node_that_is_lost_with_its_volume_is_replaced_by_an_empty_one() {
     let report = run(Scenario::NodeLost).await;
 

@@ -19,7 +19,7 @@ fn options() -> LinearOptions {
 
 /// Kills, freezes and, where packets can be dropped, partitions. `apolo-chaos cluster linear` runs more of them.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn key_value_operations_are_linearizable_under_faults() {
     let _alone = crate::MACHINE.lock().await;
 
@@ -34,7 +34,7 @@ async fn key_value_operations_are_linearizable_under_faults() {
 
 /// Shows that the checker notices violations: outdated reads must be rejected.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: see docs/fault-tests.md"]
+#[ignore = "long: see docs/internals/fault-tests.md"]
 async fn reads_of_a_copy_that_may_be_old_are_found_out() {
     let _alone = crate::MACHINE.lock().await;
     let stale = LinearOptions { histories: 3, stale: true, ..options() };
