@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use harness::apolo;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
@@ -13,8 +14,8 @@ use tokio::time::Instant;
 const END_WITHIN: Duration = Duration::from_secs(240);
 
 fn dev(words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.arg("dev").args(words).env_clear();
+    let mut command = apolo();
+    command.arg("dev").args(words);
     command
 }
 
@@ -166,9 +167,9 @@ fn the_nodes_end_with_a_dev_that_is_killed() {
 #[test]
 fn a_node_whose_dev_has_ended_already_does_not_start() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut node = Command::new(env!("CARGO_BIN_EXE_apolo"));
+    let mut node = apolo();
     // Process 1 exists, but it is not this node's parent.
-    node.args(["join", "--end-with=1", "--data-dir"]).arg(dir.path()).env_clear();
+    node.args(["join", "--end-with=1", "--data-dir"]).arg(dir.path());
 
     let output = node.output().expect("the binary was built for this test");
 

@@ -14,12 +14,8 @@ use apolo::{
     ShardTotal,
     simulator::{self, Simulator},
 };
+use harness::{DEADLINE, free_address};
 use tokio::time::Instant;
-
-use crate::operate::support::free_address;
-
-/// The time limit for an example to start, connect two shards and ask them, on a busy machine.
-const WITHIN: Duration = Duration::from_secs(90);
 
 /// What an example prints once it has counted the guilds of all shards.
 const GUILDS: &str = "40 guilds on 2 shards";
@@ -45,7 +41,7 @@ fn says(command: &mut Command, wanted: &str) {
         while lines.next().is_some_and(|line| tell.send(line).is_ok()) {}
     });
 
-    let (deadline, mut lines) = (Instant::now() + WITHIN, Vec::new());
+    let (deadline, mut lines) = (Instant::now() + DEADLINE, Vec::new());
     let is_said = |lines: &[String]| lines.iter().any(|line| line.starts_with(wanted));
     while !is_said(&lines) && Instant::now() < deadline {
         lines.extend(told.recv_timeout(Duration::from_millis(100)).ok());
@@ -121,7 +117,7 @@ async fn beside_a_node(example: &mut Command, wanted: &str) {
         .env("DISCORD_REST_API", format!("http://{gateway}/api"))
         .env("DISCORD_TOKEN", "any");
     // Until the node listens, the example says that it can't connect, and tries again.
-    let deadline = Instant::now() + WITHIN;
+    let deadline = Instant::now() + DEADLINE;
     while TcpStream::connect(bots).is_err() {
         assert!(Instant::now() < deadline, "nobody listens");
         tokio::time::sleep(Duration::from_millis(20)).await;

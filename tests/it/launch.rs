@@ -4,18 +4,19 @@ use std::{
     collections::BTreeSet,
     fs::{self, File},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
 };
 
 use apolo::simulator::{Simulator, world::EventKind};
+use harness::{
+    apolo,
+    discord::{happen, quiet_discord},
+    free_address,
+    nodes::TOKEN,
+    until,
+};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-
-use crate::operate::support::free_address;
-use crate::relay::{
-    happen,
-    nodes::{TOKEN, quiet_discord, until},
-};
 
 /// A command of apolo that runs in a folder, with its output in a file there.
 struct Launched {
@@ -27,8 +28,8 @@ impl Launched {
     fn start(folder: &Path, words: &[&str], variables: &[(&str, &str)]) -> Self {
         let output = folder.join("output");
         let file = File::create(&output).expect("a file");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-        command.args(words).current_dir(folder).env_clear().envs(variables.iter().copied());
+        let mut command = apolo();
+        command.args(words).current_dir(folder).envs(variables.iter().copied());
         command.envs(std::env::var_os("PATH").map(|path| ("PATH", path))).env("TMPDIR", folder);
         command.stdin(Stdio::null()).stdout(file.try_clone().expect("a file")).stderr(file);
         Self { process: command.spawn().expect("the binary was built for this test"), output }

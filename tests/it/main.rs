@@ -23,6 +23,5 @@ mod relay;
 mod secrets;
 mod sharding;
 mod simulator;
-mod small_bot;
 mod tidy;
 mod transport;

@@ -1,23 +1,14 @@
 //! Tests that secrets appear in no log, file or answer.
 
-use std::{
-    fs,
-    net::SocketAddr,
-    path::Path,
-    process::{Child, Command},
-    time::Duration,
-};
+use std::{fs, net::SocketAddr, path::Path, process::Child, time::Duration};
 
 use apolo::{
     ShardTotal,
     http::StatusView,
     simulator::{self, Simulator},
 };
+use harness::{DEADLINE, apolo, free_address};
 use tokio::time::{Instant, sleep};
-
-use crate::operate::support::free_address;
-
-const WITHIN: Duration = Duration::from_secs(90);
 
 /// These strings appear nowhere else.
 const TOKEN: &str = "canary-discord-7d0f3b9e";
@@ -36,9 +27,8 @@ impl Drop for Running {
 
 fn node(discord: &Simulator, directory: &Path, http: SocketAddr, bot: SocketAddr) -> Running {
     let log = fs::File::create(directory.join("log")).expect("a file");
-    let child = Command::new(env!("CARGO_BIN_EXE_apolo"))
+    let child = apolo()
         .arg("run")
-        .env_clear()
         .env("DISCORD_TOKEN", TOKEN)
         .env("APOLO_API_TOKEN", API_TOKEN)
         .env("APOLO_BOT_TOKEN", BOT_TOKEN)
@@ -56,7 +46,7 @@ fn node(discord: &Simulator, directory: &Path, http: SocketAddr, bot: SocketAddr
 }
 
 async fn ready(base: &str) {
-    let deadline = Instant::now() + WITHIN;
+    let deadline = Instant::now() + DEADLINE;
     loop {
         if let Ok(answer) = reqwest::get(format!("{base}/api/v1/status")).await
             && let Ok(view) = answer.json::<StatusView>().await

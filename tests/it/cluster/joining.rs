@@ -1,8 +1,9 @@
 //! Tests that a new node finds the existing cluster and joins it.
 
 use apolo::cluster::{SeekOutcome, Waiting};
+use harness::until_within;
 
-use super::support::{Pod, X, Y, a_minute, candidates, formed, pods};
+use super::support::{PATIENCE, Pod, X, Y, a_minute, candidates, formed, pods};
 
 fn joined(outcome: SeekOutcome) -> (apolo::model::ClusterId, Vec<u64>) {
     match outcome {
@@ -45,7 +46,7 @@ async fn one_member_tells_of_the_others() {
             others.into_iter().all(|id| directory.address(apolo::model::NodeId(id)).is_some())
         })
     };
-    super::support::until("members know each other", || nodes.iter().all(connected)).await;
+    until_within(PATIENCE, "members know each other", async || nodes.iter().all(connected)).await;
 
     let (_, mut peers) = joined(pods[3].start().outcome().await);
 

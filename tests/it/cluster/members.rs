@@ -7,10 +7,11 @@ use apolo::{
     model::{ClusterId, NodeId},
     transport::{CertificateIdentity, Protocol, Transport, answer},
 };
+use harness::until_within;
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::support::{Pod, X, Y, a_minute, at, candidates, pods, until};
+use super::support::{PATIENCE, Pod, X, Y, a_minute, at, candidates, pods};
 
 /// A running member, and the set of members that Raft would report to it.
 pub(crate) struct Member {
@@ -63,7 +64,7 @@ fn tell(members: &[Member]) {
 }
 
 async fn all_connected(members: &[Member]) {
-    until("all members are connected", || {
+    until_within(PATIENCE, "all members are connected", async || {
         members.iter().all(|one| {
             members.iter().all(|other| one.pod.id == other.pod.id || one.sees(other.pod.id))
         })
@@ -80,7 +81,7 @@ async fn members_find_each_other_and_know_where_they_are() {
 
     for member in &members {
         for other in members.iter().filter(|other| other.pod.id != member.pod.id) {
-            until("its address is known", || {
+            until_within(PATIENCE, "its address is known", async || {
                 member.directory.address(NodeId(other.pod.id)) == Some(at(other.pod.host))
             })
             .await;
@@ -96,7 +97,10 @@ async fn a_node_that_is_not_admitted_connects_to_all_members_because_one_of_them
     joiner.members.send_replace(BTreeSet::new());
     tell(&members);
 
-    until("it reaches both", || members.iter().all(|member| joiner.sees(member.pod.id))).await;
+    until_within(PATIENCE, "it reaches both", async || {
+        members.iter().all(|member| joiner.sees(member.pod.id))
+    })
+    .await;
 
     assert_eq!(joiner.directory.address(NodeId(members[0].pod.id)), Some(at(members[0].pod.host)));
 }
@@ -120,7 +124,7 @@ async fn all_restart_with_new_addresses_and_find_each_other() {
     tell(&members);
 
     all_connected(&members).await;
-    until("the new address is the one that is known", || {
+    until_within(PATIENCE, "the new address is the one that is known", async || {
         members[1].directory.address(NodeId(5)) == Some(at(25))
     })
     .await;
@@ -133,14 +137,17 @@ async fn a_member_that_returns_at_a_new_address_is_found_by_the_other_members() 
     all_connected(&members).await;
 
     let mut pod = members.pop().expect("three").end().await;
-    until("it is missed", || !members[0].sees(3) && !members[1].sees(3)).await;
+    until_within(PATIENCE, "it is missed", async || !members[0].sees(3) && !members[1].sees(3))
+        .await;
     pod.host = 30;
     members.push(pod.member_of(X));
     tell(&members);
 
     all_connected(&members).await;
-    until("its new address is known", || members[0].directory.address(NodeId(3)) == Some(at(30)))
-        .await;
+    until_within(PATIENCE, "its new address is known", async || {
+        members[0].directory.address(NodeId(3)) == Some(at(30))
+    })
+    .await;
     assert_eq!(
         members[0]
             .transport
@@ -160,7 +167,8 @@ async fn a_removed_member_is_disconnected_and_its_address_is_forgotten() {
     for member in &members {
         member.members.send_if_modified(|all| all.remove(&NodeId(3)));
     }
-    until("it is let go", || !members[0].sees(3) && !members[1].sees(3)).await;
+    until_within(PATIENCE, "it is let go", async || !members[0].sees(3) && !members[1].sees(3))
+        .await;
 
     assert_eq!(members[0].directory.address(NodeId(3)), None);
     assert!(members[0].sees(2));
@@ -175,7 +183,7 @@ async fn two_clusters_never_merge() {
     // They must stay apart even if each node is told that all four are members.
     tell(&members);
 
-    until("the strangers are noticed", || {
+    until_within(PATIENCE, "the strangers are noticed", async || {
         members.iter().all(|member| member.directory.foreigners() > 0)
     })
     .await;

@@ -8,10 +8,12 @@ use apolo::{
     store::{self, OpenStore},
     transport::{CertificateIdentity, Transport, TransportOptions},
 };
+use harness::{
+    anywhere,
+    transport::{Ca, HOUR, ca, calm, within},
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use crate::transport::support::{Ca, HOUR, anywhere, ca, calm, within};
 
 /// Starts the transport of a joining node at `address`, and opens its data directory.
 fn joiner(ca: &Ca, directory: &Path, address: SocketAddr) -> (Transport, OpenStore) {

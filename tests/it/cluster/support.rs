@@ -16,11 +16,7 @@ use apolo::{
     store::{Backend, MemoryStore, Promise, StoreWrite, StoredSnapshot, WriteDone, WriteError},
     transport::{CertificateIdentity, SimulatedNetwork, Transport, TransportOptions},
 };
-use tokio::{
-    sync::watch,
-    task::JoinHandle,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, task::JoinHandle, time::sleep};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -234,14 +230,6 @@ impl Running {
 /// Lets a minute pass on the paused clock, to check that something does not happen.
 pub(crate) async fn a_minute() {
     sleep(Duration::from_secs(60)).await;
-}
-
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// The promise of a formed cluster, and whether this node is the founder.

@@ -3,12 +3,11 @@
 use std::{net::SocketAddr, time::Duration};
 
 use futures_util::{SinkExt as _, StreamExt as _};
+use harness::DEADLINE;
 use http::{HeaderValue, header};
 use serde_json::Value;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_websockets::{ClientBuilder, MaybeTlsStream, Message, WebSocketStream};
-
-use super::DEADLINE;
 
 /// The token that the tests' nodes expect.
 pub(super) const TOKEN: &str = "s3cret";

@@ -3,9 +3,10 @@
 use std::{collections::BTreeSet, os::unix::fs::PermissionsExt as _};
 
 use apolo::{ShardId, consumer::TOKEN_FILE};
+use harness::until;
 use serde_json::{Value, json};
 
-use super::{Beside, Consumer, TOKEN, ack, discord, is_event, until};
+use super::{Beside, Consumer, TOKEN, ack, discord, is_event};
 
 /// What identifies an event for good: shard, session and sequence.
 fn place(event: &Value) -> (u64, u64, u64) {
@@ -61,7 +62,7 @@ async fn events_wait_for_a_consumer_and_count_once_it_acknowledges_them() {
         consumer.say(&ack(event)).await;
     }
     let checkpoint = || node.node.state().shards()[&ShardId(0)].checkpoint().sequence.0;
-    until("the checkpoint", || checkpoint() == 11).await;
+    until("the checkpoint", async || checkpoint() == 11).await;
     assert_eq!(condition(&ready(&node).await)["holds"], true);
     node.node.shutdown().await;
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use harness::DEADLINE;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use tokio::{
@@ -11,7 +12,7 @@ use tokio::{
 };
 use tokio_websockets::Message;
 
-use super::{Beside, Consumer, DEADLINE, TOKEN, discord};
+use super::{Beside, Consumer, TOKEN, discord};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hostile_consumer_costs_its_connection_and_the_others_live() {

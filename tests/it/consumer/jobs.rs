@@ -1,9 +1,10 @@
 //! Tests jobs that consumers run.
 
 use apolo::{JobId, jobs::AddedJob};
+use harness::until;
 use serde_json::{Value, json};
 
-use super::{Beside, Consumer, discord, until};
+use super::{Beside, Consumer, discord};
 
 fn is_job(told: &Value) -> bool {
     told["type"] == "job"
@@ -89,7 +90,7 @@ async fn a_failed_job_is_tried_again_later_at_a_chosen_time_or_not_at_all() {
     consumer.say(&end(&job, json!({ "type": "failed", "error": "never", "final": true }))).await;
 
     let state = || node.node.jobs().queue("mail").get(id).map(|job| job.status.to_string());
-    until("it has failed", || state().as_deref() == Some("failed")).await;
+    until("it has failed", async || state().as_deref() == Some("failed")).await;
     assert_eq!(stands(&node, id), Some((2, 0, Some("never".to_owned()))));
     node.node.shutdown().await;
 }
@@ -116,7 +117,7 @@ async fn a_job_that_is_removed_or_takes_too_long_is_cancelled() {
     let slow = consumer.until("the slow job", is_job).await;
     let told = consumer.until("its end", is_cancelled).await;
     assert_eq!(told["run"], slow["run"]);
-    until("the attempt has failed", || {
+    until("the attempt has failed", async || {
         stands(&node, id).is_some_and(|(attempts, ..)| attempts == 1)
     })
     .await;
@@ -155,7 +156,7 @@ async fn a_process_that_reconnects_keeps_its_jobs_and_the_others_start_again() {
     assert_eq!(stands(&node, id(goes_on)), Some((0, 0, None)), "its process is back");
     assert_eq!(again.ask(end(goes_on, json!({}))).await["type"], "response");
     other.say(&end(&started, json!({}))).await;
-    until("it is done", || stands(&node, id(lost)).is_none()).await;
+    until("it is done", async || stands(&node, id(lost)).is_none()).await;
     node.node.shutdown().await;
 }
 
@@ -177,8 +178,10 @@ async fn a_new_process_takes_over_while_the_old_one_finishes() {
     assert!(old.close().await);
 
     new.say(&end(&next, json!({}))).await;
-    until("no job is left", || node.node.jobs().state().jobs().after(JobId(0)).next().is_none())
-        .await;
+    until("no job is left", async || {
+        node.node.jobs().state().jobs().after(JobId(0)).next().is_none()
+    })
+    .await;
     node.node.shutdown().await;
 }
 

@@ -9,7 +9,7 @@ mod messages;
 mod reshard;
 mod survive;
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use apolo::{
     Node, Token,
@@ -18,14 +18,12 @@ use apolo::{
     node::Options,
     simulator::{self, Simulator},
 };
+use harness::{DEADLINE, discord::small_bot, embedded::config, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use client::{Consumer, TOKEN};
-
-/// The time limit of each wait, long enough for a busy machine.
-const DEADLINE: Duration = Duration::from_secs(90);
 
 async fn discord(shards: u32, event_rate: f64) -> Simulator {
     let options = simulator::Options {
@@ -33,7 +31,7 @@ async fn discord(shards: u32, event_rate: f64) -> Simulator {
         replay_ready: true,
         // More events than a slow machine can miss over several restarts, so that no session is lost.
         buffer: Some(20_000),
-        ..crate::small_bot::options(shards, event_rate)
+        ..small_bot(shards, event_rate)
     };
     Simulator::start(options).await.expect("the simulator starts")
 }
@@ -48,15 +46,10 @@ struct Beside {
 impl Beside {
     async fn start(discord: &Simulator, wait_for: &[&str]) -> Self {
         let directory = TempDir::new().expect("a directory");
-        let mut config = Config::default();
-        config.data_dir = directory.path().join("data");
-        config.http_addr = ([127, 0, 0, 1], 0).into();
-        config.quic_addr = ([127, 0, 0, 1], 0).into();
+        let mut config = config(discord, &directory.path().join("data"));
         config.bot_addr = Some(([127, 0, 0, 1], 0).into());
         config.gateway_addr = Some(([127, 0, 0, 1], 0).into());
         config.bot_token = Token::parse(TOKEN);
-        config.discord_api = discord.api_url().parse().expect("a URL");
-        config.token = Token::parse("any");
         Self::start_with(config, wait_for, directory).await
     }
 
@@ -77,17 +70,8 @@ impl Beside {
     /// Waits until every shard is connected.
     async fn whole(&self, shards: u32) {
         let ready = || self.node.system_health().map_or(0, |health| health.ready_shards);
-        until("every shard connected", || ready() == shards).await;
+        until("every shard connected", async || ready() == shards).await;
     }
-}
-
-async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let waited = async {
-        while !done() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(DEADLINE, waited).await.unwrap_or_else(|_| panic!("never came: {what}"));
 }
 
 fn ack(event: &Value) -> Value {

@@ -4,16 +4,16 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::Stdio,
     time::Duration,
 };
 
 use apolo::simulator::{Simulator, Truth};
+use harness::{DEADLINE, NodeProcess, apolo, free_address};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::{Consumer, DEADLINE, TOKEN, ack, discord, is_event};
-use crate::operate::support::free_address;
+use super::{Consumer, TOKEN, ack, discord, is_event};
 
 /// How many rounds there are. Each ends with a kill.
 const ROUNDS: usize = 4;
@@ -21,29 +21,21 @@ const ROUNDS: usize = 4;
 /// How many events a consumer handles before it is killed.
 const EVENTS: usize = 150;
 
-/// A node in its own process.
-pub(super) struct Process(Child);
-
-impl Process {
-    pub(super) fn start(discord: &Simulator, data: &Path, [bots, quic]: [SocketAddr; 2]) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-        command.arg("run").env_clear();
-        command.arg(format!("--bot-addr={bots}"));
-        command.arg(format!("--http-addr={quic}")).arg(format!("--quic-addr={quic}"));
-        command.arg("--data-dir").arg(data);
-        command.env("DISCORD_TOKEN", "any").env("DISCORD_API", discord.api_url());
-        command.env("APOLO_BOT_TOKEN", TOKEN);
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        Self(command.spawn().expect("the binary was built for this test"))
-    }
-}
-
-impl Drop for Process {
-    /// Kills the process with SIGKILL.
-    fn drop(&mut self) {
-        self.0.kill().expect("it runs");
-        self.0.wait().expect("it has ended");
-    }
+/// Starts a node in its own process.
+pub(super) fn start_node(
+    discord: &Simulator,
+    data: &Path,
+    [bots, quic]: [SocketAddr; 2],
+) -> NodeProcess {
+    let mut command = apolo();
+    command.arg("run");
+    command.arg(format!("--bot-addr={bots}"));
+    command.arg(format!("--http-addr={quic}")).arg(format!("--quic-addr={quic}"));
+    command.arg("--data-dir").arg(data);
+    command.env("DISCORD_TOKEN", "any").env("DISCORD_API", discord.api_url());
+    command.env("APOLO_BOT_TOKEN", TOKEN);
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    NodeProcess::start(&mut command)
 }
 
 /// The events that consumers have handled, by shard and session.
@@ -120,7 +112,7 @@ async fn no_event_is_lost_when_node_and_consumer_are_killed() {
     let mut handled = Handled::default();
 
     for _ in 0..ROUNDS {
-        let node = Process::start(&discord, &data, places);
+        let node = start_node(&discord, &data, places);
         let mut first = connected(places[0]).await;
         handled.handle(&mut first, EVENTS).await;
         // The consumer dies with events that it has not acknowledged, and another one takes over.
@@ -131,7 +123,7 @@ async fn no_event_is_lost_when_node_and_consumer_are_killed() {
     }
     discord.set_event_rate(0.0);
     handled.ends = true;
-    let _node = Process::start(&discord, &data, places);
+    let _node = start_node(&discord, &data, places);
     let mut last = connected(places[0]).await;
     let deadline = Instant::now() + DEADLINE;
     while handled.missing(&discord.truth()) > 0 && Instant::now() < deadline {

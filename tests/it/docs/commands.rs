@@ -5,15 +5,14 @@ use std::{
     fs::{self, File, Permissions},
     os::unix::fs::PermissionsExt as _,
     path::Path,
-    process::{Child, Command, Stdio},
-    thread,
-    time::Duration,
+    process::{Command, Stdio},
 };
 
-use tokio::time::Instant;
-
-use super::{pages, shell};
-use crate::operate::support::{DEADLINE, free_address};
+use harness::{
+    NodeProcess, apolo, free_address,
+    manual::{of_apolo, pages, shell},
+    until,
+};
 
 /// Programs that the tests do not run, with the reasons.
 const OTHERS: &[(&[&str], &str)] = &[
@@ -49,20 +48,6 @@ fn not_run(words: &[String]) -> Option<&'static str> {
     }
 }
 
-/// The part of a command that apolo itself parses, also if the command runs it in a container.
-fn of_apolo(command: &shell::Command) -> Option<shell::Command> {
-    let words = &command.words;
-    let definition = apolo::cli::definition();
-    let starts = |at: usize| {
-        let is_apolo = words[at] == "apolo" || words[at] == "--" && words[0] == "cargo";
-        let next = words.get(at + 1);
-        is_apolo && next.is_some_and(|next| definition.find_subcommand(next).is_some())
-    };
-    let at = (0..words.len()).find(|at| starts(*at))?;
-    let words = ["apolo".to_owned()].into_iter().chain(words[at + 1..].iter().cloned()).collect();
-    Some(shell::Command { words, into: command.into.clone() })
-}
-
 #[test]
 fn every_command_is_understood() {
     let mut wrong = Vec::new();
@@ -82,46 +67,32 @@ fn every_command_is_understood() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// A node with a simulated Discord. It is killed when this is dropped.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn binary(data: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.env_clear().env("APOLO_DATA_DIR", data).stdin(Stdio::null());
+    let mut command = apolo();
+    command.env("APOLO_DATA_DIR", data).stdin(Stdio::null());
     command
 }
 
-fn start(data: &Path) -> Node {
+async fn start(data: &Path) -> NodeProcess {
     let (mut node, http) = (binary(data), free_address().to_string());
     node.args(["dev", "--shards=4", "--guilds=40", "--event-rate=20", "--bot-addr=127.0.0.1:0"])
         .arg(format!("--data-dir={}", data.display()))
         .arg(format!("--http-addr={http}"))
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    let node = Node(node.spawn().expect("the binary was built for this test"));
-    let deadline = Instant::now() + DEADLINE;
+    let node = NodeProcess::start(&mut node);
     // Until the node has its socket, `health` asks the HTTP port. The default one may be another node's.
     let mut health = binary(data);
     health.args(["health", "--ready"]).env("APOLO_HTTP_ADDR", &http);
-    while !health.output().expect("it runs").status.success() {
-        assert!(Instant::now() < deadline, "the node is not ready");
-        thread::sleep(Duration::from_millis(50));
-    }
+    until("the node is ready", async || health.output().expect("it runs").status.success()).await;
     node
 }
 
-#[test]
-fn every_command_that_needs_one_node_works() {
+#[tokio::test]
+async fn every_command_that_needs_one_node_works() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
-    let _node = start(&data);
+    let _node = start(&data).await;
     let (mut failed, mut ran) = (Vec::new(), 0);
     for page in pages() {
         // Commands of one page may use files that earlier commands of that page have made.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use super::{Page, pages, root};
+use harness::manual::{Page, pages, root};
 
 /// A page's lines outside of code blocks.
 fn prose(text: &str) -> impl Iterator<Item = &str> {

@@ -4,10 +4,10 @@
 
 use std::{env, fmt::Write as _, fs};
 
+use harness::manual::root;
+
 use apolo::config::{INTENTS, SETTINGS, Scope, Setting};
 use clap::{Arg, Command};
-
-use super::root;
 
 #[test]
 fn the_page_has_every_setting() {

@@ -13,9 +13,8 @@ use apolo::{
     kv::Condition,
     twilight_model::gateway::{event::DispatchEvent, payload::incoming::GuildCreate},
 };
+use harness::manual::root;
 use serde::{Deserialize, Serialize};
-
-use super::root;
 
 type Score = (String, u64);
 

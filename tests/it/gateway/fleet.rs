@@ -16,7 +16,8 @@ use apolo::{
     },
     simulator::{Injection, Options as SimulatorOptions, Rule, SessionTruth, Simulator, Truth},
 };
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use harness::holds_within;
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -154,12 +155,7 @@ impl Fleet {
 
     /// Waits until a condition holds.
     pub(super) async fn until(&self, what: &str, holds: impl Fn(&Self) -> bool) {
-        let waited = within(async {
-            while !holds(self) {
-                sleep(LOOK_EVERY).await;
-            }
-        });
-        if waited.await.is_err() {
+        if !holds_within(DEADLINE, async || holds(self)).await {
             let phases: Vec<_> = self.shards.iter().map(|it| it.status.borrow().clone()).collect();
             panic!("waited too long for {what}: {phases:?} {:?}", self.truth().broken);
         }

@@ -7,14 +7,16 @@ use apolo::{
     model::{NodeId, UnixMillis},
     transport::{CaRotation, CaRotationStage, CertificateRenewal, StoredCertificate, renew},
 };
+use harness::{
+    transport::{HOUR, ca, connected, introduce, server, within},
+    until,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{Member, OFTEN, given, given_at, guest};
 use crate::transport::support::{
-    HOUR, ca, connected, introduce,
     load::Load,
     raw::{self, fate, forge, names},
-    server, until, within,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,7 +34,7 @@ async fn a_member_renews_the_certificate_of_one_that_has_no_key() {
     let load = Load::between((&one.transport, 1), (&two, 2));
     let task = tokio::spawn(renewing.run(stop.clone()));
 
-    until("the first certificate is over", || UnixMillis::now() > first.1).await;
+    until("the first certificate is over", async || UnixMillis::now() > first.1).await;
     load.end().await;
     // Stop renewing, so that the certificate does not change between the two comparisons below.
     stop.cancel();
@@ -60,7 +62,7 @@ async fn a_certificate_that_was_signed_while_a_clock_was_ahead_is_renewed_once_i
 
     let task = tokio::spawn(renewing.run(stop.clone()));
 
-    until("its certificate is valid", || credentials.validity().0 <= UnixMillis::now()).await;
+    until("its certificate is valid", async || credentials.validity().0 <= UnixMillis::now()).await;
     stop.cancel();
     task.await.expect("it ends");
     two.stop().await;
@@ -81,7 +83,7 @@ async fn a_node_that_is_no_member_gets_no_new_certificate_and_is_cut_off_when_it
     connected(&one.transport, 2, |_| true).await;
     let task = tokio::spawn(renewing.run(stop.clone()));
 
-    until("it is cut off", || one.transport.connected().is_empty()).await;
+    until("it is cut off", async || one.transport.connected().is_empty()).await;
 
     assert!(UnixMillis::now() >= first.1);
     assert_eq!(credentials.validity(), first);
@@ -120,19 +122,19 @@ async fn a_ca_is_rotated_under_load_on_nodes_with_and_without_its_key() {
     };
 
     step(CaRotationStage::Both);
-    until("the one without the key trusts both", || trusted() == 2).await;
+    until("the one without the key trusts both", async || trusted() == 2).await;
     load.goes_on().await;
     assert_eq!([&one.credentials, &credentials].map(|own| own.pin()), [Some(old); 2]);
 
     step(CaRotationStage::Switched);
     let switched = || [&one.credentials, &credentials].iter().all(|own| own.pin() != Some(old));
-    until("both have leaves of the new one", switched).await;
+    until("both have leaves of the new one", async || switched()).await;
     // In production, a day passes between the last two steps, in which connections with the old certificates are
     // replaced. Here the test replaces the connection.
     let mut seen = one.transport.watch(NodeId(2)).expect("it was named");
     seen.mark_unchanged();
     one.transport.refresh(NodeId(2));
-    until("a new connection has taken over", || {
+    until("a new connection has taken over", async || {
         let single = [&one.transport, &two].iter().all(|own| own.counters().connections() == 1);
         single && seen.has_changed().unwrap_or(false)
     })
@@ -141,7 +143,7 @@ async fn a_ca_is_rotated_under_load_on_nodes_with_and_without_its_key() {
 
     let late = forge(&ca.path(), names(&server(3)), |_| {});
     step(CaRotationStage::Single);
-    until("the old one is trusted no more", || trusted() == 1).await;
+    until("the old one is trusted no more", async || trusted() == 1).await;
     load.end().await;
     let endpoint = raw::client(Some(late), b"apolo/1");
     let connected = endpoint.connect(one.transport.address(), "meet.apolo").expect("a name");
@@ -170,7 +172,7 @@ async fn after_the_last_step_a_certificate_of_the_old_ca_is_refused() {
     let renewal = CertificateRenewal { directory: ca.path(), lifetime: HOUR, check_every: OFTEN };
     let task = tokio::spawn(renew(renewal, one.credentials.clone(), stop.clone()));
     let old = ca.authority.pin();
-    until("its certificate is a new one", || one.credentials.pin() != Some(old)).await;
+    until("its certificate is a new one", async || one.credentials.pin() != Some(old)).await;
 
     let endpoint = raw::client(Some(stolen), b"apolo/1");
     let error = within("it is refused", fate(&endpoint, one.transport.address())).await;

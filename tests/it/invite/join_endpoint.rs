@@ -9,12 +9,12 @@ use apolo::{
     state::{Command, NewToken},
     transport::{CertificateIdentity, JoinConnection, JoinSecret, JoinToken, SigningRequest},
 };
+use harness::transport::{CLUSTER, Ca, HOUR, PATIENCE, ca, server, within};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::Member;
-use crate::transport::support::{CLUSTER, Ca, HOUR, PATIENCE, ca, server, within};
 
 /// Starts a member with an open join endpoint, and creates a join token.
 async fn open(ca: &Ca) -> (Member, JoinToken) {

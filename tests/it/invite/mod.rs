@@ -5,6 +5,12 @@ mod join_endpoint;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use harness::{
+    anywhere,
+    transport::{CLUSTER, Ca, HOUR, calm, server, start},
+    until,
+};
+
 use apolo::{
     invite::{CertificateRenewer, Signer},
     model::{BootEpoch, NodeId, UnixMillis},
@@ -13,8 +19,6 @@ use apolo::{
     store::{MemoryStore, Recovered},
     transport::{Credentials, SigningRequest, StoredCertificate, Transport, TransportOptions},
 };
-
-use crate::transport::support::{CLUSTER, Ca, HOUR, anywhere, calm, server, start, until};
 
 /// How often a node checks its certificate: often enough for a test.
 const OFTEN: Duration = Duration::from_millis(20);
@@ -41,7 +45,7 @@ impl Member {
         };
         let raft = RaftHandle::start(options).await.expect("it starts");
         raft.form([NodeId(1)]).await.expect("it forms");
-        until("it leads", || raft.is_leader()).await;
+        until("it leads", async || raft.is_leader()).await;
         let member = Self { transport, credentials, raft };
         member.ok(Command::Form { cluster: CLUSTER }).await;
         member

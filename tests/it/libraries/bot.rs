@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use harness::{DEADLINE, nodes::TOKEN};
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -17,23 +18,8 @@ use tokio::{
 
 use super::guilds::Guilds;
 
-/// The time limit of each wait, long enough for a busy machine.
-pub(super) const WITHIN: Duration = Duration::from_secs(90);
-
 /// How often a condition is checked that can't notify.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(50);
-
-/// hikari reads the application's id from the token, so the token has Discord's format.
-pub(super) const TOKEN: &str = "MTAwMDAwMDAwMDAwMDAwMDAx.GexAmp.of-a-token-that-is-none";
-
-/// Waits until a condition holds.
-pub(super) async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + WITHIN;
-    while !is_so().await {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        sleep(LOOK_EVERY).await;
-    }
-}
 
 /// A file in `tests/libraries`.
 pub(crate) fn place(file: &str) -> PathBuf {
@@ -124,7 +110,7 @@ impl Bot {
 
     /// Waits until the bot's cache matches `guilds`.
     pub(super) async fn knows(&mut self, guilds: impl Fn() -> Guilds) {
-        let deadline = Instant::now() + WITHIN;
+        let deadline = Instant::now() + DEADLINE;
         loop {
             let cached = self.cache().await;
             let difference = guilds().difference(&cached);
@@ -154,7 +140,7 @@ impl Bot {
     pub(super) async fn survives_until(&mut self, message: &str) -> bool {
         let is_it = |report: &Value| report["id"] == message;
         let found = self.reports.wait_for(|reports| of(reports, "message").iter().any(is_it));
-        timeout(WITHIN, found).await.expect("it goes on or ends").is_ok()
+        timeout(DEADLINE, found).await.expect("it goes on or ends").is_ok()
     }
 
     /// The ids of all events of a kind that the bot has reported.
@@ -199,7 +185,7 @@ impl Bot {
 
     async fn reported(&mut self, event: &str, enough: impl Fn(&[Value]) -> bool) {
         let found = self.reports.wait_for(|reports| enough(of(reports, event)));
-        let ended = timeout(WITHIN, found).await.map(|found| found.is_ok());
+        let ended = timeout(DEADLINE, found).await.map(|found| found.is_ok());
         assert_eq!(ended, Ok(true), "the bot has not reported every {event:?} that it should");
     }
 }

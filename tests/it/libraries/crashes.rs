@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use apolo::simulator::world::EventKind;
 
-use super::{bot::Script, node::Node};
+use super::{
+    bot::Script,
+    stage::{Port, Stage},
+};
 
 /// The bot is stopped while these messages are sent, so that each new process gets all of them at once.
 const MESSAGES: usize = 24;
@@ -18,18 +21,18 @@ async fn a_bot_that_crashes_on_a_message_does_so_three_times_and_gets_nearly_all
     if !script.can_run() {
         return;
     }
-    let node = Node::start().await;
-    let mut bot = script.start(&node.url());
+    let stage = Stage::single(Port::PerNode, &[]).await;
+    let mut bot = script.start(&stage.url(0));
     bot.ready().await;
     bot.kill().await;
-    let guild = node.guild_ids()[0];
-    let happened = (0..MESSAGES).map(|_| node.happens(guild, EventKind::MessageCreate));
+    let guild = stage.nodes.guilds()[0];
+    let happened = (0..MESSAGES).map(|_| stage.happens(guild, EventKind::MessageCreate));
     let messages: Vec<_> = happened.collect();
     let (deadly, last) = (&messages[MESSAGES / 2], &messages[MESSAGES - 1]);
 
     let (mut crashes, mut got) = (0, BTreeSet::new());
     let survivor = loop {
-        let mut bot = script.start_mortal(&node.url(), deadly);
+        let mut bot = script.start_mortal(&stage.url(0), deadly);
         let survives = bot.survives_until(last).await;
         if survives {
             got.extend(bot.ids("message"));

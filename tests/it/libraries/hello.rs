@@ -1,20 +1,15 @@
 //! Tests small bots directly against the simulator, without a node.
 
-use std::{
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::process::{Command, Stdio};
 
 use apolo::{
     ShardTotal,
     simulator::{Options, Simulator},
 };
+use harness::DEADLINE;
 use tokio::{task::spawn_blocking, time::timeout};
 
 use super::bot::{Script, place};
-
-/// The time limit for a bot to log in, receive a message and receive its slash command.
-const WITHIN: Duration = Duration::from_secs(90);
 
 /// Runs a bot against the simulator until it ends, and returns its output.
 async fn says(mut bot: Command) -> String {
@@ -27,7 +22,7 @@ async fn says(mut bot: Command) -> String {
     let discord = Simulator::start(options).await.expect("the simulator starts");
     bot.env("DISCORD_API", discord.api_url()).env("DISCORD_TOKEN", "any").stderr(Stdio::null());
 
-    let ended = timeout(WITHIN, spawn_blocking(move || bot.output())).await;
+    let ended = timeout(DEADLINE, spawn_blocking(move || bot.output())).await;
 
     let output = ended.expect("it ends").expect("it was joined").expect("it starts");
     let broken = discord.truth().broken;

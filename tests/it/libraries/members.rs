@@ -4,7 +4,7 @@ use apolo::simulator::world::EventKind;
 
 use super::{
     bot::Script,
-    node::{Node, SHARDS},
+    stage::{Port, SHARDS, Stage},
 };
 
 /// Restarts the bot and then the node, while members join and leave. Each new process of the bot must have all members,
@@ -14,45 +14,45 @@ async fn has_its_members_after_a_restart(script: Script) {
     if !script.can_run() {
         return;
     }
-    let mut node = Node::start_with(&["--intents=GUILDS,GUILD_MEMBERS"]).await;
-    let mut bot = script.start(&node.url());
+    let mut stage = Stage::single(Port::PerNode, &["--intents=GUILDS,GUILD_MEMBERS"]).await;
+    let mut bot = script.start(&stage.url(0));
     let first_took = bot.ready().await;
-    bot.knows(|| node.guilds()).await;
-    let guilds = node.guild_ids();
-    assert_eq!(node.discord.truth().member_requests, guilds.len() as u64);
-    node.members_change();
-    bot.knows(|| node.guilds()).await;
+    bot.knows(|| stage.guilds()).await;
+    let guilds = stage.nodes.guilds();
+    assert_eq!(stage.nodes.discord.truth().member_requests, guilds.len() as u64);
+    stage.members_change();
+    bot.knows(|| stage.guilds()).await;
 
     bot.kill().await;
-    node.members_change();
-    let mut bot = script.start(&node.url());
+    stage.members_change();
+    let mut bot = script.start(&stage.url(0));
     let second_took = bot.ready().await;
-    bot.knows(|| node.guilds()).await;
+    bot.knows(|| stage.guilds()).await;
 
     bot.kill().await;
-    node.restart();
-    node.members_change();
-    let mut bot = script.start(&node.url());
+    stage.restart();
+    stage.members_change();
+    let mut bot = script.start(&stage.url(0));
     bot.ready().await;
-    bot.knows(|| node.guilds()).await;
+    bot.knows(|| stage.guilds()).await;
 
-    let truth = node.discord.truth();
+    let truth = stage.nodes.discord.truth();
     assert_eq!(truth.member_requests, guilds.len() as u64, "Discord was asked again");
     assert_eq!(truth.identifies_accepted, u64::from(SHARDS));
     eprintln!("{}: ready after {first_took:?}, then {second_took:?}", script.0);
 }
 
-impl Node {
+impl Stage {
     /// In each guild, a member joins, a member leaves and a member is renamed.
     fn members_change(&self) {
-        for guild in self.guild_ids() {
+        for guild in self.nodes.guilds() {
             for kind in [
                 EventKind::MemberAdd,
                 EventKind::MemberAdd,
                 EventKind::MemberRemove,
                 EventKind::MemberUpdate,
             ] {
-                self.discord.happen(guild, kind).expect("the guild allows it");
+                self.nodes.discord.happen(guild, kind).expect("the guild allows it");
             }
         }
     }

@@ -2,53 +2,66 @@
 
 use std::collections::BTreeSet;
 
+use apolo::{ShardId, simulator::Options};
+use harness::{DEADLINE, discord::small_bot, nodes::name, said, until};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    bot::{LOOK_EVERY, Script, WITHIN, until},
-    pair::Pair,
+    bot::{LOOK_EVERY, Script},
+    stage::{Port, Stage},
 };
+
+/// With three shards, two nodes do not move one back after the test has moved one. The guilds are enough for several
+/// READYs, and so small that a bot reads many of them at once.
+fn many_tiny_guilds() -> Options {
+    Options { guilds: 300, tiny_guilds: true, ..small_bot(3, 0.0) }
+}
+
+fn move_shard(stage: &Stage, shard: ShardId, to: usize) {
+    let moved = stage.nodes.apolo(0, &["move", &shard.0.to_string(), &name(to)]);
+    assert!(moved.status.success(), "{}", said(&moved));
+}
 
 /// Moves a shard. Its guilds must leave one bot's cache and appear in the other's. Neither bot may report that it
 /// joined or left a guild, or start again.
 async fn moves_a_shard(script: Script) {
     if script.can_run() {
-        moves_a_shard_of(Pair::with_tiny_guilds().await, script).await;
+        moves_a_shard_of(Stage::pair(Port::PerNode, many_tiny_guilds()).await, script).await;
     }
 }
 
-async fn moves_a_shard_of(pair: Pair, script: Script) {
-    let mut bots = [script.start(&pair.url(0)), script.start(&pair.url(1))];
+async fn moves_a_shard_of(stage: Stage, script: Script) {
+    let mut bots = [script.start(&stage.url(0)), script.start(&stage.url(1))];
     for bot in &mut bots {
         bot.ready().await;
     }
     // A shard may start after the bots are ready, and its guilds come then.
     let all = async {
         loop {
-            let first = pair.shards_of(&bots[0].cache().await);
-            let second = pair.shards_of(&bots[1].cache().await);
+            let first = stage.shards_of(&bots[0].cache().await);
+            let second = stage.shards_of(&bots[1].cache().await);
             if first.len() + second.len() == 3 {
                 return [first, second];
             }
             sleep(LOOK_EVERY).await;
         }
     };
-    let mut shards = timeout(WITHIN, all).await.expect("the bots have every shard");
+    let mut shards = timeout(DEADLINE, all).await.expect("the bots have every shard");
     let (from, to) = if shards[0].len() > shards[1].len() { (0, 1) } else { (1, 0) };
 
-    let resumes = pair.discord.truth().resumes_accepted;
+    let resumes = stage.nodes.discord.truth().resumes_accepted;
     let moved = shards[from].pop_first().expect("it has two");
-    pair.move_shard(moved, to);
+    move_shard(&stage, moved, to);
     shards[to].insert(moved);
 
-    bots[from].knows(|| pair.guilds(&shards[from])).await;
-    let resumed = async || pair.discord.truth().resumes_accepted > resumes;
+    bots[from].knows(|| stage.guilds_of(shards[from].clone())).await;
+    let resumed = async || stage.nodes.discord.truth().resumes_accepted > resumes;
     until("the shard goes on", resumed).await;
-    bots[to].knows(|| pair.guilds(&shards[to])).await;
+    bots[to].knows(|| stage.guilds_of(shards[to].clone())).await;
     for (bot, shards) in bots.iter_mut().zip(&shards) {
-        let messages = pair.busy(shards);
+        let messages = stage.busy_on(shards.clone());
         bot.noticed("message", &messages).await;
-        bot.knows(|| pair.guilds(shards)).await;
+        bot.knows(|| stage.guilds_of(shards.clone())).await;
         assert_eq!((bot.ids("join"), bot.ids("leave")), (BTreeSet::new(), BTreeSet::new()));
     }
 }
@@ -62,7 +75,7 @@ async fn a_discord_js_bot_follows_a_shard_to_another_node() {
 async fn a_discord_js_bot_follows_a_shard_with_large_guilds() {
     let script = Script("bot_discordjs.mjs");
     if script.can_run() {
-        moves_a_shard_of(Pair::start().await, script).await;
+        moves_a_shard_of(Stage::pair(Port::PerNode, small_bot(3, 0.0)).await, script).await;
     }
 }
 

@@ -1,8 +1,10 @@
 //! Tests a cluster in which only one node has a bot beside it.
 
+use harness::{discord::small_bot, until};
+
 use super::{
-    bot::{Script, until},
-    pair::Pair,
+    bot::Script,
+    stage::{Port, Stage},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -11,15 +13,18 @@ async fn a_node_without_a_bot_hands_its_shards_to_the_node_with_one() {
     if !script.can_run() {
         return;
     }
-    let (pair, all) = (Pair::start().await, Pair::all_shards());
-    let mut bot = script.start(&pair.url(0));
+    let stage = Stage::pair(Port::PerNode, small_bot(3, 0.0)).await;
+    let mut bot = script.start(&stage.url(0));
     bot.ready().await;
-    let waiting = pair.busy(&all);
+    let waiting = stage.busy_on(stage.nodes.shards.shards());
 
     bot.noticed("message", &waiting).await;
 
-    bot.knows(|| pair.guilds(&all)).await;
-    assert!(pair.log(0).contains("--gateway-addr (port 7420)"), "the log names the better port");
+    bot.knows(|| stage.guilds()).await;
+    assert!(
+        stage.nodes.log(0).contains("--gateway-addr (port 7420)"),
+        "the log names the better port"
+    );
     bot.kill().await;
-    until("the log says it", async || pair.log(0).contains("the bot has gone")).await;
+    until("the log says it", async || stage.nodes.log(0).contains("the bot has gone")).await;
 }

@@ -6,20 +6,20 @@ use apolo::{GuildId, simulator::world::EventKind};
 
 use super::{
     bot::{Bot, Script},
-    node::Node,
+    stage::{Port, Stage},
 };
 
 /// Starts the bot, and checks that it has all members and owners and its own status, and notices members who leave.
-async fn start_and_check(script: Script, node: &Node) -> Bot {
-    let mut bot = script.start(&node.url());
+async fn start_and_check(script: Script, stage: &Stage) -> Bot {
+    let mut bot = script.start(&stage.url(0));
     bot.ready().await;
-    bot.knows(|| node.guilds()).await;
-    let ids: BTreeSet<_> = node.guild_ids().iter().map(GuildId::to_string).collect();
+    bot.knows(|| stage.guilds()).await;
+    let ids: BTreeSet<_> = stage.nodes.guilds().iter().map(GuildId::to_string).collect();
     assert_eq!(bot.ids("owner_and_status"), ids);
 
-    for guild in node.guild_ids() {
+    for guild in stage.nodes.guilds() {
         for kind in [EventKind::MemberRemove, EventKind::MemberAdd, EventKind::MemberAdd] {
-            node.discord.happen(guild, kind).expect("the guild allows it");
+            stage.nodes.discord.happen(guild, kind).expect("the guild allows it");
         }
     }
     bot.noticed("member_remove", &ids).await;
@@ -32,19 +32,19 @@ async fn a_discord_py_bot_with_all_intents_has_members_and_presences_also_after_
     if !script.can_run() {
         return;
     }
-    let mut node = Node::start_with(&["--intents=discord.Intents.all()"]).await;
+    let mut stage = Stage::single(Port::PerNode, &["--intents=discord.Intents.all()"]).await;
 
-    let mut first = start_and_check(script, &node).await;
+    let mut first = start_and_check(script, &stage).await;
     first.kill().await;
-    let requests = node.discord.truth().member_requests;
-    let mut second = start_and_check(script, &node).await;
+    let requests = stage.nodes.discord.truth().member_requests;
+    let mut second = start_and_check(script, &stage).await;
     second.kill().await;
-    node.restart();
-    start_and_check(script, &node).await;
+    stage.restart();
+    start_and_check(script, &stage).await;
 
     let online = first.ids("owner_online");
     assert!(!online.is_empty(), "about half of the simulated users are online");
     assert!(second.ids("owner_online").is_superset(&online));
-    assert!(requests < node.guild_ids().len() as u64 / 2, "only large guilds are requested");
-    assert_eq!(node.discord.truth().member_requests, requests, "Discord was asked again");
+    assert!(requests < stage.nodes.guilds().len() as u64 / 2, "only large guilds are requested");
+    assert_eq!(stage.nodes.discord.truth().member_requests, requests, "Discord was asked again");
 }

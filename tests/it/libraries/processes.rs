@@ -2,9 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use harness::until;
+
+use apolo::ShardId;
+
 use super::{
-    bot::{Bot, Script, until},
-    node::{Node, SHARDS},
+    bot::{Bot, Script},
+    stage::{Port, SHARDS, Stage},
 };
 
 /// Each process has the guilds of its own shard. A new process replaces a running one: it is ready before the old one
@@ -13,34 +17,34 @@ async fn is_deployed_without_a_gap(script: Script) {
     if !script.can_run() {
         return;
     }
-    let node = Node::start().await;
-    let start = |shard| script.start_share(&node.url(), shard, SHARDS);
+    let stage = Stage::single(Port::PerNode, &[]).await;
+    let start = |shard| script.start_share(&stage.url(0), shard, SHARDS);
     let mut bots = [start(0), start(1)];
     for (shard, bot) in (0..).zip(&mut bots) {
         bot.ready().await;
-        bot.knows(|| node.guilds_of(shard)).await;
+        bot.knows(|| stage.guilds_of([ShardId(shard)])).await;
     }
-    let identifies = node.discord.truth().identifies_accepted;
-    let before = node.busy();
+    let identifies = stage.nodes.discord.truth().identifies_accepted;
+    let before = stage.busy();
     let [old, other] = &mut bots;
     reported(&[old, other], &before).await;
 
     let mut new = start(0);
     new.ready().await;
-    let meanwhile = node.busy();
+    let meanwhile = stage.busy();
     reported(&[old, &new, other], &meanwhile).await;
-    until("every event is handled", async || node.has_handled_all().await).await;
+    until("every event is handled", async || stage.has_handled_all().await).await;
     old.kill().await;
-    let after = node.busy();
+    let after = stage.busy();
     reported(&[&new, other], &after).await;
 
-    new.knows(|| node.guilds_of(0)).await;
-    other.knows(|| node.guilds_of(1)).await;
+    new.knows(|| stage.guilds_of([ShardId(0)])).await;
+    other.knows(|| stage.guilds_of([ShardId(1)])).await;
     assert_eq!(&old.ids("message") & &new.ids("message"), BTreeSet::new(), "got twice");
     for bot in [&new, other] {
         assert_eq!((bot.ids("join"), bot.ids("leave")), (BTreeSet::new(), BTreeSet::new()));
     }
-    assert_eq!(node.discord.truth().identifies_accepted, identifies);
+    assert_eq!(stage.nodes.discord.truth().identifies_accepted, identifies);
 }
 
 /// Waits until each of these messages has reached one of the bots.

@@ -8,14 +8,17 @@ use apolo::{
     http::RaftRole,
     simulator::{RestLimits, RestRecord},
 };
+use harness::{
+    nodes::{Nodes, name},
+    until,
+};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
 use super::{
-    bot::{Bot, Script, until},
+    bot::{Bot, Script},
     trial::say,
 };
-use crate::relay::nodes::{Nodes, name};
 
 const SCRIPTS: [Script; 2] = [Script("rest_discordjs.mjs"), Script("rest_discordpy.py")];
 

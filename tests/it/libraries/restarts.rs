@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use harness::until;
+
 use apolo::simulator::{Fault, When, world::EventKind};
 
 use super::{
-    bot::{Bot, Script, until},
-    node::{Node, SHARDS},
+    bot::{Bot, Script},
+    stage::{Port, SHARDS, Stage},
 };
 
 /// Lets guilds come and go, kills the bot, kills the node, and lets Discord drop the sessions. After each step the bot
@@ -17,48 +19,53 @@ async fn lives_through_restarts(script: Script, answers: Answers) {
     if !script.can_run() {
         return;
     }
-    let mut node = Node::start().await;
+    let mut stage = Stage::single(Port::PerNode, &[]).await;
     // The bot and the node start at the same time, as after a reboot of their machine.
-    let mut bot = script.start(&node.url());
+    let mut bot = script.start(&stage.url(0));
     let first_took = bot.ready().await;
-    bot.follows(&node).await;
+    bot.follows(&stage).await;
     if answers == Answers::Commands {
-        until("the bot registers its command", async || node.has_commands().await).await;
-        let guild = node.guild_ids()[0];
-        let command = node.happens(guild, EventKind::InteractionCreate);
+        until("the bot registers its command", async || stage.has_commands().await).await;
+        let guild = stage.nodes.guilds()[0];
+        let command = stage.happens(guild, EventKind::InteractionCreate);
         bot.noticed("command", &BTreeSet::from([command])).await;
     }
-    let identifies = node.discord.truth().identifies_accepted;
+    let identifies = stage.nodes.discord.truth().identifies_accepted;
 
     // A guild removes the bot and adds it again.
-    let guild = node.guild_ids()[1];
-    let left = BTreeSet::from([node.happens(guild, EventKind::GuildDelete)]);
+    let guild = stage.nodes.guilds()[1];
+    let left = BTreeSet::from([stage.happens(guild, EventKind::GuildDelete)]);
     bot.noticed("leave", &left).await;
-    let joined = BTreeSet::from([node.happens(guild, EventKind::GuildCreate)]);
+    let joined = BTreeSet::from([stage.happens(guild, EventKind::GuildCreate)]);
     bot.noticed("join", &joined).await;
-    bot.follows(&node).await;
+    bot.follows(&stage).await;
 
     // Events that happen while the bot is down reach its next process.
     bot.kill().await;
-    let missed = node.busy();
-    let before = std::mem::replace(&mut bot, script.start(&node.url()));
+    let missed = stage.busy();
+    let before = std::mem::replace(&mut bot, script.start(&stage.url(0)));
     let second_took = bot.ready().await;
     bot.noticed("message", &missed).await;
-    bot.follows(&node).await;
+    bot.follows(&stage).await;
 
     // The bot's process continues with the restarted node.
-    node.restart();
-    let missed = node.busy();
+    stage.restart();
+    let missed = stage.busy();
     bot.noticed("message", &missed).await;
-    bot.follows(&node).await;
-    assert_eq!(node.discord.truth().identifies_accepted, identifies, "identifies were wasted");
+    bot.follows(&stage).await;
+    assert_eq!(
+        stage.nodes.discord.truth().identifies_accepted,
+        identifies,
+        "identifies were wasted"
+    );
 
     // Discord drops the sessions, and buffers nothing until new ones begin.
     let dropped = Fault::InvalidSession { resumable: false, when: When::Now };
-    node.discord.inject(dropped).expect("it can strike");
+    stage.nodes.discord.inject(dropped).expect("it can strike");
     let again = identifies + u64::from(SHARDS);
-    until("new sessions begin", async || node.discord.truth().identifies_accepted == again).await;
-    bot.follows(&node).await;
+    until("new sessions begin", async || stage.nodes.discord.truth().identifies_accepted == again)
+        .await;
+    bot.follows(&stage).await;
 
     let reported = |event: &str| &before.ids(event) | &bot.ids(event);
     assert_eq!(reported("join"), joined, "joins");
@@ -68,10 +75,10 @@ async fn lives_through_restarts(script: Script, answers: Answers) {
 
 impl Bot {
     /// Changes every guild, and waits until the bot has followed.
-    async fn follows(&mut self, node: &Node) {
-        let messages = node.busy();
+    async fn follows(&mut self, stage: &Stage) {
+        let messages = stage.busy();
         self.noticed("message", &messages).await;
-        self.knows(|| node.guilds()).await;
+        self.knows(|| stage.guilds()).await;
     }
 }
 

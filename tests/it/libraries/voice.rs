@@ -2,17 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use super::{bot::Script, node::Node};
+use super::{
+    bot::Script,
+    stage::{Port, Stage},
+};
 
 /// The library must be told where to connect, and again after the bot has crashed.
 async fn joins_a_voice_channel(script: Script) {
     if !script.can_run() {
         return;
     }
-    let node = Node::start().await;
+    let stage = Stage::single(Port::PerNode, &[]).await;
 
     for _ in 0..2 {
-        let mut bot = script.start(&node.url());
+        let mut bot = script.start(&stage.url(0));
         bot.noticed("voice", &BTreeSet::from(["voice.invalid:443".to_owned()])).await;
         bot.kill().await;
     }

@@ -15,13 +15,14 @@ use apolo::{
     gateway::ConnectionPhase,
     simulator::{self, Fault, Simulator},
 };
+use harness::{DEADLINE, until};
 use tempfile::TempDir;
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, timeout},
 };
 
-use super::{DEADLINE, ready, start, until};
+use super::{ready, start};
 
 /// The shard whose handlers hang while the bot is away.
 const SLOW: ShardId = ShardId(0);
@@ -92,22 +93,23 @@ async fn a_bot_that_is_away_again_and_again_has_its_events_soon_after_each_retur
     let (gate, others) = (watch::Sender::new(true), Arc::new(AtomicU64::new(0)));
     let (bot, mut losses) = bot(&gate, &others);
     let node = start(&discord, directory.path(), bot).await.expect("it starts");
-    until("four shards ready", || ready(&node) == 4).await;
+    until("four shards ready", async || ready(&node) == 4).await;
 
     for away in 1..=3_u64 {
         gate.send_replace(false);
         let burst = Fault::Burst { events_per_second: 3_000.0 };
         discord.inject(burst.on([SLOW.0])).expect("it can be injected");
-        until("the shard is behind", || slow(&node).status.phase == ConnectionPhase::Behind).await;
+        until("the shard is behind", async || slow(&node).status.phase == ConnectionPhase::Behind)
+            .await;
         let hung = slow(&node);
         let dropped = hung.received.0 + DROPPED;
-        until("it drops what comes", || slow(&node).received.0 > dropped).await;
+        until("it drops what comes", async || slow(&node).received.0 > dropped).await;
         discord.clear_faults();
 
         let back = Instant::now();
         gate.send_replace(true);
         let lost = timeout(DEADLINE, losses.recv()).await.expect("it is told").expect("open");
-        until("events of the next session are handled", || {
+        until("events of the next session are handled", async || {
             let progress = slow(&node).progress;
             progress.session > hung.progress.session && progress.handled.0 > 1
         })

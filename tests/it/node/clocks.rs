@@ -3,14 +3,14 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::Stdio,
 };
 
 use apolo::{model::UnixMillis, simulator::Simulator, transport::CertificateAuthority};
+use harness::{NodeProcess, apolo, free_address, said, until};
 use tempfile::TempDir;
 
-use super::{discord, until};
-use crate::operate::support::{free_address, said};
+use super::discord;
 
 /// Where Debian, Fedora and Alpine install libfaketime, which gives a process another clock.
 const LIBRARIES: [&str; 4] = [
@@ -41,14 +41,7 @@ struct Machine {
     name: String,
     data_dir: PathBuf,
     clock: PathBuf,
-    process: Child,
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        self.process.kill().expect("it can be killed");
-        self.process.wait().expect("it ends");
-    }
+    _process: NodeProcess,
 }
 
 impl Machines {
@@ -69,11 +62,10 @@ impl Machines {
         // A node that forms a cluster alone must not know the others, or it would wait for them.
         let peers = self.addresses[..expect.max(nth + 1)].join(",");
         let log = fs::File::create(self.directory.path().join(format!("{name}.log")));
-        let process = Command::new(env!("CARGO_BIN_EXE_apolo"))
-            .args(["join", "--http-addr=127.0.0.1:0", "--bot-addr=none"])
+        let mut node = apolo();
+        node.args(["join", "--http-addr=127.0.0.1:0", "--bot-addr=none"])
             .args(["--name", &name, "--expect", &expect.to_string()])
             .args(["--quic-addr", &self.addresses[nth], "--peers", &peers])
-            .env_clear()
             .env("APOLO_DATA_DIR", &data_dir)
             .env("APOLO_CA_DIR", self.directory.path().join("ca"))
             .env("DISCORD_API", self.discord.api_url())
@@ -85,9 +77,8 @@ impl Machines {
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
             .env("NO_FAKE_STAT", "1")
             .stdout(Stdio::null())
-            .stderr(log.expect("a file"))
-            .spawn();
-        Machine { name, data_dir, clock, process: process.expect("the binary was built") }
+            .stderr(log.expect("a file"));
+        Machine { name, data_dir, clock, _process: NodeProcess::start(&mut node) }
     }
 
     fn log(&self, machine: &Machine) -> String {
@@ -98,17 +89,17 @@ impl Machines {
 
 impl Machine {
     fn status(&self) -> String {
-        let mut status = Command::new(env!("CARGO_BIN_EXE_apolo"));
-        status.arg("status").arg("--data-dir").arg(&self.data_dir).env_clear();
+        let mut status = apolo();
+        status.arg("status").arg("--data-dir").arg(&self.data_dir);
         said(&status.output().expect("the binary was built"))
     }
 
     async fn says(&self, text: &str) {
-        until(&format!("{}: {text}", self.name), || self.status().contains(text)).await;
+        until(&format!("{}: {text}", self.name), async || self.status().contains(text)).await;
     }
 
     async fn says_no_more(&self, text: &str) {
-        until(&format!("{}: not {text}", self.name), || {
+        until(&format!("{}: not {text}", self.name), async || {
             let status = self.status();
             status.contains("is a member") && !status.contains(text)
         })
@@ -131,7 +122,7 @@ async fn all_nodes_name_the_one_whose_clock_is_hours_off_until_it_is_right() {
     for node in &nodes {
         node.says("is a member").await;
         node.says(wrong).await;
-        until("it is in the log", || machines.log(node).contains(wrong)).await;
+        until("it is in the log", async || machines.log(node).contains(wrong)).await;
     }
 
     nodes[2].set_clock("+0");
@@ -166,8 +157,8 @@ async fn a_voter_whose_clock_is_an_hour_ahead_starts_no_job_early() {
         [(0, "+1h"), (1, "+0"), (2, "+0")].map(|(nth, ahead)| machines.start(nth, 3, ahead));
     nodes[1].says("is a member").await;
     let jobs = |words: &[&str]| {
-        let mut jobs = Command::new(env!("CARGO_BIN_EXE_apolo"));
-        jobs.arg("jobs").args(words).arg("--data-dir").arg(&nodes[1].data_dir).env_clear();
+        let mut jobs = apolo();
+        jobs.arg("jobs").args(words).arg("--data-dir").arg(&nodes[1].data_dir);
         jobs.output().expect("the binary was built")
     };
     let has = |state: &str, name: &str| said(&jobs(&["list", "--state", state])).contains(name);
@@ -176,9 +167,9 @@ async fn a_voter_whose_clock_is_an_hour_ahead_starts_no_job_early() {
         let at = i64::try_from(UnixMillis::now().0).expect("it fits") + minutes * 60_000;
         let at = jiff::Timestamp::from_millisecond(at).expect("a time").to_string();
         let add = ["add", "mail", name, "--once", name, "--at", at.as_str()];
-        until("it is added", || jobs(&add).status.success()).await;
+        until("it is added", async || jobs(&add).status.success()).await;
     }
-    until("the leader has looked at both", || has("waiting", "overdue")).await;
+    until("the leader has looked at both", async || has("waiting", "overdue")).await;
 
     assert!(has("delayed", "upcoming"));
 }

@@ -5,14 +5,14 @@ use std::{
     io::Write as _,
     net::SocketAddr,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Command, Stdio},
 };
 
 use apolo::simulator::Simulator;
+use harness::{NodeProcess, apolo, free_address, said, until};
 use tempfile::TempDir;
 
-use super::{discord, until};
-use crate::operate::support::{free_address, said};
+use super::discord;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -63,7 +63,7 @@ impl Drop for SmallDisk {
 
 /// A node's process. It is killed when this is dropped.
 struct Running {
-    process: Child,
+    process: NodeProcess,
     data_dir: PathBuf,
     http: SocketAddr,
 }
@@ -71,23 +71,21 @@ struct Running {
 impl Running {
     fn start(discord: &Simulator, disk: &Path) -> Self {
         let (data_dir, http) = (disk.join("data"), free_address());
-        let process = Command::new(env!("CARGO_BIN_EXE_apolo"))
-            .args(["run", "--quic-addr=127.0.0.1:0", "--bot-addr=none"])
+        let mut node = apolo();
+        node.args(["run", "--quic-addr=127.0.0.1:0", "--bot-addr=none"])
             .args(["--http-addr", &http.to_string()])
-            .env_clear()
             .env("APOLO_DATA_DIR", &data_dir)
             .env("DISCORD_API", discord.api_url())
             .env("DISCORD_TOKEN", "any")
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        Self { process: process.expect("the binary was built"), data_dir, http }
+            .stderr(Stdio::null());
+        Self { process: NodeProcess::start(&mut node), data_dir, http }
     }
 
     async fn says(&self, text: &str) {
-        until(text, || {
-            let mut status = Command::new(env!("CARGO_BIN_EXE_apolo"));
-            status.arg("status").arg("--data-dir").arg(&self.data_dir).env_clear();
+        until(text, async || {
+            let mut status = apolo();
+            status.arg("status").arg("--data-dir").arg(&self.data_dir);
             said(&status.output().expect("the binary was built")).contains(text)
         })
         .await;
@@ -100,18 +98,6 @@ impl Running {
         let line =
             page.lines().find(|line| line.starts_with(r#"apolo_condition{condition="disk"}"#));
         line.expect("the condition is a metric").ends_with(" 1")
-    }
-
-    async fn ended(mut self) -> ExitStatus {
-        until("the node ends", || self.process.try_wait().expect("its state").is_some()).await;
-        self.process.wait().expect("its status")
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -142,7 +128,7 @@ async fn a_node_that_a_full_disk_has_ended_starts_on_its_reserved_space_and_gets
     assert!(reserved.exists());
 
     disk.leave(0);
-    assert!(!node.ended().await.success());
+    assert!(!node.process.ended().await.success());
 
     let node = Running::start(&discord, disk.0.path());
     node.says("NO disk the disk is full: the node uses its reserved space").await;

@@ -12,10 +12,11 @@ use apolo::{
     node::Options,
     simulator::{self, Fault, Injection, Simulator, When},
 };
+use harness::{DEADLINE, embedded::config, until};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use super::{DEADLINE, config, discord, ready, start, until};
+use super::{discord, ready, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fatal_close_code_costs_one_attempt_and_waits_for_the_operator() {
@@ -34,14 +35,14 @@ async fn a_fatal_close_code_costs_one_attempt_and_waits_for_the_operator() {
 
     let node = start(&discord, directory.path(), bot).await.expect("it starts");
     let first = timeout(DEADLINE, dead.recv()).await.expect("it is told").expect("open");
-    until("the halt is known", || node.state().ledger().halted().is_some()).await;
+    until("the halt is known", async || node.state().ledger().halted().is_some()).await;
 
     assert_eq!(node.state().ledger().halted().map(|halted| halted.shard), Some(first));
     assert_eq!(node.state().ledger().granted(), 1, "the first IDENTIFY goes alone");
 
     discord.clear_faults();
     let lifted = unhalt(&directory).await;
-    until("four shards ready", || ready(&node) == 4).await;
+    until("four shards ready", async || ready(&node) == 4).await;
     let again = unhalt(&directory).await;
 
     assert!(
@@ -65,11 +66,11 @@ async fn a_fatal_close_code_halts_identifies_while_handlers_still_run() {
         }
     });
     let node = start(&discord, directory.path(), bot).await.expect("it starts");
-    until("two shards ready", || ready(&node) == 2).await;
+    until("two shards ready", async || ready(&node) == 2).await;
 
     let fatal = Fault::Close { code: Some(4011), when: When::Now };
     discord.inject(Injection::from(fatal).on([1])).expect("it can be injected");
-    until("the halt is known", || node.state().ledger().halted().is_some()).await;
+    until("the halt is known", async || node.state().ledger().halted().is_some()).await;
 
     assert_eq!(node.state().ledger().halted().map(|halted| halted.shard), Some(ShardId(1)));
     let runs = node.registry().shards().iter().any(|now| now.shard == ShardId(1));
@@ -82,14 +83,14 @@ async fn a_halted_shard_is_dead_wherever_one_looks_until_it_runs_again() {
     let discord = discord(2).await;
     let directory = TempDir::new().expect("a directory");
     let node = start(&discord, directory.path(), ClosureBot::default()).await.expect("it starts");
-    until("two shards ready", || ready(&node) == 2).await;
+    until("two shards ready", async || ready(&node) == 2).await;
 
     let fatal = Fault::Close { code: Some(4014), when: When::Now };
     discord.inject(Injection::from(fatal).on([1])).expect("it can be injected");
-    until("the halt is known", || node.state().ledger().halted().is_some()).await;
+    until("the halt is known", async || node.state().ledger().halted().is_some()).await;
 
     let degraded = || node.system_health().map(|health| health.status);
-    until("no more healthy", || degraded() == Some(HealthStatus::Degraded)).await;
+    until("no more healthy", async || degraded() == Some(HealthStatus::Degraded)).await;
     let shards = apolo(&directory, &["shards"]).await;
     let row = shards.lines().find(|line| line.trim_start().starts_with('1')).expect("a row");
     assert!(row.contains("dead") && row.contains("halted"), "{shards}");
@@ -97,7 +98,7 @@ async fn a_halted_shard_is_dead_wherever_one_looks_until_it_runs_again() {
     assert!(status.contains("not ready") && status.contains("halted: 1"), "{status}");
 
     unhalt(&directory).await;
-    until("two shards ready", || ready(&node) == 2).await;
+    until("two shards ready", async || ready(&node) == 2).await;
     node.shutdown().await;
 }
 
@@ -116,13 +117,13 @@ async fn intents_that_discord_refuses_are_mended_as_the_advice_says() {
         Node::start(Options::new(config, Arc::new(ClosureBot::default())))
     };
     let node = with_intents("GUILDS,GUILD_MEMBERS").await.expect("it starts");
-    until("the halt is known", || node.state().ledger().halted().is_some()).await;
+    until("the halt is known", async || node.state().ledger().halted().is_some()).await;
     node.shutdown().await;
 
     // No shard has a session yet that the change would end, so it needs no flag.
     let node = with_intents("GUILDS").await.expect("it starts");
     let lifted = unhalt(&directory).await;
-    until("one shard ready", || ready(&node) == 1).await;
+    until("one shard ready", async || ready(&node) == 1).await;
 
     assert!(lifted.contains("4014"), "{lifted}");
     assert_eq!(discord.truth().identifies_accepted, 1);

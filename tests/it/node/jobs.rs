@@ -9,6 +9,7 @@ use apolo::{
     Apolo, JobId,
     jobs::{JobsError, RunningJob, Worker},
 };
+use harness::until;
 use tokio::sync::mpsc;
 
 use super::*;
@@ -22,7 +23,8 @@ fn begins(begun: &Begun, number: u32) -> u32 {
 }
 
 async fn is_empty(node: &Node) {
-    until("no job is left", || node.jobs().state().jobs().after(JobId(0)).next().is_none()).await;
+    until("no job is left", async || node.jobs().state().jobs().after(JobId(0)).next().is_none())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,8 +70,8 @@ async fn a_failed_job_is_tried_again_and_one_without_attempts_stays_as_failed() 
     let queue = node.jobs().queue("mail");
     queue.add("a", &1_u32).await.expect("it is added");
     let failed = queue.add("a", &2_u32).attempts(1).await.expect("it is added");
-    until("the first is done", || begun.lock().unwrap().get(&1) == Some(&2)).await;
-    until("the second has failed", || {
+    until("the first is done", async || begun.lock().unwrap().get(&1) == Some(&2)).await;
+    until("the second has failed", async || {
         queue.get(failed.id).is_some_and(|job| job.status.to_string() == "failed")
     })
     .await;
@@ -102,7 +104,7 @@ async fn an_orderly_stop_returns_a_job_that_takes_too_long_without_counting_it()
 
     let node = start().await;
     let id = node.jobs().queue("mail").add("a", &1_u32).await.expect("it is added").id;
-    until("it has begun", || begun.lock().unwrap().contains_key(&1)).await;
+    until("it has begun", async || begun.lock().unwrap().contains_key(&1)).await;
     node.shutdown().await;
     hangs.store(false, Ordering::Relaxed);
     let node = start().await;

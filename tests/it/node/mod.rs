@@ -23,17 +23,14 @@ use std::{
 };
 
 use apolo::{
-    Node, NodeError, ShardId, ShardTotal, Token,
+    Node, NodeError, ShardId, ShardTotal,
     bot::ClosureBot,
-    config::Config,
     node::Options,
     simulator::{self, Fault, Simulator},
 };
+use harness::{DEADLINE, embedded::config, until};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
-
-/// The time limit of each wait, long enough for a busy machine.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 async fn discord(shards: u32) -> Simulator {
     let options = simulator::Options {
@@ -46,27 +43,8 @@ async fn discord(shards: u32) -> Simulator {
     Simulator::start(options).await.expect("the simulator starts")
 }
 
-fn config(discord: &Simulator, data_dir: &Path) -> Config {
-    let mut config = Config::default();
-    config.data_dir = data_dir.to_owned();
-    config.http_addr = ([127, 0, 0, 1], 0).into();
-    config.quic_addr = ([127, 0, 0, 1], 0).into();
-    config.discord_api = discord.api_url().parse().expect("a URL");
-    config.token = Token::parse("any");
-    config
-}
-
 async fn start(discord: &Simulator, data_dir: &Path, bot: ClosureBot) -> Result<Node, NodeError> {
     Node::start(Options::new(config(discord, data_dir), Arc::new(bot))).await
-}
-
-async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let waited = async {
-        while !done() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(DEADLINE, waited).await.unwrap_or_else(|_| panic!("never came: {what}"));
 }
 
 fn ready(node: &Node) -> u32 {
@@ -109,13 +87,13 @@ async fn an_orderly_restart_resumes_every_shard_and_repeats_nothing() {
 
     for _ in 0..3 {
         let node = start(&discord, directory.path(), handled.bot()).await.expect("it starts");
-        until("four shards ready", || ready(&node) == 4).await;
+        until("four shards ready", async || ready(&node) == 4).await;
         node.shutdown().await;
     }
     discord.set_event_rate(0.0);
     let node = start(&discord, directory.path(), handled.bot()).await.expect("it starts");
-    until("four shards ready", || ready(&node) == 4).await;
-    until("everything handled", || handled.has_all(&discord.truth())).await;
+    until("four shards ready", async || ready(&node) == 4).await;
+    until("everything handled", async || handled.has_all(&discord.truth())).await;
     node.shutdown().await;
 
     let truth = discord.truth();
@@ -147,12 +125,13 @@ async fn a_handler_that_sleeps_stops_no_heartbeat_and_no_other_shard() {
     });
 
     let node = start(&discord, directory.path(), bot).await.expect("it starts");
-    until("the other shard goes on", || others.load(Ordering::Relaxed) > 200).await;
+    until("the other shard goes on", async || others.load(Ordering::Relaxed) > 200).await;
     let slow = |truth: &simulator::Truth| {
         truth.sessions.iter().find(|session| session.shard == 0).map_or(0, |one| one.heartbeat)
     };
     let before = slow(&discord.truth());
-    until("heartbeats of the slow shard go on", || slow(&discord.truth()) > before + 50).await;
+    until("heartbeats of the slow shard go on", async || slow(&discord.truth()) > before + 50)
+        .await;
 
     let truth = discord.truth();
     assert!(truth.connections.iter().all(|connection| connection.end.is_none()));
@@ -177,7 +156,7 @@ async fn a_change_of_the_total_is_refused_with_its_price_unless_it_is_meant() {
     let discord = discord(2).await;
     let directory = TempDir::new().expect("a directory");
     let node = start(&discord, directory.path(), ClosureBot::default()).await.expect("it starts");
-    until("two shards ready", || ready(&node) == 2).await;
+    until("two shards ready", async || ready(&node) == 2).await;
     node.shutdown().await;
     let mut changed = config(&discord, directory.path());
     changed.total_shards = ShardTotal::new(4).ok();
@@ -193,7 +172,7 @@ async fn a_change_of_the_total_is_refused_with_its_price_unless_it_is_meant() {
 
     let meant = Options { reshard: true, ..Options::new(changed, Arc::new(ClosureBot::default())) };
     let node = Node::start(meant).await.expect("it starts");
-    until("four shards ready", || ready(&node) == 4).await;
+    until("four shards ready", async || ready(&node) == 4).await;
     node.shutdown().await;
 }
 
@@ -207,7 +186,7 @@ async fn a_node_starts_after_its_first_start_was_killed_while_creating_the_ca() 
     std::fs::write(authority.join("ca.key"), "half a k").expect("a file");
 
     let node = start(&discord, directory.path(), ClosureBot::default()).await.expect("it starts");
-    until("its shard is up", || ready(&node) == 1).await;
+    until("its shard is up", async || ready(&node) == 1).await;
 
     node.shutdown().await;
 }

@@ -10,6 +10,7 @@ use apolo::{
     node::Options,
     simulator::{self, Simulator},
 };
+use harness::{DEADLINE, embedded::config, until};
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -19,7 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    DEADLINE, config, discord, ready, until,
+    discord, ready,
     waits::{Beginning, unready},
 };
 
@@ -97,7 +98,7 @@ async fn a_node_resumes_every_shard_despite_any_failure_of_the_rest_api() {
     let discord = discord(2).await;
     let directory = TempDir::new().expect("a directory");
     let node = start(config(&discord, directory.path())).await.expect("it starts");
-    until("two shards ready", || ready(&node) == 2).await;
+    until("two shards ready", async || ready(&node) == 2).await;
     // So few events that the sessions' buffers reach back over any restart.
     discord.set_event_rate(1.0);
     node.shutdown().await;
@@ -107,7 +108,7 @@ async fn a_node_resumes_every_shard_despite_any_failure_of_the_rest_api() {
         config.discord_api = way.api().await.parse().expect("a URL");
 
         let node = start(config).await.unwrap_or_else(|error| panic!("{way:?}: {error}"));
-        until(&format!("two shards ready: {way:?}"), || ready(&node) == 2).await;
+        until(&format!("two shards ready: {way:?}"), async || ready(&node) == 2).await;
         node.shutdown().await;
 
         let truth = discord.truth();
@@ -155,7 +156,7 @@ async fn a_token_that_api_and_gateway_refuse_ends_its_node_and_does_not_halt_the
     let refused = start(with_token("wrong")).await;
     assert!(matches!(refused, Err(NodeError::Discord(RestError::Unauthorized))), "{refused:?}");
     let node = start(with_token("right")).await.expect("it starts");
-    until("two shards ready", || ready(&node) == 2).await;
+    until("two shards ready", async || ready(&node) == 2).await;
     node.shutdown().await;
 
     let node = start(with_token("wrong")).await.expect("the API alone is not believed");
@@ -163,7 +164,7 @@ async fn a_token_that_api_and_gateway_refuse_ends_its_node_and_does_not_halt_the
     assert!(matches!(ended, Err(NodeError::Discord(RestError::Unauthorized))), "{ended:?}");
 
     let node = start(with_token("right")).await.expect("it starts");
-    until("two shards ready", || ready(&node) == 2).await;
+    until("two shards ready", async || ready(&node) == 2).await;
     assert_eq!(node.state().ledger().halted(), None);
     assert_eq!(discord.truth().identifies_accepted, 2, "the sessions were resumed");
     node.shutdown().await;

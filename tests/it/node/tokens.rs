@@ -7,12 +7,14 @@ use std::{
 };
 
 use apolo::{
+    config::Config,
     http::{SocketPath, TokenCreated, TokenRequest, TokenRow},
     invite::EnrolError,
     model::{TokenId, UnixMillis},
     transport::{CertificateAuthority, JoinSecret, JoinToken, SigningRequest, StoredCertificate},
 };
 use futures_util::future::join_all;
+use harness::until;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::*;
@@ -202,7 +204,8 @@ async fn a_used_token_is_refused_by_the_next_leader_and_a_member_without_the_key
     });
     let nodes = join_all(configs.map(begin)).await;
     let mut nodes: Vec<_> = nodes.into_iter().map(|node| node.expect("it starts")).collect();
-    until("there is a leader", || nodes.iter().all(|node| node.state().lead().is_some())).await;
+    until("there is a leader", async || nodes.iter().all(|node| node.state().lead().is_some()))
+        .await;
     let token = token(&bench.dir("a"), HOUR_MS, None).await.expose();
     let guest = begin(bench.invited("guest", &[&nodes[0]], &token)).await.expect("it joins");
 
@@ -210,7 +213,7 @@ async fn a_used_token_is_refused_by_the_next_leader_and_a_member_without_the_key
     let leading = nodes.iter().position(|node| node.id() == leader).expect("one of the three");
     nodes.remove(leading).shutdown().await;
     let led = |node: &Node| node.state().lead().is_some_and(|lead| lead.node != leader);
-    until("another one leads", || nodes.iter().all(led)).await;
+    until("another one leads", async || nodes.iter().all(led)).await;
 
     // This member does not hold the CA's key, so it refers the new node to the members that do.
     let late = begin(bench.invited("late", &[&guest], &token)).await;

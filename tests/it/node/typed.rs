@@ -1,6 +1,7 @@
 //! Tests that a handler gets the same typed events as twilight's own decoding gives.
 
 use apolo::twilight_model::gateway::event::DispatchEventWithTypeDeserializer;
+use harness::until;
 use serde::de::DeserializeSeed as _;
 
 use super::*;
@@ -21,7 +22,7 @@ async fn messages_and_guilds_are_decoded_as_twilight_decodes_them() {
         |name| events.lock().expect("no panic").iter().filter(|it| it.name() == name).count();
 
     let node = start(&discord, directory.path(), bot).await.expect("it starts");
-    until("events", || count("MESSAGE_CREATE") >= 100 && count("GUILD_CREATE") >= 3).await;
+    until("events", async || count("MESSAGE_CREATE") >= 100 && count("GUILD_CREATE") >= 3).await;
     node.shutdown().await;
 
     for event in events.lock().expect("no panic").iter() {

@@ -7,9 +7,11 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use harness::until;
+
 use tempfile::TempDir;
 
-use super::{discord, until};
+use super::discord;
 
 /// A process that is killed when this is dropped.
 struct Running(Child);
@@ -40,7 +42,7 @@ async fn a_node_runs_on_a_volume_of_mode_0777_and_commands_find_it_there() {
         .spawn();
     let _node = Running(node.expect("the binary was built for this test"));
     let status = || apolo("status", volume.path()).status().expect("it runs");
-    until("an answer to `apolo status`", || status().success()).await;
+    until("an answer to `apolo status`", async || status().success()).await;
 
     let place = fs::metadata(volume.path().join("data")).expect("a directory below the volume");
     assert_eq!(place.permissions().mode() & 0o7777, 0o700);

@@ -9,6 +9,7 @@ use apolo::{
     node::Options,
     simulator::{self, Fault, GatewayBot, Simulator},
 };
+use harness::{DEADLINE, embedded::config, until};
 use reqwest::StatusCode;
 use tempfile::TempDir;
 use tokio::{
@@ -18,7 +19,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{DEADLINE, config, discord, ready, start, until};
+use super::{discord, ready, start};
 
 /// The options of a node whose HTTP port can be asked before the node has started.
 pub(super) struct Beginning {
@@ -97,7 +98,7 @@ async fn a_node_that_can_not_reach_discord_waits_alive_and_begins_when_it_can() 
     discord.clear_faults();
     let node = timeout(DEADLINE, starting).await.expect("in time").expect("no panic");
     let node = node.expect("it starts");
-    until("two shards ready", || ready(&node) == 2).await;
+    until("two shards ready", async || ready(&node) == 2).await;
     assert_eq!(ask(&url, "/ready").await.0, StatusCode::OK);
     node.shutdown().await;
 }
@@ -139,14 +140,14 @@ async fn a_node_without_identifies_left_still_resumes_shards_that_have_a_session
     slow.shard_spawn_delay = DEADLINE;
     let node = Node::start(Options::new(slow, Arc::new(bot()))).await.expect("it starts");
     // The second shard would start much later.
-    until("the first shard ready", || ready(&node) == 1).await;
+    until("the first shard ready", async || ready(&node) == 1).await;
     node.shutdown().await;
     let answer = GatewayBot::Remaining(1);
     discord.inject(Fault::GatewayBot { answer }).expect("it can be injected");
 
     let starting = timeout(DEADLINE, start(&discord, directory.path(), bot())).await;
     let node = starting.expect("it waits for no day").expect("it starts");
-    until("the first shard resumed", || ready(&node) == 1).await;
+    until("the first shard resumed", async || ready(&node) == 1).await;
     let truth = discord.truth();
     node.shutdown().await;
 

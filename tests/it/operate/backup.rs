@@ -15,11 +15,10 @@ use apolo::{
     kv::{KeyChange, Kv, KvError, PutOptions},
     state::kv::{BackupItem, decode_chunk},
 };
+use harness::{DEADLINE, embedded::Cluster, said};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::timeout;
-
-use super::support::{Cluster, DEADLINE, said};
 
 const SHARDS: u32 = 2;
 

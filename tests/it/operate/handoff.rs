@@ -3,9 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use apolo::{ShardId, bot::ClosureBot, http::StatusView};
+use harness::{DEADLINE, embedded::Cluster, said};
 use tokio::{sync::watch, time::timeout};
-
-use super::support::{Cluster, DEADLINE, said};
 
 const SHARD: ShardId = ShardId(0);
 

@@ -13,9 +13,8 @@ use apolo::{
     http::StatusView,
     ipc::{Answers, Call, Ipc, IpcError, Receiver, Target},
 };
+use harness::{DEADLINE, embedded::Cluster, said};
 use tokio::time::{Instant, interval, sleep, timeout};
-
-use super::support::{Cluster, DEADLINE, said};
 
 const BROADCASTS: usize = 1_000;
 

@@ -6,10 +6,13 @@ use apolo::{
     jobs::{AssignedJob, JobEnd, JobServer, Jobs},
     state::jobs::RunEnd,
 };
+use harness::{
+    DEADLINE,
+    embedded::{Cluster, with_role},
+    said,
+};
 use serde_json::{Value, json};
 use tokio::time::timeout;
-
-use super::support::{Cluster, DEADLINE, said, with_role};
 
 const SHARDS: u32 = 2;
 

@@ -1,7 +1,7 @@
 //! Tests key-value data on whole nodes: writes from every node, the death of a leader, and the commands.
 
 use std::{
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
     time::Duration,
 };
 
@@ -9,9 +9,12 @@ use apolo::{
     http::{KvRow, RaftRole},
     kv::{KeyChange, Kv, KvError, KvRefusal, PutOptions},
 };
+use harness::{
+    DEADLINE, apolo,
+    embedded::{Cluster, with_role},
+    said,
+};
 use tokio::time::{Instant, timeout};
-
-use super::support::{Cluster, DEADLINE, said, with_role};
 
 const SHARDS: u32 = 3;
 
@@ -29,8 +32,8 @@ struct Process(Child);
 impl Process {
     fn start(cluster: &Cluster, nth: usize) -> Self {
         let config = &cluster.places[nth].config;
-        let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-        command.arg("join").args(&config.peers).env_clear();
+        let mut command = apolo();
+        command.arg("join").args(&config.peers);
         command.arg(format!("--expect={}", config.expect));
         command.arg(format!("--name={}", config.name));
         command.arg(format!("--quic-addr={}", config.quic_addr));

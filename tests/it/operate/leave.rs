@@ -1,8 +1,11 @@
 //! Tests `apolo leave`.
 
-use apolo::{NodeError, http::RaftRole, store::OpenError};
+use harness::{
+    embedded::{Cluster, with_role},
+    said,
+};
 
-use super::support::{Cluster, said, with_role};
+use apolo::{NodeError, http::RaftRole, store::OpenError};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_leaves_gives_all_away_and_its_directory_says_so() {

@@ -13,6 +13,5 @@ mod rotate;
 mod scale_in;
 mod stop;
 mod story;
-pub(crate) mod support;
 mod transfer;
 mod watch;

@@ -1,8 +1,8 @@
 //! Tests `apolo recover`.
 
-use apolo::NodeError;
+use harness::{apolo, embedded::Cluster, said};
 
-use super::support::{Cluster, said};
+use apolo::NodeError;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_goes_on_resumes_every_shard_and_refuses_the_others() {
@@ -43,8 +43,8 @@ async fn one_node_goes_on_resumes_every_shard_and_refuses_the_others() {
 #[test]
 fn a_directory_that_is_no_nodes_stays_as_it_is() {
     let empty = tempfile::tempdir().expect("a directory");
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.args(["recover", "--i-have-lost-quorum", "--data-dir"]).arg(empty.path()).env_clear();
+    let mut command = apolo();
+    command.args(["recover", "--i-have-lost-quorum", "--data-dir"]).arg(empty.path());
 
     let output = command.output().expect("the binary was built for this test");
 

@@ -1,8 +1,8 @@
 //! Tests `apolo remove`.
 
-use apolo::NodeError;
+use harness::{embedded::Cluster, said};
 
-use super::support::{Cluster, said};
+use apolo::NodeError;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_node_is_forgotten_and_told_so_if_it_comes_back() {

@@ -3,9 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use apolo::{Node, ShardTotal, bot::ClosureBot, node::Options};
+use harness::{DEADLINE, embedded::Cluster};
 use tokio::time::timeout;
-
-use super::support::{Cluster, DEADLINE};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_changes_the_total_and_the_shards_of_all_others_follow() {

@@ -1,15 +1,15 @@
 //! Tests `apolo ca rotate` on a running cluster.
 
-use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
+use std::{net::SocketAddr, path::Path, time::Duration};
 
 use apolo::http::StatusView;
+use harness::{DEADLINE, apolo, embedded::Cluster, said};
 use rustls::pki_types::CertificateDer;
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
 };
 
-use super::support::{Cluster, DEADLINE, said};
 use crate::transport::support::raw;
 
 /// The certificate that a node presents to a client.
@@ -53,8 +53,8 @@ async fn renewed(cluster: &Cluster, before: &[Vec<u8>]) -> Vec<Vec<u8>> {
 }
 
 async fn step(ca_dir: &Path) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.args(["ca", "rotate", "--now", "--ca-dir"]).arg(ca_dir).env_clear();
+    let mut command = apolo();
+    command.args(["ca", "rotate", "--now", "--ca-dir"]).arg(ca_dir);
     let output = spawn_blocking(move || command.output()).await;
     let output = output.expect("it does not panic").expect("the binary was built for this test");
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));

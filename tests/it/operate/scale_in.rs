@@ -10,6 +10,7 @@ use std::{
 };
 
 use apolo::{NodeId, http::RaftRole};
+use harness::embedded::{Cluster, with_role};
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -20,10 +21,7 @@ use tokio_rustls::{
     rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer},
 };
 
-use super::{
-    jobs::LongJob,
-    support::{Cluster, with_role},
-};
+use super::jobs::LongJob;
 
 /// Serves `GET /apis/apps/v1/namespaces/bots/statefulsets/node` over TLS to clients that present the token.
 struct Kubernetes {

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use apolo::{NodeError, ShardTotal, http::StatusView};
+use harness::{DEADLINE, embedded::Cluster, said};
 use tokio::time::{Instant, sleep, timeout};
-
-use super::support::{Cluster, DEADLINE, said};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_stops_as_a_whole_does_not_wait_for_stopped_nodes() {

@@ -7,9 +7,8 @@ use apolo::{
     http::{ShardHistory, ShardPhase, StatusView},
     timeline::{FactKind, TimelineEntry},
 };
+use harness::{DEADLINE, embedded::Cluster, said};
 use tokio::time::{sleep, timeout};
-
-use super::support::{Cluster, DEADLINE, said};
 
 /// Waits until a node's events include one that `wanted` accepts. Returns all of them.
 async fn told(

@@ -1,8 +1,11 @@
 //! Tests `apolo transfer-leader`.
 
-use apolo::http::{RaftRole, StatusView};
+use harness::{
+    embedded::{Cluster, with_role},
+    said,
+};
 
-use super::support::{Cluster, said, with_role};
+use apolo::http::{RaftRole, StatusView};
 
 fn owners(view: &StatusView) -> Vec<(Option<String>, Option<String>)> {
     view.shards.iter().map(|row| (row.node.clone(), row.epoch.clone())).collect()

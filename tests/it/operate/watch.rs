@@ -3,14 +3,13 @@
 use std::process::Stdio;
 
 use apolo::{http::StatusView, model::UnixMillis};
+use harness::{DEADLINE, embedded::Cluster};
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader, Lines},
     process::{Child, ChildStderr, ChildStdout, Command},
     time::timeout,
 };
-
-use super::support::{Cluster, DEADLINE};
 
 /// A command that runs until it is killed.
 struct Watcher {

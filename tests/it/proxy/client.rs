@@ -3,11 +3,12 @@
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use futures_util::{SinkExt as _, StreamExt as _};
+use harness::{DEADLINE, until};
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_websockets::{ClientBuilder, CloseCode, MaybeTlsStream, Message, WebSocketStream};
 
-use super::{Beside, DEADLINE, TOKEN};
+use super::{Beside, TOKEN};
 
 /// If no payload comes within this time, a test takes it that none will.
 const QUIET: Duration = Duration::from_millis(300);
@@ -77,7 +78,7 @@ impl Process {
     pub(super) async fn resume(self, beside: &Beside) -> Self {
         let (session, sequence) = (self.session.clone(), self.sequence);
         drop(self);
-        super::until("the bot has gone", || beside.consumers.groups()[0].consumers == 0).await;
+        until("the bot has gone", async || beside.consumers.groups()[0].consumers == 0).await;
         let mut bot = Self { session, sequence, ..beside.connect().await };
         let resume = json!({ "token": TOKEN, "session_id": bot.session, "seq": sequence });
         bot.say(&json!({ "op": 6, "d": resume })).await;

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use apolo::{config::Config, model::UnixMillis};
+use harness::{DEADLINE, until};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Beside, DEADLINE, client::Process, discord, scripted::Scripted, until};
+use super::{Beside, client::Process, discord, scripted::Scripted};
 
 /// The messages that all processes of a bot have received.
 #[derive(Default)]
@@ -107,7 +108,7 @@ async fn a_guilds_events_do_not_wait_for_each_others_acknowledgement() {
     while open() > 0 {
         let _ = bot.hear_soon().await;
     }
-    until("the checkpoint has come along", || open() == 0).await;
+    until("the checkpoint has come along", async || open() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apolo::{ShardId, config::Config};
+use harness::until;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -10,7 +11,6 @@ use super::{
     TOKEN,
     client::{Process, identify},
     scripted::{Scripted, guild},
-    until,
 };
 
 /// The intents `GUILDS` and `DIRECT_MESSAGE_TYPING`.
@@ -69,10 +69,10 @@ async fn a_bot_gets_its_guilds_if_their_shard_restarts_behind_ready() {
     bot.until("READY", |heard| heard["t"] == "READY").await;
     // Otherwise the restart would bring the guild from Discord once more.
     let checkpoint = || beside.node.state().shards()[&ShardId(0)].checkpoint().sequence.0;
-    until("the guild is committed", || checkpoint() == 2).await;
+    until("the guild is committed", async || checkpoint() == 2).await;
 
     assert!(beside.node.registry().respawn(ShardId(0)));
-    until("the shard resumes", || !discord.heard(6).is_empty()).await;
+    until("the shard resumes", async || !discord.heard(6).is_empty()).await;
 
     bot.until("its guild", |heard| heard["t"] == "GUILD_CREATE").await;
 }

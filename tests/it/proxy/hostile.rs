@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use harness::DEADLINE;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use tokio::{
@@ -11,7 +12,7 @@ use tokio::{
 };
 
 use super::{
-    Beside, DEADLINE, TOKEN,
+    Beside, TOKEN,
     client::{Closed, identify},
     discord,
 };

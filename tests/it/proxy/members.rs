@@ -11,10 +11,11 @@ use apolo::{
     model::SessionNumber,
     simulator::{self, Fault, Simulator, When, world::EventKind},
 };
+use harness::until;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{Beside, client::Process, configure, until};
+use super::{Beside, client::Process, configure};
 
 /// Starts a simulated Discord where only the test causes events. Some of its guilds need several chunks.
 async fn discord() -> Simulator {
@@ -188,7 +189,7 @@ async fn a_new_session_makes_the_members_unknown() {
     let dropped = Fault::InvalidSession { resumable: false, when: When::Now };
     discord.inject(dropped).expect("it can strike");
     let session = || beside.node.registry().shards()[0].progress.session;
-    until("a new session begins", || session() == SessionNumber(2)).await;
+    until("a new session begins", async || session() == SessionNumber(2)).await;
     bot.close().await;
     let mut bot = beside.connect().await;
     bot.start().await;

@@ -16,7 +16,6 @@ mod voice;
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use apolo::{
@@ -29,22 +28,17 @@ use apolo::{
     simulator::Simulator,
 };
 use futures_util::future::BoxFuture;
+use harness::{DEADLINE, discord::small_bot};
 use tempfile::TempDir;
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use tokio::{sync::watch, time::timeout};
 
 use client::Process;
-
-/// The time limit of each wait, long enough for a busy machine.
-const DEADLINE: Duration = Duration::from_secs(90);
 
 /// The token for Discord, which the bot also uses for the node.
 const TOKEN: &str = "t0ken";
 
 async fn discord(shards: u32, event_rate: f64) -> Simulator {
-    let options = crate::small_bot::options(shards, event_rate);
+    let options = small_bot(shards, event_rate);
     Simulator::start(options).await.expect("the simulator starts")
 }
 
@@ -182,13 +176,4 @@ impl DynBot for Recording {
     fn take_point(&self, point: DeliveryPoint) {
         self.consumers.take_point(point);
     }
-}
-
-async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let waited = async {
-        while !done() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(DEADLINE, waited).await.unwrap_or_else(|_| panic!("never came: {what}"));
 }

@@ -4,15 +4,15 @@ use apolo::{
     ShardId, ShardTotal,
     simulator::{Options, Simulator, world::EventKind},
 };
+use harness::{DEADLINE, discord::small_bot};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::{Beside, DEADLINE};
+use super::Beside;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bot_gets_its_guilds_and_events_from_a_session_that_counts_from_zero() {
-    let options =
-        Options { ready_at_zero: true, tiny_guilds: true, ..crate::small_bot::options(1, 0.0) };
+    let options = Options { ready_at_zero: true, tiny_guilds: true, ..small_bot(1, 0.0) };
     let discord = Simulator::start(options).await.expect("the simulator starts");
     let mut beside = Beside::start(&discord).await;
 

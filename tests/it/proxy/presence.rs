@@ -1,9 +1,10 @@
 //! Tests which presence Discord shows for the bot.
 
 use apolo::config::{Config, Presence};
+use harness::until;
 use serde_json::{Value, json};
 
-use super::{Beside, client::Process, scripted::Scripted, until};
+use super::{Beside, client::Process, scripted::Scripted};
 
 async fn start() -> (Scripted, Beside) {
     let mut discord = Scripted::start().await;
@@ -42,7 +43,7 @@ async fn set(bot: &mut Process, status: Value) {
 
 /// Waits until Discord has been sent this many presences, and checks them.
 async fn assert_shown(discord: &Scripted, expected: &[&str]) {
-    until("the presence", || discord.heard(3).len() >= expected.len()).await;
+    until("the presence", async || discord.heard(3).len() >= expected.len()).await;
     let shown: Vec<_> = discord.heard(3).into_iter().map(|mut it| it["status"].take()).collect();
     assert_eq!(shown, expected);
 }
@@ -90,7 +91,7 @@ async fn on_the_gateway_the_presence_outlasts_a_new_session_and_ends_with_its_pr
     let mut first = process_on_gateway(&beside).await;
     let last = || discord.heard(3).pop().unwrap_or_default()["status"].take();
     set(&mut first, json!("dnd")).await;
-    first.while_reading(until("the bot's presence", || last() == "dnd")).await;
+    first.while_reading(until("the bot's presence", async || last() == "dnd")).await;
     let before = discord.heard(3).len();
 
     discord.end_session();
@@ -98,11 +99,11 @@ async fn on_the_gateway_the_presence_outlasts_a_new_session_and_ends_with_its_pr
     discord.introduce(7, &[]);
     let last = || discord.heard(3).pop().unwrap_or_default()["status"].take();
     let is_again = || discord.heard(3).len() > before && last() == "dnd";
-    first.while_reading(until("it is shown again", is_again)).await;
+    first.while_reading(until("it is shown again", async || is_again())).await;
     first.close().await;
 
     let mut second = process_on_gateway(&beside).await;
-    second.while_reading(until("the node's presence", || last() == "idle")).await;
+    second.while_reading(until("the node's presence", async || last() == "idle")).await;
 }
 
 impl Process {

@@ -1,10 +1,11 @@
 //! Tests several processes of a bot beside one node.
 
+use harness::DEADLINE;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
-    Beside, DEADLINE,
+    Beside,
     client::Process,
     discord,
     events::{Got, hear_messages},

@@ -8,13 +8,14 @@ use apolo::{
     simulator::{Fault, GatewayBot, Simulator},
 };
 use futures_util::{SinkExt as _, StreamExt as _};
+use harness::until;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_util::task::AbortOnDropHandle;
 use tokio_websockets::{Message, ServerBuilder};
 
-use super::{Beside, configure, discord, until};
+use super::{Beside, configure, discord};
 
 pub(super) struct Scripted {
     rest: Simulator,
@@ -48,7 +49,7 @@ impl Scripted {
     /// Waits for the next IDENTIFY, and answers with a READY that names these guilds.
     pub(super) async fn ready(&mut self, guilds: &[u64]) {
         self.sessions += 1;
-        until("an IDENTIFY", || self.heard(2).len() >= self.sessions).await;
+        until("an IDENTIFY", async || self.heard(2).len() >= self.sessions).await;
         let named = |id: &u64| json!({ "id": id.to_string(), "unavailable": true });
         let ready = json!({
             "v": 10,

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use harness::until;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
     Beside,
     client::{Closed, Process},
-    discord, until,
+    discord,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,7 +114,7 @@ async fn commands_reach_discord_over_their_guilds_shard() {
     let mut bot = beside.connect().await;
     bot.start().await;
     let ready = || beside.node.system_health().map_or(0, |health| health.ready_shards) == 2;
-    until("every shard connected", ready).await;
+    until("every shard connected", async || ready()).await;
 
     for guild in bot.guilds.clone() {
         let ask = json!({ "guild_id": guild, "query": "", "limit": 0, "nonce": guild });
@@ -138,6 +139,6 @@ async fn a_bot_without_a_connection_counts_as_absent_until_it_resumes() {
 
     let killed = Instant::now();
     drop(bot);
-    until("the bot has gone", || standing() == (0, true)).await;
+    until("the bot has gone", async || standing() == (0, true)).await;
     assert!(killed.elapsed() < Duration::from_secs(30), "it can resume for 60 s");
 }

@@ -1,9 +1,10 @@
 //! Tests that the bot leaves its voice channels when the process that joined them ends.
 
 use apolo::{ShardId, ShardTotal, simulator::Simulator};
+use harness::until;
 use serde_json::{Value, json};
 
-use super::{Beside, client::Process, discord, until};
+use super::{Beside, client::Process, discord};
 
 const CHANNEL: &str = "5";
 
@@ -31,7 +32,7 @@ async fn the_bot_leaves_its_voice_channels_when_its_process_ends() {
 
     bot.close().await;
 
-    until("the bot leaves", || channels(&discord) == 0).await;
+    until("the bot leaves", async || channels(&discord) == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,7 +54,7 @@ async fn a_session_that_is_resumed_keeps_its_voice_channels() {
     assert!(bot.hear_soon().await.is_none(), "nothing has changed");
     assert_eq!(channels(&discord), 1);
     bot.close().await;
-    until("the bot leaves", || channels(&discord) == 0).await;
+    until("the bot leaves", async || channels(&discord) == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,7 +74,7 @@ async fn a_process_does_not_see_the_bot_in_a_voice_channel_that_it_has_not_joine
 
     let states = seen["d"]["voice_states"].as_array().expect("a list");
     assert!(states.iter().all(|state| state["channel_id"] != CHANNEL), "{states:?}");
-    until("the bot leaves", || channels(&discord) == 0).await;
+    until("the bot leaves", async || channels(&discord) == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

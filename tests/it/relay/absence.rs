@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use apolo::{GuildId, ShardId, simulator::world::EventKind};
 use futures_util::future::join_all;
+use harness::{discord::happen, nodes::Nodes, process::Process, until};
 use serde_json::json;
 
-use super::{Nodes, Process, flood, happen, nodes::until, repeated};
+use super::{flood, repeated};
 
 const DROPPED: &str = "apolo_backlog_events_dropped_total";
 

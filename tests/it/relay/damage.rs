@@ -8,13 +8,13 @@ use std::{
 };
 
 use apolo::{ShardId, simulator::world::EventKind};
-use serde_json::json;
-
-use super::{
-    happen,
-    nodes::{Addresses, Nodes, PATIENT, until},
+use harness::{
+    discord::happen,
+    nodes::{Addresses, Nodes, PATIENT},
     process::Process,
+    until,
 };
+use serde_json::json;
 
 const DAMAGED: &str = r#"apolo_guild_files_damaged_total{file="guilds""#;
 

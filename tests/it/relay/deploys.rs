@@ -2,12 +2,14 @@
 
 use apolo::simulator::world::EventKind;
 use futures_util::future::join_all;
-
-use super::{
-    Chat, Nodes, Process, happen,
-    nodes::{PATIENT, until},
-    repeated,
+use harness::{
+    discord::happen,
+    nodes::{Nodes, PATIENT},
+    process::Process,
+    until,
 };
+
+use super::{Chat, repeated};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of_shards() {

@@ -1,12 +1,12 @@
 //! Tests of who may connect to the cluster's gateway, and of what the others are told.
 
 use futures_util::future::join_all;
-use serde_json::{Value, json};
-
-use super::{
-    Nodes, Process,
-    nodes::{TOKEN, until},
+use harness::{
+    nodes::{Nodes, TOKEN},
+    process::Process,
+    until,
 };
+use serde_json::{Value, json};
 
 async fn gateway_bot(nodes: &Nodes) -> reqwest::Response {
     let request =

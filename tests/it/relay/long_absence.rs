@@ -7,13 +7,15 @@ use std::{
 
 use apolo::simulator::world::EventKind;
 use futures_util::future::join_all;
+use harness::{
+    discord::happen,
+    nodes::{Nodes, PATIENT},
+    process::Process,
+    until,
+};
 use tokio::time::{Instant, interval};
 
-use super::{
-    Nodes, Process, happen,
-    nodes::{PATIENT, until},
-    repeated,
-};
+use super::repeated;
 
 /// How long the other processes may have to wait for a message.
 const PAUSE_MAX: Duration = Duration::from_secs(15);

@@ -6,8 +6,6 @@ mod deploys;
 mod handshake;
 mod long_absence;
 mod moves;
-pub(crate) mod nodes;
-mod process;
 mod reshard;
 mod rest;
 mod sessions;
@@ -20,15 +18,10 @@ use std::{
     time::Duration,
 };
 
-use apolo::{
-    GuildId,
-    simulator::{Simulator, world::EventKind},
-};
+use apolo::{GuildId, simulator::world::EventKind};
+use harness::{discord::happen, nodes::Nodes, process::Process, until};
 use tokio::time::interval;
 use tokio_util::task::AbortOnDropHandle;
-
-use nodes::Nodes;
-use process::Process;
 
 /// Causes a message in one guild after the other, and now and then a new role, until it is stopped.
 pub(crate) struct Chat {
@@ -68,7 +61,7 @@ impl Chat {
     pub(crate) async fn goes_on(&self, more: usize) {
         let count = || self.messages.lock().expect("no panic").len();
         let enough = count() + more;
-        nodes::until("more messages", async || count() >= enough).await;
+        until("more messages", async || count() >= enough).await;
     }
 
     /// Waits until `got` has a whole round of messages, one of each guild. Earlier processes then get no more.
@@ -77,7 +70,7 @@ impl Chat {
             let (got, messages) = (got(), self.messages.lock().expect("no panic"));
             messages.split(|id| !got.contains(id)).any(|run| run.len() >= self.guilds)
         };
-        nodes::until("a message of each guild", has_round).await;
+        until("a message of each guild", has_round).await;
     }
 
     /// Returns the ids of all messages.
@@ -88,13 +81,6 @@ impl Chat {
     }
 }
 
-/// Causes an event, and returns its id.
-pub(crate) fn happen(discord: &Simulator, guild: GuildId, kind: EventKind) -> String {
-    let event = discord.happen(guild, kind).expect("the guild allows it");
-    let data: serde_json::Value = serde_json::from_str(&event.data).expect("it is JSON");
-    data["id"].as_str().unwrap_or_default().to_owned()
-}
-
 /// Waits until the processes together have got all these messages. Returns how many they have got more than once.
 async fn repeated(processes: &[&Process], messages: &[String]) -> usize {
     let got = || processes.iter().flat_map(|it| it.got().messages.clone()).collect::<Vec<_>>();
@@ -102,7 +88,7 @@ async fn repeated(processes: &[&Process], messages: &[String]) -> usize {
         let got: BTreeSet<_> = got().into_iter().collect();
         messages.iter().all(|id| got.contains(id))
     };
-    nodes::until("every message has arrived", has_all).await;
+    until("every message has arrived", has_all).await;
     let got = got();
     got.len() - got.iter().collect::<BTreeSet<_>>().len()
 }
@@ -121,7 +107,7 @@ pub(crate) async fn flood(nodes: &Nodes, guild: GuildId, count: usize) -> Vec<St
         let is_taken = async || {
             nodes.metric(r#"apolo_events_total{type="MESSAGE_CREATE""#).await >= taken + 500.0
         };
-        nodes::until("the shard takes them", is_taken).await;
+        until("the shard takes them", is_taken).await;
     }
     messages
 }

@@ -5,12 +5,13 @@ use apolo::{
     simulator::{self, Fault, Injection, world::EventKind},
 };
 use futures_util::future::join_all;
-
-use super::{
-    Chat, Nodes, Process, happen,
-    nodes::{PATIENT, quiet_discord},
-    repeated,
+use harness::{
+    discord::{happen, quiet_discord},
+    nodes::{Nodes, PATIENT},
+    process::Process,
 };
+
+use super::{Chat, repeated};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_number_of_bot_shards_gets_each_guild_and_message_once_by_discords_formula() {

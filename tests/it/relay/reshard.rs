@@ -5,14 +5,15 @@ use apolo::{
     api::{ReshardStage, SideSetView},
     simulator::{self, Distortion},
 };
+use harness::{
+    discord::quiet_discord,
+    nodes::{Nodes, PATIENT},
+    process::Process,
+    said, until,
+};
 use serde_json::json;
 
-use super::{
-    Chat, Nodes, Process,
-    nodes::{PATIENT, quiet_discord, until},
-    repeated, voice,
-};
-use crate::operate::support::said;
+use super::{Chat, repeated, voice};
 
 /// Checks that a process has had one session, and no event about a guild's coming or going.
 fn assert_undisturbed(process: &Process) {

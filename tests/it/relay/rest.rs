@@ -1,13 +1,16 @@
 //! The REST rate limit, from the bot's side of real nodes.
 
-use std::{cell::Cell, net::SocketAddr, process::Command, time::Duration};
+use std::{cell::Cell, net::SocketAddr, time::Duration};
 
 use apolo::simulator::{RestLimits, world::EventKind};
+use harness::{
+    apolo,
+    nodes::{Nodes, PATIENT, TOKEN},
+    until,
+};
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::task::AbortOnDropHandle;
-
-use super::nodes::{Nodes, PATIENT, TOKEN, until};
 
 /// Buckets of this size that are not reset during a test. The webhook 9 is deleted.
 fn limit(nodes: &Nodes, bucket_size: u32) {
@@ -46,9 +49,9 @@ async fn three_nodes_share_a_bucket_and_any_of_them_shows_all_requests() {
     .await;
 
     until("`apolo rest` counts them", async || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
+        let mut command = apolo();
         let endpoint = format!("--endpoint=http://{}", nodes.addresses[0].http);
-        let output = command.env_clear().args(["rest", "--json", &endpoint]).output();
+        let output = command.args(["rest", "--json", &endpoint]).output();
         let rest: Value =
             serde_json::from_slice(&output.expect("it runs").stdout).unwrap_or_default();
         let row = &rest["routes"][0];

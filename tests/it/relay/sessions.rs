@@ -1,6 +1,8 @@
 //! Tests that a process continues its session at any node.
 
-use super::{Chat, Nodes, Process, repeated};
+use harness::{nodes::Nodes, process::Process};
+
+use super::{Chat, repeated};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_connection_is_resumed_at_any_node_without_a_repeated_event() {
@@ -99,13 +101,13 @@ async fn a_leader_that_gets_its_quorum_back_replaces_the_node_that_is_still_miss
     let is_missed = |nodes: &Nodes, nth| {
         nodes
             .log(leader)
-            .contains(&format!("its lease has expired node={}", super::nodes::name(nth)))
+            .contains(&format!("its lease has expired node={}", harness::nodes::name(nth)))
     };
     let has_tried = async || {
         others.iter().any(|nth| is_missed(&nodes, *nth))
             || nodes.log(leader).contains("no shard runs")
     };
-    super::nodes::until("the leader misses a node", has_tried).await;
+    super::until("the leader misses a node", has_tried).await;
 
     nodes.run(others[usize::from(is_missed(&nodes, others[0]))]);
 

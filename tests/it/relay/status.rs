@@ -3,27 +3,25 @@
 use std::{
     fs::{self, File},
     net::SocketAddr,
-    process::{Child, Command},
+    process::Child,
 };
 
 use apolo::{
     http::{BotShardStatus, GatewayView, WaitReason},
     simulator::world::EventKind,
 };
+use harness::{apolo, discord::happen, free_address, nodes::Nodes, process::Process, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
-
-use super::{Nodes, Process, happen, nodes::until};
-use crate::operate::support::free_address;
 
 async fn gateway(nodes: &Nodes, nth: usize) -> GatewayView {
     nodes.view(nth).await.and_then(|view| view.gateway).unwrap_or_default()
 }
 
 fn status(nodes: &Nodes, nth: usize) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.env_clear().env("APOLO_API_TOKEN", "test");
+    let mut command = apolo();
+    command.env("APOLO_API_TOKEN", "test");
     command.arg("status").arg(format!("--endpoint=http://{}", nodes.addresses[nth].http));
     String::from_utf8(command.output().expect("the binary was built").stdout).expect("text")
 }
@@ -109,8 +107,8 @@ struct Dev {
 impl Dev {
     async fn start(words: &[&str]) -> Self {
         let directory = TempDir::new().expect("a directory");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-        command.env_clear().args(["dev", "--shards=6", "--guilds=30", "--event-rate=100"]);
+        let mut command = apolo();
+        command.args(["dev", "--shards=6", "--guilds=30", "--event-rate=100"]);
         command.args(words).arg("--data-dir").arg(directory.path().join("data"));
         command.stdout(File::create(directory.path().join("said")).expect("a file"));
         let dev = Self { process: command.spawn().expect("the binary was built"), directory };

@@ -1,9 +1,8 @@
 //! Tests that voice calls last as long as their process, wherever its connection and its shards go.
 
 use apolo::GuildId;
+use harness::{nodes::Nodes, process::Process, until};
 use serde_json::json;
-
-use super::{Nodes, Process, nodes::until};
 
 /// Joins a voice channel in each guild, and waits until Discord has said where to connect.
 pub(super) async fn join(process: &Process, guilds: &[GuildId]) {

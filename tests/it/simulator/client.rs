@@ -5,6 +5,7 @@ use std::time::Duration;
 use apolo::simulator::{Options, Simulator, Truth};
 use flate2::{Decompress, FlushDecompress};
 use futures_util::{SinkExt as _, StreamExt as _};
+use harness::holds_within;
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_websockets::{
@@ -51,16 +52,13 @@ pub(crate) async fn start(change: impl FnOnce(&mut Options)) -> Simulator {
 
 /// Waits until the simulator's record satisfies `wanted`.
 pub(crate) async fn until(simulator: &Simulator, wanted: impl Fn(&Truth) -> bool) -> Truth {
-    let waiting = async {
-        loop {
-            let truth = simulator.truth();
-            if wanted(&truth) {
-                return truth;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+    let mut truth = simulator.truth();
+    let is_wanted = async || {
+        truth = simulator.truth();
+        wanted(&truth)
     };
-    timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("{:#?}", simulator.truth()))
+    assert!(holds_within(PATIENCE, is_wanted).await, "{truth:#?}");
+    truth
 }
 
 impl Client {

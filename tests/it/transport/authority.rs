@@ -2,6 +2,8 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 
+use harness::transport::{CLUSTER, HOUR, ca, server};
+
 use apolo::{
     model::{NodeId, UnixMillis},
     transport::{
@@ -12,11 +14,7 @@ use apolo::{
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use super::support::{
-    CLUSTER, HOUR, ca,
-    raw::{dns, forge, names, uri},
-    server,
-};
+use super::support::raw::{dns, forge, names, uri};
 
 fn load(directory: &Path) -> Result<CertificateAuthority, AuthorityError> {
     CertificateAuthority::load(directory, UnixMillis::now())

@@ -3,6 +3,12 @@
 
 use std::time::Duration;
 
+use harness::{
+    anywhere,
+    transport::{CLUSTER, ask, ca, calm, connected, server, start, within},
+    until,
+};
+
 use apolo::{
     model::{BootEpoch, ClusterId, NodeId, UnixMillis},
     transport::{
@@ -13,11 +19,7 @@ use apolo::{
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
 use uuid::Uuid;
 
-use super::support::{
-    CLUSTER, anywhere, ask, ca, calm, connected,
-    raw::{self, Pair, dns, fate, names, uri},
-    server, start, until, within,
-};
+use super::support::raw::{self, Pair, dns, fate, names, uri};
 
 /// Connects with `pair`, and expects exactly this refusal and no stream.
 async fn refused(node: &Transport, pair: Option<Pair>, reason: PeerRefusal) {
@@ -28,7 +30,8 @@ async fn refused(node: &Transport, pair: Option<Pair>, reason: PeerRefusal) {
     let error = within("the connection ends", fate(&endpoint, node.address())).await;
 
     assert!(!matches!(error, quinn::ConnectionError::TimedOut), "{reason:?}: {error}");
-    until("it is counted", || node.counters().refusals(reason) > before[reason as usize]).await;
+    until("it is counted", async || node.counters().refusals(reason) > before[reason as usize])
+        .await;
     for (kind, before) in PeerRefusal::ALL.into_iter().zip(before) {
         let grown = node.counters().refusals(kind) - before;
         assert_eq!(grown, u64::from(kind == reason), "{kind:?}, and {reason:?} was expected");
@@ -157,7 +160,7 @@ async fn a_dialler_refuses_another_node_at_the_address() {
     let [one, three] = [ca.node(1, 1), ca.node(3, 1)];
 
     one.peer(NodeId(2), three.address());
-    until("it is refused", || one.counters().refusals(PeerRefusal::OtherNode) > 0).await;
+    until("it is refused", async || one.counters().refusals(PeerRefusal::OtherNode) > 0).await;
 
     assert!(one.connected().is_empty());
     assert_eq!(three.counters().served(), 0);
@@ -172,7 +175,8 @@ async fn a_dialler_refuses_a_server_of_another_ca() {
     let false_two = other.node(2, 1);
 
     one.peer(NodeId(2), false_two.address());
-    until("it is refused", || one.counters().refusals(PeerRefusal::UnknownAuthority) > 0).await;
+    until("it is refused", async || one.counters().refusals(PeerRefusal::UnknownAuthority) > 0)
+        .await;
 
     assert_eq!(false_two.counters().served(), 0);
     let meeting = one.meet(false_two.address(), Duration::from_secs(20)).await;
@@ -197,7 +201,7 @@ async fn two_clusters_with_the_same_ca_never_connect() {
     let meeting = stranger.meet(one.address(), Duration::from_secs(20)).await;
 
     assert!(meeting.is_err(), "{meeting:?}");
-    until("both refuse", || {
+    until("both refuse", async || {
         [&one, &stranger].iter().any(|node| node.counters().refusals(PeerRefusal::OtherCluster) > 0)
     })
     .await;

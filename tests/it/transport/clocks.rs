@@ -2,13 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
+use harness::{
+    anywhere,
+    transport::{Ca, HOUR, ask, ca, calm, connected, introduce, server, start},
+    until,
+};
+
 use apolo::{
     model::{BootEpoch, NodeId, UnixMillis},
     transport::{Credentials, PeerRefusal, Transport, TransportOptions},
-};
-
-use super::support::{
-    Ca, HOUR, anywhere, ask, ca, calm, connected, introduce, server, start, until,
 };
 
 /// Starts a node with a certificate that was made while the clock showed `at`.
@@ -47,9 +49,9 @@ async fn a_certificate_of_a_clock_that_was_days_ahead_or_behind_is_refused_by_bo
         let (one, two) = (ca.node(1, 1), made_at(&ca, 2, at));
         introduce((&one, 1), (&two, 2));
 
-        until("it is refused", || one.counters().refusals(refusal) > 0).await;
+        until("it is refused", async || one.counters().refusals(refusal) > 0).await;
         let known = || two.why_unreached(NodeId(1)).expect("it is not connected");
-        until("the other knows why", || known().contains(&refusal.to_string())).await;
+        until("the other knows why", async || known().contains(&refusal.to_string())).await;
 
         assert!(one.connected().is_empty() && two.connected().is_empty());
         one.stop().await;

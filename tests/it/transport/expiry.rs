@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
+use harness::{
+    anywhere,
+    transport::{CLUSTER, ask, ca, calm, connected, server, start, within},
+    until,
+};
+
 use apolo::{
     model::{BootEpoch, NodeId, UnixMillis},
     transport::{PeerRefusal, TransportOptions},
 };
 
-use super::support::{
-    CLUSTER, anywhere, ask, ca, calm, connected,
-    raw::{self, names},
-    server, start, until, within,
-};
+use super::support::raw::{self, names};
 
 #[tokio::test]
 async fn a_live_connection_is_closed_within_a_second_of_its_certificates_end() {
@@ -30,13 +32,13 @@ async fn a_live_connection_is_closed_within_a_second_of_its_certificates_end() {
     connected(&one, 2, |_| true).await;
     ask(&two, 1).await.unwrap();
 
-    until("the connection is closed", || one.connected().is_empty()).await;
+    until("the connection is closed", async || one.connected().is_empty()).await;
     let closed = UnixMillis::now();
 
     assert!(closed >= ends, "{closed:?} and {ends:?}");
     // The promise is one second. The rest is for a busy machine.
     assert!(closed.since(ends) < Duration::from_secs(5), "{:?}", closed.since(ends));
-    until("it is refused", || one.counters().refusals(PeerRefusal::Expired) > 0).await;
+    until("it is refused", async || one.counters().refusals(PeerRefusal::Expired) > 0).await;
     assert!(one.connected().is_empty());
     one.stop().await;
     two.stop().await;

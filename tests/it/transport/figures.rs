@@ -3,9 +3,8 @@
 use std::{fmt::Write as _, time::Duration};
 
 use apolo::{model::NodeId, transport::Protocol};
+use harness::transport::{PATIENCE, ask, ca, introduce};
 use tokio::{task::JoinSet, time::Instant};
-
-use super::support::{PATIENCE, ask, ca, introduce};
 
 const REQUESTS: usize = 20_000;
 

@@ -6,14 +6,17 @@ use apolo::{
     model::NodeId,
     transport::{PeerRefusal, limits},
 };
+use harness::{
+    anywhere,
+    transport::{PATIENCE, ask, ca, server, within},
+    until,
+};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::task::JoinSet;
 
 use super::support::{
-    PATIENCE, anywhere, ask, ca,
     raw::{self, fate, names},
     relay::Relay,
-    server, until, within,
 };
 
 #[tokio::test]
@@ -27,7 +30,7 @@ async fn another_protocol_is_refused() {
 
         within("it ends", fate(&endpoint, node.address())).await;
 
-        until("it is counted", || {
+        until("it is counted", async || {
             node.counters().refusals(PeerRefusal::OtherProtocol) == before + 1
         })
         .await;
@@ -81,7 +84,7 @@ async fn unfinished_handshakes_are_bounded_and_honest_nodes_get_through() {
         let (endpoint, to) = (endpoints[nth % endpoints.len()].clone(), relay.address);
         attackers.spawn(async move { fate(&endpoint, to).await });
     }
-    until("addresses have to be proven", || one.counters().retries() > 0).await;
+    until("addresses have to be proven", async || one.counters().retries() > 0).await;
 
     let two = ca.node(2, 1);
     two.peer(NodeId(1), one.address());
@@ -100,7 +103,7 @@ async fn a_connection_without_a_hello_is_closed_in_time() {
     let ca = ca();
     let mut options = ca.options(1, 1);
     options.timings.handshake = Duration::from_millis(500);
-    let one = super::support::start(options);
+    let one = harness::transport::start(options);
     let pair = raw::forge(&ca.path(), names(&server(2)), |_| {});
     let endpoint = raw::client(Some(pair), b"apolo/1");
 
@@ -109,7 +112,7 @@ async fn a_connection_without_a_hello_is_closed_in_time() {
 
     let quinn::ConnectionError::ApplicationClosed(close) = error else { panic!("{error}") };
     assert_eq!(close.error_code.into_inner(), 8);
-    until("its place is free", || one.half_open() == 0).await;
+    until("its place is free", async || one.half_open() == 0).await;
     one.stop().await;
 }
 

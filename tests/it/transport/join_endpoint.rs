@@ -17,13 +17,14 @@ use apolo::{
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _};
+use harness::{
+    anywhere,
+    transport::{Ca, HOUR, PATIENCE, ca, calm, server, within},
+    until,
+};
 use quinn::{ConnectionError, ConnectionId, Endpoint};
 
-use super::support::{
-    Ca, HOUR, PATIENCE, anywhere, ca, calm,
-    raw::{self, names},
-    server, until, within,
-};
+use super::support::raw::{self, names};
 
 /// A join handler that returns each request as its answer, and records it.
 #[derive(Clone, Default)]
@@ -194,7 +195,11 @@ async fn silent_joiners_do_not_keep_others_out_for_long() {
     assert_eq!(one.counters().refusals(PeerRefusal::TooMany), 1);
     let two = ca.node(2, 1);
     two.peer(NodeId(1), one.address());
-    assert_eq!(super::support::ask(&two, 1).await.unwrap(), "hello", "peers have their own places");
+    assert_eq!(
+        harness::transport::ask(&two, 1).await.unwrap(),
+        "hello",
+        "peers have their own places"
+    );
 
     let first = within("it is closed", silent[0].closed()).await;
 
@@ -218,7 +223,7 @@ fn impostor(certificate: NodeCertificate, ca: &Ca) -> (Transport, Echo) {
         Credentials::new(certificate, ca.authority.roots().expect("roots")).expect("a certificate");
     let mut options = TransportOptions::quic(anywhere(), credentials, BootEpoch(1));
     options.timings = calm();
-    let (transport, echo) = (super::support::start(options), Echo::default());
+    let (transport, echo) = (harness::transport::start(options), Echo::default());
     transport.serve_join_requests(echo.clone());
     (transport, echo)
 }
@@ -299,7 +304,7 @@ async fn a_request_that_is_too_long_is_not_sent() {
     let error = join_connection.ask(&vec![0; join::REQUEST_MAX + 1], PATIENCE).await.unwrap_err();
 
     assert!(matches!(error, JoinError::Unanswered(StreamError::TooLarge { .. })), "{error}");
-    until("it is gone", || one.half_open() == 0).await;
+    until("it is gone", async || one.half_open() == 0).await;
     assert!(echo.heard().is_empty());
     one.stop().await;
 }

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use harness::{
+    anywhere,
+    transport::{CLUSTER, HOUR, PATIENCE, ca, calm, server, start},
+};
+
 use apolo::{
     model::{BootEpoch, ClusterId, NodeId},
     transport::{
@@ -10,9 +15,9 @@ use apolo::{
 };
 use uuid::Uuid;
 
-use super::support::{CLUSTER, HOUR, PATIENCE, anywhere, ca, calm, raw, server, start};
+use super::support::raw;
 
-fn joiner(ca: &super::support::Ca, node: u64) -> Transport {
+fn joiner(ca: &harness::transport::Ca, node: u64) -> Transport {
     let credentials = ca.credentials(&CertificateIdentity::joiner(NodeId(node)), HOUR);
     let mut options = TransportOptions::quic(anywhere(), credentials, BootEpoch(1));
     options.timings = calm();

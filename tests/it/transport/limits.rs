@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use harness::{
+    transport::{CLUSTER, Ca, PATIENCE, ask, ca, introduce, server, within},
+    until,
+};
+
 use apolo::{
     model::{BootEpoch, NodeId},
     transport::{Protocol, StreamError, StreamRefused, Transport, TransportError, limits},
 };
 use quinn::{Connection, Endpoint, ReadError};
 
-use super::support::{
-    CLUSTER, Ca, PATIENCE, ask, ca, introduce,
-    raw::{self, names},
-    server, until, within,
-};
+use super::support::raw::{self, names};
 
 /// Connects as a member that breaks the rules. The endpoint must live as long as the connection.
 async fn rogue(ca: &Ca, node: &Transport) -> (Endpoint, Connection) {
@@ -135,7 +136,7 @@ async fn streams_beyond_their_class_wait_and_those_of_the_other_pass() {
         let one = one.clone();
         waiting.spawn(async move { one.request(NodeId(2), Protocol::Ipc, b"x", PATIENCE).await });
     }
-    until("bulk is full", || {
+    until("bulk is full", async || {
         two.counters().served() - served == limits::MESSAGE_STREAMS_MAX as u64
     })
     .await;
@@ -168,8 +169,10 @@ async fn a_peer_that_takes_more_than_its_places_is_turned_away() {
         send.write_all(&[Protocol::Lease as u8]).await.unwrap();
         streams.push((send, receive));
     }
-    until("its places are taken", || one.counters().served() == limits::CONTROL_STREAMS_MAX as u64)
-        .await;
+    until("its places are taken", async || {
+        one.counters().served() == limits::CONTROL_STREAMS_MAX as u64
+    })
+    .await;
 
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
     send.write_all(&[Protocol::Lease as u8]).await.unwrap();

@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use harness::transport::{PATIENCE, ca, connected, within};
+
 use apolo::{
     model::NodeId,
     transport::{Protocol, Transport},
 };
 
-use super::support::{PATIENCE, ca, connected, relay::Relay, within};
+use super::support::relay::Relay;
 
 /// The largest UDP payload of Ethernet without jumbo frames.
 const ETHERNET: usize = 1_472;

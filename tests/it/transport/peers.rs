@@ -17,12 +17,14 @@ use apolo::{
     },
 };
 use bytes::Bytes;
+use harness::{
+    anywhere,
+    transport::{HOUR, PATIENCE, ask, ca, calm, connected, introduce, server, start, within},
+    until,
+};
 use tokio::time::Instant;
 
-use super::support::{
-    HOUR, PATIENCE, anywhere, ask, ca, calm, connected, introduce, relay::Relay, server, start,
-    until, within,
-};
+use super::support::relay::Relay;
 
 #[tokio::test]
 async fn a_request_is_answered_by_the_node_that_was_asked() {
@@ -149,7 +151,7 @@ async fn a_peer_that_is_started_again_takes_over_at_once() {
         let one = one.clone();
         async move { one.request(NodeId(2), Protocol::Raft, b"lost", PATIENCE).await }
     });
-    until("the request is under way", || relay.seen.load(SeqCst) > before).await;
+    until("the request is under way", async || relay.seen.load(SeqCst) > before).await;
 
     let began = Instant::now();
     let new = ca.node(2, 5);
@@ -218,7 +220,7 @@ async fn silence_ends_a_connection_and_a_healed_wire_brings_it_back() {
     connected(&one, 2, |_| true).await;
 
     relay.cut(true);
-    until("the silence is noticed", || one.connected().is_empty()).await;
+    until("the silence is noticed", async || one.connected().is_empty()).await;
     relay.cut(false);
 
     assert_eq!(ask(&one, 2).await.unwrap(), "hello");
@@ -235,7 +237,7 @@ async fn a_stop_is_told_to_the_peers_at_once() {
     let before = Instant::now();
 
     two.stop().await;
-    until("the peer is gone", || one.connected().is_empty()).await;
+    until("the peer is gone", async || one.connected().is_empty()).await;
 
     // The idle timeout is 30 s here.
     assert!(before.elapsed() < Duration::from_secs(20));
@@ -323,7 +325,7 @@ async fn a_forgotten_peer_is_let_go_and_can_be_named_again() {
     connected(&one, 2, |_| true).await;
 
     one.forget(NodeId(2));
-    until("it is let go", || one.connected().is_empty() && two.connected().is_empty()).await;
+    until("it is let go", async || one.connected().is_empty() && two.connected().is_empty()).await;
     one.peer(NodeId(2), two.address());
 
     assert_eq!(ask(&one, 2).await.unwrap(), "hello");
@@ -341,7 +343,7 @@ async fn a_peer_that_can_not_be_reached_is_tried_at_a_bounded_rate() {
     let began = Instant::now();
     one.peer(NodeId(2), nobody.local_addr().unwrap());
 
-    until("some attempts were made", || one.counters().dials() >= 6).await;
+    until("some attempts were made", async || one.counters().dials() >= 6).await;
     let took = began.elapsed();
 
     // The minimum is half of 50, 100, 200, 400 and 800 ms, the waits between six attempts.

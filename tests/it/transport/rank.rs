@@ -3,12 +3,15 @@
 
 use std::time::Duration;
 
+use harness::{
+    transport::{PATIENCE, ask, ca, calm, connected, introduce, start},
+    until,
+};
+
 use apolo::{
     model::NodeId,
     transport::{Protocol, Timings},
 };
-
-use super::support::{PATIENCE, ask, ca, calm, connected, introduce, start, until};
 
 #[tokio::test]
 async fn two_that_dial_at_once_keep_one_connection() {
@@ -20,7 +23,7 @@ async fn two_that_dial_at_once_keep_one_connection() {
         let (there, back) = tokio::join!(ask(&one, 2), ask(&two, 1));
 
         assert!(there.is_ok() && back.is_ok(), "{there:?} {back:?}");
-        until("one connection is left", || {
+        until("one connection is left", async || {
             [&one, &two].iter().all(|node| node.counters().connections() == 1)
         })
         .await;
@@ -77,14 +80,14 @@ async fn a_slow_request_survives_the_replacement_of_its_connection() {
         let one = one.clone();
         async move { one.request(NodeId(2), Protocol::Ipc, b"slow", PATIENCE).await }
     });
-    until("it is under way", || two.counters().served() > served).await;
+    until("it is under way", async || two.counters().served() > served).await;
 
     one.refresh(NodeId(2));
-    until("there is a second one", || one.counters().connections() > 1).await;
+    until("there is a second one", async || one.counters().connections() > 1).await;
     assert_eq!(ask(&one, 2).await.unwrap(), "hello");
 
     assert_eq!(slow.await.unwrap().unwrap(), "slow");
-    until("the first one is closed", || one.counters().connections() == 1).await;
+    until("the first one is closed", async || one.counters().connections() == 1).await;
     one.stop().await;
     two.stop().await;
 }

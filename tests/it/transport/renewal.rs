@@ -9,14 +9,17 @@ use apolo::{
         TransportOptions, renew,
     },
 };
+use harness::{
+    anywhere,
+    transport::{Ca, HOUR, ca, calm, connected, introduce, server, start, within},
+    until,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::support::{
-    Ca, HOUR, anywhere, ca, calm, connected, introduce,
     load::Load,
     raw::{self, fate, forge, names},
-    server, start, until, within,
 };
 
 /// A node whose credentials the test can change.
@@ -51,7 +54,7 @@ impl Before {
 /// Waits until a connection that was made after `before` is in use, and no other is open. On a busy machine, a dial may
 /// have begun before the renewal and finish after it, with the new certificate.
 async fn renewed(nodes: [&Node; 2], before: Before) {
-    until("new connections have taken over", || {
+    until("new connections have taken over", async || {
         let replaced = before.peers.iter().any(|peer| peer.has_changed().unwrap_or(false));
         let single = nodes.iter().all(|node| node.transport.counters().connections() == 1);
         (dials(nodes) > before.dials || replaced) && single
@@ -142,7 +145,7 @@ async fn a_peer_whose_ca_is_no_longer_trusted_is_disconnected() {
 
     one.credentials.trust(new.authority.roots().unwrap()).unwrap();
 
-    until("it is disconnected", || one.transport.connected().is_empty()).await;
+    until("it is disconnected", async || one.transport.connected().is_empty()).await;
     one.transport.stop().await;
     two.transport.stop().await;
 }
@@ -156,7 +159,7 @@ async fn the_certificate_follows_the_authoritys_directory_and_survives_a_wrong_o
     let stop = CancellationToken::new();
     let task = tokio::spawn(renew(renewal, credentials.clone(), stop.clone()));
     let first = credentials.validity();
-    until("the first look renews", || credentials.validity() != first).await;
+    until("the first look renews", async || credentials.validity() != first).await;
 
     let key = own.path().join("ca.key");
     let good = fs::read(&key).unwrap();
@@ -173,7 +176,7 @@ async fn the_certificate_follows_the_authoritys_directory_and_survives_a_wrong_o
     // the old one.
     tokio::time::sleep(Duration::from_millis(1100)).await;
     fs::write(&bundle, both).unwrap();
-    until("a new bundle is taken", || credentials.validity() != second).await;
+    until("a new bundle is taken", async || credentials.validity() != second).await;
 
     stop.cancel();
     task.await.unwrap();
@@ -203,7 +206,7 @@ async fn short_leaves_are_renewed_again_and_again_without_a_lost_request() {
     let load = Load::between((&one.transport, 1), (&two.transport, 2));
     let first_ends = one.credentials.validity().1.max(two.credentials.validity().1);
 
-    until("the first leaves are over", || UnixMillis::now() > first_ends).await;
+    until("the first leaves are over", async || UnixMillis::now() > first_ends).await;
 
     load.end().await;
     stop.cancel();

@@ -10,9 +10,11 @@ use apolo::{
         limits,
     },
 };
+use harness::{
+    transport::{PATIENCE, ask, connected, server, start},
+    until_within,
+};
 use tokio::time::{Instant, sleep};
-
-use super::support::{ask, connected, server, start, until};
 
 fn address(node: u64) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, u8::try_from(node).expect("few nodes")], 7400))
@@ -65,11 +67,14 @@ async fn a_dial_from_both_sides_at_one_instant_leaves_one_connection() {
 
     connected(&nodes[0], 2, |_| true).await;
     connected(&nodes[1], 1, |_| true).await;
-    until("both dials have come through", || {
+    until_within(PATIENCE, "both dials have come through", async || {
         nodes.iter().all(|node| node.counters().connections() == 2)
     })
     .await;
-    until("one is left", || nodes.iter().all(|node| node.counters().connections() == 1)).await;
+    until_within(PATIENCE, "one is left", async || {
+        nodes.iter().all(|node| node.counters().connections() == 1)
+    })
+    .await;
 
     assert!(nodes.iter().all(|node| node.counters().dials() == 1));
     assert_eq!(ask(&nodes[0], 2).await.unwrap(), "hello");
@@ -81,7 +86,7 @@ async fn a_dial_from_both_sides_at_one_instant_leaves_one_connection() {
 async fn a_partition_is_noticed_after_the_idle_span_and_heals_within_the_back_off() {
     let network = SimulatedNetwork::new(2);
     let nodes = mesh(&network, 3);
-    until("all are connected once", || {
+    until_within(PATIENCE, "all are connected once", async || {
         nodes.iter().all(|node| node.connected().len() == 2 && node.counters().connections() == 2)
     })
     .await;
@@ -94,7 +99,7 @@ async fn a_partition_is_noticed_after_the_idle_span_and_heals_within_the_back_of
         .unwrap_err();
     assert!(matches!(late, TransportError::Late { .. }), "{late}");
     let sees = |from: usize, to: u64| nodes[from].connected().iter().any(|p| p.node == NodeId(to));
-    until("both notice", || !sees(0, 2) && !sees(1, 1)).await;
+    until_within(PATIENCE, "both notice", async || !sees(0, 2) && !sees(1, 1)).await;
     let noticed = began.elapsed();
     assert!(noticed >= limits::IDLE && noticed < limits::IDLE * 2, "{noticed:?}");
     assert_eq!(ask(&nodes[0], 3).await.unwrap(), "hello", "the third is not concerned");

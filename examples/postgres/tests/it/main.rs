@@ -4,10 +4,10 @@ mod bot;
 mod chat;
 mod postgres;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
+use harness::until;
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
 
 use bot::Bot;
 use chat::Chat;
@@ -18,9 +18,6 @@ const KILLS: usize = 20;
 
 /// Coins that the bot pays before something happens to it or to the server.
 const MEANWHILE: i64 = 50;
-
-/// For what has to happen on a busy machine.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Coins by member.
 type Coins = BTreeMap<u64, i64>;
@@ -72,15 +69,6 @@ async fn coins(postgres: &Postgres) -> Coins {
 
 fn total(coins: &Coins) -> i64 {
     coins.values().sum()
-}
-
-async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
-    let waited = async {
-        while !done().await {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(DEADLINE, waited).await.unwrap_or_else(|_| panic!("never came: {what}"));
 }
 
 #[test]

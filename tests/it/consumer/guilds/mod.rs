@@ -5,15 +5,15 @@ mod survey;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    process::Command,
 };
 
 use apolo::{GuildId, ShardId, ShardTotal, simulator::Simulator};
+use harness::{DEADLINE, apolo, free_address, until};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{Beside, Consumer, DEADLINE, ack, discord, is_event, survive::Process, until};
-use crate::{operate::support::free_address, relay::damage::cut_in_half};
+use super::{Beside, Consumer, ack, discord, is_event, survive::start_node};
+use crate::relay::damage::cut_in_half;
 
 const SHARDS: u32 = 2;
 
@@ -70,8 +70,8 @@ async fn subscribed(address: std::net::SocketAddr) -> Consumer {
 
 /// A guild as `apolo guild` prints it.
 fn shown(data: &Path, guild: GuildId) -> Value {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.args(["guild", &guild.to_string(), "--json"]).env_clear().arg("--data-dir").arg(data);
+    let mut command = apolo();
+    command.args(["guild", &guild.to_string(), "--json"]).arg("--data-dir").arg(data);
     let output = command.output().expect("the binary was built for this test");
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
@@ -116,7 +116,7 @@ async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_b
     let directory = tempfile::tempdir().expect("a directory");
     let (data, places) = (directory.path().join("data"), [free_address(), free_address()]);
     for _ in 0..3 {
-        let _killed_at_the_end = Process::start(&discord, &data, places);
+        let _killed_at_the_end = start_node(&discord, &data, places);
         let mut consumer = subscribed(places[0]).await;
         let mut told = Told::default();
         while told.events < EVENTS {
@@ -127,7 +127,7 @@ async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_b
     }
     discord.set_event_rate(0.0);
 
-    let _node = Process::start(&discord, &data, places);
+    let _node = start_node(&discord, &data, places);
     let mut first = subscribed(places[0]).await;
     let mut told = Told::default();
     let truth = truth(&discord);
@@ -173,9 +173,9 @@ async fn a_consumer_that_got_a_damaged_copy_gets_all_guilds_and_their_list_after
     let all = discord.guild_ids(ShardId(0), ShardTotal::ONE).len();
     let shard = || beside.node.registry().shards().pop();
     let written = || shard().and_then(|it| it.progress.written).map(|it| it.0 as usize);
-    until("the guilds are written", || written() > Some(all)).await;
+    until("the guilds are written", async || written() > Some(all)).await;
     cut_in_half(&beside.directory.path().join("data/guilds/0"));
-    until("the damage is noticed", || shard().is_some_and(|it| it.lacks_guilds)).await;
+    until("the damage is noticed", async || shard().is_some_and(|it| it.lacks_guilds)).await;
 
     let mut consumer = Consumer::connect(beside.address).await;
     consumer.say(&json!({ "type": "subscribe", "guilds": true })).await;

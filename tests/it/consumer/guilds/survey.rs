@@ -6,20 +6,18 @@ use std::{
     fs,
     path::Path,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use apolo::{
-    Node, ShardId, ShardTotal, Token,
+    Node, ShardId, ShardTotal,
     bot::ClosureBot,
-    config::Config,
     node::Options,
     simulator::{SessionEnd, Simulator},
 };
+use harness::{embedded::config, until};
 use serde_json::Value;
-use tokio::time::{sleep, timeout};
 
-use super::{super::DEADLINE, comparable, discord, shown};
+use super::{comparable, discord, shown};
 
 /// How many events a second an unoptimised build can handle on a busy machine.
 const RATE: f64 = 1_000.0;
@@ -49,26 +47,9 @@ impl Handled {
 }
 
 async fn start(discord: &Simulator, data: &Path, guild_state: bool, handled: &Handled) -> Node {
-    let mut config = Config::default();
-    config.data_dir = data.to_owned();
-    config.http_addr = ([127, 0, 0, 1], 0).into();
-    config.quic_addr = ([127, 0, 0, 1], 0).into();
-    config.discord_api = discord.api_url().parse().expect("a URL");
-    config.token = Token::parse("any");
+    let mut config = config(discord, data);
     config.guild_state = guild_state;
     Node::start(Options::new(config, Arc::new(handled.bot()))).await.expect("it starts")
-}
-
-async fn until(discord: &Simulator, what: &str, mut done: impl FnMut() -> bool) {
-    let waited = async {
-        while !done() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(DEADLINE, waited).await.unwrap_or_else(|_| {
-        let truth = discord.truth();
-        panic!("never came: {what}; {:?}, {:?}", truth.sessions, truth.resumes)
-    });
 }
 
 fn ready(node: &Node) -> bool {
@@ -88,7 +69,7 @@ async fn a_shard_without_a_copy_is_surveyed(had_copies: bool) {
     let handled = Handled::default();
     let node = start(&discord, directory.path(), had_copies, &handled).await;
     // If READY were not handled, the RESUME would bring it again, with all guilds.
-    until(&discord, "the shard", || ready(&node) && !handled.of(0).is_empty()).await;
+    until("the shard", async || ready(&node) && !handled.of(0).is_empty()).await;
     let own = discord.truth().sessions.swap_remove(0).id;
     node.shutdown().await;
     if had_copies {
@@ -99,7 +80,7 @@ async fn a_shard_without_a_copy_is_surveyed(had_copies: bool) {
     let node = start(&discord, directory.path(), true, &handled).await;
     let surveyed =
         || discord.truth().sessions.iter().any(|session| session.id != own && !session.connected);
-    until(&discord, "the end of a survey", surveyed).await;
+    until("the end of a survey", async || surveyed()).await;
     discord.set_event_rate(0.0);
 
     let sent = || {
@@ -108,7 +89,7 @@ async fn a_shard_without_a_copy_is_surveyed(had_copies: bool) {
         let left_out = |it: &u64| session.skipped.iter().any(|range| range.contains(it));
         (1..=session.last).filter(|it| !left_out(it)).collect::<BTreeSet<_>>()
     };
-    until(&discord, "every event", || handled.of(0).len() >= sent().len()).await;
+    until("every event", async || handled.of(0).len() >= sent().len()).await;
     let sequences = handled.of(0);
     assert_eq!(sequences.iter().copied().collect::<BTreeSet<_>>(), sent(), "an event was lost");
     assert_eq!(sequences.len(), sent().len(), "an event came twice");
@@ -124,7 +105,7 @@ async fn a_shard_without_a_copy_is_surveyed(had_copies: bool) {
     node.shutdown().await;
 
     let node = start(&discord, directory.path(), true, &handled).await;
-    until(&discord, "the shard once more", || ready(&node)).await;
+    until("the shard once more", async || ready(&node)).await;
     node.shutdown().await;
     let truth = discord.truth();
     assert_eq!((truth.identifies_accepted, truth.identifies_refused), (2, 0));

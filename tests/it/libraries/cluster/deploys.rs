@@ -2,16 +2,19 @@
 
 use std::slice;
 
+use harness::{
+    discord::{happen, quiet_discord},
+    nodes::{Nodes, PATIENT},
+    until,
+};
+
 use apolo::simulator::{Simulator, world::EventKind};
 
 use super::{
     Bot, DISCORD_JS, DISCORD_PY, Script, Share, assert_undisturbed, repeated, reported,
     service::Service, texts,
 };
-use crate::relay::{
-    Chat, flood, happen,
-    nodes::{Nodes, PATIENT, quiet_discord, until},
-};
+use crate::relay::{Chat, flood};
 
 /// Each deploy has another number of shards. Three shards run as three processes, the others in one.
 async fn is_deployed_as_if_connected_directly(script: Script) {

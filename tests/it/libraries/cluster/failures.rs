@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use harness::{discord::happen, nodes::Nodes, until};
+
 use apolo::simulator::world::EventKind;
 
 use super::{
     Bot, DISCORD_JS, DISCORD_PY, Share, assert_undisturbed, repeated, reported, service::Service,
 };
-use crate::relay::{
-    Chat, happen,
-    nodes::{Nodes, until},
-};
+use crate::relay::Chat;
 
 /// A discord.js process and a discord.py process, each with half of the guilds and a call in each of them.
 struct Pair {

@@ -9,13 +9,13 @@ mod service;
 use std::collections::BTreeSet;
 
 use apolo::GuildId;
+use harness::{nodes::Nodes, until};
 use serde_json::json;
 
 use super::{
     bot::{Bot, Script},
     guilds::Guilds,
 };
-use crate::relay::nodes::{Nodes, until};
 
 const DISCORD_JS: Script = Script("habits_discordjs.mjs");
 const DISCORD_PY: Script = Script("habits_discordpy.py");

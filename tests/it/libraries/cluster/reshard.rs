@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use harness::{
+    nodes::{Nodes, name},
+    until,
+};
+
 use apolo::{api::ReshardStage, http::RaftRole};
 
 use super::{Bot, DISCORD_JS, DISCORD_PY, Share, assert_undisturbed, repeated, service::Service};
-use crate::relay::{
-    Chat,
-    nodes::{Nodes, name, until},
-};
+use crate::relay::Chat;
 
 fn setting(name: &str, default: u32) -> u32 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))

@@ -2,14 +2,13 @@
 
 use std::net::SocketAddr;
 
+use harness::free_address;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
     sync::watch,
 };
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::operate::support::free_address;
 
 /// Passes each connection on to the first node that takes it.
 pub(super) struct Service {

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::nodes::{NODES, Nodes};
+use harness::nodes::Nodes;
+
+use super::nodes::NODES;
 use crate::libraries::{
     bot::{Bot, Script},
     guilds::Guilds,
+    stage::Port,
 };
 
 const EVENTS: [&str; 3] = ["message", "join", "leave"];
@@ -26,7 +29,7 @@ struct Reader {
 
 impl Bots {
     pub(super) fn start(script: Script, nodes: &Nodes) -> Self {
-        let urls = std::array::from_fn(|nth| nodes.url(nth));
+        let urls = std::array::from_fn(|nth| Port::PerNode.url(nodes, nth));
         let running = std::array::from_fn(|nth| Reader::start(script, &urls[nth]));
         Self { script, urls, running, heard: BTreeMap::new() }
     }

@@ -13,12 +13,13 @@ use apolo::{
     model::shard_for_guild,
     simulator::{Fault, When},
 };
+use harness::{DEADLINE, nodes::Nodes, until};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
 use self::{bots::Bots, load::Load, nodes::NODES};
 use super::{
-    bot::{LOOK_EVERY, Script, WITHIN, until},
+    bot::{LOOK_EVERY, Script},
     guilds::Guilds,
 };
 use crate::consumer::guilds::comparable;
@@ -46,7 +47,7 @@ const OUTLIVED_MAX: u32 = 2;
 
 struct Trial {
     script: Script,
-    nodes: nodes::Nodes,
+    nodes: Nodes,
     bots: Bots,
     load: Load,
     random: StdRng,
@@ -66,7 +67,7 @@ struct Trial {
 
 impl Trial {
     async fn start(script: Script, seed: u64) -> Self {
-        let nodes = nodes::Nodes::start().await;
+        let nodes = nodes::start().await;
         let bots = Bots::start(script, &nodes);
         let load = Load::start(Arc::clone(&nodes.discord), seed);
         let mut trial = Self {
@@ -112,7 +113,7 @@ impl Trial {
         self.last = if let Trouble::KillBot(nth) = trouble { Some(nth) } else { None };
         self.interrupted = match trouble {
             Trouble::KillBot(nth) | Trouble::KillNode(nth, _) => {
-                self.nodes.shards().await[nth].clone()
+                nodes::shards(&self.nodes).await[nth].clone()
             }
             Trouble::Drain(_) | Trouble::RestartAll | Trouble::DropSession(_) => Vec::new(),
         };
@@ -137,19 +138,16 @@ impl Trial {
                 self.outlived[nth] += 1;
                 self.nodes.kill(nth);
                 if matches!(returns, Returns::Later) {
-                    self.nodes.are_moved().await;
+                    nodes::are_moved(&self.nodes).await;
                     // The bot beside the dead node still has this guild, and misses the event.
                     self.load.leave_one_of(&self.interrupted);
                 }
                 self.nodes.run(nth);
-                self.nodes.stay_whole().await;
+                nodes::stay_whole(&self.nodes).await;
             }
             Trouble::Drain(nth) => {
-                let name = nodes::name(nth);
-                self.nodes.change(&format!("drain/{name}")).await;
-                let nodes = &self.nodes;
-                until("the node is empty", async || nodes.shards().await[nth].is_empty()).await;
-                self.nodes.change(&format!("undrain/{name}")).await;
+                self.nodes.drain(nth).await;
+                self.nodes.ask("undrain", nth).await;
             }
             Trouble::RestartAll => {
                 for nth in 0..NODES {
@@ -181,18 +179,18 @@ impl Trial {
         let begins = async || discord.truth().identifies_accepted == identifies;
         until("a new session begins", begins).await;
         self.load.lose(None);
-        self.nodes.stay_whole().await;
+        nodes::stay_whole(&self.nodes).await;
     }
 
     /// If a node has no shards, moves one there from the node with the most, so that its bot gets events.
     async fn spread(&mut self) {
-        let shards = self.nodes.shards().await;
+        let shards = nodes::shards(&self.nodes).await;
         let empty = shards.iter().position(Vec::is_empty);
         let fullest = shards.iter().max_by_key(|shards| shards.len());
         if let Some((empty, shard)) = empty.zip(fullest.and_then(|shards| shards.first())) {
-            self.nodes.change(&format!("move/{shard}/{}", nodes::name(empty))).await;
+            self.nodes.ask(&format!("move/{shard}"), empty).await;
             let nodes = &self.nodes;
-            until("it has the shard", async || !nodes.shards().await[empty].is_empty()).await;
+            until("it has the shard", async || !nodes::shards(nodes).await[empty].is_empty()).await;
             self.nodes.are_whole().await;
         }
     }
@@ -201,7 +199,7 @@ impl Trial {
     async fn is_well(&mut self) {
         let happened = self.load.pause();
         self.messages += happened.messages.len();
-        let deadline = Instant::now() + WITHIN;
+        let deadline = Instant::now() + DEADLINE;
         loop {
             let heard = self.bots.heard("message");
             let missing = happened.messages.iter().filter(|(id, _)| !heard.contains(*id));
@@ -247,10 +245,10 @@ impl Trial {
         for guild in all().flat_map(|shard| discord.guild_ids(shard, nodes::total())) {
             let real = discord.guild(guild).map(comparable);
             // While a shard moves, no node shows its guilds.
-            let is_whole = async || self.nodes.guild(guild).await.map(comparable) == real;
+            let is_whole = async || nodes::guild(&self.nodes, guild).await.map(comparable) == real;
             until(&format!("a node has all of guild {guild}"), is_whole).await;
         }
-        let deadline = Instant::now() + WITHIN;
+        let deadline = Instant::now() + DEADLINE;
         loop {
             let (cached, twice) = self.bots.cache().await;
             let difference = if self.script.0.contains("hikari") {

@@ -4,6 +4,8 @@ mod moves;
 
 use std::{collections::BTreeSet, sync::Mutex};
 
+use harness::until;
+
 use apolo::GuildId;
 
 use super::*;
@@ -48,9 +50,9 @@ async fn a_restarted_bot_knows_each_guild_before_its_first_event() {
         let cache = Arc::new(Cache::default());
         let node = start(&discord, directory.path(), cache.bot()).await.expect("it starts");
         let total = ShardTotal::new(2).expect("a valid total");
-        until("both shards", || ready(&node) == 2).await;
+        until("both shards", async || ready(&node) == 2).await;
         let guilds = || (0..2).flat_map(|shard| discord.guild_ids(ShardId(shard), total));
-        until("every guild", || {
+        until("every guild", async || {
             let known = cache.known.lock().expect("no panic");
             guilds().all(|guild| known.contains(&guild))
         })
@@ -61,7 +63,7 @@ async fn a_restarted_bot_knows_each_guild_before_its_first_event() {
 
     let cache = Arc::new(Cache::default());
     let node = start(&discord, directory.path(), cache.bot()).await.expect("it starts");
-    until("every guild", || cache.known.lock().expect("no panic").is_superset(&all)).await;
+    until("every guild", async || cache.known.lock().expect("no panic").is_superset(&all)).await;
 
     assert!(all.len() > 5, "{all:?}");
     assert_eq!(*cache.unknown.lock().expect("no panic"), BTreeSet::new());
@@ -74,16 +76,16 @@ async fn a_bot_gets_the_guilds_whose_files_were_lost_although_their_events_came_
     let discord = discord(1).await;
     let directory = TempDir::new().expect("a directory");
     let node = start(&discord, directory.path(), Arc::new(Cache::default()).bot()).await;
-    until("the shard", || ready(node.as_ref().expect("it starts")) == 1).await;
+    until("the shard", async || ready(node.as_ref().expect("it starts")) == 1).await;
     node.expect("it starts").shutdown().await;
     std::fs::remove_dir_all(directory.path().join("guilds")).expect("they are there");
 
     let cache = Arc::new(Cache::default());
     let node = start(&discord, directory.path(), cache.bot()).await.expect("it starts");
-    until("an event", || !cache.unknown.lock().expect("no panic").is_empty()).await;
+    until("an event", async || !cache.unknown.lock().expect("no panic").is_empty()).await;
 
     let all: BTreeSet<_> = discord.guild_ids(ShardId(0), ShardTotal::ONE).into_iter().collect();
-    until("every guild", || cache.known.lock().expect("no panic").is_superset(&all)).await;
+    until("every guild", async || cache.known.lock().expect("no panic").is_superset(&all)).await;
     assert!(all.len() > 2, "{all:?}");
     node.shutdown().await;
 }
@@ -95,7 +97,7 @@ async fn a_guild_from_an_outdated_copy_comes_again_after_the_repair() {
     let node = start(&discord, directory.path(), Arc::new(Cache::default()).bot()).await;
     let node = node.expect("it starts");
     let checkpoint = || node.state().shards().get(&ShardId(0)).map(|it| it.checkpoint().sequence.0);
-    until("the guilds are committed", || checkpoint() > Some(11)).await;
+    until("the guilds are committed", async || checkpoint() > Some(11)).await;
     node.shutdown().await;
     crate::relay::damage::cut_in_half(&directory.path().join("guilds/0"));
 
@@ -108,6 +110,6 @@ async fn a_guild_from_an_outdated_copy_comes_again_after_the_repair() {
     });
     let node = start(&discord, directory.path(), bot).await.expect("it starts");
 
-    until("a guild comes again", || again.load(Ordering::Relaxed) > 0).await;
+    until("a guild comes again", async || again.load(Ordering::Relaxed) > 0).await;
     node.shutdown().await;
 }

@@ -9,9 +9,8 @@ use apolo::{
     model::NodeId,
     transport::{Protocol, Transport},
 };
+use harness::{transport::PATIENCE, until};
 use tokio::task::JoinHandle;
-
-use super::{PATIENCE, until};
 
 /// Sends requests in both directions without a pause until [`Self::end`] is called.
 pub(crate) struct Load {
@@ -39,7 +38,7 @@ impl Load {
     /// Waits until some more requests have been answered.
     pub(crate) async fn goes_on(&self) {
         let before = self.answered.load(SeqCst);
-        until("requests go on", || {
+        until("requests go on", async || {
             assert!(!self.tasks.iter().any(JoinHandle::is_finished), "a request was lost");
             self.answered.load(SeqCst) >= before + 20
         })

@@ -2,6 +2,8 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use harness::anywhere;
+
 use apolo::{
     model::{BootEpoch, ClusterId, NodeId},
     transport::CertificateIdentity,
@@ -16,8 +18,6 @@ use rustls::{
     crypto::{CryptoProvider, ring, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime},
 };
-
-use super::anywhere;
 
 /// A certificate and its key.
 pub(crate) type Pair = (CertificateDer<'static>, PrivateKeyDer<'static>);

@@ -10,9 +10,9 @@ use std::{
     },
 };
 
-use tokio::{net::UdpSocket, task::JoinSet};
+use harness::anywhere;
 
-use super::anywhere;
+use tokio::{net::UdpSocket, task::JoinSet};
 
 pub(crate) struct Relay {
     pub(crate) address: SocketAddr,

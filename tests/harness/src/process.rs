@@ -16,30 +16,30 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use tokio_websockets::{ClientBuilder, CloseCode, Message};
 
-use super::nodes::{TOKEN, WITHIN};
+use crate::{DEADLINE, nodes::TOKEN};
 
 /// `GUILDS`, `GUILD_VOICE_STATES` and `GUILD_MESSAGES`.
-pub(super) const INTENTS: u64 = 1 | 1 << 7 | 1 << 9;
+pub const INTENTS: u64 = 1 | 1 << 7 | 1 << 9;
 
 /// What a process has got.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Got {
-    pub(super) sequence: u64,
-    pub(super) session: String,
+pub struct Got {
+    pub sequence: u64,
+    pub session: String,
     /// The guilds that the last READY has named.
-    pub(super) named: BTreeSet<GuildId>,
+    pub named: BTreeSet<GuildId>,
     /// Its cache: each guild with the ids of its roles, or `None` while it is unavailable.
-    pub(super) guilds: BTreeMap<GuildId, Option<BTreeSet<String>>>,
-    pub(super) messages: Vec<String>,
+    pub guilds: BTreeMap<GuildId, Option<BTreeSet<String>>>,
+    pub messages: Vec<String>,
     /// When each of them has arrived.
-    pub(super) arrivals: Vec<Instant>,
+    pub arrivals: Vec<Instant>,
     /// How often it has got each event. `join`, `leave` and `outage` are what a library would report, `repeated role` is
     /// a change that its cache had already, and `op 9` ends a session.
     counts: BTreeMap<String, usize>,
     /// The names of the events, in order.
-    pub(super) order: Vec<String>,
+    pub order: Vec<String>,
     /// The code with which the connection has ended.
-    pub(super) closed: Option<u16>,
+    pub closed: Option<u16>,
 }
 
 enum Order {
@@ -48,7 +48,7 @@ enum Order {
 }
 
 /// Dropping it has the effect of `kill -9`.
-pub(super) struct Process {
+pub struct Process {
     got: watch::Receiver<Got>,
     orders: mpsc::UnboundedSender<Order>,
     task: AbortOnDropHandle<()>,
@@ -56,18 +56,18 @@ pub(super) struct Process {
 
 impl Process {
     /// Identifies, and waits for READY and all guilds.
-    pub(super) async fn start(address: SocketAddr, shard: [u32; 2]) -> Self {
+    pub async fn start(address: SocketAddr, shard: [u32; 2]) -> Self {
         let process = Self::identify(address, shard).await;
         process.ready().await;
         process
     }
 
-    pub(super) async fn identify(address: SocketAddr, shard: [u32; 2]) -> Self {
+    pub async fn identify(address: SocketAddr, shard: [u32; 2]) -> Self {
         Self::identify_with(address, &json!({ "shard": shard })).await
     }
 
     /// Identifies with these fields, besides the usual ones.
-    pub(super) async fn identify_with(address: SocketAddr, fields: &Value) -> Self {
+    pub async fn identify_with(address: SocketAddr, fields: &Value) -> Self {
         let mut data =
             json!({ "token": TOKEN, "intents": INTENTS, "properties": { "browser": "test" } });
         data.as_object_mut()
@@ -79,11 +79,11 @@ impl Process {
     }
 
     /// Cuts the connection, and resumes the session with a new one. Keeps all that the process has got.
-    pub(super) async fn resume(self, address: SocketAddr) -> Self {
+    pub async fn resume(self, address: SocketAddr) -> Self {
         self.resume_with(address, TOKEN).await
     }
 
-    pub(super) async fn resume_with(mut self, address: SocketAddr, token: &str) -> Self {
+    pub async fn resume_with(mut self, address: SocketAddr, token: &str) -> Self {
         self.kill().await;
         let got = Got { closed: None, ..self.got().clone() };
         let resume = json!({ "token": token, "session_id": got.session, "seq": got.sequence });
@@ -112,7 +112,7 @@ impl Process {
             }
         };
         let (mut socket, _) =
-            timeout(WITHIN, connected).await.expect("an answer").expect("it is let in");
+            timeout(DEADLINE, connected).await.expect("an answer").expect("it is let in");
         let ((record, got), (orders, mut ordered)) =
             (watch::channel(got), mpsc::unbounded_channel());
         let task = tokio::spawn(async move {
@@ -141,58 +141,58 @@ impl Process {
         Self { got, orders, task: AbortOnDropHandle::new(task) }
     }
 
-    pub(super) fn got(&self) -> watch::Ref<'_, Got> {
+    pub fn got(&self) -> watch::Ref<'_, Got> {
         self.got.borrow()
     }
 
-    pub(super) fn count(&self, name: &str) -> usize {
+    pub fn count(&self, name: &str) -> usize {
         self.got().count(name)
     }
 
-    pub(super) async fn until(&self, what: &str, is_so: impl Fn(&Got) -> bool) {
+    pub async fn until(&self, what: &str, is_so: impl Fn(&Got) -> bool) {
         let mut got = self.got.clone();
-        let came = timeout(WITHIN, got.wait_for(is_so)).await.map(|got| got.is_ok());
+        let came = timeout(DEADLINE, got.wait_for(is_so)).await.map(|got| got.is_ok());
         let Got { closed, counts, .. } = &*self.got();
         assert_eq!(came, Ok(true), "never came: {what}; closed with {closed:?}, after {counts:?}");
     }
 
     /// Waits for READY and all guilds that it names.
-    pub(super) async fn ready(&self) {
+    pub async fn ready(&self) {
         self.until("READY and all guilds", |got| {
             got.count("READY") > 0 && got.guilds.values().all(Option::is_some)
         })
         .await;
     }
 
-    pub(super) async fn closed(&self) -> u16 {
+    pub async fn closed(&self) -> u16 {
         self.until("the end", |got| got.closed.is_some()).await;
         self.got().closed.unwrap_or_default()
     }
 
-    pub(super) fn say(&self, payload: &Value) {
+    pub fn say(&self, payload: &Value) {
         let _ = self.orders.send(Order::Send(Message::text(payload.to_string())));
     }
 
     /// Lets the process hang, or go on.
-    pub(super) fn reads(&self, reads: bool) {
+    pub fn reads(&self, reads: bool) {
         let _ = self.orders.send(Order::Reads(reads));
     }
 
     /// Ends the session in an orderly way.
-    pub(super) async fn close(&self) {
+    pub async fn close(&self) {
         let _ = self.orders.send(Order::Send(Message::close(Some(CloseCode::NORMAL_CLOSURE), "")));
         self.closed().await;
     }
 
     /// Cuts the connection.
-    pub(super) async fn kill(&mut self) {
+    pub async fn kill(&mut self) {
         self.task.abort();
         while self.got.changed().await.is_ok() {}
     }
 }
 
 impl Got {
-    pub(super) fn count(&self, name: &str) -> usize {
+    pub fn count(&self, name: &str) -> usize {
         self.counts.get(name).copied().unwrap_or_default()
     }
 
@@ -260,9 +260,9 @@ impl Got {
     }
 }
 
-impl super::Nodes {
+impl crate::nodes::Nodes {
     /// Waits until the process has exactly its bot shard's guilds, each with the roles that it has at Discord.
-    pub(super) async fn is_known_to(&self, process: &Process, [index, total]: [u32; 2]) {
+    pub async fn is_known_to(&self, process: &Process, [index, total]: [u32; 2]) {
         let roles = |guild| {
             let guild = self.discord.guild(guild).expect("the bot is in it");
             let roles = guild["roles"].as_array().expect("a list").iter();

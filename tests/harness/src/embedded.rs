@@ -1,11 +1,10 @@
 //! Several whole nodes in this process with one simulator, and the commands that operators run.
 
 use std::{
-    collections::BTreeSet,
-    net::{SocketAddr, TcpListener, UdpSocket},
-    path::PathBuf,
-    process::{Command, Output},
-    sync::{Arc, Mutex},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    process::Output,
+    sync::Arc,
     time::Duration,
 };
 
@@ -23,7 +22,6 @@ use apolo::{
     transport::CertificateAuthority,
 };
 use futures_util::future::join_all;
-use rand::random_range;
 use tempfile::TempDir;
 use tokio::{
     task::{JoinHandle, spawn_blocking},
@@ -31,32 +29,27 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The time limit of each wait, long enough for a busy machine.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
+use crate::{DEADLINE, anywhere, apolo, discord::small_bot, free_address};
 
-/// Below the ports that the system assigns by itself, so that a restarted node finds its own port free.
-/// `apolo dev` and the client packages' tests choose theirs from 20,000 on, and know nothing of the reservations.
-const PORTS: std::ops::Range<u16> = 11_000..20_000;
-
-pub(crate) struct Cluster {
-    pub(crate) discord: Simulator,
+pub struct Cluster {
+    pub discord: Simulator,
     _directory: TempDir,
-    pub(crate) places: Vec<Place>,
+    pub places: Vec<Place>,
     shards: u32,
     bot: Arc<ClosureBot>,
 }
 
 /// A node's configuration, and the node itself while it runs.
-pub(crate) struct Place {
-    pub(crate) name: String,
-    pub(crate) config: Config,
-    pub(crate) id: Option<NodeId>,
+pub struct Place {
+    pub name: String,
+    pub config: Config,
+    pub id: Option<NodeId>,
     /// The node's handle for messages between shards.
-    pub(crate) ipc: Option<Ipc>,
+    pub ipc: Option<Ipc>,
     /// The node's handle for key-value data.
-    pub(crate) kv: Option<Kv>,
+    pub kv: Option<Kv>,
     /// The node's handle for the job queue.
-    pub(crate) jobs: Option<Jobs>,
+    pub jobs: Option<Jobs>,
     running: Option<Running>,
 }
 
@@ -67,13 +60,13 @@ struct Running {
 
 impl Cluster {
     /// Starts nodes that form a cluster, and waits until `shards` shards are connected.
-    pub(crate) async fn of(nodes: usize, shards: u32) -> Self {
+    pub async fn of(nodes: usize, shards: u32) -> Self {
         Self::with_bot(nodes, shards, ClosureBot::default()).await
     }
 
     /// The same as [`Self::of`], with this bot on each node.
-    pub(crate) async fn with_bot(nodes: usize, shards: u32, bot: ClosureBot) -> Self {
-        let options = crate::small_bot::options(shards, f64::from(shards) * 20.0);
+    pub async fn with_bot(nodes: usize, shards: u32, bot: ClosureBot) -> Self {
+        let options = small_bot(shards, f64::from(shards) * 20.0);
         let discord = Simulator::start(options).await.expect("the simulator starts");
         let directory = TempDir::new().expect("a directory");
         let ca = directory.path().join("ca");
@@ -82,16 +75,13 @@ impl Cluster {
         let peers: Vec<_> = addresses.iter().map(ToString::to_string).collect();
         let place = |(nth, address): (usize, &SocketAddr)| {
             let name = format!("node-{}", nth + 1);
-            let mut config = Config::default();
+            let mut config = config(&discord, &directory.path().join(&name));
             config.name.clone_from(&name);
-            config.data_dir = directory.path().join(&name);
             config.http_addr = free_address();
             config.quic_addr = *address;
             config.peers.clone_from(&peers);
             config.expect = nodes;
             config.ca_dir = Some(ca.clone());
-            config.discord_api = discord.api_url().parse().expect("a URL");
-            config.token = Token::parse("any");
             Place { name, config, id: None, ipc: None, kv: None, jobs: None, running: None }
         };
         let places = addresses.iter().enumerate().map(place).collect();
@@ -103,7 +93,7 @@ impl Cluster {
     }
 
     /// Starts these nodes at the same time.
-    pub(crate) async fn start(&mut self, which: Vec<usize>) {
+    pub async fn start(&mut self, which: Vec<usize>) {
         let starts = which.iter().map(|nth| {
             let config = self.places[*nth].config.clone();
             Node::start(Options::new(config, self.bot.clone()))
@@ -123,14 +113,14 @@ impl Cluster {
     }
 
     /// Starts a node that may refuse to start.
-    pub(crate) async fn try_start(&self, nth: usize) -> Result<Node, NodeError> {
+    pub async fn try_start(&self, nth: usize) -> Result<Node, NodeError> {
         let config = self.places[nth].config.clone();
         let start = Node::start(Options::new(config, self.bot.clone()));
         timeout(DEADLINE, start).await.expect("there is an answer")
     }
 
     /// Stops a node as SIGTERM does, and waits until it has ended.
-    pub(crate) async fn stop(&mut self, nth: usize) {
+    pub async fn stop(&mut self, nth: usize) {
         let running = self.places[nth].running.take().expect("it runs");
         running.stop.cancel();
         self.places[nth].running = Some(running);
@@ -138,14 +128,14 @@ impl Cluster {
     }
 
     /// Stops several nodes at the same time as SIGTERM does. [`Self::ended`] returns how each of them ends.
-    pub(crate) fn ask_to_stop(&self, which: &[usize]) {
+    pub fn ask_to_stop(&self, which: &[usize]) {
         for nth in which {
             self.places[*nth].running.as_ref().expect("it runs").stop.cancel();
         }
     }
 
     /// Stops all nodes at the same time as SIGTERM does, and returns how they ended.
-    pub(crate) async fn stop_all(&mut self) -> Vec<(usize, Result<(), NodeError>)> {
+    pub async fn stop_all(&mut self) -> Vec<(usize, Result<(), NodeError>)> {
         for place in &self.places {
             if let Some(running) = &place.running {
                 running.stop.cancel();
@@ -159,13 +149,13 @@ impl Cluster {
     }
 
     /// Waits until a node has ended, and returns how.
-    pub(crate) async fn ended(&mut self, nth: usize) -> Result<(), NodeError> {
+    pub async fn ended(&mut self, nth: usize) -> Result<(), NodeError> {
         let running = self.places[nth].running.take().expect("it runs");
         timeout(DEADLINE, running.ended).await.expect("it ends").expect("it does not panic")
     }
 
     /// Waits until this many nodes are present and every shard is connected.
-    pub(crate) async fn whole(&self, nodes: usize) -> StatusView {
+    pub async fn whole(&self, nodes: usize) -> StatusView {
         let shards = self.shards;
         self.sees("every shard connected", |view| {
             let present = view.nodes.iter().filter(|node| !node.lost).count();
@@ -176,11 +166,7 @@ impl Cluster {
     }
 
     /// Waits until a running node reports a status that `wanted` accepts.
-    pub(crate) async fn sees(
-        &self,
-        what: &str,
-        wanted: impl Fn(&StatusView) -> bool,
-    ) -> StatusView {
+    pub async fn sees(&self, what: &str, wanted: impl Fn(&StatusView) -> bool) -> StatusView {
         let waited = async {
             loop {
                 for nth in self.running() {
@@ -199,55 +185,45 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn running(&self) -> Vec<usize> {
+    pub fn running(&self) -> Vec<usize> {
         let runs = |nth: &usize| self.places[*nth].running.is_some();
         (0..self.places.len()).filter(runs).collect()
     }
 
-    pub(crate) async fn view(&self, nth: usize) -> Option<StatusView> {
+    pub async fn view(&self, nth: usize) -> Option<StatusView> {
         let output = self.apolo(nth, &["status", "--json"]).await;
         output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("JSON"))
     }
 
     /// Runs a command over a node's socket.
-    pub(crate) async fn apolo(&self, nth: usize, words: &[&str]) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-        command.args(words).env_clear().arg("--data-dir").arg(self.data_dir(nth));
+    pub async fn apolo(&self, nth: usize, words: &[&str]) -> Output {
+        let mut command = apolo();
+        command.args(words).arg("--data-dir").arg(self.data_dir(nth));
         let output = spawn_blocking(move || command.output()).await;
         output.expect("it does not panic").expect("the binary was built for this test")
     }
 
-    pub(crate) fn data_dir(&self, nth: usize) -> PathBuf {
+    pub fn data_dir(&self, nth: usize) -> PathBuf {
         self.places[nth].config.data_dir.clone()
     }
 
-    pub(crate) fn index_of(&self, name: &str) -> usize {
+    pub fn index_of(&self, name: &str) -> usize {
         self.places.iter().position(|place| place.name == name).expect("a node of this cluster")
     }
 }
 
-/// An address whose port is free for HTTP and for QUIC. It stays reserved for its node while that is stopped, because
-/// no other test in this process gets it.
-pub(crate) fn free_address() -> SocketAddr {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let address = SocketAddr::from(([127, 0, 0, 1], random_range(PORTS)));
-        let new = GIVEN.lock().expect("nobody panics with it").insert(address.port());
-        if new && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            return address;
-        }
-    }
-}
-
-/// All output of a command, on one line.
-pub(crate) fn said(output: &Output) -> String {
-    let both = [&output.stdout[..], &output.stderr[..]].concat();
-    let text = String::from_utf8(both).expect("it is text");
-    let words = text.split_whitespace().filter(|word| *word != "│");
-    words.collect::<Vec<_>>().join(" ")
-}
-
 /// The names of the nodes with this role.
-pub(crate) fn with_role(view: &StatusView, role: RaftRole) -> Vec<String> {
+pub fn with_role(view: &StatusView, role: RaftRole) -> Vec<String> {
     view.nodes.iter().filter(|node| node.role == role).map(|node| node.name.clone()).collect()
+}
+
+/// The settings of a single node with this Discord, on any free ports.
+pub fn config(discord: &Simulator, data_dir: &Path) -> Config {
+    let mut config = Config::default();
+    config.data_dir = data_dir.to_owned();
+    config.http_addr = anywhere();
+    config.quic_addr = anywhere();
+    config.discord_api = discord.api_url().parse().expect("a URL");
+    config.token = Token::parse("any");
+    config
 }

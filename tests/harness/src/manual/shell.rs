@@ -4,17 +4,17 @@ use std::mem::take;
 
 /// A simple command.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct Command {
-    pub(super) words: Vec<String>,
+pub struct Command {
+    pub words: Vec<String>,
     /// The file to which the output goes.
-    pub(super) into: Option<String>,
+    pub into: Option<String>,
 }
 
 /// Keywords that can stand before a command.
 const KEYWORDS: [&str; 5] = ["until", "do", "done", "if", "then"];
 
 /// The commands of a page's `sh` blocks.
-pub(super) fn commands(page: &str) -> Vec<Command> {
+pub fn commands(page: &str) -> Vec<Command> {
     let mut script = String::new();
     let mut in_block = false;
     for line in page.lines() {

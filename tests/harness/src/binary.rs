@@ -1,0 +1,51 @@
+//! Runs the binary that cargo has built for the tests.
+
+use std::{
+    env,
+    process::{Child, Command, ExitStatus, Output},
+};
+
+use crate::until;
+
+/// The command `apolo`, with an empty environment.
+pub fn apolo() -> Command {
+    let binary = env::var_os("CARGO_BIN_EXE_apolo").expect("cargo runs this test");
+    let mut command = Command::new(binary);
+    command.env_clear();
+    command
+}
+
+/// All output of a command, on one line.
+pub fn said(output: &Output) -> String {
+    let both = [&output.stdout[..], &output.stderr[..]].concat();
+    let text = String::from_utf8(both).expect("it is text");
+    let words = text.split_whitespace().filter(|word| *word != "│");
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// A node's process. It gets SIGKILL when this is dropped.
+pub struct NodeProcess(Child);
+
+impl NodeProcess {
+    pub fn start(command: &mut Command) -> Self {
+        Self(command.spawn().expect("the binary was built for this test"))
+    }
+
+    /// Sends a signal, such as `STOP`.
+    pub fn signal(&self, signal: &str) {
+        let sent = Command::new("kill").args(["-s", signal, &self.0.id().to_string()]).status();
+        assert!(sent.expect("a command of every system").success());
+    }
+
+    pub async fn ended(mut self) -> ExitStatus {
+        until("the node ends", async || self.0.try_wait().expect("it is a child").is_some()).await;
+        self.0.wait().expect("it has ended")
+    }
+}
+
+impl Drop for NodeProcess {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,19 @@
+//! What apolo's quick and system tests share.
+//!
+//! [`nodes::Nodes`] are processes, which a test can kill. An [`embedded::Cluster`] runs in the test's process, as in a
+//! bot in Rust. Both have a simulated [`discord`]. A test waits for them with [`until`].
+#![expect(missing_docs, missing_debug_implementations, reason = "only tests use this crate")]
+
+mod address;
+mod binary;
+pub mod discord;
+pub mod embedded;
+pub mod manual;
+pub mod nodes;
+pub mod process;
+pub mod transport;
+mod wait;
+
+pub use address::{anywhere, free_address};
+pub use binary::{NodeProcess, apolo, said};
+pub use wait::{DEADLINE, holds_within, until, until_within};
