@@ -196,15 +196,15 @@ impl ApiClient {
         self.ask(Method::POST, &path(parts)?, Some(("application/octet-stream", body))).await
     }
 
-    /// Downloads at most `most` bytes from a path below `/api/v1/`. Calls `seen` with the number of bytes received so
-    /// far.
+    /// Downloads at most `most` bytes from a path below `/api/v1/`, which may have a query. Calls `seen` with the
+    /// number of bytes received so far.
     pub(super) async fn download(
         &self,
-        parts: &[&str],
+        path: &str,
         most: usize,
         seen: impl Fn(u64),
     ) -> Result<Vec<u8>, CommandFailure> {
-        let request = self.request(Method::GET, &path(parts)?, None).timeout(DOWNLOAD_TIME_MAX);
+        let request = self.request(Method::GET, path, None).timeout(DOWNLOAD_TIME_MAX);
         let response = request.send().await.map_err(|error| self.unreached(&error))?;
         let status = response.status();
         if !status.is_success() {

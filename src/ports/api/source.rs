@@ -66,8 +66,11 @@ pub trait Operations: Send + Sync {
         not_yet(GuildProblem::Unavailable)
     }
 
-    /// A backup of all key-value data, taken at one moment.
-    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
+    /// A backup taken at one moment, in at most this version. By default, the cluster's data format decides.
+    fn backup(
+        &self,
+        _version_max: Option<u32>,
+    ) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
         not_yet(RequestError::Unavailable)
     }
 

@@ -32,17 +32,21 @@ mod write;
 
 pub use jobs::{BackupJobs, JobCounts, JobsHeader, decode_jobs};
 pub use read::{Backup, BackupError, read};
-pub use write::{frames, frames_with_jobs};
+pub use write::{frames, frames_up_to, frames_with_jobs};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ClusterId, UnixMillis};
+use crate::model::{ClusterId, Format, UnixMillis};
 
 /// The newest version of the format.
 pub const VERSION: u32 = 2;
 
 /// The version of a file without jobs, schedules and settings of queues, which every apolo can restore.
 pub const VERSION_WITHOUT_JOBS: u32 = 1;
+
+/// Follows apolo's version in the header of a file that leaves out jobs. Version 1 has no room for another field, and
+/// every release shows this one.
+const JOBS_LEFT_OUT: &str = "+without-jobs";
 
 /// The longest file, in bytes. All data that a cluster can store fits, because an entry or a job is smaller in a file
 /// than it counts in the cluster.
@@ -92,6 +96,14 @@ pub struct BackupHeader {
     pub locks: u64,
 }
 
+impl BackupHeader {
+    /// Whether the cluster had jobs, schedules or settings of queues that the file does not hold.
+    #[must_use]
+    pub fn lacks_jobs(&self) -> bool {
+        self.apolo.ends_with(JOBS_LEFT_OUT)
+    }
+}
+
 /// The number of entries of each kind.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -119,6 +131,15 @@ impl BackupCounts {
 struct BackupTrailer {
     chunks: u32,
     digest: [u8; 32],
+}
+
+/// The newest version for a caller that names none: the one that every release which can run this cluster restores.
+///
+/// The commands of 0.1.0 all send the same request, although some read only version 1. None of them reads more than
+/// version 2, so a later version must be asked for.
+#[must_use]
+pub fn default_version(format: Format) -> u32 {
+    if format < Format::JOB_EXTENSIONS { VERSION_WITHOUT_JOBS } else { 2 }
 }
 
 /// The digest of a file without chunks. The chunks are added to it.

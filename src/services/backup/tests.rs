@@ -5,13 +5,13 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::{
-    write::{frame, preamble},
+    write::{encode, frame, header, preamble},
     *,
 };
 use crate::model::{Format, LogIndex};
 use crate::state::{
     Command, State,
-    jobs::{JobBatch, JobSpec, JobStart, JobStep, NewJob},
+    jobs::{JobBatch, JobSpec, JobStart, JobStep, JobsState, NewJob},
     kv::{
         BackupItem, Condition, KeyPath as Key, KvBatch, KvOperation, KvState, Restore, RestoreId,
         RestorePlan, RestoreStep, decode_chunk,
@@ -92,9 +92,13 @@ fn a_file_of_version_1_is_still_read() {
 
     assert_eq!(backup.header.apolo, "0.1.0");
     assert_eq!(items(&backup), small().items().collect::<Vec<_>>());
-    if backup.header.apolo == env!("CARGO_PKG_VERSION") {
-        assert_eq!(file(&small()), golden);
-    }
+    assert_eq!(file_of_first_release(None), golden);
+}
+
+/// What is written today, with the version of apolo that has made the golden files.
+fn file_of_first_release(jobs: Option<&JobsState>) -> Vec<u8> {
+    let header = BackupHeader { apolo: "0.1.0".to_owned(), ..header(&small(), cluster(), MADE_AT) };
+    encode(header, &small(), jobs).collect::<Vec<_>>().concat()
 }
 
 /// A state with a paused queue, a schedule, and a job for each delay.
@@ -133,9 +137,7 @@ fn a_file_of_version_2_is_still_read() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/backup/backup-v2.apolo");
     let (golden, state) = (std::fs::read(path).unwrap(), with_jobs(b"[1]", &[0, 500]));
 
-    if env!("CARGO_PKG_VERSION") == "0.1.0" {
-        assert_eq!(file_with_jobs(&state), golden);
-    }
+    assert_eq!(file_of_first_release(Some(state.jobs())), golden);
     assert_has_jobs_of(&state, &golden);
     let counts = JobCounts { jobs: 2, schedules: 1, limited_queues: 1 };
     assert_eq!(read(&golden).unwrap().jobs.unwrap().header.counts, counts);
@@ -151,6 +153,34 @@ fn many_jobs_and_long_ones_are_split_into_parts_that_can_be_restored() {
 #[test]
 fn a_backup_without_jobs_can_be_restored_by_an_older_apolo() {
     assert_eq!(file_with_jobs(&State::default()), file(&small()));
+}
+
+#[test]
+fn a_file_is_no_newer_than_its_reader_and_says_if_it_lacks_jobs() {
+    let (busy, idle) = (with_jobs(b"1", &[0]), State::default());
+    let only_scheduled = with_jobs(b"1", &[]);
+    for (state, version_max, version, lacks_jobs) in [
+        (&busy, 1, 1, true),
+        (&only_scheduled, 1, 1, true),
+        (&busy, 2, 2, false),
+        (&busy, 3, 2, false),
+        (&idle, 1, 1, false),
+        (&idle, 2, 1, false),
+    ] {
+        let (header, pieces) = frames_up_to(version_max, state, cluster(), MADE_AT);
+        let bytes = pieces.collect::<Vec<_>>().concat();
+
+        assert!(bytes.starts_with(&preamble(version)), "up to {version_max}");
+        assert_eq!(read(&bytes).unwrap().header, header);
+        assert_eq!(header.lacks_jobs(), lacks_jobs, "up to {version_max}");
+    }
+}
+
+#[test]
+fn a_cluster_that_can_be_rolled_back_writes_version_1_by_default() {
+    let formats = [Format::MIN, Format(7), Format(8), Format::MAX];
+
+    assert_eq!(formats.map(default_version), [1, 1, 2, 2]);
 }
 
 #[test]

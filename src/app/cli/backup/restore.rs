@@ -16,7 +16,7 @@ use super::{
 use crate::backup::{Backup, JobCounts, read};
 use crate::cli::{
     client::ApiClient,
-    configure::configure,
+    configure::{configure, warn},
     failure::Again,
     output::{say, say_json, thousands},
 };
@@ -112,6 +112,11 @@ pub(in crate::app::cli) async fn run(arguments: Arguments) -> Result<(), Command
         CommandFailure::failed(format!("{} can't be restored: {error}", file.display()))
             .help("Nothing was changed.")
     })?;
+    if backup.header.lacks_jobs() {
+        warn(
+            "this backup has version 1, which leaves out the jobs and schedules that its cluster had",
+        );
+    }
     if check {
         let shown = BackupSummary::new(&file, bytes.len(), &backup.header).with_jobs(&backup);
         return say(if json { shown.json()? } else { shown.table().trim_end().to_owned() });

@@ -12,8 +12,9 @@ use tokio::{
 
 use super::kv::unread;
 use crate::api::{BackupStream, RequestError};
-use crate::backup::frames_with_jobs;
+use crate::backup::{default_version, frames_up_to};
 use crate::kv::{Consistency, Kv};
+use crate::log::warn;
 use crate::model::UnixMillis;
 use crate::raft::{ProposeError, RaftHandle};
 use crate::state::{
@@ -43,7 +44,10 @@ const RETRY: Duration = Duration::from_millis(20);
 ///
 /// The backup is encoded on a thread of its own, as fast as it is read. Writes continue in the meantime, because the
 /// state is an immutable snapshot.
-pub(in crate::app::node) async fn backup(kv: &Kv) -> Result<BackupStream, RequestError> {
+pub(in crate::app::node) async fn backup(
+    kv: &Kv,
+    version_max: Option<u32>,
+) -> Result<BackupStream, RequestError> {
     let place = BACKUPS.try_acquire().map_err(|_| {
         let why = format!("{BACKUPS_MAX} backups are being made already; try again soon");
         RequestError::Unavailable(why)
@@ -58,7 +62,16 @@ pub(in crate::app::node) async fn backup(kv: &Kv) -> Result<BackupStream, Reques
     // The thread ends when the backup is complete or its reader is gone.
     drop(spawn_blocking(move || {
         let _place = place;
-        for piece in frames_with_jobs(state.kv(), Some(state.jobs()), cluster, made_at) {
+        let version = version_max.unwrap_or_else(|| default_version(state.format()));
+        let (header, frames) = frames_up_to(version, &state, cluster, made_at);
+        if header.lacks_jobs() && version_max.is_none() {
+            warn!(
+                format = state.format().0,
+                "a backup leaves out the jobs and schedules, so that it can be restored after a roll-back; \
+                 `apolo backup --file-version 2` includes them"
+            );
+        }
+        for piece in frames {
             // The file then lacks its last frame, which shows that it is incomplete.
             if runtime.block_on(pieces.send_timeout(Ok(piece), READ_WITHIN)).is_err() {
                 return;

@@ -254,8 +254,11 @@ impl Operations for NodeView {
         guilds::show(self.state(), &self.registry, guild).boxed()
     }
 
-    fn backup(&self) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
-        backup::backup(&self.kv).boxed()
+    fn backup(
+        &self,
+        version_max: Option<u32>,
+    ) -> BoxFuture<'_, Result<BackupStream, RequestError>> {
+        backup::backup(&self.kv, version_max).boxed()
     }
 
     fn restore(&self, step: RestoreStep) -> BoxFuture<'_, Result<Option<Restored>, RequestError>> {
