@@ -29,6 +29,8 @@ ARG BIN=
 # What stands in for sources goes, lest it stay where there are none.
 RUN cargo build --release --locked --manifest-path "$BOT_DIR/Cargo.toml" && find . -name '*.rs' -delete
 COPY . .
+# The context has no .git. To have nodes show their commit: --build-arg APOLO_COMMIT="$(git rev-parse HEAD)".
+ARG APOLO_COMMIT=
 # cargo goes by times, and what stood in was younger than the sources.
 RUN find . -type f -exec touch {} + && \
     bin=${BIN:-$(sed -n '0,/^name *= *"\(.*\)"/s//\1/p' "$BOT_DIR/Cargo.toml")} && \

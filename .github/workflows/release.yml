@@ -34,7 +34,7 @@ jobs:
         if: runner.os == 'Linux'
         run: |
           rust=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
-          docker run --rm --volume "$PWD:/src" --workdir /src "rust:$rust-bookworm" \
+          docker run --rm --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-bookworm" \
             cargo build --release --locked --bin apolo
       - name: Build
         if: runner.os == 'macOS'
@@ -87,7 +87,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: docker build --tag apolo:dev .
+      - run: docker build --build-arg APOLO_COMMIT="$GITHUB_SHA" --tag apolo:dev .
       - run: deploy/image/test apolo:dev
       - name: Save it under its version
         run: |

@@ -329,3 +329,13 @@ fn without_a_node_the_health_check_fails_and_says_so() {
     let said = stderr(&output);
     assert!(said.contains("127.0.0.1:9") && said.contains("The node is not running"), "{said}");
 }
+
+#[test]
+fn only_the_version_command_adds_the_commit() {
+    let (command, flag) = (apolo(&["version"], &[]), apolo(&["--version"], &[]));
+
+    let shown = stdout(&command);
+    let commit = shown.split_once(", commit ").map_or("", |(_, rest)| rest);
+    assert_eq!(commit.trim_end_matches([')', '\n']), env!("COMMIT_OF_APOLO"));
+    assert_eq!(stdout(&flag), concat!("apolo ", env!("CARGO_PKG_VERSION"), "\n"));
+}

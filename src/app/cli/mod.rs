@@ -139,7 +139,7 @@ enum Command {
     Completions(completions::Arguments),
     /// Print the manual page, or write a page for every command
     Man(man::Arguments),
-    /// Print the version and the platform
+    /// Print the version, the platform and the commit
     Version(version::Arguments),
 }
 

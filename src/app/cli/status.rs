@@ -77,7 +77,8 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     let mut text = String::new();
     let (node, gateway) = (&view.node, view.gateway.as_ref());
     let up = uptime(node.uptime_ms);
-    let _ = writeln!(text, "{} ({}), apolo {}, up {up}", node.name, node.id, node.version);
+    let build = build(&node.version, node.commit.as_deref());
+    let _ = writeln!(text, "{} ({}), apolo {build}, up {up}", node.name, node.id);
     match view.health {
         Some(health) => {
             let is_degraded = gateway.is_some_and(GatewayView::is_degraded)
@@ -155,6 +156,11 @@ fn conditions(view: &StatusView) -> String {
     text
 }
 
+/// A version with its commit. It is one word, because scripts count the columns.
+fn build(version: &str, commit: Option<&str>) -> String {
+    commit.map_or_else(|| version.to_owned(), |commit| format!("{version}+{commit}"))
+}
+
 fn uptime(ms: u64) -> String {
     humantime::format_duration(Duration::from_secs(ms / 1_000)).to_string()
 }
@@ -185,7 +191,7 @@ fn nodes(nodes: &[NodeRow]) -> comfy_table::Table {
             dash(said.map(|said| thousands(said.lag))),
             dash(said.map(|said| format!("{:.1} ms", said.round_trip_us as f64 / 1_000.0))),
             dash(said.map(|said| uptime(said.uptime_ms))),
-            dash(said.map(|said| said.version.clone())),
+            dash(said.map(|said| build(&said.version, said.commit.as_deref()))),
             node.id.clone(),
         ]
     });
@@ -200,6 +206,24 @@ mod tests {
     use crate::api::{ExcessShards, NodeStatus, ShardRow, ShardTarget};
     use crate::model::{ShardId, SystemHealth};
     use crate::state::IdentifyLimits;
+
+    #[test]
+    fn an_upgrade_shows_which_nodes_run_the_new_commit() {
+        let old = serde_json::json!({
+            "id": "ab", "name": "apolo-0", "role": "voter", "lost": false, "drains": false, "shards": 1,
+            "boot": 1, "version": "0.1.0", "uptimeMs": 5, "lag": 0, "roundTripUs": 9,
+        });
+        let mut new = old.clone();
+        new["version"] = "0.2.0".into();
+        new["commit"] = "12ab34c".into();
+        let node = serde_json::from_value(new.clone()).unwrap();
+        let nodes = [old, new].map(|row| serde_json::from_value(row).unwrap()).to_vec();
+
+        let text = describe(&StatusView { node, nodes, ..StatusView::default() }, UnixMillis(0));
+
+        assert!(text.starts_with("apolo-0 (ab), apolo 0.2.0+12ab34c, up"), "{text}");
+        assert!(text.contains(" 0.1.0 ") && text.contains(" 0.2.0+12ab34c "), "{text}");
+    }
 
     #[test]
     fn a_node_whose_copies_are_suspended_is_not_called_healthy() {
@@ -234,6 +258,7 @@ mod tests {
                 id: "00000000000000ab".to_owned(),
                 name: "apolo-0".to_owned(),
                 version: "0.1.0".to_owned(),
+                commit: None,
                 uptime_ms: 3_723_000,
             },
             health: Some(health),

@@ -8,6 +8,7 @@ use super::{
     CommandFailure,
     output::{say, say_json},
 };
+use crate::api::own_commit;
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Arguments {
@@ -20,6 +21,7 @@ pub(super) struct Arguments {
 #[serde(rename_all = "camelCase")]
 struct Version {
     version: &'static str,
+    commit: Option<String>,
     platform: String,
     debug: bool,
 }
@@ -27,6 +29,7 @@ struct Version {
 pub(super) fn run(arguments: &Arguments) -> Result<(), CommandFailure> {
     let version = Version {
         version: env!("CARGO_PKG_VERSION"),
+        commit: own_commit(),
         platform: format!("{ARCH}-{OS}"),
         debug: cfg!(debug_assertions),
     };
@@ -34,5 +37,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), CommandFailure> {
         return say_json(&version);
     }
     let profile = if version.debug { ", not optimised" } else { "" };
-    say(format_args!("apolo {} ({}{profile})", version.version, version.platform))
+    let commit = version.commit.map(|commit| format!(", commit {commit}")).unwrap_or_default();
+    say(format_args!("apolo {} ({}{profile}{commit})", version.version, version.platform))
 }

@@ -203,6 +203,8 @@ fn misspelt(environment: &Environment) -> Vec<String> {
         .flat_map(|setting| setting.env.iter().copied())
         .chain(secrets)
         .chain([FILE_VARIABLE, GATEWAY_URL_VARIABLE])
+        // Only `build.rs` reads it, but it resembles a setting.
+        .chain(["APOLO_COMMIT"])
         .collect();
     environment
         .names()

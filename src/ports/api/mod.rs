@@ -51,6 +51,7 @@ pub use source::{
     BackupStream, ChangeRequest, ChangeResult, GuildProblem, NotStarted, Operations, Source,
 };
 pub use tokens::{TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};
+pub(crate) use view::own_commit;
 #[cfg(test)]
 pub(crate) use view::tests::view as sample_view;
 pub use view::{

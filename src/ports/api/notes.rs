@@ -185,6 +185,7 @@ mod tests {
     fn the_note_names_nodes_that_hold_a_format_back_and_suggests_removing_only_lost_ones() {
         let said = |format_max| NodeSaid {
             version: String::new(),
+            commit: None,
             uptime_ms: 0,
             lag: 0,
             round_trip_us: 0,

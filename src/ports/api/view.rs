@@ -192,8 +192,16 @@ pub struct NodeStatus {
     pub name: String,
     /// apolo's version.
     pub version: String,
+    /// The commit that it was built from. Left out if it is not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The time since the process started, in milliseconds.
     pub uptime_ms: u64,
+}
+
+/// The commit that this program was built from, if `build.rs` has found one.
+pub(crate) fn own_commit() -> Option<String> {
+    Some(env!("COMMIT_OF_APOLO").to_owned()).filter(|commit| !commit.is_empty())
 }
 
 /// A node of the cluster.
@@ -225,6 +233,9 @@ pub struct NodeRow {
 pub struct NodeSaid {
     /// apolo's version.
     pub version: String,
+    /// The commit that it was built from. Left out if it is not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The time since the process started, in milliseconds.
     pub uptime_ms: u64,
     /// How many log entries the node has to apply to reach the most up-to-date node.

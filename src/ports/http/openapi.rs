@@ -138,6 +138,7 @@ mod tests {
         };
         let said = NodeSaid {
             version: "1".to_owned(),
+            commit: None,
             uptime_ms: 5,
             lag: 0,
             round_trip_us: 900,

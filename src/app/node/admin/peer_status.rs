@@ -18,7 +18,7 @@ use tokio::{
 
 use super::bot_shards::{NodeBacklogs, OwnGateway};
 use crate::agent::ShardRegistry;
-use crate::api::{RestView, ShardRow};
+use crate::api::{RestView, ShardRow, own_commit};
 use crate::hooks::spawn_blocking;
 use crate::log::info;
 use crate::model::{LogIndex, NodeId, ShardId, ShardTotal};
@@ -70,6 +70,8 @@ enum StatusAnswer {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 struct StatusPage {
     version: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    commit: Option<String>,
     uptime_ms: u64,
     applied: LogIndex,
     rows: Vec<ShardRow>,
@@ -84,6 +86,7 @@ struct StatusPage {
 #[derive(Clone, Debug)]
 pub(super) struct PeerReport {
     pub(super) version: String,
+    pub(super) commit: Option<String>,
     pub(super) uptime_ms: u64,
     pub(in crate::app::node) applied: LogIndex,
     pub(super) round_trip: Duration,
@@ -169,10 +172,11 @@ impl PeerStatus {
             else {
                 return None;
             };
-            let StatusPage { version, uptime_ms, applied, rows, next, rest } = *page;
+            let StatusPage { version, commit, uptime_ms, applied, rows, next, rest } = *page;
             let round_trip = sent.elapsed();
             let known = said.get_or_insert_with(|| PeerReport {
                 version,
+                commit,
                 uptime_ms,
                 applied,
                 round_trip,
@@ -287,6 +291,7 @@ fn page(own_status: OwnStatus, from: ShardId) -> StatusPage {
     let next = rows.next().map(|row| row.shard);
     StatusPage {
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        commit: own_commit(),
         uptime_ms,
         applied,
         rows: page,
@@ -369,7 +374,11 @@ mod tests {
         let recorded = include_str!("../../../../tests/data/node/neighbours-v1.txt");
         let rows = vec![ShardRow::new(ShardId(3))];
         let own_status = OwnStatus { uptime_ms: 5, applied: LogIndex(9), rows, rest: None };
-        let page = StatusPage { version: "0.1.0".to_owned(), ..page(own_status, ShardId(0)) };
+        let page = StatusPage {
+            version: "0.1.0".to_owned(),
+            commit: None,
+            ..page(own_status, ShardId(0))
+        };
         let asks =
             [StatusRequest::How { from: ShardId(3) }, StatusRequest::Respawn(vec![ShardId(3)])];
         let answers = [StatusAnswer::How(Box::new(page)), StatusAnswer::Respawned(2)];

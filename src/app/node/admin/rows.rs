@@ -37,6 +37,7 @@ pub(in crate::app::node) fn add(
         let said = match answers.nodes.get(id) {
             Some(said) => NodeSaid {
                 version: said.version.clone(),
+                commit: said.commit.clone(),
                 uptime_ms: said.uptime_ms,
                 lag: lag(said.applied),
                 round_trip_us: u64::try_from(said.round_trip.as_micros()).unwrap_or(u64::MAX),
@@ -44,6 +45,7 @@ pub(in crate::app::node) fn add(
             },
             None if *id == me => NodeSaid {
                 version: view.node.version.clone(),
+                commit: view.node.commit.clone(),
                 uptime_ms,
                 lag: lag(answers.applied),
                 round_trip_us: 0,

@@ -81,6 +81,7 @@ impl Source for StartupStatus {
             node: api::NodeStatus {
                 name: self.name.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
+                commit: api::own_commit(),
                 uptime_ms: whole_millis(self.started.elapsed()),
                 ..api::NodeStatus::default()
             },

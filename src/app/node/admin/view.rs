@@ -123,6 +123,7 @@ impl NodeView {
                 id: self.me.to_string(),
                 name: self.name.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
+                commit: api::own_commit(),
                 uptime_ms: whole_millis(self.started.elapsed()),
             },
             health: state.health().map(|health| as_known_here(health, self.lease.holds())),

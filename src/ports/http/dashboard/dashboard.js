@@ -11,7 +11,7 @@ import { Rest } from './rest.js';
 import { Shards } from './shards.js';
 import { Stream } from './stream.js';
 import { EVENT_KINDS, Timeline } from './timeline.js';
-import { NONE, bytes, compact, milliseconds, moment, number, plural, rate, span, write } from './words.js';
+import { NONE, bytes, compact, milliseconds, moment, number, plural, rate, release, span, write } from './words.js';
 
 // A browser opens at most six connections to a host, so a tab that stays in the background closes its second stream.
 const HIDDEN_MAX_MS = 60_000;
@@ -150,7 +150,7 @@ function titles() {
 
 function renderFigures() {
   const { health, identifies, kept, node } = status;
-  write(at('seen'), `seen from ${node.name || 'this node'}${node.version ? ` · ${node.version}` : ''} · up ${span(node.uptimeMs)}`);
+  write(at('seen'), `seen from ${node.name || 'this node'}${node.version ? ` · ${release(node)}` : ''} · up ${span(node.uptimeMs)}`);
 
   write(at('ready-shards'), health ? number(health.readyShards) : NONE);
   const owners = (status.nodes ?? []).filter((it) => it.shards > 0).length;

@@ -1,6 +1,6 @@
 // The table of nodes, and the table of consumer groups.
 
-import { NONE, element, milliseconds, number, plural, span, write } from './words.js';
+import { NONE, element, milliseconds, number, plural, release, span, write } from './words.js';
 
 const ROLES = { leader: 'leader', voter: 'voter', learner: 'learner', none: 'none' };
 
@@ -61,7 +61,7 @@ export class Nodes {
       { label: 'Shards', number: true, read: text((node) => number(node.shards)) },
       { label: 'Lag', number: true, read: (node, cell) => lag(node, cell) },
       { label: 'Round trip', number: true, read: text((node) => milliseconds((node.roundTripUs || NaN) / 1_000)) },
-      { label: 'Version', read: text((node) => node.version ?? NONE) },
+      { label: 'Version', read: text((node) => release(node) ?? NONE) },
       { label: 'Up', number: true, read: text((node) => span(node.lost ? NaN : node.uptimeMs ?? NaN)) },
     ]);
     this.consumers = document.getElementById('consumers');
@@ -98,7 +98,7 @@ export class Nodes {
     const lead = !nodes.length ? '' : leader ? `${leader} leads, term ${number(term)}` : 'no leader is known';
     write(this.under, target ? `${lead}; target: ${plural(target.shardsPerNode, 'shard')} a node` : lead);
     this.nodes.fill(nodes.map((it) => (it.id === node.id
-      ? { ...it, version: it.version ?? node.version, uptimeMs: it.uptimeMs ?? node.uptimeMs } : it)), (it) => it.id);
+      ? { ...it, version: it.version ?? node.version, commit: node.commit, uptimeMs: it.uptimeMs ?? node.uptimeMs } : it)), (it) => it.id);
 
     this.consumers.hidden = !consumers;
     if (!consumers) return;

@@ -81,3 +81,6 @@ export function list(ids, max = 8) {
   const named = ids.slice(0, max).join(', ');
   return ids.length > max ? `${named} and ${number(ids.length - max)} more` : named;
 }
+
+// A node's version, with its commit if it reports one.
+export const release = ({ version, commit }) => (version && commit ? `${version}+${commit}` : version);
