@@ -13,7 +13,7 @@ pub const CLOCK_OFF_MIN: Duration = Duration::from_secs(10);
 /// A node's clock, as another node sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SeenClock {
-    /// The node's name.
+    /// The node's name, or its address as long as the name is not known.
     pub node: String,
     /// How far it is ahead of this node's clock, in milliseconds; negative if it is behind.
     pub ahead_ms: i64,
@@ -24,6 +24,7 @@ pub struct SeenClock {
 /// A clock that is wrong.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct WrongClock {
     /// The node's name.
     pub node: String,

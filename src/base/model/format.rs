@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// [`Command::RaiseFormat`]: crate::state::Command::RaiseFormat
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct Format(pub u8);
 
 impl Format {

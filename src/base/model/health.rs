@@ -9,6 +9,7 @@ use super::{ShardTotal, UnixMillis};
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum ShardStatus {
     /// Not connected yet since it was assigned.
     #[default]
@@ -56,6 +57,7 @@ pub struct ShardHealth {
 /// The status of all shards together.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum HealthStatus {
     /// Every shard is ready.
     Healthy,
@@ -68,6 +70,7 @@ pub enum HealthStatus {
 /// The health of all shards together.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SystemHealth {
     /// The status.
     pub status: HealthStatus,

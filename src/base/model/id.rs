@@ -103,6 +103,7 @@ impl fmt::Display for ApplicationId {
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]
 #[serde(transparent)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct JobId(pub u64);
 
 impl fmt::Display for JobId {

@@ -20,6 +20,7 @@ pub const SHARDS_MAX: u32 = 65_536;
 /// A Discord gateway shard, counted from 0.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(transparent)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct ShardId(pub u32);
 
 impl fmt::Display for ShardId {

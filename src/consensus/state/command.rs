@@ -222,6 +222,7 @@ pub struct GatewayLimits {
 
 /// Discord's session start limit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Limits"))]
 pub struct IdentifyLimits {
     /// Identifies that may start at once, one a bucket.
     pub max_concurrency: u32,
@@ -229,7 +230,7 @@ pub struct IdentifyLimits {
     pub total: u32,
     /// Identifies left until `resets_at`.
     pub remaining: u32,
-    /// When `remaining` becomes `total` again.
+    /// When `remaining` becomes `total` again, in milliseconds since 1970.
     pub resets_at: UnixMillis,
 }
 

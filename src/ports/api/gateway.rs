@@ -7,9 +7,11 @@ use serde::{Deserialize, Serialize};
 /// A bot shard whose oldest event has waited this long is behind. A failover or a deploy takes less.
 const BEHIND_FROM: Duration = Duration::from_secs(60);
 
-/// The cluster's gateway.
+/// The cluster's gateway, with the bot's processes. In `/api/v1/cluster` and in the status stream, each list has at
+/// most 64 rows, preferably those that need attention.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Gateway"))]
 pub struct GatewayView {
     /// The URL that bots use at this node instead of Discord's API. `None` if the node has not opened the port.
     pub url: Option<String>,
@@ -38,6 +40,7 @@ pub struct GatewayView {
 /// this node's part.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backlog"))]
 pub struct BacklogView {
     /// The number of events that no process has handled yet.
     pub events: u64,
@@ -49,9 +52,10 @@ pub struct BacklogView {
     pub dropped: u64,
 }
 
-/// A bot shard.
+/// A shard, as the bot's processes count them.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BotShard"))]
 pub struct BotShardRow {
     /// Its number, counted from 0.
     pub bot_shard: u32,
@@ -66,6 +70,7 @@ pub struct BotShardRow {
 /// Whether a bot shard has a process.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum BotShardStatus {
     /// Its process is connected, and has its guilds.
     Connected,
@@ -81,6 +86,7 @@ pub enum BotShardStatus {
 /// A process of the bot. It has no session id, because that would let a reader resume the session.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Process"))]
 pub struct ProcessView {
     /// Its IP address. A loopback address is shown as `localhost@` and the name of the machine.
     pub address: String,
@@ -93,6 +99,7 @@ pub struct ProcessView {
 /// A process that waits for a bot shard.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WaitingProcess {
     /// The bot shard that it has asked for.
     pub bot_shard: u32,
@@ -107,6 +114,7 @@ pub struct WaitingProcess {
 /// Why a process waits.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum WaitReason {
     /// It takes over when the bot shard's process ends.
     #[default]

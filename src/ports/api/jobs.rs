@@ -12,16 +12,18 @@ use crate::model::{
 };
 use crate::state::jobs::{EventOrigin, JobPriority, JobRate, JobSpec, JobStart, JobStatus, NewJob};
 
-/// A request for the job queue. Unknown fields are refused, so that a misspelled one is not ignored.
+/// A request for the job queue. Unknown fields are refused, so that a misspelled one is not ignored. See
+/// `apolo jobs --help` and `docs/jobs.md`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum JobsRequest {
     /// Adds jobs: all of them, or none. At most 256 jobs and 96 KiB.
     Add {
         /// The jobs.
         jobs: Vec<JobToAdd>,
     },
-    /// Lists jobs, oldest first. The answer can be a part of the list: see [`KvPage`].
+    /// Lists jobs, oldest first. The answer can be a part of the list.
     List {
         /// Only jobs of this queue.
         queue: Option<String>,
@@ -71,7 +73,7 @@ pub enum JobsRequest {
         queue: String,
         /// What kind of job it is.
         name: String,
-        /// A cron pattern.
+        /// A cron pattern, such as `0 9 * * 1-5`.
         pattern: String,
         /// The time zone in which the pattern counts.
         #[serde(default = "utc")]
@@ -98,6 +100,7 @@ pub enum JobsRequest {
         /// The queue.
         queue: String,
         /// How many of its jobs run at once.
+        #[cfg_attr(test, schemars(range(min = 1)))]
         at_once: Option<u32>,
         /// How many of its jobs start in a time.
         rate: Option<JobRate>,
@@ -128,6 +131,7 @@ fn utc() -> String {
 /// A job that is to be added.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JobToAdd {
     /// The queue, which need not be created.
     pub queue: String,
@@ -136,10 +140,12 @@ pub struct JobToAdd {
     /// What the worker gets: any JSON.
     #[serde(default)]
     pub data: Box<RawValue>,
-    /// It starts no earlier than in so many milliseconds.
+    /// It starts no earlier than in so many milliseconds. A fraction is rounded up, and a negative number means at
+    /// once.
     #[serde(default, deserialize_with = "delay")]
+    #[cfg_attr(test, schemars(with = "Option<f64>"))]
     pub delay_ms: u64,
-    /// It starts no earlier than at this time, by the clocks of most nodes.
+    /// It starts no earlier than at this time, in milliseconds since 1970, by the clocks of most nodes.
     pub at: Option<UnixMillis>,
     /// Jobs of a higher priority always start first.
     #[serde(default)]
@@ -156,6 +162,7 @@ pub struct JobToAdd {
 /// An event, with the fields that a consumer got with it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct JobEvent {
     /// The shard.
     pub shard: ShardId,
@@ -176,6 +183,7 @@ fn delay<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
 /// Some jobs.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum JobSelection {
     /// The jobs with these ids.
     Jobs(Vec<JobId>),
@@ -186,6 +194,7 @@ pub enum JobSelection {
 /// Where a job is. One that is done no longer exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum JobState {
     /// It starts as soon as a worker has a free slot.
     Waiting,
@@ -245,6 +254,7 @@ pub struct JobRow {
 /// All queues, and the memory that their jobs use.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Queues"))]
 pub struct QueuesView {
     /// The queues that have jobs, workers or limits.
     pub queues: Vec<QueueRow>,
@@ -261,6 +271,7 @@ pub struct QueuesView {
 /// A queue.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct QueueRow {
     /// Its name.
     pub queue: String,
@@ -272,7 +283,7 @@ pub struct QueueRow {
     pub delayed: u32,
     /// Jobs that were given up.
     pub failed: u32,
-    /// How long the oldest waiting job has waited, in milliseconds.
+    /// How long the oldest waiting job has waited, in milliseconds. `None` in the status.
     pub oldest_ms: Option<u64>,
     /// How many jobs its workers run at once, on all nodes. 0 if it has no workers.
     pub slots: u32,

@@ -5,8 +5,8 @@
 //! - [`KvRequest`], [`JobsRequest`], [`TokenAsk`] and [`ChangeRequest`] are requests to a node.
 //! - The node implements [`Source`], which answers them.
 //!
-//! `http/openapi.json` describes their JSON. A new field needs a default, because nodes and commands of different
-//! versions talk to each other.
+//! `http/openapi.json` describes their JSON, with their comments. A new field needs a default, because nodes and
+//! commands of different versions talk to each other.
 
 mod gateway;
 mod job_errors;
@@ -37,8 +37,6 @@ pub use kv::{
 };
 pub(crate) use ready::gateway_readiness;
 pub use ready::{Readiness, ReadinessCondition, readiness};
-#[cfg(test)]
-pub(crate) use reshard::tests::resharding as sample_resharding;
 pub use reshard::{
     FullestShard, ReshardEnd, ReshardPlan, ReshardRequest, ReshardStage, ReshardView, SideSetView,
     SideShardRow,

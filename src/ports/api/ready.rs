@@ -14,6 +14,7 @@ use super::{
 
 /// The body of `/ready`. The status is 200 if every condition holds, and 503 otherwise.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Readiness {
     /// Whether every condition holds.
     pub ready: bool,
@@ -26,6 +27,7 @@ pub struct Readiness {
 
 /// A condition for being ready.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct ReadinessCondition {
     /// The name, for alerts.
     pub name: String,

@@ -17,16 +17,20 @@ const TIMEOUT_MS_DEFAULT: u64 = 30 * 60_000;
 /// Asks for other shards.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReshardRequest {
     /// The number of shards. By default, it stays.
+    #[cfg_attr(test, schemars(with = "Option<u32>", range(min = 1)))]
     pub total: Option<ShardTotal>,
     /// The intents, as Discord's bit set. By default, they stay.
     pub intents: Option<u64>,
-    /// How long the bot's events may pause.
+    /// How long the bot's events may pause. By default, 2 seconds.
+    #[cfg_attr(test, schemars(range(min = *PAUSE_MS.start(), max = *PAUSE_MS.end())))]
     pub pause_max_ms: Option<u64>,
-    /// When to abort if there has been no switch.
+    /// When to abort if there has been no switch. By default, after 30 minutes.
+    #[cfg_attr(test, schemars(range(min = 1)))]
     pub timeout_ms: Option<u64>,
-    /// Whether to switch although some events have no pair.
+    /// Whether to switch although some events have no pair. The first events may then come twice.
     pub allow_repeats: bool,
     /// Whether to only return the plan.
     pub dry_run: bool,
@@ -44,6 +48,7 @@ pub enum ReshardEnd {
 /// What a resharding costs.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReshardPlan {
     /// The present number of shards.
     pub from: u32,
@@ -51,7 +56,7 @@ pub struct ReshardPlan {
     pub to: u32,
     /// The new intents.
     pub intents: u64,
-    /// The set with the new shards, if it exists. The change is done when [`ReshardView::set`] is this one.
+    /// The set with the new shards, if it exists. The change is done when `resharding.set` in the status is this one.
     pub set: Option<u16>,
     /// How many identifies it takes.
     pub identifies: u32,
@@ -68,6 +73,7 @@ pub struct ReshardPlan {
 /// The cluster's sets of shards.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Resharding"))]
 pub struct ReshardView {
     /// The number of the set that delivers events. Each resharding creates a new one.
     pub set: u16,
@@ -89,6 +95,7 @@ pub struct ReshardView {
 
 /// The shard with the most guilds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct FullestShard {
     /// The shard.
     pub shard: ShardId,
@@ -96,9 +103,11 @@ pub struct FullestShard {
     pub guilds: u32,
 }
 
-/// Shards that are connected, but deliver no events.
+/// Shards that are connected, but deliver no events: new ones before the switch, or old ones that are kept for voice
+/// calls.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SideSet"))]
 pub struct SideSetView {
     /// The number of the set.
     pub set: u16,
@@ -116,13 +125,14 @@ pub struct SideSetView {
     pub problem: Option<String>,
     /// How many voice calls the old sessions have.
     pub calls: usize,
-    /// The shards, in order.
+    /// The shards, in order. A status without shards has at most 64, and prefers those that are not connected.
     pub shards: Vec<SideShardRow>,
 }
 
 /// How far a resharding is.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum ReshardStage {
     /// Some new shards are not connected.
     Connecting,
@@ -136,6 +146,7 @@ pub enum ReshardStage {
 
 /// A shard of the side set.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SideShard"))]
 pub struct SideShardRow {
     /// Its number.
     pub shard: ShardId,
@@ -200,11 +211,11 @@ impl SideSetView {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
 
     /// A resharding from two shards to `total`. The last new shard is not connected yet.
-    pub(crate) fn resharding(total: u32) -> ReshardView {
+    fn resharding(total: u32) -> ReshardView {
         let row = |shard: u32| SideShardRow {
             shard: ShardId(shard),
             node: Some("apolo-0".to_owned()),

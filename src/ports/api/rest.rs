@@ -13,6 +13,7 @@ pub(crate) const INVALID_NEAR: u64 = 5_000;
 /// The rate limit, and the requests of the nodes that have answered.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Rest"))]
 pub struct RestView {
     /// The node's `--rest-limit`.
     pub setting: String,
@@ -22,19 +23,20 @@ pub struct RestView {
     pub anonymous_limit: Option<u32>,
     /// The number of requests that wait for a permit.
     pub waiting: u64,
-    /// The cluster's answers of the last ten minutes that count towards Discord's ban.
+    /// The cluster's answers of the last ten minutes that count towards Discord's ban at 10,000.
     pub invalid: u64,
     /// The nodes that grant their own permits, because no leader does.
     pub alone: Vec<String>,
     /// The nodes whose address Discord has banned.
     pub banned: Vec<String>,
-    /// The routes, first those that cause invalid answers or refusals.
+    /// The routes, first those that cause invalid answers or refusals. A status without shards has at most 32.
     pub routes: Vec<RestRouteRow>,
 }
 
 /// The requests of a route since the nodes started.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RestRoute"))]
 pub struct RestRouteRow {
     /// The method and the path, without ids and tokens.
     pub route: String,
@@ -56,6 +58,7 @@ pub struct RestRouteRow {
 
 /// The number of answers with one status.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct RestStatusCount {
     /// The HTTP status.
     pub status: u16,

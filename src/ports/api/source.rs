@@ -150,6 +150,7 @@ pub enum ChangeRequest {
 
 /// The result of a change.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Changed"))]
 pub struct ChangeResult {
     /// The result as a sentence.
     pub done: String,

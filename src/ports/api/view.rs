@@ -22,6 +22,7 @@ pub(super) const STALL_TOLD: Duration = Duration::from_secs(2);
 /// A node's view of itself and of the cluster.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "View"))]
 pub struct StatusView {
     /// The node that answers.
     pub node: NodeStatus,
@@ -101,6 +102,7 @@ pub struct StatusView {
 /// The size of the key-value data.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Kept"))]
 pub struct KvUsage {
     /// The size of all keys with their data, in bytes.
     pub bytes: u64,
@@ -111,6 +113,7 @@ pub struct KvUsage {
 /// The consumers of a node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Consumers"))]
 pub struct ConsumersView {
     /// The URL that consumers connect to.
     pub url: String,
@@ -121,6 +124,7 @@ pub struct ConsumersView {
 /// A group of consumers, which share a node's events.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ConsumerGroup {
     /// Its name.
     pub name: String,
@@ -151,6 +155,7 @@ pub struct ConsumerGroup {
 /// down.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Target"))]
 pub struct ShardTarget {
     /// The number of shards.
     pub shards_per_node: u32,
@@ -161,6 +166,7 @@ pub struct ShardTarget {
 /// A node that runs more shards than it should.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct ExcessShards {
     /// The node's name.
     pub node: String,
@@ -185,6 +191,7 @@ impl StatusView {
 /// A node's process.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Node"))]
 pub struct NodeStatus {
     /// The node's id, as in the log.
     pub id: String,
@@ -204,9 +211,10 @@ pub(crate) fn own_commit() -> Option<String> {
     Some(env!("COMMIT_OF_APOLO").to_owned()).filter(|commit| !commit.is_empty())
 }
 
-/// A node of the cluster.
+/// A node of the cluster. Its version, uptime, lag, round trip and newest format are present if it has just answered.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeRow {
     /// The node's id.
     pub id: String,
@@ -230,6 +238,7 @@ pub struct NodeRow {
 /// What a node reports about its process.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeSaid {
     /// apolo's version.
     pub version: String,
@@ -250,6 +259,7 @@ pub struct NodeSaid {
 /// A node's role in Raft.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum RaftRole {
     /// The leader.
     Leader,
@@ -263,8 +273,9 @@ pub enum RaftRole {
 
 /// Why shards may not identify.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Halt"))]
 pub struct HaltView {
-    /// The close code.
+    /// The close code from Discord's gateway.
     pub code: u16,
     /// The shard that got it.
     pub shard: ShardId,
@@ -272,9 +283,10 @@ pub struct HaltView {
     pub advice: String,
 }
 
-/// A shard.
+/// A shard. The state of its connection is known if its owner has just answered.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ShardRow {
     /// Its id.
     pub shard: ShardId,
@@ -314,7 +326,7 @@ pub struct ShardRow {
     /// starts now gets outdated guilds.
     #[serde(default)]
     pub guilds_suspended: bool,
-    /// When it will try to connect again.
+    /// When it will try to connect again, in milliseconds since 1970.
     #[serde(default)]
     pub waits_until_ms: Option<UnixMillis>,
     /// Why the last connection ended.
@@ -351,6 +363,7 @@ impl ShardRow {
 
 /// A shard with its history.
 #[derive(Clone, Debug, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ShardHistory {
     /// Its current state.
     #[serde(flatten)]
@@ -362,6 +375,7 @@ pub struct ShardHistory {
 /// The phase of a shard's connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum ShardPhase {
     /// No node owns it.
     Unassigned,
@@ -422,6 +436,7 @@ impl ShardPhase {
 
 /// The body of `/health`: the health of all shards, and the node that answers.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Health"))]
 pub struct HealthBody {
     /// The health of all shards. Missing until the number of shards is known.
     #[serde(flatten)]
@@ -447,6 +462,7 @@ impl From<StatusView> for HealthBody {
 
 /// The result of ending a halt.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Unhalted {
     /// The halt that was ended. `None` if there was none.
     pub lifted: Option<HaltView>,

@@ -1,6 +1,7 @@
 //! The description of the API in OpenAPI 3.1.
 //!
-//! It is written by hand. Tests compare it with the routes and with the answers.
+//! Its paths are written by hand, and a test compares them with the routes. Its schemas are generated from the types
+//! and their comments: `APOLO_WRITE_DOCS=1 cargo test --workspace --lib openapi`.
 
 use axum::{
     http::header,
@@ -17,24 +18,19 @@ pub(super) async fn document() -> Response {
 mod tests {
     use std::{
         collections::{BTreeMap, BTreeSet},
-        fs,
+        env, fs,
         path::Path,
-        sync::Arc,
     };
 
+    use schemars::{Schema, generate::SchemaSettings, transform::RecursiveTransform};
     use serde_json::{Value, json};
 
     use super::*;
     use crate::api::{
-        ConsumerGroup, ConsumersView, ExcessShards, HaltView, HealthBody, NodeRow, NodeSaid,
-        QueueRow, QueuesView, RaftRole, ReshardPlan, ReshardRequest, ShardHistory, ShardTarget,
-        StatusView, WaitingProcess, readiness, sample_gateway, sample_resharding, sample_rest,
-        sample_view,
+        ChangeResult, HealthBody, JobsRequest, Readiness, ReshardPlan, ReshardRequest,
+        ShardHistory, StatusView, Unhalted,
     };
-    use crate::http::status_cache::without_shards;
-    use crate::model::{DiskSpace, Format, ShardId, UnixMillis, WrongClock};
-    use crate::state::{IdentifyLimits, jobs::JobRate};
-    use crate::timeline::{FactKind, TimelineEntry};
+    use crate::http::{routes::Startup, shared::ProblemBody};
 
     fn document() -> Value {
         serde_json::from_str(DOCUMENT).unwrap()
@@ -79,143 +75,112 @@ mod tests {
         assert_eq!(described, routes());
     }
 
-    /// Why `value` does not match `schema`. `None` if it does.
-    fn unfit(document: &Value, schema: &Value, value: &Value, at: &str) -> Option<String> {
-        if let Some(reference) = schema["$ref"].as_str() {
-            let name = reference.rsplit('/').next().unwrap();
-            return unfit(document, &document["components"]["schemas"][name], value, at);
-        }
-        if let Some(choices) = schema["oneOf"].as_array() {
-            let fits = choices.iter().any(|it| unfit(document, it, value, at).is_none());
-            return (!fits).then(|| format!("{at}: {value} is none of the choices"));
-        }
-        let kind = match value {
-            Value::Null => "null",
-            Value::Bool(_) => "boolean",
-            Value::Number(_) => "integer",
-            Value::String(_) => "string",
-            Value::Array(_) => "array",
-            Value::Object(_) => "object",
-        };
-        let kinds = &schema["type"];
-        if kinds != kind && !kinds.as_array().is_some_and(|kinds| kinds.contains(&json!(kind))) {
-            return Some(format!("{at}: {kind}, and not {kinds}"));
-        }
-        if let Some(allowed) = schema["enum"].as_array()
-            && !allowed.contains(value)
-        {
-            return Some(format!("{at}: {value} is not among {allowed:?}"));
-        }
-        if let Some(items) = value.as_array() {
-            let at = format!("{at}[]");
-            return items.iter().find_map(|item| unfit(document, &schema["items"], item, &at));
-        }
-        let fields = value.as_object()?;
-        let required = schema["required"].as_array().into_iter().flatten();
-        for name in required.filter_map(Value::as_str) {
-            if !fields.contains_key(name) {
-                return Some(format!("{at}: {name} is missing"));
-            }
-        }
-        fields.iter().find_map(|(name, value)| match schema["properties"].get(name) {
-            Some(schema) => unfit(document, schema, value, &format!("{at}.{name}")),
-            None => Some(format!("{at}: {name} is not described")),
-        })
-    }
+    #[test]
+    fn answers_match_their_openapi_schemas() {
+        let (by_hand, _) = DOCUMENT.split_once("\"schemas\": ").unwrap();
+        let schemas = format!("{:#}", schemas()).replace('\n', "\n    ");
+        let generated = format!("{by_hand}\"schemas\": {schemas}\n  }}\n}}\n");
 
-    fn full() -> StatusView {
-        let halted = HaltView { code: 4004, shard: ShardId(1), advice: "mend it".to_owned() };
-        let group = ConsumerGroup {
-            name: "bot".to_owned(),
-            required: true,
-            consumers: 1,
-            waiting: 2,
-            unacknowledged: 3,
-            oldest_ms: Some(4),
-            stalled_ms: Some(4),
-            absent_ms: None,
-            missed: 0,
-        };
-        let said = NodeSaid {
-            version: "1".to_owned(),
-            commit: None,
-            uptime_ms: 5,
-            lag: 0,
-            round_trip_us: 900,
-            format_max: Some(Format::MAX),
-        };
-        let over = vec![ExcessShards { node: "apolo-0".to_owned(), shards: 9 }];
-        let rate = Some(JobRate { jobs: 40, per_ms: 1_000 });
-        let queue = QueueRow { queue: "mail".to_owned(), rate, ..QueueRow::default() };
-        let mut gateway = sample_gateway(2);
-        gateway.waiting.push(WaitingProcess::default());
-        StatusView {
-            gateway: Some(gateway),
-            rest: Some(sample_rest()),
-            resharding: Some(sample_resharding(3)),
-            jobs: Some(QueuesView { queues: vec![queue], ..QueuesView::default() }),
-            never_started: vec!["cd".to_owned()],
-            disk: Some(DiskSpace { free_bytes: 1 << 30, reserve_in_use: false }),
-            wrong_clocks: vec![WrongClock {
-                node: "apolo-1".to_owned(),
-                ahead_ms: 10_800_000,
-                than: Some("apolo-0".to_owned()),
-            }],
-            halted: Some(halted),
-            identifies: Some(IdentifyLimits {
-                max_concurrency: 16,
-                total: 1_000,
-                remaining: 984,
-                resets_at: UnixMillis(7_200_000),
-            }),
-            target: Some(ShardTarget { shards_per_node: 3, over }),
-            consumers: Some(ConsumersView { url: "ws://a".to_owned(), groups: vec![group] }),
-            nodes: vec![NodeRow {
-                id: "ab".to_owned(),
-                name: "apolo-0".to_owned(),
-                role: RaftRole::Leader,
-                lost: false,
-                drains: false,
-                shards: 2,
-                boot: 3,
-                said: Some(said),
-            }],
-            ..sample_view(2)
+        if env::var_os("APOLO_WRITE_DOCS").is_some() {
+            let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/ports/http/openapi.json");
+            return fs::write(path, generated).unwrap();
         }
+        assert!(
+            generated == DOCUMENT,
+            "openapi.json is outdated: run this test again with APOLO_WRITE_DOCS=1"
+        );
     }
 
     #[test]
-    fn answers_match_their_openapi_schemas() {
+    fn every_reference_leads_to_a_schema() {
         let document = document();
-        let entries = FactKind::ALL.map(|kind| TimelineEntry {
-            id: 1,
-            at_ms: UnixMillis(5),
-            kind,
-            node: None,
-            from: Some("apolo-0".to_owned()),
-            shards: vec![ShardId(1)],
-            took_ms: Some(3),
-            text: String::new(),
-        });
-        let history = ShardHistory {
-            row: sample_view(1).shards[0].clone(),
-            history: vec![Arc::new(entries[0].clone())],
-        };
-        let answers = [
-            ("View", serde_json::to_value(full()).unwrap()),
-            ("View", serde_json::to_value(StatusView::default()).unwrap()),
-            ("Health", serde_json::to_value(HealthBody::from(full())).unwrap()),
-            ("Cluster", without_shards(full())),
-            ("ShardHistory", serde_json::to_value(history).unwrap()),
-            ("Readiness", serde_json::to_value(readiness(&full())).unwrap()),
-            ("ReshardRequest", serde_json::to_value(ReshardRequest::default()).unwrap()),
-            ("ReshardPlan", serde_json::to_value(ReshardPlan::default()).unwrap()),
-        ];
-        let entries = entries.map(|entry| ("Entry", serde_json::to_value(entry).unwrap()));
 
-        for (name, answer) in answers.into_iter().chain(entries) {
-            let schema = &document["components"]["schemas"][name];
-            assert_eq!(unfit(&document, schema, &answer, name), None);
+        for rest in DOCUMENT.split("\"$ref\": \"#").skip(1) {
+            let (pointer, _) = rest.split_once('"').unwrap();
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
+        }
+    }
+
+    /// Answers are described as they are written, and requests as they are read.
+    fn schemas() -> Value {
+        let settings = SchemaSettings::draft2020_12()
+            .with(|settings| settings.definitions_path = "/components/schemas".into())
+            .with_transform(RecursiveTransform(simplify));
+        let written = settings.clone().for_serialize();
+        let mut answers =
+            written.with_transform(RecursiveTransform(narrow_answer)).into_generator();
+        answers.subschema_for::<(StatusView, ShardHistory, HealthBody, Readiness, Startup)>();
+        answers.subschema_for::<(ChangeResult, Unhalted, ReshardPlan, ProblemBody<'_>)>();
+        let mut requests = settings.into_generator();
+        requests.subschema_for::<(JobsRequest, ReshardRequest)>();
+        let mut all: Value = answers
+            .take_definitions(true)
+            .into_iter()
+            .chain(requests.take_definitions(true))
+            .collect();
+
+        let mut cluster = all["View"].clone();
+        cluster["description"] =
+            json!("The state of the cluster as one node sees it, without the shards.");
+        cluster["properties"].as_object_mut().unwrap().remove("shards");
+        cluster["required"].as_array_mut().unwrap().retain(|name| name != "shards");
+        all["Cluster"] = cluster;
+        let object = |description| json!({ "type": "object", "description": description });
+        all["TokenRequest"] = object("The join token to create: see `apolo token create --help`.");
+        all["KvRequest"] = object(
+            "The request for key-value data: see `apolo kv --help`. The requests are those of `docs/websocket-api.md`.",
+        );
+        all
+    }
+
+    /// Removes Rust's words, and turns a choice of names into an `enum`, which generators of clients know better.
+    fn simplify(schema: &mut Schema) {
+        schema.remove("format");
+        let mut text =
+            schema.get("description").and_then(Value::as_str).unwrap_or_default().to_owned();
+        if let Some(Value::Array(choices)) = schema.get("oneOf").cloned()
+            && choices.iter().all(|choice| choice["const"].is_string())
+        {
+            for choice in &choices {
+                let [name, meaning] =
+                    ["const", "description"].map(|key| choice[key].as_str().unwrap());
+                text.extend([" `", name, "`: ", meaning]);
+            }
+            schema.remove("oneOf");
+            schema.insert("type".into(), json!("string"));
+            schema.insert(
+                "enum".into(),
+                choices.iter().map(|choice| choice["const"].clone()).collect(),
+            );
+        }
+        if !text.is_empty() {
+            schema.insert(
+                "description".into(),
+                json!(text.replace('\n', " ").replace("`None`", "Null")),
+            );
+        }
+    }
+
+    /// In an answer, a field that may be left out is never null, and none has a default.
+    fn narrow_answer(schema: &mut Schema) {
+        schema.remove("default");
+        let required =
+            schema.get("required").and_then(Value::as_array).cloned().unwrap_or_default();
+        let fields = schema.get_mut("properties").and_then(Value::as_object_mut);
+        for (name, field) in fields.into_iter().flatten() {
+            // A field with a default is only left out together with the struct that it is flattened from.
+            if required.contains(&json!(name)) || field.get("default").is_some() {
+                continue;
+            }
+            if field["type"][1] == "null" {
+                field["type"] = field["type"][0].take();
+            }
+            if let Some(choices) = field.as_object_mut().unwrap().remove("anyOf") {
+                field["$ref"] = choices[0]["$ref"].clone();
+            }
+            if let Some(Value::String(text)) = field.get_mut("description") {
+                *text = text.replace("Null", "Left out");
+            }
         }
     }
 }

@@ -38,7 +38,8 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The body of `/startup`.
 #[derive(Serialize)]
-struct Startup {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Startup {
     started: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting: Option<String>,

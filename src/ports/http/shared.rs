@@ -37,8 +37,10 @@ pub(super) struct Shared {
 /// What a route needs to check the caller's permission.
 pub(super) type CallerContext = (State<Shared>, Extension<ConnectionKind>, HeaderMap);
 
+/// The reason, and what to do.
 #[derive(Serialize)]
-struct ProblemBody<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Problem"))]
+pub(super) struct ProblemBody<'a> {
     error: &'a str,
 }
 

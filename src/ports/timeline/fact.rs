@@ -12,6 +12,7 @@ const SHARDS_NAMED_MAX: usize = 8;
 /// What happened.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum FactKind {
     /// A node became a member.
     NodeJoined,
@@ -121,14 +122,15 @@ pub struct Fact {
     pub(super) more: String,
 }
 
-/// A [`Fact`] with its id and time, as it is stored and sent.
+/// An event in the cluster with its id and time, as it is stored and sent.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Entry"))]
 pub struct TimelineEntry {
     /// Increases by one with each entry of a process. The first id is derived from the start time of the process, in
     /// Unix milliseconds, so that two processes never use the same ids.
     pub id: u64,
-    /// When this node learned of it.
+    /// When this node learned of it, in milliseconds since 1970.
     pub at_ms: UnixMillis,
     /// What happened.
     pub kind: FactKind,
