@@ -38,7 +38,7 @@ export interface Message {
   isBroadcast: boolean;
 }
 
-/** Returns the answer: anything that JSON can express. In `data`, a whole number beyond 2^53 is a string. */
+/** Returns the answer: anything that JSON can express. In `data`, an id from Python is a string. */
 export type Handler = (data: any, message: Message) => unknown;
 
 /** A gateway event of one of this node's shards. */
@@ -120,7 +120,7 @@ export interface Job<T = any> {
   readonly run: number;
   readonly queueName: string;
   readonly name: string;
-  /** A whole number beyond 2^53, such as an id from Python, is a string of its digits. */
+  /** A `number` stays one. An id that was sent from Python, or as a BigInt, is a string of its digits. */
   readonly data: T;
   /** How often the job was tried before and failed. */
   readonly attemptsMade: number;

@@ -2,6 +2,7 @@ import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ApoloError, ConflictError } from "./errors.js";
+import { printable, whole } from "./json.js";
 import { millis, only } from "./options.js";
 
 /** @import * as Api from "../index.js" */
@@ -31,16 +32,13 @@ function decode(value) {
   return Buffer.from(text).equals(bytes) ? text : new Uint8Array(bytes);
 }
 
-/** A count or a score. One beyond 2^53 arrives as a string, to which `+` would append. @param {any} number */
-const whole = (number) => (typeof number === "string" ? BigInt(number) : number);
-
 /** @param {any} raw */
-const readScore = ({ member, score }) => ({ member, score: whole(score) });
+const readScore = ({ member, score }) => printable({ member, score: whole(score) }, "score");
 
 /** An entry or a change, with its value decoded and without empty fields. @param {any} raw */
 function read({ value, number = null, ...fields }) {
   const known = Object.entries({ ...fields, number: whole(number) }).filter(([, field]) => field !== null);
-  return { ...Object.fromEntries(known), ...(value && { value: decode(value) }) };
+  return printable({ ...Object.fromEntries(known), ...(value && { value: decode(value) }) }, "number");
 }
 
 /** @param {Api.Expected} [expected] */

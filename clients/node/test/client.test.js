@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 import { ConflictError, InDoubtError, UnrecoverableError, connect } from "apolo-client";
 import { WebSocketServer } from "ws";
 import { BlockWatch } from "../lib/blocked.js";
-import { parse } from "../lib/json.js";
+import { parse, stringify } from "../lib/json.js";
 import { Node, freePort } from "./node.js";
 
 /** @param {string} name @param {() => Promise<void>} run */
@@ -400,9 +400,42 @@ test("whole numbers beyond 2^53 keep their digits, or are refused", async () => 
   assert.deepEqual([await kv.increment("n", id), (await kv.entry("n")).number], [id, id]);
   await kv.leaderboard("xp").set("ada", id);
   assert.deepEqual(await kv.leaderboard("xp").top(), [{ member: "ada", score: id }]);
-  await assert.rejects(apolo.jobs("digits").add("a", { channel: Number(id) }), { message: /`channel` .* beyond 2\^53/ });
+  await assert.rejects(kv.increment("n", 1e20), { code: "malformed" });
   const others = String.raw`[9007199254740991,0.12345678901234567,12345678901234567.5,1e300,"\\","\",${id}"]`;
   assert.deepEqual(parse(others), JSON.parse(others));
+});
+
+test("a number comes back as that number, whatever its size", async () => {
+  const data = { coins: 1e16, more: [{ ns: Date.now() * 1e6 }, 2 ** 53, -(2 ** 63), 1e20, 1e21, 1052630987654322000] };
+  const [job, message] = [firstCall(), firstCall()];
+  await apolo.work("numbers", job.call);
+  apolo.registerHandler("numbers", message.call);
+  apolo.registerHandler("same", (number) => number);
+
+  await apolo.jobs("numbers").add("a", data);
+  await apolo.broadcast("all", "numbers", data);
+
+  assert.deepEqual([(await job.called).data, await message.called], [data, data]);
+  assert.equal(await apolo.request(0, "same", 1e18), 1e18);
+});
+
+test("digits from an older client are a number, unless they could be an id", async () => {
+  const read = parse("[10000000000000000,100000000000000000000,9007199254740993,1052630987654322000]");
+
+  assert.deepEqual(read, [1e16, 1e20, "9007199254740993", "1052630987654322000"]);
+});
+
+test("large scores and counts can be given as numbers, and written as JSON", async () => {
+  const [ns, id, kv] = [Date.now() * 1e6, 1052630987654321987n, apolo.kv("large")];
+  await kv.leaderboard("xp").set("ada", ns);
+  await kv.leaderboard("xp").add("bob", id);
+
+  const [top, count] = [await kv.leaderboard("xp").top(), await kv.increment("n", 1e16)];
+
+  assert.equal(JSON.stringify(top), `[{"member":"ada","score":${ns}},{"member":"bob","score":"${id}"}]`);
+  assert.equal(stringify({ data: top[1] }), `{"data":{"member":"bob","score":${id}}}`);
+  assert.equal(count, 10n ** 16n);
+  assert.equal(JSON.parse(JSON.stringify(await kv.entry("n"))).number, 1e16);
 });
 
 test("an add whose answer is lost is in doubt, and is not repeated", async () => {
