@@ -18,6 +18,9 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+        with:
+          # .ci/interface reads the list of the last release.
+          fetch-depth: 0
       - uses: actions/cache@v4
         with:
           path: |
