@@ -4,7 +4,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::Path,
-    process::Command,
 };
 
 /// Collects every metric that the code names, with its type.
@@ -118,21 +117,6 @@ fn dashboards_draw_only_metrics_that_the_page_explains() {
 
     assert!(unknown.is_empty(), "{unknown:?}");
     assert!(drawn.len() >= 30, "{}", drawn.len());
-}
-
-#[test]
-fn alerts_come_when_they_should_and_not_otherwise() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/prometheus");
-    let tested = Command::new("promtool")
-        .args(["test", "rules", "rules_test.yml"])
-        .current_dir(directory)
-        .output();
-    let Ok(output) = tested else {
-        return skips::skip("there is no promtool (Debian's `prometheus`)");
-    };
-
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]

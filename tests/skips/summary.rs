@@ -1,4 +1,4 @@
-//! Says in one line what this run of `cargo test --workspace` has skipped.
+//! Says in one line what this run of the system tests has skipped.
 
 #[expect(clippy::print_stdout, reason = "that is its purpose")]
 fn main() {

@@ -13,7 +13,7 @@
 //! - a fence that is down stays down;
 //! - a leader declares a node lost only when no lease of that node can be valid.
 //!
-//! Renewals never enter the log. `tests/it/model` explores the protocol. This folder sends nothing, and takes no shards
+//! Renewals never enter the log. `tests/system/model` explores the protocol. This folder sends nothing, and takes no shards
 //! from a node: `agent` renews the lease, and `control` answers the renewals and replaces lost nodes.
 //!
 //! On the leader, the order of calls is [`LeaderTerm::new`], `grant` for each renewal, and `is_silent` to find lost

@@ -1,8 +1,7 @@
-//! Tests how nodes form a cluster, join it and find each other again. Most of them run on a paused clock in the
-//! simulated network, and some over QUIC.
+//! Tests how nodes form a cluster, join it and find each other again. They run on a paused clock in the
+//! simulated network.
 
 mod forming;
 mod joining;
 mod members;
-mod real;
 mod support;

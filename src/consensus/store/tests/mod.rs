@@ -9,7 +9,7 @@ mod promise;
 mod stall;
 mod twins;
 
-use std::{fs, path::Path, process::Command, sync::mpsc, time::Duration};
+use std::{fs, path::Path, sync::mpsc, time::Duration};
 
 use super::{
     Backend, Damage, DepartureMarker, LogPosition, OpenError, OpenStore, Record, Repair,
@@ -410,84 +410,4 @@ fn a_directory_whose_node_has_left_and_may_return_is_emptied_though_that_be_inte
         entry.as_ref().unwrap().file_name().to_string_lossy().starts_with("quarantine-")
     });
     assert_eq!(aside.count(), 0, "what the others have is not kept");
-}
-
-/// A tmpfs of a few megabytes, which is unmounted when this is dropped. `None` if this process may not mount.
-struct SmallDisk(tempfile::TempDir);
-
-impl SmallDisk {
-    fn mount(options: &str) -> Option<Self> {
-        let top = tempfile::tempdir().unwrap();
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(top.path());
-        let mounted = mount.output().is_ok_and(|output| output.status.success());
-        if !mounted {
-            skips::skip("this process may not mount a tmpfs");
-        }
-        mounted.then_some(Self(top))
-    }
-
-    fn remount(&self, options: &str) {
-        let mut mount = Command::new("mount");
-        mount.args(["-o", &format!("remount,{options}")]).arg(self.0.path());
-        assert!(mount.status().unwrap().success());
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        Command::new("umount").arg("-l").arg(self.0.path()).status().unwrap();
-    }
-}
-
-#[test]
-fn a_full_disk_is_an_error_and_nothing_acknowledged_is_lost() {
-    let Some(disk) = SmallDisk::mount("size=24m,mode=0700") else { return };
-    let path = disk.0.path().join("data");
-    let first = start(&path);
-    let mut acknowledged = Vec::new();
-    let failed = (0..100_000).find_map(|index| {
-        let record = record(1, index, 100_000);
-        let written = write(&first.store, StoreWrite::Append(vec![record.clone()]));
-        acknowledged.extend(written.is_ok().then_some(record));
-        written.err()
-    });
-    assert!(failed.as_ref().is_some_and(WriteError::is_disk_full), "{failed:?}");
-    assert!(first.store.failure().borrow().is_some());
-    drop(first);
-
-    let second = start(&path);
-    let found = second.recovered.records.clone();
-    drop(second);
-    fs::write(disk.0.path().join("fill"), vec![1; 32 << 20]).unwrap_err();
-    let full = open(&path, &StoreOptions::default());
-    disk.remount("size=64m");
-    let third = start(&path);
-
-    assert!(found.len() >= acknowledged.len());
-    assert_eq!(found[..acknowledged.len()], acknowledged);
-    if let Err(error) = &full {
-        assert!(matches!(error, OpenError::DiskFull { .. }), "{error}");
-    }
-    assert_eq!(third.recovered.records, found);
-    write(&third.store, StoreWrite::Append(vec![record(1, found.len() as u64, 100)])).unwrap();
-}
-
-#[test]
-fn a_read_only_disk_is_an_error() {
-    let Some(disk) = SmallDisk::mount("size=24m,mode=0700") else { return };
-    let path = disk.0.path().join("data");
-    let first = start(&path);
-    write(&first.store, StoreWrite::Append(records(1, 0..3))).unwrap();
-    drop(first);
-
-    disk.remount("ro");
-    let refused = open(&path, &StoreOptions::default()).unwrap_err();
-    let refused_new = open(&disk.0.path().join("new"), &StoreOptions::default()).unwrap_err();
-    disk.remount("rw");
-    let second = start(&path);
-
-    assert!(matches!(refused, OpenError::ReadOnly { .. }), "{refused}");
-    assert!(matches!(refused_new, OpenError::ReadOnly { .. }), "{refused_new}");
-    assert_eq!(second.recovered.records, records(1, 0..3));
 }

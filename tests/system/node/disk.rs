@@ -5,34 +5,23 @@ use std::{
     io::Write as _,
     net::SocketAddr,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
 };
 
 use apolo::simulator::Simulator;
 use harness::{NodeProcess, apolo, free_address, said, until};
-use tempfile::TempDir;
 
 use super::discord;
+use crate::store::SmallDisk;
 
 const MIB: u64 = 1024 * 1024;
 
 /// Enough for a node, and quick to fill.
 const SIZE_MIB: u64 = 96;
 
-/// A file system in memory. It is unmounted when this is dropped.
-struct SmallDisk(TempDir);
-
 impl SmallDisk {
-    fn mount() -> Option<Self> {
-        let place = TempDir::new().expect("a directory");
-        let options = format!("size={SIZE_MIB}m,mode=0700");
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(place.path());
-        let mounted = mount.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-        if !mounted {
-            skips::skip("this process may not mount a file system");
-        }
-        mounted.then(|| Self(place))
+    fn for_a_node() -> Option<Self> {
+        Self::mount(&format!("size={SIZE_MIB}m,mode=0700"))
     }
 
     /// Fills the disk with a file of another program until only this much is free.
@@ -51,13 +40,6 @@ impl SmallDisk {
 
     fn filler(&self) -> PathBuf {
         self.0.path().join("filler")
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Unmount lazily, because a killed process may still be ending.
-        let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
     }
 }
 
@@ -103,7 +85,7 @@ impl Running {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_fills_up_is_told_until_there_is_room_again() {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let Some(disk) = SmallDisk::for_a_node() else { return };
     let discord = discord(1).await;
     let node = Running::start(&discord, disk.0.path());
     node.says("ok disk").await;
@@ -120,7 +102,7 @@ async fn a_disk_that_fills_up_is_told_until_there_is_room_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_a_full_disk_has_ended_starts_on_its_reserved_space_and_gets_it_back() {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let Some(disk) = SmallDisk::for_a_node() else { return };
     let discord = discord(1).await;
     let node = Running::start(&discord, disk.0.path());
     node.says("ok disk").await;

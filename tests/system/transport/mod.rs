@@ -1,4 +1,4 @@
-//! Tests two or more nodes, over real sockets on loopback and in the simulated network.
+//! Tests two or more nodes, over real sockets on loopback.
 
 mod authority;
 mod certificates;
@@ -13,5 +13,4 @@ mod packets;
 mod peers;
 mod rank;
 mod renewal;
-mod simulated;
 pub(crate) mod support;

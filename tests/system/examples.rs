@@ -57,7 +57,7 @@ fn built(name: &str, discord: &Simulator, directory: &Path) -> Option<Command> {
     let apolo = Path::new(env!("CARGO_BIN_EXE_apolo"));
     let example = apolo.with_file_name("examples").join(name);
     if !example.exists() {
-        skips::skip("`cargo test` alone builds the examples");
+        skips::skip("the examples are not built; run `cargo test --workspace` first");
         return None;
     }
     let mut command = Command::new(&example);

@@ -1,0 +1,23 @@
+//! The system tests: real leases, killed processes, client libraries, a browser and the model checker.
+
+mod alerts;
+mod api;
+mod cluster;
+mod consumer;
+mod dashboard;
+mod dev;
+mod docs;
+mod examples;
+mod gateway;
+mod invite;
+mod launch;
+mod libraries;
+mod model;
+mod node;
+mod operate;
+mod proxy;
+mod relay;
+mod secrets;
+mod simulator;
+mod store;
+mod transport;
