@@ -10,7 +10,7 @@ use apolo::{
 use super::fleet::{Fleet, simulator, within};
 
 #[tokio::test]
-async fn g5_a_fatal_close_ends_after_one_attempt() {
+async fn a_fatal_close_ends_after_one_attempt() {
     for code in [4004, 4010, 4011, 4012, 4013, 4014] {
         let refused = Fault::Close { code: Some(code), when: When::Identify }.into();
         let mut fleet = Fleet::launch(simulator(), 1, Some(refused), |_| {}, Duration::ZERO).await;

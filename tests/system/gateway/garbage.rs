@@ -28,21 +28,21 @@ async fn none_ends(garbage: Vec<Garbage>) -> Fleet {
 }
 
 #[tokio::test]
-async fn g12_text_that_is_no_payload_is_passed_over() {
+async fn text_that_is_no_payload_is_passed_over() {
     let fleet = none_ends(vec![Garbage::MalformedJson, Garbage::UnknownOpcode]).await;
 
     assert_eq!(fleet.reported(), 0);
 }
 
 #[tokio::test]
-async fn g12_a_broken_stream_is_resumed() {
+async fn a_broken_stream_is_resumed() {
     let fleet = all_survive(vec![Garbage::InvalidUtf8, Garbage::BrokenCompression]).await;
 
     assert_eq!(fleet.reported(), 0);
 }
 
 #[tokio::test]
-async fn g12_odd_dispatches_are_handed_over() {
+async fn odd_dispatches_are_handed_over() {
     let odd = vec![Garbage::LoneSurrogate, Garbage::Undecodable, Garbage::UnknownEvent];
     let fleet = none_ends(odd).await;
 
@@ -50,7 +50,7 @@ async fn g12_odd_dispatches_are_handed_over() {
 }
 
 #[tokio::test]
-async fn g12_payloads_without_bounds_are_passed_over_and_reported() {
+async fn payloads_without_bounds_are_passed_over_and_reported() {
     let fleet = none_ends(vec![
         Garbage::Deep { depth: 100_000 },
         Garbage::Large { bytes: 20 * MIB },
@@ -62,7 +62,7 @@ async fn g12_payloads_without_bounds_are_passed_over_and_reported() {
 }
 
 #[tokio::test]
-async fn g12_a_payload_in_parts_is_put_together() {
+async fn a_payload_in_parts_is_put_together() {
     let fleet =
         all_survive(vec![Garbage::Split { messages: 3 }, Garbage::Split { messages: 1_000 }]).await;
 
@@ -70,7 +70,7 @@ async fn g12_a_payload_in_parts_is_put_together() {
 }
 
 #[tokio::test]
-async fn g12_a_hole_for_good_is_passed_over() {
+async fn a_hole_for_good_is_passed_over() {
     let fleet = Fleet::start_patient(1).await;
     let called_missing = |fleet: &Fleet| {
         fleet.sum(|account| account.sessions.values().map(|session| session.reported.len()).sum())
@@ -83,7 +83,7 @@ async fn g12_a_hole_for_good_is_passed_over() {
 }
 
 #[tokio::test]
-async fn g12_what_is_lost_on_the_way_is_reported() {
+async fn a_dispatch_that_is_lost_on_the_way_is_reported() {
     let fleet = none_ends(vec![Garbage::Omit { count: 5 }]).await;
 
     assert_eq!(fleet.reported(), 5);

@@ -22,36 +22,36 @@ async fn ends_sessions(fault: Fault, reason: LostReason) {
 }
 
 #[tokio::test]
-async fn g2_op_9_false_identifies_anew() {
+async fn op_9_false_identifies_anew() {
     let fault = Fault::InvalidSession { resumable: false, when: When::Now };
     ends_sessions(fault, LostReason::InvalidSession).await;
 }
 
 #[tokio::test]
-async fn g3_4003_identifies_anew() {
+async fn close_code_4003_identifies_anew() {
     let fault = Fault::Close { code: Some(4003), when: When::Now };
     ends_sessions(fault, LostReason::Closed(4003)).await;
 }
 
 #[tokio::test]
-async fn g4_4007_identifies_anew() {
+async fn close_code_4007_identifies_anew() {
     let fault = Fault::Close { code: Some(4007), when: When::Now };
     ends_sessions(fault, LostReason::Closed(4007)).await;
 }
 
 #[tokio::test]
-async fn g4_4009_identifies_anew() {
+async fn close_code_4009_identifies_anew() {
     let fault = Fault::Close { code: Some(4009), when: When::Now };
     ends_sessions(fault, LostReason::Closed(4009)).await;
 }
 
 #[tokio::test]
-async fn g11_expired_sessions_identify_anew() {
+async fn expired_sessions_identify_anew() {
     ends_sessions(Fault::Expire, LostReason::InvalidSession).await;
 }
 
 #[tokio::test]
-async fn g10_a_storm_of_op_9_never_overspends_the_buckets() {
+async fn a_storm_of_op_9_never_overspends_the_buckets() {
     let fleet = Fleet::start(2).await;
     let refused = Fault::InvalidSession { resumable: false, when: When::Identify };
     fleet.simulator.inject(refused.times(2)).unwrap();
@@ -65,7 +65,7 @@ async fn g10_a_storm_of_op_9_never_overspends_the_buckets() {
 }
 
 #[tokio::test]
-async fn g13_the_token_goes_to_no_other_host() {
+async fn the_token_goes_to_no_other_host() {
     let listener = tokio::net::TcpListener::bind("127.0.0.2:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let fleet = Fleet::start(1).await;

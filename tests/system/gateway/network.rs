@@ -51,7 +51,7 @@ async fn all_resume_through_where(replay_ready: bool, armed: Vec<(Fault, u32)>) 
 }
 
 #[tokio::test]
-async fn g1_g2_op_7_and_a_resumable_op_9_resume() {
+async fn op_7_and_a_resumable_op_9_resume() {
     all_resume(vec![
         Fault::Reconnect { when: When::Now },
         Fault::InvalidSession { resumable: true, when: When::Now },
@@ -61,7 +61,7 @@ async fn g1_g2_op_7_and_a_resumable_op_9_resume() {
 }
 
 #[tokio::test]
-async fn g1_op_7_before_or_instead_of_hello_resumes() {
+async fn op_7_before_or_instead_of_hello_resumes() {
     all_resume_through(vec![
         (Fault::Reconnect { when: When::BeforeHello }, 2),
         (Fault::Reconnect { when: When::Hello }, 3),
@@ -71,7 +71,7 @@ async fn g1_op_7_before_or_instead_of_hello_resumes() {
 }
 
 #[tokio::test]
-async fn g3_close_codes_and_broken_connections_resume() {
+async fn close_codes_and_broken_connections_resume() {
     let mut faults: Vec<Fault> = [4000, 4001, 4002, 4005, 4008, 1000, 1001, 1011]
         .into_iter()
         .map(|code| Fault::Close { code: Some(code), when: When::Now })
@@ -84,7 +84,7 @@ async fn g3_close_codes_and_broken_connections_resume() {
 }
 
 #[tokio::test]
-async fn g6_refused_handshakes_and_a_dead_resume_url_resume() {
+async fn refused_handshakes_and_a_dead_resume_url_resume() {
     all_resume_through(vec![
         (Fault::Handshake { status: 503 }, 3),
         (Fault::Eof { when: When::Accept }, 3),
@@ -94,7 +94,7 @@ async fn g6_refused_handshakes_and_a_dead_resume_url_resume() {
 }
 
 #[tokio::test]
-async fn g6_a_resume_url_that_never_works_costs_one_attempt_each_time() {
+async fn a_resume_url_that_never_works_costs_one_attempt_each_time() {
     let fleet = Fleet::start(2).await;
     let dead = Injection::from(Fault::Eof { when: When::Accept }).by(Url::Resume);
     fleet.simulator.inject(dead).unwrap();
@@ -106,7 +106,7 @@ async fn g6_a_resume_url_that_never_works_costs_one_attempt_each_time() {
 }
 
 #[tokio::test]
-async fn g7_hello_and_resumed_that_never_come_are_given_up_and_resumed() {
+async fn hello_and_resumed_that_never_come_are_given_up_and_resumed() {
     all_resume_through(vec![
         (Fault::NoHello, 2),
         (Fault::MalformedHello, 2),
@@ -116,13 +116,13 @@ async fn g7_hello_and_resumed_that_never_come_are_given_up_and_resumed() {
 }
 
 #[tokio::test]
-async fn g8_g9_connections_that_are_half_dead_are_found_and_resumed() {
+async fn connections_that_are_half_dead_are_found_and_resumed() {
     all_resume(vec![Fault::Stall, Fault::Trickle { bytes_per_second: 1 }, Fault::AskHeartbeat])
         .await;
 }
 
 #[tokio::test]
-async fn g9_a_connection_that_is_half_open_is_found_and_resumed() {
+async fn a_connection_that_is_half_open_is_found_and_resumed() {
     let fleet = Fleet::start(2).await;
 
     fleet.survives(Fault::HalfOpen).await;
@@ -134,18 +134,18 @@ async fn g9_a_connection_that_is_half_open_is_found_and_resumed() {
 }
 
 #[tokio::test]
-async fn g12_what_comes_twice_is_dropped() {
+async fn a_dispatch_that_comes_twice_is_dropped() {
     all_resume(vec![Fault::Garbage { what: Garbage::SequenceRewind { by: 3 } }, Fault::Duplicate])
         .await;
 }
 
 #[tokio::test]
-async fn g12_messages_in_many_frames_are_put_together() {
+async fn messages_in_many_frames_are_put_together() {
     all_resume_through(vec![(Fault::Fragment { bytes: 7 }, 2)]).await;
 }
 
 #[tokio::test]
-async fn r8_dispatches_that_discord_withholds_are_no_fault() {
+async fn dispatches_that_discord_withholds_are_no_fault() {
     let fleet = Fleet::start(2).await;
 
     fleet.survives(Fault::Withhold { events: ["MESSAGE_CREATE".to_owned()].into() }).await;
@@ -156,12 +156,12 @@ async fn r8_dispatches_that_discord_withholds_are_no_fault() {
 }
 
 #[tokio::test]
-async fn g15_a_replay_out_of_order_is_put_in_order() {
+async fn a_replay_out_of_order_is_put_in_order() {
     all_resume_through(vec![(Fault::ReplayOutOfOrder, 2)]).await;
 }
 
 #[tokio::test]
-async fn g16_an_outage_ends_in_resumes_alone() {
+async fn an_outage_ends_in_resumes_alone() {
     let fleet = Fleet::start(4).await;
 
     fleet.simulator.inject(Fault::Down.lasting(Duration::from_secs(3))).unwrap();

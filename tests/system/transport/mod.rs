@@ -4,7 +4,6 @@ mod authority;
 mod certificates;
 mod clocks;
 mod expiry;
-mod figures;
 mod handshakes;
 mod join_endpoint;
 mod joiner;

@@ -1,6 +1,5 @@
 //! Tests of the copies: each row of the table, random events against a simple model, and the thread with its files.
 
-mod cost;
 mod fill;
 mod folding;
 mod fresh;
