@@ -6,6 +6,7 @@ mod cluster;
 mod docs;
 mod intents;
 mod metrics;
+mod node;
 mod sharding;
 mod tidy;
 mod transport;
