@@ -22,15 +22,44 @@ fn move_shard(stage: &Stage, shard: ShardId, to: usize) {
     assert!(moved.status.success(), "{}", said(&moved));
 }
 
-/// Moves a shard. Its guilds must leave one bot's cache and appear in the other's. Neither bot may report that it
-/// joined or left a guild, or start again.
-async fn moves_a_shard(script: Script) {
-    if script.can_run() {
-        moves_a_shard_of(Stage::pair(Port::PerNode, many_tiny_guilds()).await, script).await;
+async fn a_bot_follows_a_shard_to_another_node(script: Script, port: Port) {
+    let stage = Stage::pair(port, many_tiny_guilds()).await;
+    match port {
+        Port::Gateway => keeps_its_guilds(stage, script).await,
+        Port::PerNode => guilds_move_between_bots(stage, script).await,
     }
 }
 
-async fn moves_a_shard_of(stage: Stage, script: Script) {
+/// Moves a shard to the other node and back. The bot must get each message once, and notice nothing else.
+async fn keeps_its_guilds(stage: Stage, script: Script) {
+    let mut bot = script.start(&stage.url(0));
+    bot.ready().await;
+    stage.nodes.are_whole().await;
+    // The node with two shards gives one away, so that the cluster has nothing to balance.
+    let owner = async |shard| stage.nodes.owner(ShardId(shard)).await;
+    let shard = ShardId(if owner(0).await == owner(1).await { 0 } else { 2 });
+    let from = owner(shard.0).await;
+
+    for to in [1 - from, from] {
+        let resumes = stage.nodes.discord.truth().resumes_accepted;
+        let mut messages = stage.busy_on([shard]);
+        move_shard(&stage, shard, to);
+        let is_resumed = async || stage.nodes.discord.truth().resumes_accepted > resumes;
+        until("the shard goes on", is_resumed).await;
+        messages.extend(stage.busy_on([shard]));
+        bot.noticed("message", &messages).await;
+        stage.nodes.are_whole().await;
+    }
+
+    bot.knows(|| stage.guilds()).await;
+    assert_eq!(bot.reports("message").len(), bot.ids("message").len(), "some came twice");
+    assert_eq!((bot.ids("join"), bot.ids("leave")), (BTreeSet::new(), BTreeSet::new()));
+    assert_eq!(stage.nodes.identifies_spent(), 0);
+}
+
+/// Moves a shard. Its guilds must leave one bot's cache and appear in the other's. Neither bot may report that it
+/// joined or left a guild, or start again.
+async fn guilds_move_between_bots(stage: Stage, script: Script) {
     let mut bots = [script.start(&stage.url(0)), script.start(&stage.url(1))];
     for bot in &mut bots {
         bot.ready().await;
@@ -66,40 +95,12 @@ async fn moves_a_shard_of(stage: Stage, script: Script) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discord_js_bot_follows_a_shard_to_another_node() {
-    moves_a_shard(Script("bot_discordjs.mjs")).await;
-}
+for_each_library!(a_bot_follows_a_shard_to_another_node);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_discord_js_bot_follows_a_shard_with_large_guilds() {
     let script = Script("bot_discordjs.mjs");
     if script.can_run() {
-        moves_a_shard_of(Stage::pair(Port::PerNode, small_bot(3, 0.0)).await, script).await;
+        guilds_move_between_bots(Stage::pair(Port::PerNode, small_bot(3, 0.0)).await, script).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discord_py_bot_follows_a_shard_to_another_node() {
-    moves_a_shard(Script("bot_discordpy.py")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_oceanic_bot_follows_a_shard_to_another_node() {
-    moves_a_shard(Script("bot_oceanic.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_eris_bot_follows_a_shard_to_another_node() {
-    moves_a_shard(Script("bot_eris.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_hikari_bot_follows_a_shard_to_another_node() {
-    moves_a_shard(Script("bot_hikari.py")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_disnake_bot_follows_a_shard_to_another_node() {
-    moves_a_shard(Script("bot_disnake.py")).await;
 }

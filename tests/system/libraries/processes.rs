@@ -13,11 +13,8 @@ use super::{
 
 /// Each process has the guilds of its own shard. A new process replaces a running one: it is ready before the old one
 /// is stopped, no message is lost, and none reaches both.
-async fn is_deployed_without_a_gap(script: Script) {
-    if !script.can_run() {
-        return;
-    }
-    let stage = Stage::single(Port::PerNode, &[]).await;
+async fn a_bot_is_deployed_without_a_gap(script: Script, port: Port) {
+    let stage = Stage::single(port, &[]).await;
     let start = |shard| script.start_share(&stage.url(0), shard, SHARDS);
     let mut bots = [start(0), start(1)];
     for (shard, bot) in (0..).zip(&mut bots) {
@@ -53,32 +50,4 @@ async fn reported(bots: &[&Bot], messages: &BTreeSet<String>) {
     until("every message is reported", async || messages.is_subset(&all())).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discord_js_bot_is_deployed_without_a_gap() {
-    is_deployed_without_a_gap(Script("bot_discordjs.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discord_py_bot_is_deployed_without_a_gap() {
-    is_deployed_without_a_gap(Script("bot_discordpy.py")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_eris_bot_is_deployed_without_a_gap() {
-    is_deployed_without_a_gap(Script("bot_eris.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_oceanic_bot_is_deployed_without_a_gap() {
-    is_deployed_without_a_gap(Script("bot_oceanic.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_hikari_bot_is_deployed_without_a_gap() {
-    is_deployed_without_a_gap(Script("bot_hikari.py")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_disnake_bot_is_deployed_without_a_gap() {
-    is_deployed_without_a_gap(Script("bot_disnake.py")).await;
-}
+for_each_library!(a_bot_is_deployed_without_a_gap);

@@ -15,16 +15,14 @@ use super::{
 /// must know its guilds as they are and have every message. It must not report a join or leave that did not happen, and
 /// no shard may identify while Discord still has its session.
 #[expect(clippy::print_stderr, reason = "it measures, too")]
-async fn lives_through_restarts(script: Script, answers: Answers) {
-    if !script.can_run() {
-        return;
-    }
-    let mut stage = Stage::single(Port::PerNode, &[]).await;
+async fn a_bot_lives_through_restarts(script: Script, port: Port) {
+    let mut stage = Stage::single(port, &[]).await;
     // The bot and the node start at the same time, as after a reboot of their machine.
     let mut bot = script.start(&stage.url(0));
     let first_took = bot.ready().await;
     bot.follows(&stage).await;
-    if answers == Answers::Commands {
+    // Eris sends requests only over TLS, and therefore directly to Discord.
+    if script.0 != "bot_eris.mjs" {
         until("the bot registers its command", async || stage.has_commands().await).await;
         let guild = stage.nodes.guilds()[0];
         let command = stage.happens(guild, EventKind::InteractionCreate);
@@ -82,40 +80,4 @@ impl Bot {
     }
 }
 
-/// What a bot does over REST.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Answers {
-    Commands,
-    /// Eris sends requests only over TLS, and therefore directly to Discord.
-    Nothing,
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discord_js_bot_lives_through_restarts() {
-    lives_through_restarts(Script("bot_discordjs.mjs"), Answers::Commands).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_discord_py_bot_lives_through_restarts() {
-    lives_through_restarts(Script("bot_discordpy.py"), Answers::Commands).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_oceanic_bot_lives_through_restarts() {
-    lives_through_restarts(Script("bot_oceanic.mjs"), Answers::Commands).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_eris_bot_lives_through_restarts() {
-    lives_through_restarts(Script("bot_eris.mjs"), Answers::Nothing).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_hikari_bot_lives_through_restarts() {
-    lives_through_restarts(Script("bot_hikari.py"), Answers::Commands).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_disnake_bot_lives_through_restarts() {
-    lives_through_restarts(Script("bot_disnake.py"), Answers::Commands).await;
-}
+for_each_library!(a_bot_lives_through_restarts);
