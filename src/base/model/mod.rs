@@ -23,6 +23,8 @@ mod session;
 mod shard_set;
 mod sharding;
 mod share;
+#[cfg(test)]
+mod test_clock;
 pub(crate) mod text;
 mod time;
 
@@ -53,5 +55,7 @@ pub use sharding::{
 };
 pub(crate) use share::PortProcess;
 pub use share::ShardShare;
+#[cfg(test)]
+pub(crate) use test_clock::step_paused_clock;
 pub use time::UnixMillis;
 pub(crate) use time::whole_millis;

@@ -21,7 +21,9 @@ use tokio_websockets::{CloseCode, Message, ServerBuilder, WebSocketStream};
 use url::Url;
 
 use super::*;
-use crate::model::{Sequence, Session, SessionId, SessionNumber, ShardId, ShardTotal, Token};
+use crate::model::{
+    Sequence, Session, SessionId, SessionNumber, ShardId, ShardTotal, Token, step_paused_clock,
+};
 
 /// Long enough that no heartbeat interferes with a test.
 const HEARTBEAT_MS: u64 = 60_000;
@@ -59,7 +61,9 @@ pub(crate) struct ScriptedGateway {
 }
 
 impl ScriptedGateway {
+    /// The test should pause its clock, which then goes on in steps.
     pub(crate) async fn start() -> Self {
+        step_paused_clock();
         Self::at("127.0.0.1").await
     }
 

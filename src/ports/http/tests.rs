@@ -20,6 +20,7 @@ use super::*;
 use crate::api::Operations;
 use crate::api::sample_view;
 use crate::model::Token;
+use crate::model::step_paused_clock;
 
 #[derive(Debug)]
 struct Fake {
@@ -268,8 +269,9 @@ async fn headers_without_bounds_are_refused() {
     assert_eq!(running.json("/health").await.0, StatusCode::OK);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn callers_on_the_port_cannot_keep_the_owner_from_the_socket() {
+    step_paused_clock();
     let running = start(None).await;
     let mut idle = Vec::new();
     for _ in 0..520 {
@@ -282,8 +284,9 @@ async fn callers_on_the_port_cannot_keep_the_owner_from_the_socket() {
     assert_eq!(response.status(), StatusCode::OK);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stopping_closes_idle_connections_and_removes_the_socket() {
+    step_paused_clock();
     let Running { server, dir, addr, .. } = start(None).await;
     let _idle = TcpStream::connect(addr).await.unwrap();
     let kept = Client::new();

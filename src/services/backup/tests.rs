@@ -256,7 +256,9 @@ fn no_length_in_a_file_is_believed() {
 fn op() -> impl Strategy<Value = KvOperation> {
     let key = || "[a-c]{1,2}".prop_map(|key| path(&key));
     let ttl = || prop::option::of(1..1_000_u64);
-    let value = prop::collection::vec(any::<u8>(), 0..40_000);
+    // A strategy for each byte would take most of the test's time.
+    let value = (prop::collection::vec(any::<u8>(), 101), 0..40_000_usize)
+        .prop_map(|(pattern, length)| pattern.repeat(400)[..length].to_vec());
     let put = (key(), value, ttl()).prop_map(|(path, value, ttl_ms)| KvOperation::Put {
         path,
         value: value.into(),

@@ -21,7 +21,7 @@ impl Place {
         let cluster = Cluster::formed(nodes, nodes).await;
         let stop = CancellationToken::new();
         let start = |raft: &RaftHandle| {
-            let clock = Clock::Boottime;
+            let clock = Clock::Simulated(Instant::now());
             let options = Options { raft: raft.clone(), boot: BootEpoch(1), clock };
             let (kv, running) = Kv::new(options, stop.clone());
             tokio::spawn(running);
@@ -57,7 +57,7 @@ impl Drop for Place {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_sees_each_write_that_was_answered_on_whichever_node() {
     let place = Place::of(3).await;
     let nodes = place.all();
@@ -74,7 +74,7 @@ async fn a_read_sees_each_write_that_was_answered_on_whichever_node() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn concurrent_writes_share_a_batch() {
     let place = Place::of(3).await;
     let node = place.follower().await;
@@ -111,7 +111,7 @@ async fn callers_that_wake_one_after_the_other_share_the_next_batch() {
     assert_eq!(applied().await, before + 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_does_not_take_its_outcome_holds_up_no_other() {
     let place = Place::of(1).await;
     let node = &place.all()[0];
@@ -123,7 +123,7 @@ async fn a_caller_that_does_not_take_its_outcome_holds_up_no_other() {
     assert_eq!(node.increment("n", 1).await.unwrap(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_longest_values_find_their_way_side_by_side() {
     let place = Place::of(3).await;
     let node = place.follower().await;
@@ -143,7 +143,7 @@ async fn the_longest_values_find_their_way_side_by_side() {
 }
 
 /// These operations are much longer than a log entry may be.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_oversized_write_is_refused_at_once_and_delays_no_other_write() {
     let place = Place::of(3).await;
     let node = place.follower().await;
@@ -159,7 +159,7 @@ async fn an_oversized_write_is_refused_at_once_and_delays_no_other_write() {
     assert!(matches!(both, Err(KvError::Refused(KvRefusal::Length { .. }))), "{both:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_whose_taker_stopped_waiting_is_given_back() {
     let place = Place::of(3).await;
     let node = place.follower().await;
@@ -178,7 +178,7 @@ async fn a_lock_whose_taker_stopped_waiting_is_given_back() {
     assert!(taken.is_ok_and(|lock| lock.is_ok()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn over_the_death_of_a_leader_each_increment_counts_once() {
     let mut place = Place::of(3).await;
     let leader = place.leader().await;
@@ -210,7 +210,7 @@ async fn over_the_death_of_a_leader_each_increment_counts_once() {
 }
 
 /// The leader's answer is lost with the connection, whether or not the leader had proposed the batch.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_increment_whose_answer_is_lost_counts_once() {
     const INCREMENTS: i64 = 60;
     let place = Place::of(3).await;
@@ -236,7 +236,7 @@ async fn an_increment_whose_answer_is_lost_counts_once() {
     assert_eq!(sums, (1..=INCREMENTS).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_key_expires_on_all_nodes_and_not_before_its_ttl() {
     let place = Place::of(3).await;
     let node = place.follower().await;
@@ -256,7 +256,7 @@ async fn a_key_expires_on_all_nodes_and_not_before_its_ttl() {
     assert_eq!(node.get("key").await, Ok(None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_change_of_leader_does_not_cut_a_time_to_live_short() {
     let mut place = Place::of(3).await;
     let leader = place.leader().await;
@@ -287,7 +287,7 @@ async fn while_anything_has_an_end_the_time_is_committed_now_and_then() {
     assert!(now_ms >= 15_000, "{now_ms} ms");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_nothing_is_said_that_may_be_wrong() {
     let mut place = Place::of(3).await;
     let leader = place.leader().await;
@@ -306,7 +306,7 @@ async fn without_a_quorum_nothing_is_said_that_may_be_wrong() {
     assert_eq!(old.value, &b"value"[..]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_is_held_by_one_over_the_death_of_a_leader_and_its_token_grows() {
     let mut place = Place::of(3).await;
     let leader = place.leader().await;
@@ -331,7 +331,7 @@ async fn a_lock_is_held_by_one_over_the_death_of_a_leader_and_its_token_grows() 
     assert!(one.lock("job", ttl).await.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_renews_itself_and_says_when_it_is_lost() {
     let place = Place::of(1).await;
     let node = &place.all()[0];
@@ -356,7 +356,7 @@ async fn a_lock_renews_itself_and_says_when_it_is_lost() {
     ));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_sees_every_change_of_its_keys_in_order_on_whichever_node() {
     let place = Place::of(3).await;
     let nodes = place.all();
@@ -381,7 +381,7 @@ async fn a_watch_sees_every_change_of_its_keys_in_order_on_whichever_node() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leaderboard_adds_up_what_all_nodes_add() {
     let place = Place::of(3).await;
     let boards: Vec<_> = place.all().iter().map(|node| node.leaderboard("xp")).collect();
@@ -401,7 +401,7 @@ async fn a_leaderboard_adds_up_what_all_nodes_add() {
     assert_eq!(boards[0].rank("ada").await, Ok(None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_handle_that_outlives_the_node_says_so() {
     let place = Place::of(1).await;
     let node = place.all().remove(0);

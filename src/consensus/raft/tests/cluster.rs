@@ -132,7 +132,7 @@ pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     timeout(PATIENCE, held).await.unwrap_or_else(|_| panic!("waited too long for {what}"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_follower_has_the_leader_propose_and_sees_the_effect() {
     let cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await.id();
@@ -147,7 +147,7 @@ async fn a_follower_has_the_leader_propose_and_sees_the_effect() {
     assert!(states.windows(2).all(|pair| pair[0] == pair[1]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_others_elect_a_leader_that_lacks_nothing() {
     let mut cluster = Cluster::formed(3, 3).await;
     let first = cluster.leader().await;
@@ -168,7 +168,7 @@ async fn the_others_elect_a_leader_that_lacks_nothing() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_proposal_to_an_unreachable_leader_stops_waiting_once_another_node_leads() {
     let cluster = Cluster::formed(3, 3).await;
     cluster.settled().await;
@@ -189,7 +189,7 @@ async fn a_proposal_to_an_unreachable_leader_stops_waiting_once_another_node_lea
     assert!(leads, "another leads by then");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_nothing_is_committed() {
     let mut cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await;
@@ -206,7 +206,7 @@ async fn without_a_quorum_nothing_is_committed() {
     assert!(!leader.states().borrow().nodes().contains_key(&NodeId(9)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_proposal_of_another_term_is_refused() {
     let cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await;
@@ -216,7 +216,7 @@ async fn a_proposal_of_another_term_is_refused() {
     assert_eq!(leader.propose_in(term, start_named(9, 1)).await, Ok(Outcome::Applied));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_learner_is_sent_a_snapshot_and_can_be_made_a_voter() {
     let cluster = Cluster::formed(4, 3).await;
     let leader = cluster.leader().await;
@@ -246,7 +246,7 @@ async fn a_learner_is_sent_a_snapshot_and_can_be_made_a_voter() {
     until("it votes", || learner.members().borrow().voters == voters).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_membership_change_based_on_outdated_members_is_refused() {
     let cluster = Cluster::formed(4, 3).await;
     let leader = cluster.leader().await;
@@ -259,7 +259,7 @@ async fn a_membership_change_based_on_outdated_members_is_refused() {
     assert!(matches!(changed, Err(ChangeError::Refused(_))), "{changed:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leadership_goes_where_it_is_sent() {
     let cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await;
@@ -305,19 +305,19 @@ async fn started_on(an_old_copy: bool) -> Option<String> {
     told.borrow().clone()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_restored_from_an_old_copy_is_told_so_by_its_leader() {
     let told = started_on(true).await.expect("it was let in");
 
     assert!(told.contains("old copy"), "{told}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_member_started_on_all_it_had_is_let_in() {
     assert_eq!(started_on(false).await, None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_removed_member_is_told() {
     let cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await;
@@ -334,7 +334,7 @@ async fn a_removed_member_is_told() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_was_removed_while_it_was_away_is_told_when_it_starts() {
     let mut cluster = Cluster::formed(4, 3).await;
     let leader = cluster.leader().await;
@@ -354,7 +354,7 @@ async fn a_learner_that_was_removed_while_it_was_away_is_told_when_it_starts() {
     timeout(PATIENCE, back.is_removed()).await.expect("it is told");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_proposal_from_a_removed_node_is_refused() {
     let cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await;
@@ -367,7 +367,7 @@ async fn a_proposal_from_a_removed_node_is_refused() {
     assert!(!leader.states().borrow().nodes().contains_key(&NodeId(9)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_last_node_to_stop_does_not_wait_for_a_quorum_that_is_gone() {
     let mut cluster = Cluster::formed(3, 3).await;
     let last = cluster.leader().await;
@@ -398,7 +398,7 @@ impl Cluster {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_survivor_goes_on_alone_and_the_others_are_refused_although_they_went_further() {
     let mut cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await;
@@ -434,7 +434,7 @@ async fn a_survivor_goes_on_alone_and_the_others_are_refused_although_they_went_
     assert_eq!(alone.states().borrow().generation(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_nodes_that_a_recovery_forgets_are_known_before_it_is_applied() {
     let mut cluster = Cluster::formed(3, 3).await;
     cluster.leader().await.propose(start_named(9, 1)).await.unwrap();
@@ -449,7 +449,7 @@ async fn the_nodes_that_a_recovery_forgets_are_known_before_it_is_applied() {
     assert!(found.is_superset(&[2, 3].map(NodeId).into()), "{found:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn recovery_refuses_a_sole_voter_and_a_node_that_never_was_a_member() {
     let mut cluster = Cluster::formed(2, 1).await;
     for id in [1, 2].map(NodeId) {
@@ -460,7 +460,7 @@ async fn recovery_refuses_a_sole_voter_and_a_node_that_never_was_a_member() {
     assert!(matches!(cluster.recover(NodeId(2)).await, Err(RecoverError::Nothing)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_vote_is_reported_to_the_callback_before_it_is_given() {
     let votes = Arc::new(std::sync::Mutex::new(Vec::new()));
     let told = Arc::clone(&votes);

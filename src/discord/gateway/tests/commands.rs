@@ -19,7 +19,7 @@ const TURNS: usize = 200;
 /// The longest interval that is accepted, so that no second heartbeat interferes with a test.
 const SELDOM_MS: u64 = 600_000;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commands_are_sent_while_connected_and_refused_otherwise() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());
@@ -33,7 +33,7 @@ async fn commands_are_sent_while_connected_and_refused_otherwise() {
     peer.expect(3).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commands_beyond_120_in_a_minute_wait_in_order_for_the_next() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());
@@ -64,7 +64,7 @@ async fn commands_beyond_120_in_a_minute_wait_in_order_for_the_next() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_close_for_the_rate_limit_commands_go_one_a_second() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::model::{Sequence, SessionNumber};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_shard_identifies_and_yields_its_session_before_its_events() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());
@@ -41,7 +41,7 @@ async fn a_new_shard_identifies_and_yields_its_session_before_its_events() {
     shard.phase(|phase| phase == ConnectionPhase::Connected).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expired_permit_is_not_used_and_another_is_asked_for() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start_with(gateway.options(), Granted::expired(2));
@@ -54,7 +54,7 @@ async fn an_expired_permit_is_not_used_and_another_is_asked_for() {
     assert_eq!(peer.expect_close().await, Some(4000), "and no second IDENTIFY");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stored_session_is_resumed_at_its_url_without_a_permit() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.resuming(40));
@@ -77,7 +77,7 @@ async fn a_stored_session_is_resumed_at_its_url_without_a_permit() {
 }
 
 /// If no event was handled before the owner changed, the replay starts with READY.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_that_is_resumed_from_its_beginning_is_the_same_session() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.resuming(0));
@@ -104,7 +104,7 @@ async fn a_session_that_is_resumed_from_its_beginning_is_the_same_session() {
     assert!(!items.iter().any(begins), "{items:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn op_7_is_answered_with_close_4000_and_a_resume_within_a_second() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
@@ -124,7 +124,7 @@ async fn op_7_is_answered_with_close_4000_and_a_resume_within_a_second() {
     assert_eq!(shard.sequences(3).await, [1, 2, 3]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn op_9_false_loses_the_session_and_identifies() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.resuming(40));
@@ -152,7 +152,7 @@ async fn op_9_false_loses_the_session_and_identifies() {
     assert_eq!(session.number, SessionNumber(4));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_close_code_leads_to_a_resume_a_new_session_or_a_halt() {
     for code in [4000, 4001, 4002, 4005, 4006, 4008, 1000, 1011] {
         let gateway = ScriptedGateway::start().await;
@@ -184,7 +184,7 @@ async fn each_close_code_leads_to_a_resume_a_new_session_or_a_halt() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_normal_close_in_a_row_gives_the_session_up() {
     let gateway = ScriptedGateway::start().await;
     let _shard = RunningSupervisor::start(gateway.resuming(7));
@@ -195,7 +195,7 @@ async fn a_second_normal_close_in_a_row_gives_the_session_up() {
     gateway.ready("next").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resume_url_that_fails_is_left_for_the_main_url_once() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.resuming(7));
@@ -210,7 +210,7 @@ async fn a_resume_url_that_fails_is_left_for_the_main_url_once() {
     assert_eq!(gateway.resume().await.0.path, "/resume/");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn connects_that_fail_never_lead_to_an_identify() {
     let gateway = ScriptedGateway::start().await;
     let _shard = RunningSupervisor::start(gateway.resuming(7));
@@ -222,7 +222,7 @@ async fn connects_that_fail_never_lead_to_an_identify() {
     assert_eq!(gateway.resume().await.1, 7);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_connection_dropped_without_a_close_frame_is_reopened_only_after_the_backoff() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
@@ -238,7 +238,7 @@ async fn a_connection_dropped_without_a_close_frame_is_reopened_only_after_the_b
     assert_eq!(gateway.resume().await.1, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resume_url_elsewhere_is_never_connected_to() {
     let gateway = ScriptedGateway::start().await;
     let elsewhere = ScriptedGateway::at("127.0.0.2").await;
@@ -255,7 +255,7 @@ async fn a_resume_url_elsewhere_is_never_connected_to() {
     elsewhere.stays_alone(Duration::from_millis(100)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn duplicates_are_dropped_and_holes_are_passed_over_on_the_same_connection() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());
@@ -269,7 +269,7 @@ async fn duplicates_are_dropped_and_holes_are_passed_over_on_the_same_connection
     assert_eq!(shard.handles.status.borrow().connects, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_sequence_far_ahead_costs_neither_the_connection_nor_what_follows() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());
@@ -283,7 +283,7 @@ async fn one_sequence_far_ahead_costs_neither_the_connection_nor_what_follows() 
     assert_eq!(shard.handles.status.borrow().connects, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn payloads_that_cannot_be_read_cost_no_connection() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.resuming(7);
@@ -314,7 +314,7 @@ async fn payloads_that_cannot_be_read_cost_no_connection() {
     assert_eq!(shard.handles.status.borrow().connects, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broken_stream_is_resumed_and_then_passed_over() {
     let gateway = ScriptedGateway::start().await;
     let _shard = RunningSupervisor::start(gateway.resuming(7));
@@ -326,7 +326,7 @@ async fn a_broken_stream_is_resumed_and_then_passed_over() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_frame_that_twilight_panics_on_ends_the_connection_alone() {
     let gateway = ScriptedGateway::start().await;
     let _shard = RunningSupervisor::start(gateway.resuming(7));
@@ -337,7 +337,7 @@ async fn a_frame_that_twilight_panics_on_ends_the_connection_alone() {
     assert_eq!(gateway.resume().await.1, 7);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hello_resumed_and_silence_have_their_deadlines() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.resuming(7);
@@ -355,7 +355,7 @@ async fn hello_resumed_and_silence_have_their_deadlines() {
     assert_eq!(gateway.resume().await.1, 8);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_ready_that_does_not_come_costs_one_identify() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
@@ -371,7 +371,7 @@ async fn a_ready_that_does_not_come_costs_one_identify() {
     assert_eq!(shard.permits.0.load(std::sync::atomic::Ordering::SeqCst), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_zombie_is_left_with_its_session() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());
@@ -388,7 +388,7 @@ async fn a_zombie_is_left_with_its_session() {
     assert!(silent_since.elapsed() < Duration::from_millis(500), "{:?}", silent_since.elapsed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_reader_stops_neither_heartbeats_nor_the_session() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
@@ -415,7 +415,7 @@ async fn a_slow_reader_stops_neither_heartbeats_nor_the_session() {
     assert_eq!(shard.sequences(5).await, [5]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_burst_that_is_taken_in_time_is_held_back_and_costs_no_resume() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
@@ -439,7 +439,7 @@ async fn a_burst_that_is_taken_in_time_is_held_back_and_costs_no_resume() {
     assert_eq!(shard.handles.status.borrow().phase, ConnectionPhase::Connected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bot_that_loses_its_session_behind_identifies_at_each_return() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
@@ -465,7 +465,7 @@ async fn a_bot_that_loses_its_session_behind_identifies_at_each_return() {
     gateway.ready("at last").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_whose_identifies_fail_waits_ever_longer_and_says_so() {
     let gateway = ScriptedGateway::start().await;
     let shard = RunningSupervisor::start(gateway.options());
@@ -490,7 +490,7 @@ async fn a_shard_whose_identifies_fail_waits_ever_longer_and_says_so() {
     gateway.ready("at last").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_bot_can_go_back_in_its_session() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());
@@ -514,7 +514,7 @@ async fn the_bot_can_go_back_in_its_session() {
     assert_eq!((dispatch.sequence, dispatch.oddity), (Sequence(4), Some(Oddity::Undecodable)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn draining_closes_with_4000_and_a_fence_says_nothing() {
     let gateway = ScriptedGateway::start().await;
     let shard = RunningSupervisor::start(gateway.options());
@@ -539,7 +539,7 @@ impl Wake for FenceWhenWoken {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fence_that_falls_amid_a_burst_leaves_the_rest_of_it_unread() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());
@@ -572,7 +572,7 @@ async fn a_fence_that_falls_amid_a_burst_leaves_the_rest_of_it_unread() {
     assert_eq!(shard.exit().await, Exit::Stopped);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reader_that_is_gone_ends_the_supervisor() {
     let gateway = ScriptedGateway::start().await;
     let RunningSupervisor { handles, stop, .. } = RunningSupervisor::start(gateway.options());

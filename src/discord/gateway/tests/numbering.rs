@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_that_counts_from_zero_is_raised_by_one_also_for_its_next_owner() {
     let gateway = ScriptedGateway::start().await;
     let mut first = RunningSupervisor::start(gateway.options());

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 /// Every way in which Discord may answer a RESUME after sequence 7, and the sequences that reach the queue.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_answer_to_a_resume_leads_to_a_ready_shard_on_the_same_connection() {
     let typing = |sequence| json!({"op": 0, "s": sequence, "t": "TYPING_START", "d": {}});
     let resumed = |sequence| json!({"op": 0, "s": sequence, "t": "RESUMED", "d": {}});
@@ -36,7 +36,7 @@ async fn every_answer_to_a_resume_leads_to_a_ready_shard_on_the_same_connection(
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resume_url_may_have_a_slash_or_a_query_or_be_missing() {
     let cases = [("/resume", "/resume/"), ("/resume/", "/resume/"), ("/?v=9&x", "/"), ("", "/")];
     for (url, path) in cases {
@@ -63,7 +63,7 @@ async fn a_resume_url_may_have_a_slash_or_a_query_or_be_missing() {
     assert_eq!((peer.path.as_str(), sequence), ("/", 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unknown_keys_and_opcodes_and_an_early_heartbeat_request_change_nothing() {
     let gateway = ScriptedGateway::start().await;
     let mut shard = RunningSupervisor::start(gateway.options());

@@ -90,7 +90,7 @@ async fn fired_by(time: &str, clock: &ManualClock, jobs: &Jobs) -> usize {
     fired
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_schedule_fires_once_although_the_leader_dies_in_the_repeated_hour() {
     let mut nodes = JobCluster::of(3, Format::JOBS).await;
     let leader = nodes.cluster.leader().await.id();
@@ -110,7 +110,7 @@ async fn a_schedule_fires_once_although_the_leader_dies_in_the_repeated_hour() {
     assert_eq!(fired_by("2026-10-30T12:00:01+01:00", clock, jobs).await, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_date_counts_by_the_clusters_clock_and_not_by_the_leaders() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let queue = nodes.jobs[&NODE].queue("mail");
@@ -124,7 +124,7 @@ async fn a_date_counts_by_the_clusters_clock_and_not_by_the_leaders() {
     assert!(is_dated(later));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flood_of_jobs_leaves_room_for_keys_and_for_the_clusters_own_commands() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let leader = nodes.cluster.leader().await;
@@ -139,7 +139,7 @@ async fn a_flood_of_jobs_leaves_room_for_keys_and_for_the_clusters_own_commands(
     assert!(others.iter().all(Result::is_ok), "{others:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_about_jobs_is_written_until_all_nodes_can_read_it() {
     let nodes = JobCluster::of(1, Format(6)).await;
     let jobs = &nodes.jobs[&NODE];
@@ -156,7 +156,7 @@ async fn nothing_about_jobs_is_written_until_all_nodes_can_read_it() {
     assert_eq!(next_job(&mut server).await.id, added.id);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_end_of_the_lease_cancels_handlers_while_the_dispatcher_is_busy() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let jobs = &nodes.jobs[&NODE];
@@ -176,7 +176,7 @@ async fn the_end_of_the_lease_cancels_handlers_while_the_dispatcher_is_busy() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_job_is_returned_if_the_lease_ends_on_its_way_to_the_handler() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let jobs = &nodes.jobs[&NODE];
@@ -200,7 +200,7 @@ async fn a_job_is_returned_if_the_lease_ends_on_its_way_to_the_handler() {
     assert_eq!((again.id, again.job.losses, again.may_begin()), (added.id, 0, true));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_closed_node_has_no_slots_left() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let jobs = &nodes.jobs[&NODE];
@@ -212,7 +212,7 @@ async fn a_closed_node_has_no_slots_left() {
     assert_eq!(jobs.state().jobs().slots().count(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_closed_node_runs_jobs_again_after_it_is_reopened() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let jobs = &nodes.jobs[&NODE];
@@ -226,7 +226,7 @@ async fn a_closed_node_runs_jobs_again_after_it_is_reopened() {
     assert_eq!(next_job(&mut server).await.id, added.id);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_job_fails_with_the_beginning_of_an_error_that_is_longer_than_a_batch() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let jobs = &nodes.jobs[&NODE];
@@ -241,7 +241,7 @@ async fn a_job_fails_with_the_beginning_of_an_error_that_is_longer_than_a_batch(
     assert_eq!(error.to_string(), "€".repeat(85));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_schedule_is_set_while_the_clusters_time_is_unknown() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let queue = nodes.jobs[&NODE].within(Duration::from_millis(50)).queue("mail");
@@ -251,7 +251,7 @@ async fn no_schedule_is_set_while_the_clusters_time_is_unknown() {
     assert!(matches!(set, Err(JobsError::Unavailable)), "{set:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn delays_and_pauses_follow_the_clock_while_logical_time_stands_still() {
     let nodes = JobCluster::of(1, Format::MAX).await;
     let jobs = &nodes.jobs[&NODE];
@@ -269,7 +269,7 @@ async fn delays_and_pauses_follow_the_clock_while_logical_time_stands_still() {
     assert_eq!(next_job(&mut server).await.id, id);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_delay_has_no_date_while_a_node_could_not_read_it() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let queue = nodes.jobs[&NODE].queue("mail");
@@ -280,7 +280,7 @@ async fn a_delay_has_no_date_while_a_node_could_not_read_it() {
     assert_eq!(queue.get(id).unwrap().spec.extensions, []);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_date_in_another_unit_is_refused_with_the_unit() {
     let queue = Jobs::stopped(watch::channel(Arc::default()).1).queue("mail");
 
@@ -292,7 +292,7 @@ async fn a_date_in_another_unit_is_refused_with_the_unit() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_end_that_finds_no_room_for_its_jobs_is_a_failed_attempt() {
     let nodes = JobCluster::of(1, Format::JOBS).await;
     let jobs = &nodes.jobs[&NODE];
