@@ -1,4 +1,4 @@
-//! The CLI against the HTTP server, with a fake node behind it.
+//! The CLI and probes against the HTTP server, with a fake node behind it.
 
 use std::{
     net::SocketAddr,
@@ -7,6 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicU32, Ordering},
     },
+    time::Duration,
 };
 
 use apolo::http::{
@@ -17,10 +18,17 @@ use apolo::http::{
 use apolo::state::kv::ValueKind;
 use apolo::{Format, HealthStatus, SessionNumber, ShardId, ShardStatus, SystemHealth, Token};
 use futures_util::future::BoxFuture;
+use tokio::{
+    io::AsyncWriteExt as _,
+    net::TcpStream,
+    time::{Instant, timeout},
+};
 
 #[derive(Debug, Default)]
 struct Fake {
     unhalts: AtomicU32,
+    /// How many connected shards follow the first two.
+    more_shards: AtomicU32,
 }
 
 fn halt() -> HaltView {
@@ -87,6 +95,8 @@ impl Source for Fake {
             total_guilds: 1_000,
             total_members: 50_000,
         };
+        let more = (0..self.more_shards.load(Ordering::SeqCst))
+            .map(|nth| ShardRow { shard: ShardId(nth + 2), ..connected.clone() });
         StatusView {
             started: true,
             node: NodeStatus { name: "apolo-0".to_owned(), ..NodeStatus::default() },
@@ -114,7 +124,7 @@ impl Source for Fake {
             rest: None,
             resharding: None,
             jobs: None,
-            shards: vec![connected, halted],
+            shards: [connected.clone(), halted].into_iter().chain(more).collect(),
         }
     }
 
@@ -288,4 +298,48 @@ async fn status_fails_if_the_endpoint_is_not_a_node() {
     let output = apolo(&["status", "--endpoint", &elsewhere], &[]).await;
 
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
+}
+
+/// The number of callers that keep their connections busy.
+const STUCK: usize = 1_000;
+
+/// The number of probes that are measured at the same time.
+const PROBES: usize = 200;
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::print_stderr, reason = "a measurement beside the proof")]
+async fn a_thousand_callers_that_are_stuck_keep_no_probe_from_its_answer() {
+    let running = start(None).await;
+    running.source.more_shards.store(2_046, Ordering::SeqCst);
+    let mut stuck = Vec::new();
+    for nth in 0..STUCK {
+        let mut stream =
+            TcpStream::connect(running.endpoint.trim_start_matches("http://")).await.unwrap();
+        // Some never finish their headers, and some don't read their answer.
+        let sent: &[u8] = match nth % 3 {
+            0 => b"",
+            1 => b"GET /health HTTP/1.1\r\nHost: a\r\nX-Slow: ",
+            _ => b"GET /api/v1/shards HTTP/1.1\r\nHost: a\r\n\r\n",
+        };
+        stream.write_all(sent).await.unwrap();
+        stuck.push(stream);
+    }
+
+    let mut took = Vec::new();
+    for _ in 0..PROBES {
+        let began = Instant::now();
+        let probe =
+            timeout(Duration::from_secs(10), reqwest::get(format!("{}/health", running.endpoint)));
+        assert_eq!(probe.await.expect("it is answered").unwrap().status(), 200);
+        took.push(began.elapsed());
+    }
+
+    took.sort_unstable();
+    let at = |share: usize| took[(PROBES * share / 100).min(PROBES - 1)];
+    eprintln!(
+        "probes beside {STUCK} stuck callers: n {PROBES}, p50 {:.1?}, p99 {:.1?}, max {:.1?}",
+        at(50),
+        at(99),
+        took[PROBES - 1]
+    );
 }
