@@ -11,7 +11,7 @@ use crate::config::{Config, Origin};
 use crate::consumer::Consumers;
 use crate::http::{self, Port};
 use crate::log::{info, warn};
-use crate::proxy::{Gateway, Hub, PortKind, Server};
+use crate::proxy::{GatewayPort, Hub, PortKind, Server};
 
 /// The ports, as far as they are open, and the rate limit of their REST requests.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Endpoints {
     }
 
     /// Starts to accept bots.
-    pub(super) fn open(&self, gateway: Gateway, per_node: Hub) {
+    pub(super) fn open(&self, gateway: GatewayPort, per_node: Hub) {
         if let Some(Endpoint { address, server }) = &self.gateway {
             info!(
                 api = format!("http://{address}/api"),

@@ -11,7 +11,7 @@ use crate::relay::Relay;
 
 /// The parts of the node that the cluster's gateway uses once the node is a member of a cluster.
 #[derive(Debug)]
-pub(crate) struct Gateway {
+pub(crate) struct GatewayPort {
     pub(crate) relay: Relay,
     /// Events are sent only while the node has a lease, because its claims may move without one.
     pub(crate) lease: OwnLease,
@@ -27,7 +27,7 @@ pub(crate) struct Gateway {
     pub(crate) first_intents: Option<FirstIntents>,
 }
 
-impl Gateway {
+impl GatewayPort {
     /// The cluster's number of shards, as soon as bots can be served. That needs a format with claims.
     pub(super) fn shards(&self) -> Option<ShardTotal> {
         let state = self.relay.state();

@@ -35,7 +35,7 @@ pub use server::Server;
 pub(crate) use server::SimulatedPort;
 pub(crate) use {
     first_intents::FirstIntents,
-    gateway::Gateway,
+    gateway::GatewayPort,
     last_refusal::LastRefusal,
     per_node::Hub,
     rest::{PortKind, RestPort},

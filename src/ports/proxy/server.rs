@@ -22,13 +22,13 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use url::Url;
 
 use super::{
-    Gateway, LastRefusal,
+    GatewayPort, LastRefusal,
     connection::{
         compression::Compression,
-        line,
+        frames,
         serve::{Accepted, GatewayConnection},
     },
-    per_node::{Connection, Hub},
+    per_node::{Hub, PerNodeConnection},
     rest::{NO_HOST, NOT_READY, PortKind, Rest, RestPort, gateway_url, refuse},
     traffic,
 };
@@ -83,7 +83,7 @@ struct EndpointState {
 /// The service that handles the gateway connections of a port.
 #[derive(Debug)]
 enum Behind {
-    Cluster(Gateway),
+    Cluster(GatewayPort),
     Node(Arc<Hub>),
 }
 
@@ -150,7 +150,7 @@ impl Server {
     }
 
     /// The same for the cluster's gateway. Bots are refused until all nodes can read claims.
-    pub(crate) fn open_gateway(&self, gateway: Gateway) {
+    pub(crate) fn open_gateway(&self, gateway: GatewayPort) {
         let _ = self.shared.behind.set(Behind::Cluster(gateway));
         let shared = Arc::clone(&self.shared);
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
@@ -289,14 +289,14 @@ impl EndpointState {
             if let Ok(upgraded) = upgrade.await {
                 let (busy, stop, refusals) = (&place.busy, &shared.stop, &shared.rest.last_refusal);
                 let accepted = Accepted { compression, url, from, busy, stop, refusals };
-                let served = shared.serve(line::socket(TokioIo::new(upgraded)), accepted);
+                let served = shared.serve(frames::socket(TokioIo::new(upgraded)), accepted);
                 place.must_go.run_until_cancelled(served).await;
             }
         });
         switch_to_websocket(&accept)
     }
 
-    async fn serve(&self, socket: line::Socket, accepted: Accepted<'_>) {
+    async fn serve(&self, socket: frames::Socket, accepted: Accepted<'_>) {
         sleep(HELLO_AFTER).await;
         match self.behind.get() {
             Some(Behind::Cluster(gateway)) => {
@@ -304,7 +304,7 @@ impl EndpointState {
             }
             Some(Behind::Node(hub)) => {
                 let Accepted { compression, url, busy, stop, .. } = accepted;
-                Connection::serve(
+                PerNodeConnection::serve(
                     hub,
                     socket,
                     (compression, url),

@@ -11,7 +11,7 @@ use crate::model::BotShard;
 use crate::state::claims::{BacklogNote, ClaimCommand};
 
 /// How often each loop looks for work.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// How often a note is committed again only because its numbers have changed.
 const RECOUNT_EVERY: Duration = Duration::from_secs(1);
@@ -37,12 +37,12 @@ impl Relay {
     /// Wakes the connections when the claims change, and lets the backlogs get the events while the bot uses them.
     async fn follow_claims(&self) -> Infallible {
         let (mut states, mut known) = (self.0.raft.cluster_states(), self.claims());
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check_interval = interval(CHECK_EVERY);
+        check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (backlogs, mut warned) = (self.backlogs(), None::<Instant>);
         loop {
             let is_due = tokio::select! {
-                _ = looks.tick() => true,
+                _ = check_interval.tick() => true,
                 Ok(()) = states.changed() => false,
             };
             let claims = self.claims();
@@ -86,7 +86,7 @@ impl Relay {
         };
         let mut recounted = Instant::now();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_EVERY).await;
             let (state, is_due) = (self.state(), recounted.elapsed() >= RECOUNT_EVERY);
             let (mut news, mut noted) = (Vec::new(), 0);
             for (shard, epoch, note) in self.backlogs().notes() {
@@ -112,7 +112,7 @@ impl Relay {
     /// of process, if one has asked and no process uses the gateway.
     async fn end_abandoned(&self) -> Infallible {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_EVERY).await;
             let claims = self.claims();
             let held =
                 claims.held().filter(|claim| claim.is_at_its_node()).map(|it| (it.node, it.ticket));
@@ -135,7 +135,7 @@ impl Relay {
     async fn keep_time(&self) -> Infallible {
         let mut timers = ClaimTimers::default();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_EVERY).await;
             if !self.0.raft.is_leader() {
                 timers = ClaimTimers::default();
                 continue;

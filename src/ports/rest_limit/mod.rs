@@ -56,7 +56,7 @@ use stats::RestStats;
 pub(crate) use wire::fuzz;
 
 /// The longest time between two looks at the limiter, to forget what is old and to log what has changed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// A node's part of the rate limit. Clones share everything.
 #[derive(Clone, Debug)]
@@ -107,8 +107,8 @@ impl RestLimiter {
                 let (mut locked, now) = (self.0.permits.lock().unpoisoned(), Instant::now());
                 let (permits, wake) = &mut *locked;
                 permits.settle(now);
-                let look = now + LOOK_EVERY;
-                *wake = permits.limiter.next_wake().map_or(look, |at| at.min(look));
+                let next_check = now + CHECK_EVERY;
+                *wake = permits.limiter.next_wake().map_or(next_check, |at| at.min(next_check));
                 (*wake, permits.limiter.limits()[0], permits.limiter.invalid.total())
             };
             logged = log_changes(logged, limit, invalid);

@@ -100,8 +100,12 @@ impl BacklogFeed {
     }
 
     /// Sets whether the processes acknowledge events as soon as they have read them.
-    pub(crate) fn hurry(&self, hurries: bool) {
-        self.shared.lock().tell_readers(&if hurries { Delivery::Hurry } else { Delivery::GoesOn });
+    pub(crate) fn hurry(&self, needs_acknowledgement: bool) {
+        self.shared.lock().tell_readers(&if needs_acknowledgement {
+            Delivery::Hurry
+        } else {
+            Delivery::GoesOn
+        });
     }
 
     pub(crate) fn flow(&self) -> BacklogFlow {

@@ -361,7 +361,7 @@ impl Parts {
         }
         let Some((consumers, relay)) = self.consumers.as_ref().zip(relay) else { return };
         let presence = self.config.presence.as_ref().and_then(presence::json);
-        let gateway = proxy::Gateway {
+        let gateway = proxy::GatewayPort {
             relay,
             lease: member.lease.clone(),
             token: self.token.clone(),

@@ -11,15 +11,15 @@ use super::{
     answers,
     bot_payload::{BotPayload, Command, Identify, Resume},
     compression::Compression,
-    line::{BotDisconnect, BotFrame, Socket},
-    wire::{Heard, Wire},
+    frames::{BotDisconnect, BotFrame, Socket},
+    socket::{BotMessage, BotSocket},
 };
 use crate::listener::Busy;
 use crate::log::{debug, info, warn};
 use crate::model::{BotShard, SessionId};
 use crate::proxy::{
-    Gateway, LastRefusal,
-    session::{LEASE_MISSED_MAX, Session, SessionEnd},
+    GatewayPort, LastRefusal,
+    session::{BotSession, LEASE_MISSED_MAX, SessionEnd},
     traffic,
 };
 use crate::relay::OwnTicket;
@@ -38,7 +38,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const DISPLACED_WARN_AFTER: Duration = Duration::from_secs(60);
 
 /// How often a waiting connection checks the lease and the lists of guilds.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// How many commands are kept that a process sends before its READY. Libraries send a presence at most.
 const EARLY_COMMANDS_MAX: usize = 16;
@@ -67,8 +67,8 @@ pub(in crate::ports::proxy) struct Accepted<'a> {
 
 /// A connection, from its handshake to its end.
 pub(in crate::ports::proxy) struct GatewayConnection<'a> {
-    pub(in crate::ports::proxy) gateway: &'a Gateway,
-    pub(in crate::ports::proxy) wire: Wire,
+    pub(in crate::ports::proxy) gateway: &'a GatewayPort,
+    pub(in crate::ports::proxy) socket: BotSocket,
     pub(in crate::ports::proxy) accepted: Accepted<'a>,
     /// Commands that have come before the session.
     pub(in crate::ports::proxy) commands: Vec<Command>,
@@ -77,12 +77,12 @@ pub(in crate::ports::proxy) struct GatewayConnection<'a> {
 impl<'a> GatewayConnection<'a> {
     /// Serves a bot until it goes, or the node stops.
     pub(in crate::ports::proxy) async fn serve(
-        gateway: &'a Gateway,
+        gateway: &'a GatewayPort,
         socket: Socket,
         accepted: Accepted<'a>,
     ) {
-        let (wire, io) = Wire::new(socket, accepted.compression);
-        let mut connection = Self { gateway, wire, accepted, commands: Vec::new() };
+        let (socket, io) = BotSocket::new(socket, accepted.compression);
+        let mut connection = Self { gateway, socket, accepted, commands: Vec::new() };
         let run = async {
             let Err(end) = Box::pin(connection.talk()).await;
             connection.close(&end).await;
@@ -100,18 +100,18 @@ impl<'a> GatewayConnection<'a> {
         match *end {
             BotDisconnect::Done | BotDisconnect::Gone => {}
             BotDisconnect::Stopping => {
-                self.wire.close(4000, "this node can't serve the bot now").await
+                self.socket.close(4000, "this node can't serve the bot now").await
             }
             BotDisconnect::Refused(code, reason) => {
                 traffic::refused(reason);
-                self.wire.close(code, reason).await;
+                self.socket.close(code, reason).await;
             }
         }
     }
 
     /// Serves one session after the other, until the connection ends.
     async fn talk(&mut self) -> Result<std::convert::Infallible, BotDisconnect> {
-        self.wire.write(answers::GATEWAY_HELLO.to_owned());
+        self.socket.write(answers::GATEWAY_HELLO.to_owned());
         let (mut within, mut working) = (TOKEN_WITHIN, None);
         loop {
             // 1. Let the process wait for its bot shard.
@@ -138,13 +138,13 @@ impl<'a> GatewayConnection<'a> {
                         .await?;
                     break;
                 }
-                if Session::new(self, &ticket, claim, resumed_at).run().await?
+                if BotSession::new(self, &ticket, claim, resumed_at).run().await?
                     == SessionEnd::Invalid
                 {
                     break;
                 }
             }
-            self.wire.write(answers::INVALID_SESSION.to_owned());
+            self.socket.write(answers::INVALID_SESSION.to_owned());
             within = IDENTIFIES_WITHIN;
         }
     }
@@ -152,7 +152,7 @@ impl<'a> GatewayConnection<'a> {
     async fn first_payload(&mut self, late: Instant) -> Result<Opening, BotDisconnect> {
         loop {
             let frame =
-                self.accepted.stop.run_until_cancelled(timeout_at(late, self.wire.next())).await;
+                self.accepted.stop.run_until_cancelled(timeout_at(late, self.socket.next())).await;
             let frame = frame.ok_or(BotDisconnect::Stopping)?;
             match frame.map_err(|_| BotDisconnect::Refused(4009, "no IDENTIFY came"))?? {
                 BotFrame::Payload(BotPayload::Identify(identify)) => {
@@ -197,7 +197,7 @@ impl<'a> GatewayConnection<'a> {
             self.wait(ticket, process.clone(), Wish::Guilds).await?;
             let known = async {
                 while !knows_guilds(gateway, bot_shard) {
-                    sleep(LOOK_EVERY).await;
+                    sleep(CHECK_EVERY).await;
                 }
             };
             self.meanwhile(known).await?;
@@ -226,7 +226,7 @@ impl<'a> GatewayConnection<'a> {
         match claims.waiter(ticket.ticket) {
             // Without an answer, its library would connect again and again.
             Some(waiter) if waiter.wish == Wish::Fallback => {
-                self.wire.write(answers::resumed(sequence.saturating_add(1)))
+                self.socket.write(answers::resumed(sequence.saturating_add(1)))
             }
             None if claims.with_ticket(ticket.ticket).is_none() => traffic::began("resume_refused"),
             _ => {}
@@ -277,25 +277,25 @@ impl<'a> GatewayConnection<'a> {
     /// Waits for `work`, and answers heartbeats in the meantime.
     async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Result<T, BotDisconnect> {
         tokio::pin!(work);
-        let (mut looks, mut had_lease) = (interval(LOOK_EVERY), Instant::now());
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut check_interval, mut had_lease) = (interval(CHECK_EVERY), Instant::now());
+        check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 done = &mut work => return Ok(done),
-                heard = self.wire.hear() => if let Heard::Command(command) = heard?
+                message = self.socket.receive() => if let BotMessage::Command(command) = message?
                     && self.commands.len() < EARLY_COMMANDS_MAX
                 {
                     self.commands.push(command);
                 },
                 () = self.accepted.stop.cancelled() => return Err(BotDisconnect::Stopping),
-                now = looks.tick() => {
+                now = check_interval.tick() => {
                     if self.gateway.lease.holds() {
                         had_lease = now;
                     }
                     if now >= had_lease + LEASE_MISSED_MAX {
                         return Err(BotDisconnect::Stopping);
                     }
-                    if now >= self.wire.heard_at + SILENCE_MAX {
+                    if now >= self.socket.received_at + SILENCE_MAX {
                         return Err(BotDisconnect::Gone);
                     }
                 }
@@ -311,7 +311,7 @@ enum Opening {
 }
 
 /// Whether the cluster knows the guilds of all shards that have some of this bot shard's.
-fn knows_guilds(gateway: &Gateway, bot_shard: BotShard) -> bool {
+fn knows_guilds(gateway: &GatewayPort, bot_shard: BotShard) -> bool {
     let state = gateway.relay.state();
     let Some(config) = state.cluster_config() else { return false };
     bot_shard.shards(config.total).all(|shard| state.guild_counts().contains_key(&shard))

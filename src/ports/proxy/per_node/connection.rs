@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Hub,
     commands::Outgoing,
-    session::Session,
+    session::PerNodeSession,
     share_claims::{RESUMABLE_FOR, ShareGuard},
     succession::succession,
     voice::{CallChange, ProcessCalls},
@@ -32,7 +32,7 @@ use crate::proxy::{
     connection::answers,
     connection::bot_payload::{BotPayload, Command, Identify, Resume},
     connection::compression::Compression,
-    connection::line::{BotDisconnect, BotFrame, Line, Socket},
+    connection::frames::{BotDisconnect, BotFrame, PerNodeSocket, Socket},
     guilds::library::Library,
     traffic,
 };
@@ -44,7 +44,7 @@ const BURST: usize = 64;
 const IDENTIFIES_WITHIN: Duration = Duration::from_secs(60);
 
 /// How often to check for waiting commands and stopping shards.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Every tenth of these checks also compares the node's shards with what the bot knows.
 const SHARDS_EVERY: u32 = 10;
@@ -56,9 +56,9 @@ pub(super) const SETTLE_WITHIN: Duration = Duration::from_secs(5);
 const OCCUPIED_PAUSE: Duration = Duration::from_millis(500);
 
 /// A connection, from its handshake to its end.
-pub(in crate::ports::proxy) struct Connection<'a> {
+pub(in crate::ports::proxy) struct PerNodeConnection<'a> {
     pub(super) hub: &'a Arc<Hub>,
-    pub(super) line: Line,
+    pub(super) socket: PerNodeSocket,
     /// The URL at which the bot can reach this node.
     pub(super) url: String,
     pub(super) outgoing: Outgoing,
@@ -91,10 +91,10 @@ enum Leaving {
 /// How a session begins.
 enum SessionBeginning {
     Identified(Box<Identify>),
-    Resumed(ShareGuard, Box<Session>),
+    Resumed(ShareGuard, Box<PerNodeSession>),
 }
 
-impl<'a> Connection<'a> {
+impl<'a> PerNodeConnection<'a> {
     /// Serves a bot until it goes, or the node stops.
     pub(in crate::ports::proxy) async fn serve(
         hub: &'a Arc<Hub>,
@@ -103,14 +103,14 @@ impl<'a> Connection<'a> {
         answered: broadcast::Receiver<u64>,
         (busy, stop): (&'a Busy, &'a CancellationToken),
     ) {
-        let (line, listening) = Line::new(socket, compression);
+        let (socket, listening) = PerNodeSocket::new(socket, compression);
         let outgoing = Outgoing::default();
         let (lent, calls) = (BTreeSet::new(), hub.calls.process(&hub.registry));
         let set = hub.live_set();
         let connection = Self {
             hub,
             set,
-            line,
+            socket,
             url,
             outgoing,
             answered,
@@ -144,12 +144,12 @@ impl<'a> Connection<'a> {
                 (code, reason)
             }
         };
-        self.line.close(code, reason).await;
+        self.socket.close(code, reason).await;
     }
 
     /// Serves one session after the other, until the connection ends.
     async fn talk(&mut self) -> BotDisconnect {
-        if let Err(end) = self.line.write(answers::HELLO.to_owned()).await {
+        if let Err(end) = self.socket.write(answers::HELLO.to_owned()).await {
             return end;
         }
         loop {
@@ -177,7 +177,7 @@ impl<'a> Connection<'a> {
         let deadline = Instant::now() + IDENTIFIES_WITHIN;
         loop {
             let heard = tokio::select! {
-                heard = self.line.heard.recv() => heard,
+                heard = self.socket.incoming.recv() => heard,
                 () = sleep_until(deadline) => return Err(BotDisconnect::Refused(4009, "no IDENTIFY came")),
                 () = self.stop.cancelled() => return Err(BotDisconnect::Stopping),
             };
@@ -192,7 +192,7 @@ impl<'a> Connection<'a> {
                         }
                         None => {
                             traffic::began("resume_refused");
-                            self.line.write(answers::INVALID_SESSION.to_owned()).await?;
+                            self.socket.write(answers::INVALID_SESSION.to_owned()).await?;
                         }
                     }
                 }
@@ -210,7 +210,7 @@ impl<'a> Connection<'a> {
     async fn resume(
         &mut self,
         resume: &Resume,
-    ) -> Result<Option<(ShareGuard, Session)>, BotDisconnect> {
+    ) -> Result<Option<(ShareGuard, PerNodeSession)>, BotDisconnect> {
         self.check_token(&resume.token)?;
         let session = resume.session_id.as_deref().and_then(|id| self.hub.claims.resume(id));
         let Some((guard, mut session)) = session else {
@@ -225,7 +225,7 @@ impl<'a> Connection<'a> {
         traffic::began("resumed");
         info!(session = session.id(), "the bot has resumed its session with this node");
         let resumed = session.journal.next_sequence();
-        self.line.write(answers::resumed(resumed)).await?;
+        self.socket.write(answers::resumed(resumed)).await?;
         Ok(Some((guard, session)))
     }
 
@@ -233,7 +233,7 @@ impl<'a> Connection<'a> {
     async fn identify(
         &mut self,
         identify: Identify,
-    ) -> Result<(ShareGuard, Session), BotDisconnect> {
+    ) -> Result<(ShareGuard, PerNodeSession), BotDisconnect> {
         self.check_token(&identify.token)?;
         let hub = Arc::clone(self.hub);
         self.set = hub.live_set();
@@ -288,7 +288,7 @@ impl<'a> Connection<'a> {
     async fn session(
         &mut self,
         guard: ShareGuard,
-        mut session: Session,
+        mut session: PerNodeSession,
     ) -> Result<(), BotDisconnect> {
         match self.deliver(&guard, &mut session).await {
             Ok(Leaving::Renewal) => {
@@ -298,7 +298,7 @@ impl<'a> Connection<'a> {
                     "the node's guilds have changed, so the bot has to identify again"
                 );
                 session.finish();
-                self.line.write(answers::INVALID_SESSION.to_owned()).await
+                self.socket.write(answers::INVALID_SESSION.to_owned()).await
             }
             Ok(Leaving::Handover) => {
                 let share = guard.share();
@@ -335,11 +335,11 @@ impl<'a> Connection<'a> {
     async fn deliver(
         &mut self,
         guard: &ShareGuard,
-        session: &mut Session,
+        session: &mut PerNodeSession,
     ) -> Result<Leaving, BotDisconnect> {
-        let mut look = interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut looks, mut hurry, mut leaves) = (0_u32, false, None::<(Leaving, Instant)>);
+        let mut check_interval = interval(CHECK_EVERY);
+        check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut checks, mut hurry, mut leaves) = (0_u32, false, None::<(Leaving, Instant)>);
         loop {
             // 1. Read what the bot has sent, and acknowledge what it has handled.
             self.hear_all(Some(session)).await?;
@@ -373,13 +373,13 @@ impl<'a> Connection<'a> {
             // 4. Wait for the next thing to do.
             let next_ping = session.journal.next_ping();
             tokio::select! {
-                heard = self.line.heard.recv() => self.hear(heard, Some(session)).await?,
+                heard = self.socket.incoming.recv() => self.hear(heard, Some(session)).await?,
                 () = session.subscription.woken(), if leaves.is_none() => {}
                 () = session.members.woken(), if leaves.is_none() => {}
                 () = sleep_until(next_ping) => {}
                 () = self.stop.cancelled() => return Err(BotDisconnect::Stopping),
                 Ok(interaction) = self.answered.recv() => session.answered(interaction),
-                _ = look.tick() => {
+                _ = check_interval.tick() => {
                     if session.journal.is_silent(now) {
                         return Err(BotDisconnect::Gone);
                     }
@@ -388,11 +388,11 @@ impl<'a> Connection<'a> {
                     }
                     hurry = session.settle_urgent();
                     self.outgoing.send(&self.hub.registry);
-                    looks += 1;
+                    checks += 1;
                     if leaves.is_none() && self.hub.claims.is_wanted(guard.share()) {
                         leaves = Some((Leaving::Handover, now));
                     }
-                    if looks.is_multiple_of(SHARDS_EVERY) && leaves.is_none() {
+                    if checks.is_multiple_of(SHARDS_EVERY) && leaves.is_none() {
                         self.follow_shards(session).await?;
                         session.release_late(now);
                     }
@@ -410,14 +410,14 @@ impl<'a> Connection<'a> {
     /// Sends waiting events. Returns whether there may be more that can be sent at once.
     pub(super) async fn send_events(
         &mut self,
-        session: &mut Session,
+        session: &mut PerNodeSession,
         hurry: bool,
     ) -> Result<bool, BotDisconnect> {
         let mut sent = 0;
         while sent < BURST
             && let Some(payload) = session.next(Instant::now())
         {
-            self.line.feed(payload).await?;
+            self.socket.feed(payload).await?;
             if !session.has_read_ready() {
                 self.until_ready_is_read(session).await?;
             }
@@ -425,7 +425,7 @@ impl<'a> Connection<'a> {
         }
         self.ask_how_far(session, hurry).await?;
         if sent > 0 {
-            self.line.flush().await?;
+            self.socket.flush().await?;
         }
         Ok(sent == BURST)
     }
@@ -433,12 +433,12 @@ impl<'a> Connection<'a> {
     /// Sends a ping if one is due. The answer shows how far the process has read.
     pub(super) async fn ask_how_far(
         &mut self,
-        session: &mut Session,
+        session: &mut PerNodeSession,
         hurry: bool,
     ) -> Result<(), BotDisconnect> {
         if let Some(ping) = session.journal.ping(Instant::now(), hurry) {
-            self.line.ping(ping).await?;
-            self.line.flush().await?;
+            self.socket.ping(ping).await?;
+            self.socket.flush().await?;
         }
         Ok(())
     }
@@ -449,7 +449,7 @@ impl<'a> Connection<'a> {
         loop {
             tokio::select! {
                 done = &mut work => return Ok(done),
-                heard = self.line.heard.recv() => self.hear(heard, None).await?,
+                heard = self.socket.incoming.recv() => self.hear(heard, None).await?,
                 () = self.stop.cancelled() => return Err(BotDisconnect::Stopping),
             }
         }
@@ -458,16 +458,16 @@ impl<'a> Connection<'a> {
     /// Handles the frames that have arrived.
     pub(super) async fn hear_all(
         &mut self,
-        mut session: Option<&mut Session>,
+        mut session: Option<&mut PerNodeSession>,
     ) -> Result<(), BotDisconnect> {
-        while let Ok(heard) = self.line.heard.try_recv() {
+        while let Ok(heard) = self.socket.incoming.try_recv() {
             self.hear(Some(heard), session.as_deref_mut()).await?;
         }
         Ok(())
     }
 
     /// Passes a command on to Discord.
-    pub(super) fn forward(&mut self, command: Command, session: Option<&mut Session>) {
+    pub(super) fn forward(&mut self, command: Command, session: Option<&mut PerNodeSession>) {
         let Some(total) = self.hub.total() else { return };
         let share = self.outgoing.share;
         if let (Command::Presence(_), Some(share)) = (&command, share) {
@@ -495,12 +495,12 @@ impl<'a> Connection<'a> {
     pub(super) async fn hear(
         &mut self,
         heard: Option<BotFrame>,
-        mut session: Option<&mut Session>,
+        mut session: Option<&mut PerNodeSession>,
     ) -> Result<(), BotDisconnect> {
         match heard {
             Some(BotFrame::Payload(BotPayload::Heartbeat)) => {
                 sleep(answers::HEARTBEAT_ACK_AFTER).await;
-                self.line.write(answers::HEARTBEAT_ACK.to_owned()).await
+                self.socket.write(answers::HEARTBEAT_ACK.to_owned()).await
             }
             Some(BotFrame::Payload(BotPayload::Command(_))) if !self.has_token => {
                 Err(BotDisconnect::Refused(4003, "a command before IDENTIFY"))

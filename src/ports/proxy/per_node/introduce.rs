@@ -7,17 +7,17 @@ use tokio::time::{Instant, interval};
 use uuid::Uuid;
 
 use super::{
-    connection::{Connection, LOOK_EVERY, SETTLE_WITHIN},
+    connection::{CHECK_EVERY, PerNodeConnection, SETTLE_WITHIN},
     known::Moves,
     opening::{Arrival, GuildAtSequence, Opening},
-    session::Session,
+    session::PerNodeSession,
     succession::Predecessor,
 };
 use crate::groups::{Subscription, TakenEvent};
 use crate::log::{info, warn};
 use crate::model::{GuildId, ShardId, ShardShare};
 use crate::proxy::{
-    connection::line::BotDisconnect,
+    connection::frames::BotDisconnect,
     guilds::library::Library,
     guilds::ready::{self, Ready},
 };
@@ -29,14 +29,14 @@ const READ_AT_ONCE: usize = 16;
 /// megabyte.
 const BATCH: usize = 32;
 
-impl Connection<'_> {
+impl PerNodeConnection<'_> {
     /// Sends READY and each guild.
     pub(super) async fn begin(
         &mut self,
         library: Library,
         (subscription, predecessor): (Subscription, Option<Predecessor>),
         (share, opening): (ShardShare, Opening),
-    ) -> Result<Session, BotDisconnect> {
+    ) -> Result<PerNodeSession, BotDisconnect> {
         let Opening { ready, guilds, copies, mut known, waiting } = opening;
         known.library = library;
         let id = Uuid::new_v4().simple().to_string();
@@ -45,14 +45,20 @@ impl Connection<'_> {
         let ready = Ready { discords: ready, session: id, url: self.url.clone(), share };
         let total = self.hub.known_total().await;
         let shared = (self.hub.named.clone(), total, self.set);
-        let mut session =
-            Session::new(ready, subscription, (known, waiting), shared, group, Instant::now());
+        let mut session = PerNodeSession::new(
+            ready,
+            subscription,
+            (known, waiting),
+            shared,
+            group,
+            Instant::now(),
+        );
         let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();
         let Some(ready) = session.ready(&ids) else {
             warn!("Discord's READY can't be read, so no bot can be served");
             return Err(BotDisconnect::Refused(4000, "the node has no READY"));
         };
-        self.line.feed(ready).await?;
+        self.socket.feed(ready).await?;
         session.follow(predecessor);
         self.until_ready_is_read(&mut session).await?;
         let with_members = library.gets_members(self.hub.intents());
@@ -60,14 +66,14 @@ impl Connection<'_> {
         let read = stream::iter(guilds).map(read).buffered(READ_AT_ONCE);
         tokio::pin!(read);
         let bot = session.bot();
-        let mut next_look = Instant::now();
+        let mut next_check = Instant::now();
         while let Some((guild, data)) = read.next().await {
             let data = data.map(|data| self.calls.end_stray((guild, data), &bot, total));
-            if Instant::now() >= next_look {
+            if Instant::now() >= next_check {
                 session.lend(Instant::now());
-                next_look = Instant::now() + LOOK_EVERY;
+                next_check = Instant::now() + CHECK_EVERY;
             }
-            self.line.feed(session.guild(guild, data.as_deref())).await?;
+            self.socket.feed(session.guild(guild, data.as_deref())).await?;
             self.hear_all(Some(&mut session)).await?;
         }
         for copy in copies {
@@ -77,12 +83,12 @@ impl Connection<'_> {
             // The process may still have guilds of shards that were on this node earlier. They are marked as
             // unavailable. This comes last, because Eris is not ready while it knows of unavailable guilds.
             for guild in self.outdated_guilds(share, &ids) {
-                self.line.feed(session.outage(guild)).await?;
+                self.socket.feed(session.outage(guild)).await?;
                 self.hear_all(Some(&mut session)).await?;
             }
         }
         session.told_guilds();
-        self.line.flush().await?;
+        self.socket.flush().await?;
         self.hub.claims.with_record(share, |record| record.has_begun = true);
         Ok(session)
     }
@@ -91,15 +97,15 @@ impl Connection<'_> {
     /// later than other events. Guilds that it reads together with READY overtake it, and stay unavailable.
     pub(super) async fn until_ready_is_read(
         &mut self,
-        session: &mut Session,
+        session: &mut PerNodeSession,
     ) -> Result<(), BotDisconnect> {
-        let (sent, mut look) = (Instant::now(), interval(LOOK_EVERY));
+        let (sent, mut check_interval) = (Instant::now(), interval(CHECK_EVERY));
         while !session.has_read_ready() {
             self.ask_how_far(session, true).await?;
             tokio::select! {
-                heard = self.line.heard.recv() => self.hear(heard, Some(session)).await?,
+                heard = self.socket.incoming.recv() => self.hear(heard, Some(session)).await?,
                 () = self.stop.cancelled() => return Err(BotDisconnect::Stopping),
-                _ = look.tick() => {
+                _ = check_interval.tick() => {
                     session.lend(Instant::now());
                     session.settle_lent();
                     // A process that hangs must not keep its successor out.
@@ -131,7 +137,7 @@ impl Connection<'_> {
     /// Tells a running bot about the shards that have moved to this node, and about those that have left it.
     pub(super) async fn follow_shards(
         &mut self,
-        session: &mut Session,
+        session: &mut PerNodeSession,
     ) -> Result<(), BotDisconnect> {
         if session.known.has_changed() {
             // The bot has to identify again anyway, and gets the guilds then.
@@ -162,7 +168,7 @@ impl Connection<'_> {
     /// Sends a running bot the guilds of these shards, and then their events.
     async fn arrive(
         &mut self,
-        session: &mut Session,
+        session: &mut PerNodeSession,
         shards: &[ShardId],
     ) -> Result<(), BotDisconnect> {
         let hub = Arc::clone(self.hub);
@@ -192,11 +198,11 @@ impl Connection<'_> {
                 *data = data.take().map(|data| self.calls.end_stray((*guild, data), &bot, total));
             }
             if let Some(ready) = session.announce(&batch) {
-                self.line.feed(ready).await?;
+                self.socket.feed(ready).await?;
                 self.until_ready_is_read(session).await?;
             }
             for payload in session.introduce(&batch) {
-                self.line.feed(payload).await?;
+                self.socket.feed(payload).await?;
             }
             self.hear_all(Some(session)).await?;
             self.send_events(session, false).await?;

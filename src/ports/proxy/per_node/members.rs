@@ -8,11 +8,11 @@ use std::future::pending;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Hub, connection::Connection, session::Session};
+use super::{Hub, connection::PerNodeConnection, session::PerNodeSession};
 use crate::guilds::GuildReader;
 use crate::guilds::MemberRequest;
 use crate::model::shard_for_guild;
-use crate::proxy::{connection::bot_payload::Command, connection::line::BotDisconnect};
+use crate::proxy::{connection::bot_payload::Command, connection::frames::BotDisconnect};
 
 /// The maximum number of requests that wait for an answer. discord.py sends at most 110 a minute. Further requests go
 /// to Discord.
@@ -85,16 +85,16 @@ impl MemberAnswers {
     }
 }
 
-impl Connection<'_> {
+impl PerNodeConnection<'_> {
     /// Sends the next part of the requested members, if it is ready.
     pub(super) async fn send_members(
         &mut self,
-        session: &mut Session,
+        session: &mut PerNodeSession,
     ) -> Result<(), BotDisconnect> {
         match session.members.next() {
             Some(Answer::Chunk(chunk)) => {
                 let chunk = session.own("GUILD_MEMBERS_CHUNK", &chunk);
-                self.line.write(chunk).await
+                self.socket.write(chunk).await
             }
             Some(Answer::Unknown(command)) => {
                 self.forward(command, Some(session));

@@ -33,5 +33,5 @@ mod share_claims;
 mod succession;
 mod voice;
 
-pub(super) use connection::Connection;
+pub(super) use connection::PerNodeConnection;
 pub(crate) use hub::Hub;

@@ -40,7 +40,7 @@ const GUILDS_WITHIN: Duration = Duration::from_secs(2);
 const ELSEWHERE_MAX: usize = 50_000;
 
 /// How often to check whether the shards have started.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a shard may take to say how far its events have been delivered. It answers at once, unless it waits for the
 /// disk.
@@ -285,7 +285,7 @@ impl Sources<'_> {
             }
             tokio::select! {
                 () = subscription.woken() => {}
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(CHECK_EVERY) => {}
             }
         }
     }

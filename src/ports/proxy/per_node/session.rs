@@ -41,7 +41,7 @@ const DISCORD_EPOCH_MS: u64 = 1_420_070_400_000;
 
 /// A session, from its READY to its end.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct PerNodeSession {
     ready: Ready,
     pub(super) subscription: Subscription,
     pub(super) journal: Journal<TakenEvent>,
@@ -82,7 +82,7 @@ struct Group {
     sent: usize,
 }
 
-impl Session {
+impl PerNodeSession {
     /// A new session. The next payload must be its READY.
     pub(super) fn new(
         ready: Ready,
@@ -202,7 +202,7 @@ impl Session {
         }
     }
 
-    /// The READY that must come before [`Session::introduce`], if the library needs one for these guilds.
+    /// The READY that must come before [`PerNodeSession::introduce`], if the library needs one for these guilds.
     pub(super) fn announce(&mut self, guilds: &[(GuildId, Option<String>)]) -> Option<String> {
         let named = guilds.iter().map(|(guild, _)| *guild);
         let named: Vec<_> =

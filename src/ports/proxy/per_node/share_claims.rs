@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{session::Session, succession::Predecessor};
+use super::{session::PerNodeSession, succession::Predecessor};
 use crate::bot::Suspects;
 use crate::model::{ShardShare, Unpoisoned as _};
 
@@ -33,7 +33,7 @@ const FAILED_FOR: Duration = Duration::from_secs(300);
 const BEGINS_WITHIN: Duration = Duration::from_secs(5);
 
 /// How often to check whether a process may take over.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The processes that currently have a share of the shards, and records about earlier ones.
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ enum ClaimState {
     /// A process is connected. `is_wanted` means that another one waits for it to hand over.
     Connected { is_wanted: bool },
     /// A process has lost its connection. It can resume its session until this time.
-    Parked(Box<Session>, Instant),
+    Parked(Box<PerNodeSession>, Instant),
     /// A process has handed over, and its successor has not begun yet. It must begin before this time.
     HandedOver(Predecessor, Instant),
 }
@@ -98,7 +98,7 @@ impl ShareClaims {
             if let Some(guard) = guard {
                 return guard;
             }
-            let _ = timeout(LOOK_EVERY, changed).await;
+            let _ = timeout(CHECK_EVERY, changed).await;
         }
     }
 
@@ -106,7 +106,7 @@ impl ShareClaims {
         self: &Arc<Self>,
         share: ShardShare,
         now: Instant,
-    ) -> (Option<ShareGuard>, Vec<Session>) {
+    ) -> (Option<ShareGuard>, Vec<PerNodeSession>) {
         let may_ask = self.with_record(share, |record| {
             record.failed.is_none_or(|failed| now >= failed + FAILED_FOR)
         });
@@ -139,7 +139,7 @@ impl ShareClaims {
     }
 
     /// Returns the session with this id, so that its process can continue.
-    pub(super) fn resume(self: &Arc<Self>, id: &str) -> Option<(ShareGuard, Session)> {
+    pub(super) fn resume(self: &Arc<Self>, id: &str) -> Option<(ShareGuard, PerNodeSession)> {
         let mut claims = self.claims();
         let is_it = |claim: &ShareClaim| matches!(&claim.state, ClaimState::Parked(parked, _) if parked.id() == id);
         let claim = claims.iter_mut().find(|claim| is_it(claim))?;
@@ -188,7 +188,7 @@ impl ShareClaims {
     }
 
     /// Ends the session of a process that has crashed or vanished.
-    fn bury(&self, session: Session) {
+    fn bury(&self, session: PerNodeSession) {
         self.with_record(session.share(), |record| {
             record.suspects.died(session.unhandled(), session.is_careful());
         });
@@ -231,7 +231,7 @@ impl ShareGuard {
     }
 
     /// Keeps the session, so that its process can resume it until another process takes over.
-    pub(super) fn park(mut self, session: Session, now: Instant) {
+    pub(super) fn park(mut self, session: PerNodeSession, now: Instant) {
         self.end(Some(ClaimState::Parked(Box::new(session), now + RESUMABLE_FOR)));
     }
 

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, interval, sleep_until},
 };
 
-use super::{connection::Connection, session::interaction_id};
+use super::{connection::PerNodeConnection, session::interaction_id};
 use crate::bot::Event;
 use crate::bot::EventIdentity;
 use crate::groups::TakenEvent;
@@ -24,7 +24,7 @@ use crate::log::info;
 use crate::model::{GuildId, ShardShare};
 use crate::proxy::{
     connection::answers::{self, dispatch},
-    connection::line::{BotDisconnect, BotFrame},
+    connection::frames::{BotDisconnect, BotFrame},
     session::journal::Journal,
 };
 
@@ -35,7 +35,7 @@ const LENT_MAX: usize = 256;
 const LENT_IN_ALL_MAX: usize = 16_384;
 
 /// How often to check whether the new process is still running.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The old process, as the new process's session sees it.
 #[derive(Debug)]
@@ -170,7 +170,7 @@ impl Drop for Lent {
     }
 }
 
-impl Connection<'_> {
+impl PerNodeConnection<'_> {
     /// Serves a process that has handed over. It returns if the successor has ended, so that this process has to
     /// identify again. The result has the events that it was lent.
     pub(super) async fn assist(
@@ -183,7 +183,7 @@ impl Connection<'_> {
         self.assist_until_end(share, &mut lent, &mut places).await?;
         info!("the new process of the bot has ended, so the one before it takes over again");
         self.hub.claims.successor_failed(share, Instant::now());
-        self.line.write(answers::INVALID_SESSION.to_owned()).await?;
+        self.socket.write(answers::INVALID_SESSION.to_owned()).await?;
         Ok(places)
     }
 
@@ -193,16 +193,16 @@ impl Connection<'_> {
         lent: &mut Lent,
         places: &mut BTreeSet<EventIdentity>,
     ) -> Result<(), BotDisconnect> {
-        let mut look = interval(LOOK_EVERY);
+        let mut check_interval = interval(CHECK_EVERY);
         loop {
             lent.count_read_as_handled();
             if let Some(ping) = lent.journal.ping(Instant::now(), true) {
-                self.line.ping(ping).await?;
-                self.line.flush().await?;
+                self.socket.ping(ping).await?;
+                self.socket.flush().await?;
             }
             let next_ping = lent.journal.next_ping();
             tokio::select! {
-                heard = self.line.heard.recv() => match heard {
+                heard = self.socket.incoming.recv() => match heard {
                     Some(BotFrame::Pong(payload)) => lent.journal.pong(&payload, Instant::now()),
                     other => self.hear(other, None).await?,
                 },
@@ -210,13 +210,13 @@ impl Connection<'_> {
                     places.insert(taken.place());
                     let (event, sequence) = (taken.event(), lent.journal.next_sequence());
                     let data = event.data().unwrap_or("null");
-                    self.line.write(dispatch(event.name(), sequence, data)).await?;
+                    self.socket.write(dispatch(event.name(), sequence, data)).await?;
                     lent.journal.sent(taken);
                 }
                 Ok(interaction) = self.answered.recv() => lent.answered(interaction),
                 () = sleep_until(next_ping) => {}
                 () = self.stop.cancelled() => return Err(BotDisconnect::Stopping),
-                _ = look.tick() => {
+                _ = check_interval.tick() => {
                     self.outgoing.send(&self.hub.registry);
                     if lent.journal.is_silent(Instant::now()) {
                         return Err(BotDisconnect::Gone);

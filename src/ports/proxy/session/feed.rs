@@ -31,7 +31,7 @@ pub(super) struct Feed {
     /// Those of them that are handled, and that the owner has not been told of.
     pub(super) singles: Vec<Checkpoint>,
     /// Whether events count as handled as soon as the process has read them.
-    pub(super) hurries: bool,
+    pub(super) needs_acknowledgement: bool,
 }
 
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Feed {
             gone,
             early,
             singles,
-            hurries: false,
+            needs_acknowledgement: false,
         }
     }
 

@@ -5,12 +5,12 @@ use std::{collections::VecDeque, fmt, future::pending};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::Instant;
 
-use super::{Interruption, Phase, Session, feed::FeedStage};
+use super::{BotSession, Interruption, Phase, feed::FeedStage};
 use crate::backlog::Needs;
 use crate::log::{info, warn};
 use crate::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare, shard_for_guild};
 use crate::proxy::{
-    connection::line::BotDisconnect,
+    connection::frames::BotDisconnect,
     guilds::{
         known::Showing,
         ready::{Ready, unavailable},
@@ -88,7 +88,7 @@ impl Loads {
     }
 }
 
-impl Session<'_, '_> {
+impl BotSession<'_, '_> {
     /// Takes the id of the bot's user from the first listing.
     pub(super) fn learn_bot(&mut self, listing: &Listing) {
         if self.bot.is_empty() {

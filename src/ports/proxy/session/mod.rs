@@ -36,13 +36,13 @@ use tokio::{
 };
 
 use super::{
-    Gateway,
+    GatewayPort,
     connection::{
         answers,
         bot_payload::{Command, split_guilds},
-        line::BotDisconnect,
+        frames::BotDisconnect,
         serve::GatewayConnection,
-        wire::Heard,
+        socket::BotMessage,
     },
     guilds::{channels::CachedChannels, known::KnownGuilds, library::Library},
     traffic,
@@ -70,7 +70,7 @@ pub(super) const LEASE_MISSED_MAX: Duration = Duration::from_secs(5);
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often a session acknowledges events, and checks where its shards are.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// How many messages of owners are taken before their events are written.
 const BURST: usize = 64;
@@ -118,9 +118,9 @@ enum Phase {
     Assisting,
 }
 
-pub(super) struct Session<'a, 'c> {
+pub(super) struct BotSession<'a, 'c> {
     connection: &'a mut GatewayConnection<'c>,
-    gateway: &'c Gateway,
+    gateway: &'c GatewayPort,
     ticket: &'a OwnTicket,
     claim: Arc<Claim>,
     /// The cluster's shards, and their number.
@@ -128,7 +128,7 @@ pub(super) struct Session<'a, 'c> {
     shards: ShardTotal,
     phase: Phase,
     began: Instant,
-    looks: Interval,
+    check_interval: Interval,
     /// Falls when the node loses its lease, and when it last stood.
     fence: (Fence, Instant),
     reports: ClaimReports,
@@ -153,7 +153,7 @@ pub(super) struct Session<'a, 'c> {
     /// When the process last answered a ping.
     read_at: Instant,
     /// Whether an owner waits for acknowledgements.
-    hurries: bool,
+    needs_acknowledgement: bool,
 
     /// The id of the bot's user.
     bot: String,
@@ -168,7 +168,7 @@ pub(super) struct Session<'a, 'c> {
     presence: ShownPresence,
 }
 
-impl<'a, 'c> Session<'a, 'c> {
+impl<'a, 'c> BotSession<'a, 'c> {
     /// The session of a new claim. `resumed_at` is the sequence number in the process's RESUME.
     pub(super) fn new(
         connection: &'a mut GatewayConnection<'c>,
@@ -187,8 +187,8 @@ impl<'a, 'c> Session<'a, 'c> {
             claim.process.bot_shard.shards(shards).map(|it| (it, Feed::new(needs))).collect();
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
         let commands = CommandQueues::new(gateway.relay.clone(), shards);
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check_interval = interval(CHECK_EVERY);
+        check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             connection,
             gateway,
@@ -197,7 +197,7 @@ impl<'a, 'c> Session<'a, 'c> {
             shards,
             phase,
             began: now,
-            looks,
+            check_interval,
             fence: (gateway.lease.fence(), now),
             reports: ClaimReports::default(),
             shared_since: None,
@@ -214,7 +214,7 @@ impl<'a, 'c> Session<'a, 'c> {
             journal: Journal::after(resumed_at.unwrap_or_default().min(u64::MAX / 2), now),
             unread: Unread::default(),
             read_at: now,
-            hurries: false,
+            needs_acknowledgement: false,
             bot: String::new(),
             library: Library::of(&claim.process.library),
             intents: IntentFilter::new(claim.process.intents, gateway.intents()),
@@ -235,7 +235,7 @@ impl<'a, 'c> Session<'a, 'c> {
             traffic::began("resumed");
             let bot_shard = self.claim.process.bot_shard;
             info!(%bot_shard, "a process of the bot has resumed its session");
-            self.connection.wire.write(answers::resumed(self.journal.next_sequence()));
+            self.connection.socket.write(answers::resumed(self.journal.next_sequence()));
             std::mem::take(&mut self.connection.commands)
                 .into_iter()
                 .for_each(|it| self.command(it));
@@ -257,8 +257,8 @@ impl<'a, 'c> Session<'a, 'c> {
                 biased;
                 () = &mut stopped => Err(Interruption::Disconnected(BotDisconnect::Stopping)),
                 _ = changes.changed() => self.follow_claim(),
-                _ = self.looks.tick() => self.check_periodically(),
-                heard = self.connection.wire.hear() => heard.map(|it| self.hear(it)).map_err(Interruption::Disconnected),
+                _ = self.check_interval.tick() => self.check_periodically(),
+                message = self.connection.socket.receive() => message.map(|it| self.take_from_bot(it)).map_err(Interruption::Disconnected),
                 read = self.loads.read() => {
                     read.unwrap_or_else(|shard| self.detach(shard));
                     Ok(())
@@ -304,7 +304,10 @@ impl<'a, 'c> Session<'a, 'c> {
         self.write_waiting();
         // This notices at once if the process had no guilds to read.
         self.advance_phase()?;
-        self.ping(self.hurries || matches!(self.phase, Phase::Ready { .. } | Phase::Loaded { .. }));
+        self.ping(
+            self.needs_acknowledgement
+                || matches!(self.phase, Phase::Ready { .. } | Phase::Loaded { .. }),
+        );
         if self.phase == Phase::Assisting && !self.keeps_assisting() {
             return Err(Interruption::Takeover);
         }
@@ -392,10 +395,10 @@ impl<'a, 'c> Session<'a, 'c> {
         }
     }
 
-    fn hear(&mut self, heard: Heard) {
-        match heard {
-            Heard::Pong(payload) => self.pong(&payload),
-            Heard::Command(command) => self.command(command),
+    fn take_from_bot(&mut self, message: BotMessage) {
+        match message {
+            BotMessage::Pong(payload) => self.pong(&payload),
+            BotMessage::Command(command) => self.command(command),
         }
     }
 

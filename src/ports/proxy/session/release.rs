@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{Interruption, Phase, Session, SessionEnd, feed::FeedStage, write::Written};
+use super::{BotSession, Interruption, Phase, SessionEnd, feed::FeedStage, write::Written};
 use crate::backlog::{DropReason, Needs};
 use crate::log::{info, warn};
 use crate::model::Checkpoint;
-use crate::proxy::connection::{line::BotDisconnect, wire::Heard};
+use crate::proxy::connection::{frames::BotDisconnect, socket::BotMessage};
 use crate::relay::ToOwner;
 use crate::state::claims::{ClaimChange, Demand, Wish};
 
@@ -35,7 +35,7 @@ enum Farewell {
     Assist,
 }
 
-impl Session<'_, '_> {
+impl BotSession<'_, '_> {
     /// Ends the session in the way that the interruption calls for.
     pub(super) async fn end(
         mut self,
@@ -122,7 +122,7 @@ impl Session<'_, '_> {
                 _ = changes.changed() => false,
                 true = self.reports.next(), if !self.reports.is_empty() => false,
                 Some(message) = self.inbox.recv() => self.take(message).is_err(),
-                _ = self.looks.tick() => {
+                _ = self.check_interval.tick() => {
                     self.follow_owners(&self.gateway.relay.state());
                     self.acknowledge_news();
                     false
@@ -174,7 +174,7 @@ impl Session<'_, '_> {
         let assists = is_live && !self.total_changes();
         self.confirm(if assists { Farewell::Assist } else { Farewell::Release }).await;
         self.commit(ClaimChange::HandOver).await;
-        self.hurries = true;
+        self.needs_acknowledgement = true;
         let assisted = self.deliver().await;
         self.settle_read();
         match assisted {
@@ -215,9 +215,9 @@ impl Session<'_, '_> {
         self.ping(true);
         let read = async {
             while !self.journal.has_read(self.journal.position()) {
-                match self.connection.wire.hear().await? {
-                    Heard::Pong(payload) => self.pong(&payload),
-                    Heard::Command(command) => self.command(command),
+                match self.connection.socket.receive().await? {
+                    BotMessage::Pong(payload) => self.pong(&payload),
+                    BotMessage::Command(command) => self.command(command),
                 }
             }
             Ok(())
@@ -254,7 +254,7 @@ impl Session<'_, '_> {
         while !self.say_farewell(farewell) {
             tokio::select! {
                 Some(message) = self.inbox.recv() => drop(self.take(message)),
-                _ = self.looks.tick() => self.follow_owners(&self.gateway.relay.state()),
+                _ = self.check_interval.tick() => self.follow_owners(&self.gateway.relay.state()),
                 () = sleep_until(late) => break,
             }
         }

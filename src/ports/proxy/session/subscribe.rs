@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{
-    Interruption, Phase, Session,
+    BotSession, Interruption, Phase,
     feed::{Channel, FeedStage},
 };
 use crate::backlog::{Delivery, Needs, Subscribe};
@@ -23,7 +23,7 @@ const WINDOW_BYTES: (u32, u32) = (32 * 1024, 256 * 1024);
 /// How long a predecessor may take to read its last events, while its successor waits for them.
 const RELIEVED_WITHIN: Duration = Duration::from_secs(5);
 
-impl Session<'_, '_> {
+impl BotSession<'_, '_> {
     /// Subscribes to each shard that has another owner than its channel, or no channel.
     pub(super) fn follow_owners(&mut self, state: &State) {
         self.follow_switch(state);
@@ -70,7 +70,7 @@ impl Session<'_, '_> {
         }
         let is_released = matches!(feed.stage, FeedStage::Released | FeedStage::Relieved(_));
         feed.stage = if is_released { FeedStage::Released } else { FeedStage::Asked };
-        feed.hurries = false;
+        feed.needs_acknowledgement = false;
         self.events.retain(|(of, _)| *of != shard);
         self.early_events.retain(|(of, _)| *of != shard);
         self.loads.forget(shard);
@@ -95,10 +95,10 @@ impl Session<'_, '_> {
                 queue.push_back((shard, event));
             }
             Some(ToEntry::Delivery(Delivery::Hurry)) => {
-                feed.hurries = true;
+                feed.needs_acknowledgement = true;
                 self.settle_read();
             }
-            Some(ToEntry::Delivery(Delivery::GoesOn)) => feed.hurries = false,
+            Some(ToEntry::Delivery(Delivery::GoesOn)) => feed.needs_acknowledgement = false,
             Some(ToEntry::Delivery(Delivery::Relieved)) => {
                 feed.stage = FeedStage::Relieved(Instant::now() + RELIEVED_WITHIN)
             }

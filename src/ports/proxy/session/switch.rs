@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::{Phase, Session, feed::Feed, intents::IntentFilter, load::Loads};
+use super::{BotSession, Phase, feed::Feed, intents::IntentFilter, load::Loads};
 use crate::backlog::Needs;
 use crate::model::{BotShard, ShardId, ShardSet, shard_for_guild};
 use crate::relay::Relay;
@@ -50,7 +50,7 @@ impl OldCallServers {
     }
 }
 
-impl Session<'_, '_> {
+impl BotSession<'_, '_> {
     /// Forgets the old shards, if others have replaced them.
     pub(super) fn follow_switch(&mut self, state: &State) {
         let live = state.resharding().live;

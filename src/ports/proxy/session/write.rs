@@ -5,7 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::{Phase, Session, calls::CallVerdict};
+use super::{BotSession, Phase, calls::CallVerdict};
 use crate::backlog::{DropReason, WaitingEvent};
 use crate::bot::Event;
 use crate::guilds::named_by_ready;
@@ -54,7 +54,7 @@ impl Unread {
     }
 }
 
-impl Session<'_, '_> {
+impl BotSession<'_, '_> {
     /// Writes as much as the process has room for: interactions first, then guilds, then the other events.
     pub(super) fn write_waiting(&mut self) {
         let has_guilds = matches!(self.phase, Phase::Live | Phase::Assisting);
@@ -71,7 +71,7 @@ impl Session<'_, '_> {
     /// Sends a ping if one is due. With `hurry`, that is whenever something was written since the last one.
     pub(super) fn ping(&mut self, hurry: bool) {
         if let Some(ping) = self.journal.ping(Instant::now(), hurry) {
-            self.connection.wire.ping(ping);
+            self.connection.socket.ping(ping);
             let Unread { written, pings, .. } = &mut self.unread;
             pings.pop_back_if(|(_, bytes)| bytes == written);
             pings.push_back((self.journal.position(), *written));
@@ -95,14 +95,15 @@ impl Session<'_, '_> {
     /// Acknowledges the events that the process has read, to owners that can't wait until it has survived them.
     pub(super) fn settle_read(&mut self) {
         let is_assisting = self.phase == Phase::Assisting;
-        if !is_assisting && !self.feeds.values().any(|feed| feed.hurries) {
-            self.hurries = false;
+        if !is_assisting && !self.feeds.values().any(|feed| feed.needs_acknowledgement) {
+            self.needs_acknowledgement = false;
             return;
         }
-        self.hurries = true;
-        let hurries =
-            |it: &Written| is_assisting || self.feeds.get(&it.shard).is_some_and(|it| it.hurries);
-        let read = self.journal.remove_read_if(hurries);
+        self.needs_acknowledgement = true;
+        let needs_acknowledgement = |it: &Written| {
+            is_assisting || self.feeds.get(&it.shard).is_some_and(|it| it.needs_acknowledgement)
+        };
+        let read = self.journal.remove_read_if(needs_acknowledgement);
         self.handle(read);
         self.acknowledge_news();
     }
@@ -126,7 +127,7 @@ impl Session<'_, '_> {
 
     fn write(&mut self, payload: String) {
         self.unread.written += payload.len() as u64;
-        self.connection.wire.write(payload);
+        self.connection.socket.write(payload);
         if self.unread.wants_ping() {
             self.ping(true);
         }

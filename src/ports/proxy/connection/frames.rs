@@ -21,7 +21,7 @@ use super::{
 const FRAME_BYTES_MAX: usize = 64 * 1024;
 
 /// How many of the bot's frames can wait while something is written to it.
-pub(super) const HEARD_MAX: usize = 256;
+pub(super) const INCOMING_MAX: usize = 256;
 
 /// Payloads are collected up to this size before they are written.
 const FLUSH_THRESHOLD: usize = 64 * 1024;
@@ -36,9 +36,9 @@ pub(in crate::ports::proxy) type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// A bot's connection.
 #[derive(Debug)]
-pub(in crate::ports::proxy) struct Line {
+pub(in crate::ports::proxy) struct PerNodeSocket {
     sink: SplitSink<Socket, Message>,
-    pub(in crate::ports::proxy) heard: mpsc::Receiver<BotFrame>,
+    pub(in crate::ports::proxy) incoming: mpsc::Receiver<BotFrame>,
     compression: Compression,
 }
 
@@ -75,7 +75,7 @@ pub(in crate::ports::proxy) fn socket(stream: TokioIo<Upgraded>) -> Socket {
     ServerBuilder::new().config(config).limits(limits).serve(stream)
 }
 
-impl Line {
+impl PerNodeSocket {
     /// Returns the connection, and a future that reads from it. The future never ends, and must be polled together with
     /// everything else.
     pub(in crate::ports::proxy) fn new(
@@ -83,8 +83,8 @@ impl Line {
         compression: Compression,
     ) -> (Self, impl Future<Output = Infallible>) {
         let (sink, stream) = socket.split();
-        let (told, heard) = mpsc::channel(HEARD_MAX);
-        (Self { sink, heard, compression }, listen(stream, told))
+        let (frames, incoming) = mpsc::channel(INCOMING_MAX);
+        (Self { sink, incoming, compression }, listen(stream, frames))
     }
 
     /// Writes a payload at once.
@@ -96,7 +96,7 @@ impl Line {
         self.flush().await
     }
 
-    /// Writes a payload to the buffer. [`Line::flush`] sends it.
+    /// Writes a payload to the buffer. [`PerNodeSocket::flush`] sends it.
     pub(in crate::ports::proxy) async fn feed(
         &mut self,
         payload: String,
@@ -121,7 +121,7 @@ impl Line {
         let goodbye = async {
             let message = Message::close(CloseCode::try_from(code).ok(), reason);
             if self.sink.send(message).await.is_ok() {
-                while !matches!(self.heard.recv().await, Some(BotFrame::Closed { .. }) | None) {}
+                while !matches!(self.incoming.recv().await, Some(BotFrame::Closed { .. }) | None) {}
             }
         };
         let _ = timeout(CLOSE_WITHIN, goodbye).await;
@@ -149,11 +149,11 @@ async fn within(
 /// Reads the bot's frames.
 pub(super) async fn listen(
     mut stream: SplitStream<Socket>,
-    told: mpsc::Sender<BotFrame>,
+    frames: mpsc::Sender<BotFrame>,
 ) -> Infallible {
     let mut for_good = false;
     while let Some(Ok(message)) = stream.next().await {
-        let heard = if let Some((code, _)) = message.as_close() {
+        let frame = if let Some((code, _)) = message.as_close() {
             for_good = matches!(u16::from(code), 1000 | 1001);
             continue;
         } else if message.is_pong() {
@@ -164,10 +164,10 @@ pub(super) async fn listen(
             let payload = str::from_utf8(message.as_payload()).ok().and_then(BotPayload::read);
             payload.map_or(BotFrame::Malformed, BotFrame::Payload)
         };
-        if told.send(heard).await.is_err() {
+        if frames.send(frame).await.is_err() {
             break;
         }
     }
-    let _ = told.send(BotFrame::Closed { for_good }).await;
+    let _ = frames.send(BotFrame::Closed { for_good }).await;
     pending().await
 }

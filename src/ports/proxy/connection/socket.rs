@@ -14,29 +14,29 @@ use super::{
     answers::{HEARTBEAT_ACK, HEARTBEAT_ACK_AFTER},
     bot_payload::{BotPayload, Command},
     compression::Compression,
-    line::{BotDisconnect, BotFrame, CLOSE_WITHIN, HEARD_MAX, Socket, listen, packed},
+    frames::{BotDisconnect, BotFrame, CLOSE_WITHIN, INCOMING_MAX, Socket, listen, packed},
 };
 
 /// A bot's connection.
 #[derive(Debug)]
-pub(in crate::ports::proxy) struct Wire {
+pub(in crate::ports::proxy) struct BotSocket {
     outgoing: mpsc::UnboundedSender<Message>,
-    heard: mpsc::Receiver<BotFrame>,
+    incoming: mpsc::Receiver<BotFrame>,
     compression: Compression,
     /// When to answer a heartbeat.
     answers_at: Option<Instant>,
     /// When the bot last sent anything.
-    pub(in crate::ports::proxy) heard_at: Instant,
+    pub(in crate::ports::proxy) received_at: Instant,
 }
 
 /// What a bot may send during a session, besides heartbeats.
 #[derive(Debug)]
-pub(in crate::ports::proxy) enum Heard {
+pub(in crate::ports::proxy) enum BotMessage {
     Command(Command),
     Pong(Vec<u8>),
 }
 
-impl Wire {
+impl BotSocket {
     /// Returns the connection, and a future that reads and writes. The future never ends, and must be polled together
     /// with everything else.
     pub(in crate::ports::proxy) fn new(
@@ -44,11 +44,11 @@ impl Wire {
         compression: Compression,
     ) -> (Self, impl Future<Output = Infallible>) {
         let (sink, stream) = socket.split();
-        let ((told, heard), (outgoing, to_write)) =
-            (mpsc::channel(HEARD_MAX), mpsc::unbounded_channel());
-        let wire =
-            Self { outgoing, heard, compression, answers_at: None, heard_at: Instant::now() };
-        (wire, async move { join(listen(stream, told), write(sink, to_write)).await.0 })
+        let ((frames, incoming), (outgoing, to_write)) =
+            (mpsc::channel(INCOMING_MAX), mpsc::unbounded_channel());
+        let socket =
+            Self { outgoing, incoming, compression, answers_at: None, received_at: Instant::now() };
+        (socket, async move { join(listen(stream, frames), write(sink, to_write)).await.0 })
     }
 
     pub(in crate::ports::proxy) fn write(&mut self, payload: String) {
@@ -64,7 +64,7 @@ impl Wire {
     pub(in crate::ports::proxy) async fn next(&mut self) -> Result<BotFrame, BotDisconnect> {
         loop {
             let frame = match self.answers_at {
-                None => self.heard.recv().await,
+                None => self.incoming.recv().await,
                 Some(at) => tokio::select! {
                     biased;
                     () = sleep_until(at) => {
@@ -72,13 +72,13 @@ impl Wire {
                         self.write(HEARTBEAT_ACK.to_owned());
                         continue;
                     }
-                    frame = self.heard.recv() => frame,
+                    frame = self.incoming.recv() => frame,
                 },
             };
-            self.heard_at = Instant::now();
+            self.received_at = Instant::now();
             match frame {
                 Some(BotFrame::Payload(BotPayload::Heartbeat)) => {
-                    self.answers_at.get_or_insert(self.heard_at + HEARTBEAT_ACK_AFTER);
+                    self.answers_at.get_or_insert(self.received_at + HEARTBEAT_ACK_AFTER);
                 }
                 Some(BotFrame::Payload(BotPayload::UnknownOpcode)) => {
                     return Err(BotDisconnect::Refused(4001, "an unknown opcode"));
@@ -95,11 +95,11 @@ impl Wire {
         }
     }
 
-    /// Like [`Wire::next`], after IDENTIFY or RESUME.
-    pub(in crate::ports::proxy) async fn hear(&mut self) -> Result<Heard, BotDisconnect> {
+    /// Like [`BotSocket::next`], after IDENTIFY or RESUME.
+    pub(in crate::ports::proxy) async fn receive(&mut self) -> Result<BotMessage, BotDisconnect> {
         match self.next().await? {
-            BotFrame::Payload(BotPayload::Command(command)) => Ok(Heard::Command(command)),
-            BotFrame::Pong(payload) => Ok(Heard::Pong(payload)),
+            BotFrame::Payload(BotPayload::Command(command)) => Ok(BotMessage::Command(command)),
+            BotFrame::Pong(payload) => Ok(BotMessage::Pong(payload)),
             _ => Err(BotDisconnect::Refused(4005, "the session has begun already")),
         }
     }
@@ -108,7 +108,7 @@ impl Wire {
     pub(in crate::ports::proxy) async fn close(&mut self, code: u16, reason: &str) {
         let _ = self.outgoing.send(Message::close(CloseCode::try_from(code).ok(), reason));
         let answered = async {
-            while !matches!(self.heard.recv().await, Some(BotFrame::Closed { .. }) | None) {}
+            while !matches!(self.incoming.recv().await, Some(BotFrame::Closed { .. }) | None) {}
         };
         let _ = timeout(CLOSE_WITHIN, answered).await;
     }
