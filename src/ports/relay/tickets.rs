@@ -13,7 +13,7 @@ use crate::log::debug;
 use crate::model::{SessionId, Unpoisoned as _};
 use crate::state::{
     Command, Outcome,
-    claims::{BotProcess, ClaimChange, ClaimCommand, Claims, Ticket, Waiter, Wish},
+    claims::{BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Claims, Ticket, Waiter},
 };
 
 /// The pause between two attempts while the cluster has no leader.
@@ -68,8 +68,8 @@ impl Relay {
 impl OwnTicket {
     /// Lets a process wait, or changes what it waits for. Returns `false` if the cluster does not accept that from this
     /// node.
-    pub(crate) async fn wait(&self, process: BotProcess, wish: Wish) -> bool {
-        let waiter = Waiter { ticket: self.ticket, node: self.relay.0.me, process, wish };
+    pub(crate) async fn wait(&self, process: BotProcess, request: ClaimRequest) -> bool {
+        let waiter = Waiter { ticket: self.ticket, node: self.relay.0.me, process, request };
         self.relay.commit(ClaimCommand::Wait { waiter, boot: self.relay.0.boot }).await
     }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::state::claims::{ClaimCommand, Claims, Demand, TakeoverPause, Ticket, Wish};
+use crate::state::claims::{ClaimCommand, ClaimRequest, Claims, Demand, TakeoverPause, Ticket};
 
 /// How long a process that has lost its entry node may take to come back, while another one waits.
 const RETURNS_WITHIN: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ impl ClaimTimers {
             )
         });
         let held_back = claims.waiting().iter().filter(|waiter| {
-            matches!(claims.wish_of(waiter), Wish::Spare | Wish::Fallback)
+            matches!(claims.request_of(waiter), ClaimRequest::Spare | ClaimRequest::Fallback)
                 && claims.rivals(waiter.process.bot_shard).next().is_none()
         });
         let held_back = held_back.map(|waiter| (Timer::HeldBack(waiter.ticket), HELD_BACK_FOR));
@@ -72,9 +72,9 @@ mod tests {
     fn a_released_claim_ends_after_three_minutes_or_after_ten_seconds_if_a_spare_waits() {
         for (has_spare, seconds) in [(false, 180), (true, 10)] {
             let mut cluster = Cluster::new();
-            cluster.identify(1, (0, 1), Wish::Spare);
+            cluster.identify(1, (0, 1), ClaimRequest::Spare);
             if has_spare {
-                cluster.identify(2, (0, 1), Wish::Spare);
+                cluster.identify(2, (0, 1), ClaimRequest::Spare);
             }
             let (mut timers, start) = (ClaimTimers::default(), Instant::now());
             let mut due = |cluster: &Cluster, second| {

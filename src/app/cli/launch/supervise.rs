@@ -28,7 +28,7 @@ use crate::log::{error, info, warn};
 use crate::model::SessionId;
 use crate::state::{
     State,
-    claims::{ClaimStatus, Claims, Wish},
+    claims::{ClaimRequest, ClaimStatus, Claims},
 };
 
 /// The first and the longest pause before a restart. It doubles with each crash in a row.
@@ -212,7 +212,8 @@ fn is_replaced(claims: &Claims, old: &[SessionId]) -> bool {
             && !old.contains(&claim.process.session)
     });
     let has_all = claims.total().is_some_and(|total| new.count() == total.get() as usize);
-    has_all || claims.waiting().iter().any(|waiter| claims.wish_of(waiter) == Wish::Spare)
+    has_all
+        || claims.waiting().iter().any(|waiter| claims.request_of(waiter) == ClaimRequest::Spare)
 }
 
 impl BotProcess {

@@ -11,7 +11,7 @@ use crate::backlog::Backlogs;
 use crate::model::{BotShard, NodeId, ShardTotal, whole_millis};
 use crate::proxy::LastRefusal;
 use crate::state::State;
-use crate::state::claims::{BotProcess, Claim, ClaimStatus, Claims, Waiter, Wish};
+use crate::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims, Waiter};
 
 /// This node's part of the cluster's gateway.
 #[derive(Clone, Debug)]
@@ -120,13 +120,13 @@ fn process(state: &State, process: &BotProcess, node: NodeId) -> ProcessView {
 }
 
 fn waiting(state: &State, waiter: &Waiter) -> WaitingProcess {
-    let reason = match state.claims().wish_of(waiter) {
-        Wish::Spare if waiter.wish == Wish::Takeover => WaitReason::Paused,
-        Wish::Spare => WaitReason::Spare,
-        Wish::Fallback => WaitReason::Fallback,
-        Wish::Takeover => WaitReason::Takeover,
-        Wish::Resume(_) => WaitReason::Resume,
-        Wish::Guilds => WaitReason::Guilds,
+    let reason = match state.claims().request_of(waiter) {
+        ClaimRequest::Spare if waiter.request == ClaimRequest::Takeover => WaitReason::Paused,
+        ClaimRequest::Spare => WaitReason::Spare,
+        ClaimRequest::Fallback => WaitReason::Fallback,
+        ClaimRequest::Takeover => WaitReason::Takeover,
+        ClaimRequest::Resume(_) => WaitReason::Resume,
+        ClaimRequest::Guilds => WaitReason::Guilds,
     };
     let BotShard { total, index } = waiter.process.bot_shard;
     WaitingProcess {

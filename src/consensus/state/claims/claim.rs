@@ -91,12 +91,13 @@ pub struct Waiter {
     /// The process.
     pub process: BotProcess,
     /// What it waits for.
-    pub wish: Wish,
+    #[serde(rename = "wish")]
+    pub request: ClaimRequest,
 }
 
 /// What a process waits for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub enum Wish {
+pub enum ClaimRequest {
     /// To continue its own session. It has the payloads up to this sequence number.
     Resume(u64),
     /// To take over from the process that has the bot shard.

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Claim, ClaimOrigin, ClaimStatus, Claims, TakeoverPause, Ticket, Waiter, Wish};
+use super::{Claim, ClaimOrigin, ClaimRequest, ClaimStatus, Claims, TakeoverPause, Ticket, Waiter};
 use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{BotShard, Epoch};
 
@@ -17,21 +17,24 @@ impl Claims {
     /// each of its shards is ready. So a spare gets nothing while its address waits for a lower bot shard, unless it is
     /// `admitted`.
     pub(super) fn grant(&mut self, epoch: Epoch, admitted: Option<Ticket>) {
-        let mut queue: Vec<_> =
-            self.waiting.iter().map(|waiter| (self.wish_of(waiter), Arc::clone(waiter))).collect();
-        queue.sort_by_key(|(wish, waiter)| (rank(*wish), waiter.process.bot_shard.index));
+        let mut queue: Vec<_> = self
+            .waiting
+            .iter()
+            .map(|waiter| (self.request_of(waiter), Arc::clone(waiter)))
+            .collect();
+        queue.sort_by_key(|(request, waiter)| (rank(*request), waiter.process.bot_shard.index));
         let mut taking_over = None;
         let mut lowest_waits = BTreeMap::new();
-        for (wish, waiter) in &queue {
+        for (request, waiter) in &queue {
             let wanted = waiter.process.bot_shard;
-            let may_have = match wish {
-                Wish::Guilds => false,
-                Wish::Resume(_) => self.may_resume(waiter),
+            let may_have = match request {
+                ClaimRequest::Guilds => false,
+                ClaimRequest::Resume(_) => self.may_resume(waiter),
                 // The bot shards that are free now are meant for another total.
                 _ if taking_over.is_some_and(|total| total != wanted.total) => false,
-                Wish::Takeover if is_planted(PlantedFault::EarlyClaim) => true,
-                Wish::Takeover => self.rivals(wanted).all(|claim| !claim.is_at_its_node()),
-                Wish::Fallback | Wish::Spare => {
+                ClaimRequest::Takeover if is_planted(PlantedFault::EarlyClaim) => true,
+                ClaimRequest::Takeover => self.rivals(wanted).all(|claim| !claim.is_at_its_node()),
+                ClaimRequest::Fallback | ClaimRequest::Spare => {
                     let lowest = lowest_waits.get(&waiter.process.address);
                     let is_held_back = lowest.is_some_and(|lowest| *lowest < wanted.index);
                     let is_own =
@@ -42,9 +45,9 @@ impl Claims {
             };
             if may_have {
                 self.give(waiter, epoch);
-            } else if *wish == Wish::Takeover {
+            } else if *request == ClaimRequest::Takeover {
                 taking_over.get_or_insert(wanted.total);
-            } else if *wish == Wish::Spare {
+            } else if *request == ClaimRequest::Spare {
                 lowest_waits.entry(&waiter.process.address).or_insert(wanted.index);
             }
         }
@@ -71,7 +74,7 @@ impl Claims {
     }
 
     fn give(&mut self, waiter: &Waiter, epoch: Epoch) {
-        let Waiter { ticket, node, process, wish } = waiter.clone();
+        let Waiter { ticket, node, process, request } = waiter.clone();
         let bot_shard = process.bot_shard;
         self.waiting.retain(|other| other.ticket != ticket);
         let follows_loss = self.rivals(bot_shard).any(|claim| claim.status == ClaimStatus::Lost);
@@ -80,17 +83,18 @@ impl Claims {
         {
             self.held.clear();
             let is_displaced = |it: &Arc<Waiter>| {
-                it.wish == Wish::Fallback && it.process.bot_shard.total == former
+                it.request == ClaimRequest::Fallback && it.process.bot_shard.total == former
             };
             if self.waiting.iter().any(is_displaced) {
                 self.pauses.insert(TakeoverPause::FormerTotal(former));
             }
         }
         let before = self.held.remove(&bot_shard.index);
-        let own = before.filter(|it| matches!(wish, Wish::Resume(_)) || it.is_of(&process));
-        let origin = match (wish, &own) {
-            (Wish::Resume(_), _) => ClaimOrigin::Resumed,
-            (Wish::Fallback, _) => {
+        let own =
+            before.filter(|it| matches!(request, ClaimRequest::Resume(_)) || it.is_of(&process));
+        let origin = match (request, &own) {
+            (ClaimRequest::Resume(_), _) => ClaimOrigin::Resumed,
+            (ClaimRequest::Fallback, _) => {
                 self.pauses.insert(TakeoverPause::Fallback(bot_shard));
                 ClaimOrigin::Fallback
             }
@@ -119,12 +123,12 @@ impl Claims {
 }
 
 /// Lower ranks are served first.
-const fn rank(wish: Wish) -> u8 {
-    match wish {
-        Wish::Resume(_) => 0,
-        Wish::Takeover => 1,
-        Wish::Fallback => 2,
-        Wish::Spare => 3,
-        Wish::Guilds => 4,
+const fn rank(request: ClaimRequest) -> u8 {
+    match request {
+        ClaimRequest::Resume(_) => 0,
+        ClaimRequest::Takeover => 1,
+        ClaimRequest::Fallback => 2,
+        ClaimRequest::Spare => 3,
+        ClaimRequest::Guilds => 4,
     }
 }

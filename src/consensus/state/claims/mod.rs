@@ -14,7 +14,7 @@ mod grant;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use claim::{BotProcess, Claim, ClaimOrigin, ClaimStatus, Ticket, Waiter, Wish};
+pub use claim::{BotProcess, Claim, ClaimOrigin, ClaimRequest, ClaimStatus, Ticket, Waiter};
 pub use command::{ClaimChange, ClaimCommand};
 
 use std::{
@@ -138,12 +138,12 @@ impl Claims {
         let mut demand = None;
         let rivals = self.waiting.iter();
         for waiter in rivals.filter(|it| it.process.bot_shard.excludes(claim.process.bot_shard)) {
-            demand = match (self.wish_of(waiter), demand) {
-                (Wish::Resume(sequence), _) => return Some(Demand::Resume(sequence)),
-                (Wish::Takeover, _) => Some(Demand::Takeover),
-                (Wish::Guilds, _)
+            demand = match (self.request_of(waiter), demand) {
+                (ClaimRequest::Resume(sequence), _) => return Some(Demand::Resume(sequence)),
+                (ClaimRequest::Takeover, _) => Some(Demand::Takeover),
+                (ClaimRequest::Guilds, _)
                 | (_, Some(Demand::Takeover | Demand::Spares { has_same_address: true })) => demand,
-                (Wish::Fallback | Wish::Spare, _) => {
+                (ClaimRequest::Fallback | ClaimRequest::Spare, _) => {
                     Some(Demand::Spares { has_same_address: claim.is_of(&waiter.process) })
                 }
             };
@@ -153,14 +153,14 @@ impl Claims {
 
     /// The request of a waiting process. A takeover counts as a spare while takeovers are paused.
     #[must_use]
-    pub fn wish_of(&self, waiter: &Waiter) -> Wish {
+    pub fn request_of(&self, waiter: &Waiter) -> ClaimRequest {
         let wanted = waiter.process.bot_shard;
         let forbids = |pause: &TakeoverPause| match *pause {
             TakeoverPause::Fallback(bot_shard) => bot_shard.excludes(wanted),
             TakeoverPause::FormerTotal(total) => total == wanted.total,
         };
-        let is_paused = waiter.wish == Wish::Takeover && self.pauses.iter().any(forbids);
-        if is_paused { Wish::Spare } else { waiter.wish }
+        let is_paused = waiter.request == ClaimRequest::Takeover && self.pauses.iter().any(forbids);
+        if is_paused { ClaimRequest::Spare } else { waiter.request }
     }
 
     fn wait(&mut self, waiter: Waiter) -> Outcome {
@@ -190,16 +190,16 @@ impl Claims {
         if let Some(earlier) = self.waiting.iter().find(|it| is_it(&it.process)) {
             self.end(earlier.ticket);
         }
-        let (process, wish) = if let Some(claim) = self.held().find(|it| is_it(&it.process)) {
-            (claim.process.clone(), Wish::Resume(sequence))
+        let (process, request) = if let Some(claim) = self.held().find(|it| is_it(&it.process)) {
+            (claim.process.clone(), ClaimRequest::Resume(sequence))
         } else if let Some(at) = self.displaced.iter().position(|it| is_it(it))
             && let Some(process) = self.displaced.remove(at)
         {
-            (Arc::unwrap_or_clone(process), Wish::Fallback)
+            (Arc::unwrap_or_clone(process), ClaimRequest::Fallback)
         } else {
             return Outcome::Stale;
         };
-        self.wait(Waiter { ticket, node, process, wish })
+        self.wait(Waiter { ticket, node, process, request })
     }
 
     fn change(&mut self, ticket: Ticket, change: ClaimChange) -> Outcome {
@@ -221,7 +221,7 @@ impl Claims {
                 let (node, process) = (claim.node, claim.process.clone());
                 self.held.remove(&process.bot_shard.index);
                 // Without room to wait, the process is told to identify again.
-                self.wait(Waiter { ticket, node, process, wish: Wish::Fallback });
+                self.wait(Waiter { ticket, node, process, request: ClaimRequest::Fallback });
             }
         }
         Outcome::Applied
@@ -240,7 +240,7 @@ impl Claims {
 
     fn end_waits(&mut self, ends: impl Fn(&Waiter) -> bool) {
         for waiter in self.waiting.extract_if(.., |waiter| ends(waiter)) {
-            if waiter.wish == Wish::Fallback {
+            if waiter.request == ClaimRequest::Fallback {
                 self.displaced
                     .push_back(Arc::new(BotProcess { presence: None, ..waiter.process.clone() }));
             }

@@ -32,8 +32,8 @@ impl Cluster {
     }
 
     /// A process at node 1 identifies. Its session and its address are named after its ticket.
-    pub(crate) fn identify(&mut self, ticket: u64, shard: (u64, u64), wish: Wish) {
-        self.identify_from(ticket, (1, &format!("10.0.0.{ticket}")), shard, wish);
+    pub(crate) fn identify(&mut self, ticket: u64, shard: (u64, u64), request: ClaimRequest) {
+        self.identify_from(ticket, (1, &format!("10.0.0.{ticket}")), shard, request);
     }
 
     fn identify_from(
@@ -41,7 +41,7 @@ impl Cluster {
         ticket: u64,
         (node, address): (u64, &str),
         (index, total): (u64, u64),
-        wish: Wish,
+        request: ClaimRequest,
     ) -> Outcome {
         let process = BotProcess {
             bot_shard: BotShard::new(index, total).unwrap(),
@@ -51,7 +51,7 @@ impl Cluster {
             intents: 1,
             presence: None,
         };
-        let waiter = Waiter { ticket: Ticket(ticket), node: NodeId(node), process, wish };
+        let waiter = Waiter { ticket: Ticket(ticket), node: NodeId(node), process, request };
         self.claims(ClaimCommand::Wait { waiter, boot: BOOT })
     }
 
@@ -92,35 +92,35 @@ impl Cluster {
         self.0.claims().demand(self.claim(ticket))
     }
 
-    fn wish(&self, ticket: u64) -> Option<Wish> {
-        self.0.claims().waiter(Ticket(ticket)).map(|waiter| self.0.claims().wish_of(waiter))
+    fn request(&self, ticket: u64) -> Option<ClaimRequest> {
+        self.0.claims().waiter(Ticket(ticket)).map(|waiter| self.0.claims().request_of(waiter))
     }
 }
 
 #[test]
 fn a_new_process_takes_over_only_after_the_entry_node_has_handed_over() {
     let mut cluster = Cluster::new();
-    cluster.identify(1, (0, 1), Wish::Takeover);
+    cluster.identify(1, (0, 1), ClaimRequest::Takeover);
     let first = cluster.claim(1).epoch;
 
-    cluster.identify(2, (0, 1), Wish::Takeover);
+    cluster.identify(2, (0, 1), ClaimRequest::Takeover);
     assert_eq!((cluster.holders(), cluster.demand(1)), (vec![1], Some(Demand::Takeover)));
     cluster.change(1, ClaimChange::HandOver);
 
-    assert_eq!((cluster.holders(), cluster.wish(1)), (vec![2], Some(Wish::Fallback)));
+    assert_eq!((cluster.holders(), cluster.request(1)), (vec![2], Some(ClaimRequest::Fallback)));
     assert!(cluster.claim(2).epoch > first);
 }
 
 #[test]
 fn a_process_that_has_taken_its_bot_shard_back_is_not_displaced_until_the_pause_ends() {
     let mut cluster = Cluster::new();
-    cluster.identify(1, (0, 1), Wish::Takeover);
-    cluster.identify(2, (0, 1), Wish::Takeover);
+    cluster.identify(1, (0, 1), ClaimRequest::Takeover);
+    cluster.identify(2, (0, 1), ClaimRequest::Takeover);
     cluster.change(1, ClaimChange::HandOver);
 
     cluster.end(2);
     assert_eq!(cluster.claim(1).origin, ClaimOrigin::Fallback);
-    cluster.identify(3, (0, 1), Wish::Takeover);
+    cluster.identify(3, (0, 1), ClaimRequest::Takeover);
     assert_eq!(cluster.demand(1), Some(Demand::Spares { has_same_address: false }));
 
     cluster.claims(ClaimCommand::Unpause(TakeoverPause::Fallback(BotShard::ONLY)));
@@ -130,35 +130,35 @@ fn a_process_that_has_taken_its_bot_shard_back_is_not_displaced_until_the_pause_
 #[test]
 fn a_displaced_process_that_resumes_waits_again() {
     let mut cluster = Cluster::new();
-    cluster.identify(1, (0, 1), Wish::Takeover);
-    cluster.identify(2, (0, 1), Wish::Takeover);
+    cluster.identify(1, (0, 1), ClaimRequest::Takeover);
+    cluster.identify(2, (0, 1), ClaimRequest::Takeover);
     cluster.change(1, ClaimChange::HandOver);
     cluster.end(1);
 
     cluster.resume(3, 1);
 
-    assert_eq!((cluster.holders(), cluster.wish(3)), (vec![2], Some(Wish::Fallback)));
+    assert_eq!((cluster.holders(), cluster.request(3)), (vec![2], Some(ClaimRequest::Fallback)));
 }
 
 #[test]
 fn another_total_displaces_all_holders_which_then_cannot_take_over() {
     let mut cluster = Cluster::new();
-    cluster.identify(1, (0, 2), Wish::Takeover);
-    cluster.identify(2, (1, 2), Wish::Takeover);
+    cluster.identify(1, (0, 2), ClaimRequest::Takeover);
+    cluster.identify(2, (1, 2), ClaimRequest::Takeover);
 
-    cluster.identify(3, (2, 3), Wish::Takeover);
+    cluster.identify(3, (2, 3), ClaimRequest::Takeover);
     cluster.change(1, ClaimChange::HandOver);
     assert_eq!(cluster.holders(), [2], "the free bot shard does not go back to its process");
     cluster.change(2, ClaimChange::HandOver);
-    cluster.identify(4, (0, 2), Wish::Takeover);
+    cluster.identify(4, (0, 2), ClaimRequest::Takeover);
 
-    assert_eq!((cluster.holders(), cluster.wish(4)), (vec![3], Some(Wish::Spare)));
+    assert_eq!((cluster.holders(), cluster.request(4)), (vec![3], Some(ClaimRequest::Spare)));
 }
 
 #[test]
 fn a_session_is_resumed_at_another_node_once_its_entry_node_is_lost() {
     let mut cluster = Cluster::new();
-    cluster.identify(1, (0, 1), Wish::Takeover);
+    cluster.identify(1, (0, 1), ClaimRequest::Takeover);
     cluster.change(1, ClaimChange::Resumable);
 
     cluster.resume(2, 1);
@@ -175,19 +175,19 @@ fn a_session_is_resumed_at_another_node_once_its_entry_node_is_lost() {
 #[test]
 fn a_process_that_had_not_read_its_guilds_cannot_resume() {
     let mut cluster = Cluster::new();
-    cluster.identify(1, (0, 1), Wish::Takeover);
+    cluster.identify(1, (0, 1), ClaimRequest::Takeover);
     cluster.resume(2, 1);
 
     cluster.lose_first_node();
 
-    assert_eq!((cluster.holders(), cluster.wish(2)), (vec![1], None));
+    assert_eq!((cluster.holders(), cluster.request(2)), (vec![1], None));
 }
 
 #[test]
 fn a_lost_claim_waits_for_its_own_address_unless_that_is_shared() {
     for is_shared in [false, true] {
         let mut cluster = Cluster::new();
-        cluster.identify(1, (0, 1), Wish::Spare);
+        cluster.identify(1, (0, 1), ClaimRequest::Spare);
         cluster.change(
             1,
             ClaimChange::Calls { joined: vec![crate::model::GuildId(5)], left: Vec::new() },
@@ -195,10 +195,10 @@ fn a_lost_claim_waits_for_its_own_address_unless_that_is_shared() {
         if is_shared {
             cluster.change(1, ClaimChange::SharesAddress);
         }
-        cluster.identify_from(2, (2, "10.0.0.2"), (0, 1), Wish::Spare);
+        cluster.identify_from(2, (2, "10.0.0.2"), (0, 1), ClaimRequest::Spare);
         cluster.lose_first_node();
 
-        cluster.identify_from(3, (2, "10.0.0.1"), (0, 1), Wish::Spare);
+        cluster.identify_from(3, (2, "10.0.0.1"), (0, 1), ClaimRequest::Spare);
 
         assert_eq!(cluster.holders(), [if is_shared { 1 } else { 3 }]);
         assert_eq!(cluster.0.claims().held().map(|claim| claim.calls.len()).sum::<usize>(), 1);
@@ -208,10 +208,10 @@ fn a_lost_claim_waits_for_its_own_address_unless_that_is_shared() {
 #[test]
 fn a_spare_that_waits_for_a_lower_bot_shard_gets_a_free_one_only_when_admitted() {
     let mut cluster = Cluster::new();
-    cluster.identify(1, (0, 2), Wish::Spare);
-    cluster.identify_from(2, (1, "spare"), (0, 2), Wish::Spare);
+    cluster.identify(1, (0, 2), ClaimRequest::Spare);
+    cluster.identify_from(2, (1, "spare"), (0, 2), ClaimRequest::Spare);
 
-    cluster.identify_from(3, (1, "spare"), (1, 2), Wish::Spare);
+    cluster.identify_from(3, (1, "spare"), (1, 2), ClaimRequest::Spare);
     assert_eq!(cluster.holders(), [1]);
     cluster.claims(ClaimCommand::Admit(Ticket(3)));
 
@@ -221,10 +221,10 @@ fn a_spare_that_waits_for_a_lower_bot_shard_gets_a_free_one_only_when_admitted()
 #[test]
 fn a_lost_node_can_neither_take_nor_change_a_claim() {
     let mut cluster = Cluster::new();
-    cluster.identify(1, (0, 2), Wish::Takeover);
+    cluster.identify(1, (0, 2), ClaimRequest::Takeover);
     cluster.lose_first_node();
 
-    let taken = cluster.identify_from(2, (1, "here"), (1, 2), Wish::Takeover);
+    let taken = cluster.identify_from(2, (1, "here"), (1, 2), ClaimRequest::Takeover);
 
     assert_eq!(taken, Outcome::Refused(CommandRefusal::Unknown));
     assert_eq!(cluster.change(1, ClaimChange::Resumable), Outcome::Stale);
@@ -235,12 +235,12 @@ fn a_state_written_by_version_8_is_still_read_and_written_the_same() {
     let golden = include_str!("../../../../tests/data/state/state-v8.txt").trim();
     let mut cluster = Cluster::new();
     for ticket in 1..=3 {
-        cluster.identify(ticket, (0, 2), Wish::Takeover);
+        cluster.identify(ticket, (0, 2), ClaimRequest::Takeover);
         cluster.change(ticket - 1, ClaimChange::HandOver);
     }
     cluster.end(3);
     cluster.end(2);
-    cluster.identify(4, (0, 2), Wish::Spare);
+    cluster.identify(4, (0, 2), ClaimRequest::Spare);
     let note = BacklogNote { counted: Checkpoint::default(), behind: vec![(BotShard::ONLY, 300)] };
     cluster.0.backlog_notes.insert(ShardId(3), note);
 
@@ -258,9 +258,9 @@ proptest! {
         let mut cluster = Cluster::new();
         for (kind, ticket, index, total) in steps {
             let before = Arc::clone(cluster.0.claims());
-            let wish = [Wish::Takeover, Wish::Spare][usize::from(kind % 2)];
+            let request = [ClaimRequest::Takeover, ClaimRequest::Spare][usize::from(kind % 2)];
             match kind {
-                0 | 1 => drop(cluster.identify_from(ticket, (2, "one"), (index % total, total), wish)),
+                0 | 1 => drop(cluster.identify_from(ticket, (2, "one"), (index % total, total), request)),
                 2 => cluster.resume(ticket + 20, ticket),
                 3 => drop(cluster.claims(ClaimCommand::Admit(Ticket(ticket)))),
                 4 => drop(cluster.change(ticket, ClaimChange::Broken)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::model::{BotShard, GuildId, JobId, RunToken};
 use crate::state::{
-    claims::{BacklogNote, BotProcess, ClaimChange, ClaimCommand, Ticket, Waiter, Wish},
+    claims::{BacklogNote, BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Ticket, Waiter},
     jobs::{
         EventOrigin, JobBatch, JobOutcome, JobPriority, JobRate, JobSpec, JobStart, JobStep,
         NewJob, QueueLimits, RunEnd,
@@ -360,7 +360,10 @@ fn claim_commands(epoch: Epoch) -> Vec<ClaimCommand> {
     let counted = Checkpoint { session: SessionNumber(1), sequence: Sequence(400) };
     let note = BacklogNote { counted, behind: vec![(bot_shard, 7)] };
     let mut commands = vec![
-        ClaimCommand::Wait { waiter: Waiter { ticket, node, process, wish: Wish::Spare }, boot },
+        ClaimCommand::Wait {
+            waiter: Waiter { ticket, node, process, request: ClaimRequest::Spare },
+            boot,
+        },
         ClaimCommand::Resume { ticket, node, boot, session, sequence: 9 },
         ClaimCommand::End(ticket),
         ClaimCommand::Admit(ticket),

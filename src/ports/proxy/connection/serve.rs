@@ -23,7 +23,7 @@ use crate::proxy::{
     traffic,
 };
 use crate::relay::OwnTicket;
-use crate::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, Wish};
+use crate::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
 
 /// How long a connection may stay without showing the token.
 const TOKEN_WITHIN: Duration = Duration::from_secs(10);
@@ -194,7 +194,7 @@ impl<'a> GatewayConnection<'a> {
         info!(%bot_shard, library = process.library, address = process.address, "a process of the bot has identified");
         self.commands.clear();
         if !knows_guilds(gateway, bot_shard) {
-            self.wait(ticket, process.clone(), Wish::Guilds).await?;
+            self.wait(ticket, process.clone(), ClaimRequest::Guilds).await?;
             let known = async {
                 while !knows_guilds(gateway, bot_shard) {
                     sleep(CHECK_EVERY).await;
@@ -202,17 +202,21 @@ impl<'a> GatewayConnection<'a> {
             };
             self.meanwhile(known).await?;
         }
-        self.wait(ticket, process, if gateway.has_spares { Wish::Spare } else { Wish::Takeover })
-            .await
+        self.wait(
+            ticket,
+            process,
+            if gateway.has_spares { ClaimRequest::Spare } else { ClaimRequest::Takeover },
+        )
+        .await
     }
 
     async fn wait(
         &mut self,
         ticket: &OwnTicket,
         process: BotProcess,
-        wish: Wish,
+        request: ClaimRequest,
     ) -> Result<(), BotDisconnect> {
-        let is_waiting = self.meanwhile(ticket.wait(process, wish)).await?;
+        let is_waiting = self.meanwhile(ticket.wait(process, request)).await?;
         is_waiting.then_some(()).ok_or(BotDisconnect::Stopping)
     }
 
@@ -225,7 +229,7 @@ impl<'a> GatewayConnection<'a> {
         let claims = self.gateway.relay.claims();
         match claims.waiter(ticket.ticket) {
             // Without an answer, its library would connect again and again.
-            Some(waiter) if waiter.wish == Wish::Fallback => {
+            Some(waiter) if waiter.request == ClaimRequest::Fallback => {
                 self.socket.write(answers::resumed(sequence.saturating_add(1)))
             }
             None if claims.with_ticket(ticket.ticket).is_none() => traffic::began("resume_refused"),
@@ -246,16 +250,16 @@ impl<'a> GatewayConnection<'a> {
                     let claim = claims.with_ticket(ticket).filter(|claim| claim.is_at_its_node());
                     // The entry node of a process that waits for a new session must have been counted as lost.
                     let is_lost =
-                        claim.is_none() && !matches!(logged, None | Some(Wish::Resume(_)));
+                        claim.is_none() && !matches!(logged, None | Some(ClaimRequest::Resume(_)));
                     return if is_lost { Err(BotDisconnect::Stopping) } else { Ok(claim.cloned()) };
                 };
-                let (bot_shard, wish) = (waiter.process.bot_shard, claims.wish_of(waiter));
-                if logged.replace(wish) != Some(wish) && wish == Wish::Spare {
-                    let is_paused = waiter.wish == Wish::Takeover;
+                let (bot_shard, request) = (waiter.process.bot_shard, claims.request_of(waiter));
+                if logged.replace(request) != Some(request) && request == ClaimRequest::Spare {
+                    let is_paused = waiter.request == ClaimRequest::Takeover;
                     info!(%bot_shard, is_paused, "a process of the bot waits until the one that has its shard ends");
                 }
                 let displaced_long = timeout_at(began + DISPLACED_WARN_AFTER, changes.changed());
-                if wish != Wish::Fallback || !warns {
+                if request != ClaimRequest::Fallback || !warns {
                     drop(displaced_long);
                     let _ = changes.changed().await;
                 } else if displaced_long.await.is_err() {

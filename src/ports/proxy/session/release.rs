@@ -10,7 +10,7 @@ use crate::log::{info, warn};
 use crate::model::Checkpoint;
 use crate::proxy::connection::{frames::BotDisconnect, socket::BotMessage};
 use crate::relay::ToOwner;
-use crate::state::claims::{ClaimChange, Demand, Wish};
+use crate::state::claims::{ClaimChange, ClaimRequest, Demand};
 
 /// How long a process may take to answer the last ping.
 const READS_WITHIN: Duration = Duration::from_secs(5);
@@ -187,7 +187,8 @@ impl BotSession<'_, '_> {
     /// could not wait for the acknowledgements of lent ones.
     fn total_changes(&self) -> bool {
         let (claims, total) = (self.gateway.relay.claims(), self.claim.process.bot_shard.total);
-        let mut takeovers = claims.waiting().iter().filter(|it| it.wish == Wish::Takeover);
+        let mut takeovers =
+            claims.waiting().iter().filter(|it| it.request == ClaimRequest::Takeover);
         takeovers.any(|it| it.process.bot_shard.total != total)
     }
 
