@@ -41,8 +41,14 @@ pub(super) struct Channel {
     pub(super) outlet: Outlet<ToOwner>,
     /// How many bytes of its events have been written since the last acknowledgement.
     pub(super) credit: u32,
-    /// The positions in the last acknowledgement, and its time.
-    pub(super) told: ((Checkpoint, Checkpoint), Instant),
+    pub(super) told: LastAcknowledgement,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LastAcknowledgement {
+    pub(super) written: Checkpoint,
+    pub(super) handled: Checkpoint,
+    pub(super) at: Instant,
 }
 
 #[derive(Debug)]
@@ -116,11 +122,12 @@ impl Feed {
 
     /// Tells the owner how far the process has come, if there is news. `read_at` is when it last showed that it reads.
     pub(super) fn acknowledge_news(&mut self, read_at: Instant, now: Instant) {
-        let Some(Channel { told: (told, told_at), .. }) = self.channel else { return };
-        let is_alive = read_at > told_at && now >= told_at + ALIVE_EVERY;
+        let Some(Channel { told, .. }) = self.channel else { return };
+        let has_advanced = told.written != self.written || told.handled != self.handled;
+        let is_alive = read_at > told.at && now >= told.at + ALIVE_EVERY;
         // Before its answer, an owner takes any message for the end of the subscription.
         if !matches!(self.stage, FeedStage::Asked)
-            && (is_alive || told != (self.written, self.handled) || !self.singles.is_empty())
+            && (is_alive || has_advanced || !self.singles.is_empty())
         {
             self.acknowledge(now);
         }
@@ -132,7 +139,7 @@ impl Feed {
         let (written, handled) = (self.written, self.handled);
         let (singles, credit) =
             (std::mem::take(&mut self.singles), std::mem::take(&mut channel.credit));
-        channel.told = ((written, handled), now);
+        channel.told = LastAcknowledgement { written, handled, at: now };
         channel.outlet.send(ToOwner::Acknowledge(Acknowledgement {
             written,
             handled,
@@ -145,6 +152,10 @@ impl Feed {
         if let Some(channel) = &self.channel {
             channel.outlet.send(message);
         }
+    }
+
+    pub(super) const fn is_released(&self) -> bool {
+        matches!(self.stage, FeedStage::Released | FeedStage::Relieved(_))
     }
 
     pub(super) fn has_tag(&self, tag: u64) -> bool {

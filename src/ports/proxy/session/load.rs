@@ -5,19 +5,12 @@ use std::{collections::VecDeque, fmt, future::pending};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::Instant;
 
-use super::{BotSession, Interruption, Phase, feed::FeedStage};
+use super::{BotSession, Interruption, Phase};
 use crate::backlog::Needs;
 use crate::log::{info, warn};
-use crate::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare, shard_for_guild};
-use crate::proxy::{
-    connection::frames::BotDisconnect,
-    guilds::{
-        known::Showing,
-        ready::{Ready, unavailable},
-    },
-    traffic,
-};
-use crate::relay::{Listing, Relay, ToOwner};
+use crate::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare};
+use crate::proxy::{connection::frames::BotDisconnect, guilds::ready::Ready, traffic};
+use crate::relay::{Listing, Relay};
 use crate::state::State;
 
 /// How many guilds are read at a time. This is about half a megabyte.
@@ -91,8 +84,8 @@ impl Loads {
 impl BotSession<'_, '_> {
     /// Takes the id of the bot's user from the first listing.
     pub(super) fn learn_bot(&mut self, listing: &Listing) {
-        if self.bot.is_empty() {
-            self.bot = self.ready(listing).bot().unwrap_or_default();
+        if !self.knowledge.knows_bot() {
+            self.knowledge.set_bot(self.ready(listing).bot().unwrap_or_default());
         }
     }
 
@@ -100,12 +93,12 @@ impl BotSession<'_, '_> {
     pub(super) fn advance_phase(&mut self) -> Result<(), Interruption> {
         match self.phase {
             Phase::Listing { late } => return self.send_ready(Instant::now() >= late),
-            Phase::Ready { position } if self.journal.has_read(position) => {
+            Phase::Ready { position } if self.progress.journal().has_read(position) => {
                 self.phase = Phase::Loading
             }
-            Phase::Loaded { position } if self.journal.has_read(position) => {
+            Phase::Loaded { position } if self.progress.journal().has_read(position) => {
                 self.phase = Phase::Live;
-                self.start_loaded();
+                self.subscriptions.start_loaded();
                 traffic::began("identified");
                 let (bot_shard, took_ms) =
                     (self.claim.process.bot_shard, self.began.elapsed().as_millis());
@@ -121,14 +114,7 @@ impl BotSession<'_, '_> {
 
     /// Sends READY once all owners have listed their guilds. If some are late, the cluster's counts name theirs.
     fn send_ready(&mut self, is_late: bool) -> Result<(), Interruption> {
-        let listings: Vec<_> = self
-            .feeds
-            .iter()
-            .map(|(shard, feed)| match &feed.stage {
-                FeedStage::Listed(listing) => (*shard, Some(listing)),
-                _ => (*shard, None),
-            })
-            .collect();
+        let listings: Vec<_> = self.subscriptions.listings().collect();
         let Some(first) = listings.iter().find_map(|(_, listing)| *listing) else { return Ok(()) };
         if !is_late && listings.iter().any(|(_, listing)| listing.is_none()) {
             return Ok(());
@@ -147,10 +133,10 @@ impl BotSession<'_, '_> {
                 "the node has no READY",
             )));
         };
-        guilds.into_iter().for_each(|guild| self.known.add(guild, false));
+        guilds.into_iter().for_each(|guild| self.knowledge.add_guild(guild, false));
         self.write_own("READY", &ready);
         // discord.js handles READY later than guilds that arrive with it, and then takes those for joins.
-        self.phase = Phase::Ready { position: self.journal.position() };
+        self.phase = Phase::Ready { position: self.progress.journal().position() };
         Ok(())
     }
 
@@ -180,20 +166,13 @@ impl BotSession<'_, '_> {
         self.loads.ask(
             &self.gateway.relay,
             self.set,
-            self.library.gets_members(self.claim.process.intents),
+            self.knowledge.library().gets_members(self.claim.process.intents),
         );
         let Some(load) = &mut self.loads.load else { return self.begin_load() };
         if let Some((guild, data)) = load.read.pop_front() {
             if let Some(data) = data {
-                let Showing { has_outage, data } = self.show(guild, data);
-                // As at Discord, a guild that READY has named is followed by its outage, so that no library waits for it.
-                if has_outage || data.is_none() && self.phase == Phase::Loading {
-                    self.write_own("GUILD_DELETE", &unavailable(guild).to_string());
-                }
-                if let Some(data) = data {
-                    self.write_own("GUILD_CREATE", &data);
-                    self.follow_channels("GUILD_CREATE", guild, &data);
-                }
+                let effects = self.knowledge.guild(guild, data, self.phase == Phase::Loading);
+                self.apply(effects);
             }
             return true;
         }
@@ -202,69 +181,30 @@ impl BotSession<'_, '_> {
         else {
             return false;
         };
-        if let Some(feed) = self.feeds.get_mut(&shard) {
-            feed.begin_after(after);
-            (feed.needs, feed.stage) =
-                (if is_whole { Needs::Nothing } else { Needs::Guilds }, FeedStage::Loaded);
-        }
+        let needs = if is_whole { Needs::Nothing } else { Needs::Guilds };
+        self.subscriptions.loaded(shard, after, needs);
         if self.phase == Phase::Live {
-            self.start_loaded();
+            self.subscriptions.start_loaded();
         }
         true
     }
 
     /// Begins with the next shard whose guilds are listed.
     fn begin_load(&mut self) -> bool {
-        if !std::mem::take(&mut self.has_listings) && self.phase == Phase::Live {
-            return false;
-        }
-        let listed =
-            self.feeds.iter_mut().find(|(_, feed)| matches!(feed.stage, FeedStage::Listed(_)));
-        let listed = listed
-            .map(|(shard, feed)| (*shard, std::mem::replace(&mut feed.stage, FeedStage::Loading)));
-        let Some((shard, FeedStage::Listed(Listing { guilds, after, is_whole, .. }))) = listed
-        else {
+        let Some((shard, listing)) = self.subscriptions.next_listing() else {
             if self.phase == Phase::Loading {
-                self.phase = Phase::Loaded { position: self.journal.position() };
+                self.phase = Phase::Loaded { position: self.progress.journal().position() };
             }
             return false;
         };
-        self.has_listings = true;
-        self.write_leaves(shard, guilds.iter().map(|it| it.guild));
-        let unread = guilds.into_iter().filter(|_| self.intents.gets_guilds());
+        let Listing { guilds, after, is_whole, .. } = listing;
+        let leaves =
+            self.knowledge.keep_guilds(shard, self.shards, guilds.iter().map(|it| it.guild));
+        self.apply(leaves);
+        let unread = guilds.into_iter().filter(|_| self.knowledge.gets_guilds());
         let unread = unread.filter_map(|it| Some((it.guild, it.before?))).collect();
         self.loads.load =
             Some(Load { shard, after, is_whole, unread, reading: None, read: VecDeque::new() });
         true
-    }
-
-    /// Tells the process that the bot has left those guilds of a shard that are not among the `present` ones.
-    pub(super) fn write_leaves(&mut self, shard: ShardId, present: impl Iterator<Item = GuildId>) {
-        let shards = self.shards;
-        let left =
-            self.known.keep(&present.collect(), |guild| shard_for_guild(guild, shards) == shard);
-        for guild in left {
-            self.channels.iter_mut().for_each(|channels| channels.forget(guild));
-            if self.intents.gets_guilds() {
-                self.write_own("GUILD_DELETE", &format!(r#"{{"id":"{guild}"}}"#));
-            }
-        }
-    }
-
-    /// Decides how to send a guild, and ends a voice call in it that belongs to no running process.
-    pub(super) fn show(&mut self, guild: GuildId, data: String) -> Showing {
-        let silent = self.calls.guild(guild, &data, &self.bot);
-        if silent.is_some() {
-            self.leave_stray_call(guild);
-        }
-        self.known.show(guild, silent.unwrap_or(data))
-    }
-
-    /// Lets the events of the shards flow whose guilds the process has.
-    pub(super) fn start_loaded(&mut self) {
-        for feed in self.feeds.values_mut().filter(|feed| matches!(feed.stage, FeedStage::Loaded)) {
-            feed.stage = FeedStage::Started;
-            feed.send(ToOwner::Start);
-        }
     }
 }

@@ -1,11 +1,18 @@
 //! A process's session on the cluster's gateway, for as long as its claim is at this node. `journal` and `presence` also
 //! serve `per_node`.
 //!
+//! [`BotSession`] has the socket, the clock and the log. Its parts decide, and an event passes them in this order:
+//!
+//! - `subscriptions`: the channels to the owners, with a `feed` for each shard.
+//! - `interactions`: whether an interaction can still be answered.
+//! - `knowledge`: what the process knows, and so how it gets the event.
+//! - `progress`: what the process has read, with the `journal` of its unhandled events.
+//!
 //! A session in order:
 //!
 //! 1. `subscribe` opens a channel to the owner of each shard that has guilds of the process, and again after each move.
 //! 2. `load` sends READY when all owners have listed their guilds, and then the guilds. A resumed session skips this.
-//! 3. `write` sends the events. `journal` tracks what the process has read, and each `feed` acknowledges that.
+//! 3. `write` sends the events, and acknowledges those that the process has handled.
 //! 4. `release` tells the owners what the process has, and lets the claim move.
 //!
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
@@ -14,21 +21,23 @@
 mod calls;
 mod commands;
 mod feed;
+#[cfg(test)]
+mod fixtures;
 mod intents;
+mod interactions;
 pub(super) mod journal;
+mod knowledge;
 mod load;
 pub(super) mod presence;
+mod progress;
 mod release;
 mod reports;
 mod subscribe;
+mod subscriptions;
 mod switch;
 mod write;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::mpsc,
@@ -38,16 +47,15 @@ use tokio::{
 use super::{
     GatewayPort,
     connection::{
-        answers,
         bot_payload::{Command, split_guilds},
         frames::BotDisconnect,
         serve::GatewayConnection,
         socket::BotMessage,
     },
-    guilds::{channels::CachedChannels, known::KnownGuilds, library::Library},
+    guilds::library::Library,
     traffic,
 };
-use crate::backlog::{Needs, WaitingEvent};
+use crate::backlog::Needs;
 use crate::lease::Fence;
 use crate::log::info;
 use crate::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild};
@@ -55,13 +63,14 @@ use crate::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call}
 use crate::state::claims::{Claim, ClaimChange, ClaimOrigin, Demand};
 use calls::{Calls, is_voice_command};
 use commands::{CommandQueues, MemberAnswers, ShownPresence};
-use feed::{Feed, FeedStage};
 use intents::IntentFilter;
-use journal::Journal;
+use interactions::InteractionFilter;
+use knowledge::ProcessKnowledge;
 use load::Loads;
+use progress::ReadProgress;
 use reports::ClaimReports;
+use subscriptions::Subscriptions;
 use switch::OldCallServers;
-use write::{Unread, Written};
 
 /// How long a node without a lease keeps its connections. After that, their processes are better off at another node.
 pub(super) const LEASE_MISSED_MAX: Duration = Duration::from_secs(5);
@@ -129,39 +138,23 @@ pub(super) struct BotSession<'a, 'c> {
     phase: Phase,
     began: Instant,
     check_interval: Interval,
-    /// Falls when the node loses its lease, and when it last stood.
-    fence: (Fence, Instant),
+    /// Falls when the node loses its lease.
+    fence: Fence,
+    /// When the fence was last seen standing.
+    had_lease_at: Instant,
     reports: ClaimReports,
     /// Since when a process with the same address waits.
     shared_since: Option<Instant>,
 
-    feeds: BTreeMap<ShardId, Feed>,
     inbox: Inbox<ToEntry>,
-    inbox_sender: mpsc::UnboundedSender<Tagged<ToEntry>>,
-    /// Counts the channels.
-    tags: u64,
-    /// How many bytes each owner may send ahead. That bounds the two queues.
-    window: u32,
-    events: VecDeque<(ShardId, WaitingEvent)>,
-    early_events: VecDeque<(ShardId, WaitingEvent)>,
-    /// Whether a feed may have a listing whose guilds are not being loaded yet.
-    has_listings: bool,
-    loads: Loads,
-
-    journal: Journal<Written>,
-    unread: Unread,
-    /// When the process last answered a ping.
-    read_at: Instant,
+    subscriptions: Subscriptions,
     /// Whether an owner waits for acknowledgements.
     needs_acknowledgement: bool,
+    loads: Loads,
+    interactions: InteractionFilter,
+    knowledge: ProcessKnowledge,
+    progress: ReadProgress,
 
-    /// The id of the bot's user.
-    bot: String,
-    library: Library,
-    intents: IntentFilter,
-    known: KnownGuilds,
-    channels: Option<CachedChannels>,
-    calls: Calls,
     old_calls: OldCallServers,
     commands: CommandQueues,
     members: MemberAnswers,
@@ -183,9 +176,11 @@ impl<'a, 'c> BotSession<'a, 'c> {
             ClaimOrigin::Resumed => (Phase::Live, Needs::List),
             _ => (Phase::Listing { late: now + LISTED_WITHIN }, Needs::Guilds),
         };
-        let feeds =
-            claim.process.bot_shard.shards(shards).map(|it| (it, Feed::new(needs))).collect();
-        let (inbox_sender, inbox) = mpsc::unbounded_channel();
+        let bot_shard = claim.process.bot_shard;
+        let own_shards = bot_shard.shards(shards);
+        let library = Library::of(&claim.process.library);
+        let intents = IntentFilter::new(claim.process.intents, gateway.intents());
+        let (sender, inbox) = mpsc::unbounded_channel();
         let commands = CommandQueues::new(gateway.relay.clone(), shards);
         let mut check_interval = interval(CHECK_EVERY);
         check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -198,29 +193,17 @@ impl<'a, 'c> BotSession<'a, 'c> {
             phase,
             began: now,
             check_interval,
-            fence: (gateway.lease.fence(), now),
+            fence: gateway.lease.fence(),
+            had_lease_at: now,
             reports: ClaimReports::default(),
             shared_since: None,
-            feeds,
             inbox,
-            inbox_sender,
-            tags: 0,
-            window: 0,
-            events: VecDeque::new(),
-            early_events: VecDeque::new(),
-            has_listings: false,
-            loads: Loads::default(),
-            // A number so high that it could overflow is not one of this gateway.
-            journal: Journal::after(resumed_at.unwrap_or_default().min(u64::MAX / 2), now),
-            unread: Unread::default(),
-            read_at: now,
+            subscriptions: Subscriptions::new(bot_shard, claim.epoch, own_shards, needs, sender),
             needs_acknowledgement: false,
-            bot: String::new(),
-            library: Library::of(&claim.process.library),
-            intents: IntentFilter::new(claim.process.intents, gateway.intents()),
-            known: KnownGuilds::default(),
-            channels: CachedChannels::of(Library::of(&claim.process.library)),
-            calls: Calls::new(&claim),
+            loads: Loads::default(),
+            interactions: InteractionFilter::new(now, claim.follows_loss),
+            knowledge: ProcessKnowledge::new(library, intents, Calls::new(&claim)),
+            progress: ReadProgress::after(resumed_at.unwrap_or_default(), now),
             old_calls: OldCallServers::default(),
             members: MemberAnswers::new(commands.clone()),
             commands,
@@ -235,7 +218,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             traffic::began("resumed");
             let bot_shard = self.claim.process.bot_shard;
             info!(%bot_shard, "a process of the bot has resumed its session");
-            self.connection.socket.write(answers::resumed(self.journal.next_sequence()));
+            self.connection.socket.write(self.progress.resumed());
             std::mem::take(&mut self.connection.commands)
                 .into_iter()
                 .for_each(|it| self.command(it));
@@ -251,7 +234,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         tokio::pin!(stopped);
         loop {
             // 1. Wait for something to do.
-            let gets_members = self.unread.has_room()
+            let gets_members = self.progress.has_room()
                 && !matches!(self.phase, Phase::Listing { .. } | Phase::Ready { .. });
             let done = tokio::select! {
                 biased;
@@ -291,14 +274,14 @@ impl<'a, 'c> BotSession<'a, 'c> {
     }
 
     fn write_if_leased(&mut self) -> Result<(), Interruption> {
-        if self.fence.0.is_down() {
+        if self.fence.is_down() {
             // A new lease comes with a state that shows whether the claim was lost in between.
             let fence = self.gateway.lease.fence();
             if fence.is_down() {
                 return Ok(());
             }
             self.follow_claim()?;
-            self.fence.0 = fence;
+            self.fence = fence;
         }
         self.advance_phase()?;
         self.write_waiting();
@@ -340,13 +323,13 @@ impl<'a, 'c> BotSession<'a, 'c> {
 
     fn check_periodically(&mut self) -> Result<(), Interruption> {
         let (now, state) = (Instant::now(), self.gateway.relay.state());
-        if !self.fence.0.is_down() {
-            self.fence.1 = now;
+        if !self.fence.is_down() {
+            self.had_lease_at = now;
         }
-        if now >= self.fence.1 + LEASE_MISSED_MAX {
+        if now >= self.had_lease_at + LEASE_MISSED_MAX {
             return Err(Interruption::Disconnected(BotDisconnect::Stopping));
         }
-        if self.journal.is_silent(now) {
+        if self.progress.journal().is_silent(now) {
             return Err(Interruption::Disconnected(BotDisconnect::Refused(
                 4000,
                 "the bot has read nothing for a minute",
@@ -371,7 +354,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
                 self.report(ClaimChange::Resumable);
             }
             // Only a process that still answers shows that the other one is not its own next connection.
-            if self.shared_since.take_if(|since| self.read_at > *since).is_some() {
+            if self.shared_since.take_if(|since| self.progress.read_at() > *since).is_some() {
                 self.report(ClaimChange::SharesAddress);
             }
             self.report_calls();
@@ -380,9 +363,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
     }
 
     fn has_all_guilds(&self) -> bool {
-        let lacks =
-            |feed: &Feed| feed.needs == Needs::Guilds && !matches!(feed.stage, FeedStage::Started);
-        self.phase == Phase::Live && !self.feeds.values().any(lacks)
+        self.phase == Phase::Live && !self.subscriptions.lacks_guilds()
     }
 
     fn report(&mut self, change: ClaimChange) {
@@ -390,7 +371,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
     }
 
     fn report_calls(&mut self) {
-        if let Some(change) = self.calls.news() {
+        if let Some(change) = self.knowledge.calls_mut().news() {
             self.report(change);
         }
     }
@@ -426,7 +407,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             Command::Guild { guild, frame } => {
                 let target =
                     if is_voice { CommandTarget::Call(guild) } else { CommandTarget::Guild(guild) };
-                if self.calls.command(guild, &frame) == Some(true) {
+                if self.knowledge.calls_mut().command(guild, &frame) == Some(true) {
                     self.commands.send(target, leave_call(guild));
                 }
                 self.members

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{BotSession, Interruption, Phase, SessionEnd, feed::FeedStage, write::Written};
-use crate::backlog::{DropReason, Needs};
+use super::{BotSession, Interruption, Phase, SessionEnd, subscriptions::LastMessage};
+use crate::backlog::DropReason;
 use crate::log::{info, warn};
-use crate::model::Checkpoint;
-use crate::proxy::connection::{frames::BotDisconnect, socket::BotMessage};
-use crate::relay::ToOwner;
+use crate::model::ShardId;
+use crate::proxy::connection::frames::BotDisconnect;
 use crate::state::claims::{ClaimChange, ClaimRequest, Demand};
 
 /// How long a process may take to answer the last ping.
@@ -27,14 +26,6 @@ const RESUMABLE_FOR: Duration = Duration::from_secs(60);
 /// The same while a spare waits.
 const RESUMABLE_BESIDE_SPARE_FOR: Duration = Duration::from_secs(2);
 
-/// The last message that a session sends to the shards' owners.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Farewell {
-    Release,
-    Crashed,
-    Assist,
-}
-
 impl BotSession<'_, '_> {
     /// Ends the session in the way that the interruption calls for.
     pub(super) async fn end(
@@ -48,7 +39,7 @@ impl BotSession<'_, '_> {
                 Err(BotDisconnect::Stopping)
             }
             Interruption::Invalid => {
-                self.end_claim(Farewell::Release).await;
+                self.end_claim(LastMessage::Release).await;
                 Ok(SessionEnd::Invalid)
             }
             Interruption::ClaimLost => {
@@ -68,7 +59,7 @@ impl BotSession<'_, '_> {
         match end {
             BotDisconnect::Done => {
                 info!(%bot_shard, "a process of the bot has ended its session");
-                self.end_claim(Farewell::Release).await;
+                self.end_claim(LastMessage::Release).await;
             }
             BotDisconnect::Stopping => {
                 let is_read = self.last_ping().await.is_ok();
@@ -90,9 +81,10 @@ impl BotSession<'_, '_> {
         while !self.gateway.lease.holds()
             && stop.run_until_cancelled(leases.changed()).await.is_some()
         {}
-        let is_resumable = self.has_all_guilds() && (is_read || self.journal.has_read_own());
+        let is_resumable =
+            self.has_all_guilds() && (is_read || self.progress.journal().has_read_own());
         self.count_read_as_handled();
-        let is_resumable = self.confirm(Farewell::Release).await == 0 && is_resumable;
+        let is_resumable = self.confirm(LastMessage::Release).await == 0 && is_resumable;
         self.commit(ClaimChange::Release { is_resumable }).await;
     }
 
@@ -129,30 +121,30 @@ impl BotSession<'_, '_> {
                 }
             };
             if is_over {
-                return self.end_claim(Farewell::Crashed).await;
+                return self.end_claim(LastMessage::Crashed).await;
             }
         }
     }
 
     /// The process has connected again, and has the payloads up to `sequence`. It gets all later events again.
     async fn release_for_resume(&mut self, sequence: u64) {
-        let read = self.journal.read_through(sequence).filter(|_| self.has_all_guilds());
-        let Some(read) = read else { return self.end_claim(Farewell::Release).await };
-        self.handle(read);
+        let read = self.progress.read_through(sequence).filter(|_| self.has_all_guilds());
+        let Some(read) = read else { return self.end_claim(LastMessage::Release).await };
+        self.subscriptions.handle(read);
         // The process has not got these, so even interactions must come again.
-        self.journal.remove_if(|it| it.is_early);
-        self.feeds.values_mut().for_each(|feed| feed.written = feed.handled);
-        let is_resumable = self.confirm(Farewell::Release).await == 0;
+        self.progress.remove_if(|it| it.is_early);
+        self.subscriptions.rewind_to_handled();
+        let is_resumable = self.confirm(LastMessage::Release).await == 0;
         self.commit(ClaimChange::Release { is_resumable }).await;
     }
 
-    async fn end_claim(&mut self, farewell: Farewell) {
-        if farewell != Farewell::Crashed {
+    async fn end_claim(&mut self, last: LastMessage) {
+        if last != LastMessage::Crashed {
             self.count_read_as_handled();
         }
-        self.confirm(farewell).await;
+        self.confirm(last).await;
         if self.connection.accepted.stop.run_until_cancelled(self.ticket.end()).await.is_some() {
-            self.gateway.relay.leave_calls(self.calls.joined());
+            self.gateway.relay.leave_calls(self.knowledge.calls_mut().joined());
         }
     }
 
@@ -162,9 +154,9 @@ impl BotSession<'_, '_> {
         info!(%bot_shard, "a new process of the bot takes over");
         if let Err(end @ (BotDisconnect::Done | BotDisconnect::Gone)) = self.last_ping().await {
             self.end_claim(if matches!(end, BotDisconnect::Done) {
-                Farewell::Release
+                LastMessage::Release
             } else {
-                Farewell::Crashed
+                LastMessage::Crashed
             })
             .await;
             return Err(end);
@@ -172,7 +164,7 @@ impl BotSession<'_, '_> {
         self.count_read_as_handled();
         let is_live = std::mem::replace(&mut self.phase, Phase::Assisting) == Phase::Live;
         let assists = is_live && !self.total_changes();
-        self.confirm(if assists { Farewell::Assist } else { Farewell::Release }).await;
+        self.confirm(if assists { LastMessage::Assist } else { LastMessage::Release }).await;
         self.commit(ClaimChange::HandOver).await;
         self.needs_acknowledgement = true;
         let assisted = self.deliver().await;
@@ -195,31 +187,23 @@ impl BotSession<'_, '_> {
     /// Ends the channels on which a predecessor has nothing more to do. Returns whether there are others.
     pub(super) fn keeps_assisting(&mut self) -> bool {
         let now = Instant::now();
-        let relieved = self.feeds.iter().filter_map(|(shard, feed)| match feed.stage {
-            FeedStage::Relieved(late) => Some((*shard, late)),
-            _ => None,
-        });
-        for (shard, late) in relieved.collect::<Vec<_>>() {
-            if now >= late || !self.journal.unhandled().any(|it| it.shard == shard) {
-                // A process that is slow to answer will still read these events.
-                let written = self.journal.remove_if(|it| it.shard == shard);
-                self.handle(written);
-                self.feeds.entry(shard).and_modify(|feed| feed.acknowledge(now));
-                self.detach(shard);
-            }
+        let has_unhandled = |shard| self.progress.journal().unhandled().any(|it| it.shard == shard);
+        for shard in self.subscriptions.relieved(has_unhandled, now) {
+            // A process that is slow to answer will still read these events.
+            self.subscriptions.handle(self.progress.remove_if(|it| it.shard == shard));
+            self.subscriptions.acknowledge(shard, now);
+            self.detach(shard);
         }
-        self.feeds.values().any(|feed| feed.channel.is_some())
+        self.subscriptions.has_channels()
     }
 
     /// Waits until the process has read all that was written. [`BotDisconnect::Stopping`] means that it is too slow.
     async fn last_ping(&mut self) -> Result<(), BotDisconnect> {
         self.ping(true);
         let read = async {
-            while !self.journal.has_read(self.journal.position()) {
-                match self.connection.socket.receive().await? {
-                    BotMessage::Pong(payload) => self.pong(&payload),
-                    BotMessage::Command(command) => self.command(command),
-                }
+            while !self.progress.journal().has_read(self.progress.journal().position()) {
+                let message = self.connection.socket.receive().await?;
+                self.take_from_bot(message);
             }
             Ok(())
         };
@@ -228,16 +212,14 @@ impl BotSession<'_, '_> {
 
     /// The session ends in an orderly way, so the process has not crashed on what it has read.
     fn count_read_as_handled(&mut self) {
-        let read = self.journal.remove_read_if(|_| true);
-        self.handle(read);
+        let read = self.progress.remove_read_if(|_| true);
+        self.subscriptions.handle(read);
     }
 
     /// Counts the unhandled events that can't be sent again, because their shard has moved. Returns their number.
     fn count_gone(&self) -> u64 {
-        let is_gone = |it: &&Written| {
-            !it.is_early && self.feeds.get(&it.shard).is_some_and(|feed| it.position <= feed.gone)
-        };
-        let gone = self.journal.unhandled().filter(is_gone).count() as u64;
+        let unhandled = self.progress.journal().unhandled();
+        let gone = unhandled.filter(|it| self.subscriptions.is_gone(it)).count() as u64;
         if gone > 0 {
             let backlogs = self.gateway.relay.backlogs();
             backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Moved, gone);
@@ -246,62 +228,34 @@ impl BotSession<'_, '_> {
     }
 
     /// Gives each owner the last acknowledgement, and waits until it has confirmed that. Returns how many events are lost.
-    async fn confirm(&mut self, farewell: Farewell) -> u64 {
+    async fn confirm(&mut self, last: LastMessage) -> u64 {
         // Interactions that have overtaken other events may be answered by now.
-        let early = self.journal.remove_if(|it| it.is_early);
-        self.handle(early);
-        (self.events, self.early_events) = Default::default();
+        let early = self.progress.remove_if(|it| it.is_early);
+        self.subscriptions.handle(early);
+        self.subscriptions.forget_events();
         let late = Instant::now() + CONFIRMED_WITHIN;
-        while !self.say_farewell(farewell) {
+        while !self.tell_owners(last) {
             tokio::select! {
                 Some(message) = self.inbox.recv() => drop(self.take(message)),
                 _ = self.check_interval.tick() => self.follow_owners(&self.gateway.relay.state()),
                 () = sleep_until(late) => break,
             }
         }
-        for feed in self
-            .feeds
-            .values_mut()
-            .filter(|it| !matches!(it.stage, FeedStage::Released | FeedStage::Relieved(_)))
-        {
-            (feed.channel, feed.stage) = (None, FeedStage::Released);
-        }
+        self.subscriptions.abandon_unconfirmed();
         let gone = self.count_gone();
-        self.journal.remove_if(|_| true);
+        self.progress.remove_if(|_| true);
         gone
     }
 
     /// Tells the owners that have not been told. Returns whether all have confirmed it.
-    fn say_farewell(&mut self, farewell: Farewell) -> bool {
-        let (relay, mut is_confirmed) = (&self.gateway.relay, true);
+    fn tell_owners(&mut self, last: LastMessage) -> bool {
+        let relay = &self.gateway.relay;
         let (state, is_stopping) = (relay.state(), self.connection.accepted.stop.is_cancelled());
-        for (shard, feed) in &mut self.feeds {
-            feed.needs = Needs::Nothing;
-            // A node stops its own shards first, and they have had their acknowledgements.
-            let has_stopped = is_stopping
-                && state.shards().get(shard).is_some_and(|it| it.is_owned_by(relay.me()));
-            match feed.stage {
-                FeedStage::Released | FeedStage::Relieved(_) => continue,
-                FeedStage::Asked if has_stopped || feed.handled == Checkpoint::default() => {
-                    (feed.channel, feed.stage) = (None, FeedStage::Released);
-                    continue;
-                }
-                FeedStage::Asked => feed.channel = None,
-                FeedStage::Releasing => {}
-                _ => {
-                    feed.acknowledge(Instant::now());
-                    feed.send(match farewell {
-                        Farewell::Assist => ToOwner::Assist,
-                        Farewell::Release | Farewell::Crashed => {
-                            ToOwner::Release { has_crashed: farewell == Farewell::Crashed }
-                        }
-                    });
-                    feed.stage = FeedStage::Releasing;
-                }
-            }
-            is_confirmed = false;
-        }
-        is_confirmed
+        // A node stops its own shards first, and they have had their acknowledgements.
+        let has_stopped = |shard: ShardId| {
+            is_stopping && state.shards().get(&shard).is_some_and(|it| it.is_owned_by(relay.me()))
+        };
+        self.subscriptions.release(last, has_stopped, Instant::now())
     }
 
     /// Commits a change that lets the claim move, after those that are still on their way.

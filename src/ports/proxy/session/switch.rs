@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::{BotSession, Phase, feed::Feed, intents::IntentFilter, load::Loads};
-use crate::backlog::Needs;
+use super::{BotSession, Phase, intents::IntentFilter, load::Loads};
 use crate::model::{BotShard, ShardId, ShardSet, shard_for_guild};
 use crate::relay::Relay;
 use crate::state::State;
@@ -56,22 +55,10 @@ impl BotSession<'_, '_> {
         let live = state.resharding().live;
         let Some(config) = state.cluster_config().filter(|_| live != self.set) else { return };
         (self.set, self.shards) = (live, config.total);
-        self.intents = IntentFilter::new(self.claim.process.intents, config.intents);
-        self.journal.remove_if(|_| true);
-        (self.events, self.early_events, self.loads) =
-            (Default::default(), Default::default(), Loads::default());
-
-        // A session that has begun during the pause may still lack guilds.
-        let lacked = [Needs::Guilds, Needs::List]
-            .into_iter()
-            .find(|needs| self.feeds.values().any(|it| it.needs == *needs));
-        let shards = self
-            .claim
-            .process
-            .bot_shard
-            .shards(config.total)
-            .filter(|_| self.phase != Phase::Assisting);
-        self.feeds =
-            shards.map(|shard| (shard, Feed::new(lacked.unwrap_or(Needs::Nothing)))).collect();
+        self.knowledge.set_intents(IntentFilter::new(self.claim.process.intents, config.intents));
+        self.progress.remove_if(|_| true);
+        self.loads = Loads::default();
+        let shards = self.claim.process.bot_shard.shards(config.total);
+        self.subscriptions.switch_to(shards.filter(|_| self.phase != Phase::Assisting));
     }
 }

@@ -1,0 +1,275 @@
+//! Tracks what a process knows of its guilds, channels and calls, and decides how it gets each guild and event. Pure.
+
+use std::borrow::Cow;
+
+use super::{
+    calls::{CallVerdict, Calls},
+    intents::IntentFilter,
+};
+use crate::backlog::WaitingEvent;
+use crate::guilds::named_by_ready;
+use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use crate::proxy::guilds::{
+    channels::CachedChannels,
+    known::{KnownGuilds, Showing},
+    library::Library,
+    ready::unavailable,
+};
+
+#[derive(Debug)]
+pub(super) struct ProcessKnowledge {
+    /// The id of the bot's user.
+    bot: String,
+    library: Library,
+    intents: IntentFilter,
+    guilds: KnownGuilds,
+    channels: Option<CachedChannels>,
+    calls: Calls,
+}
+
+/// Something that the session must do.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Effect {
+    /// Write a payload that is in no backlog.
+    Write { name: &'static str, data: String },
+    /// End a voice call that belongs to no running process.
+    LeaveCall(GuildId),
+}
+
+/// How a process gets an event. By default, it gets nothing.
+#[derive(Debug, Default, Eq, PartialEq)]
+pub(super) struct PreparedEvent<'a> {
+    pub(super) before: Vec<Effect>,
+    pub(super) data: Option<Cow<'a, str>>,
+    pub(super) after: Vec<Effect>,
+}
+
+impl ProcessKnowledge {
+    pub(super) fn new(library: Library, intents: IntentFilter, calls: Calls) -> Self {
+        let (guilds, channels) = (KnownGuilds::default(), CachedChannels::of(library));
+        Self { bot: String::new(), library, intents, guilds, channels, calls }
+    }
+
+    pub(super) const fn library(&self) -> Library {
+        self.library
+    }
+
+    pub(super) const fn gets_guilds(&self) -> bool {
+        self.intents.gets_guilds()
+    }
+
+    pub(super) const fn set_intents(&mut self, intents: IntentFilter) {
+        self.intents = intents;
+    }
+
+    pub(super) const fn knows_bot(&self) -> bool {
+        !self.bot.is_empty()
+    }
+
+    pub(super) fn set_bot(&mut self, user: String) {
+        self.bot = user;
+    }
+
+    pub(super) const fn calls_mut(&mut self) -> &mut Calls {
+        &mut self.calls
+    }
+
+    /// Records a guild that the process has from its READY, or from before its RESUME.
+    pub(super) fn add_guild(&mut self, guild: GuildId, is_available: bool) {
+        self.guilds.add(guild, is_available);
+    }
+
+    /// Tells the process that the bot has left those guilds of a shard that are not among the `present` ones.
+    pub(super) fn keep_guilds(
+        &mut self,
+        shard: ShardId,
+        shards: ShardTotal,
+        present: impl Iterator<Item = GuildId>,
+    ) -> Vec<Effect> {
+        let is_of_shard = |guild| shard_for_guild(guild, shards) == shard;
+        let mut effects = Vec::new();
+        for guild in self.guilds.keep(&present.collect(), is_of_shard) {
+            self.channels.iter_mut().for_each(|channels| channels.forget(guild));
+            if self.gets_guilds() {
+                effects.push(write("GUILD_DELETE", format!(r#"{{"id":"{guild}"}}"#)));
+            }
+        }
+        effects
+    }
+
+    /// Gives the process a guild from the owner's copy.
+    pub(super) fn guild(
+        &mut self,
+        guild: GuildId,
+        data: String,
+        follows_ready: bool,
+    ) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        if let Some(data) = self.show(guild, data, follows_ready, &mut effects) {
+            let deleted = self.follow_channels("GUILD_CREATE", guild, &data);
+            effects.push(write("GUILD_CREATE", data));
+            effects.extend(deleted);
+        }
+        effects
+    }
+
+    /// Decides whether and how the process gets an event with this data.
+    pub(super) fn event<'a>(
+        &mut self,
+        shard: ShardId,
+        shards: ShardTotal,
+        event: &WaitingEvent,
+        data: &'a str,
+    ) -> PreparedEvent<'a> {
+        let (name, guild) = (event.name.as_str(), event.guild);
+        let mut prepared = PreparedEvent::default();
+        if name == "READY" {
+            prepared.before = self.keep_guilds(shard, shards, named_by_ready(data).into_iter());
+        } else {
+            prepared.data = self.filter(name, guild, data, &mut prepared.before);
+        }
+        if let (Some(guild), Some(data)) = (guild, prepared.data.as_deref()) {
+            let update = self.library.mend(name, Some(guild), Some(data), event.is_repeated);
+            prepared.after.extend(update.map(|data| write("GUILD_UPDATE", data)));
+            prepared.after.extend(self.follow_channels(name, guild, data));
+        }
+        prepared
+    }
+
+    /// The data that the process gets for an event, if any.
+    fn filter<'a>(
+        &mut self,
+        name: &str,
+        guild: Option<GuildId>,
+        data: &'a str,
+        before: &mut Vec<Effect>,
+    ) -> Option<Cow<'a, str>> {
+        if let ("VOICE_STATE_UPDATE", Some(guild)) = (name, guild) {
+            let verdict = self.calls.event(guild, data, &self.bot);
+            before.extend((verdict == CallVerdict::Leave).then_some(Effect::LeaveCall(guild)));
+            if verdict != CallVerdict::Show {
+                return None;
+            }
+        }
+        if !self.intents.admits(name, guild.is_some(), data, &self.bot) {
+            return None;
+        }
+        match (name, guild) {
+            ("GUILD_CREATE", Some(guild)) => {
+                self.show(guild, data.to_owned(), false, before).map(Cow::Owned)
+            }
+            ("GUILD_DELETE", Some(guild)) if !self.guilds.delete(guild, data) => None,
+            _ => {
+                let changed = self.intents.without_content(name, data, &self.bot);
+                Some(changed.map_or(Cow::Borrowed(data), Cow::Owned))
+            }
+        }
+    }
+
+    /// The data that the process gets for a GUILD_CREATE, if any.
+    fn show(
+        &mut self,
+        guild: GuildId,
+        data: String,
+        follows_ready: bool,
+        before: &mut Vec<Effect>,
+    ) -> Option<String> {
+        let silent = self.calls.guild(guild, &data, &self.bot);
+        before.extend(silent.is_some().then_some(Effect::LeaveCall(guild)));
+        let Showing { has_outage, data } = self.guilds.show(guild, silent.unwrap_or(data));
+        // As at Discord, a guild that READY has named is followed by its outage, so that no library waits for it.
+        if has_outage || data.is_none() && follows_ready {
+            before.push(write("GUILD_DELETE", unavailable(guild).to_string()));
+        }
+        data
+    }
+
+    /// A CHANNEL_DELETE for each channel that the library would wrongly keep after this dispatch.
+    fn follow_channels(&mut self, name: &str, guild: GuildId, data: &str) -> Vec<Effect> {
+        let Some(channels) = &mut self.channels else { return Vec::new() };
+        let deleted = channels.follow(name, guild, data);
+        deleted.into_iter().map(|data| write("CHANNEL_DELETE", data)).collect()
+    }
+}
+
+const fn write(name: &'static str, data: String) -> Effect {
+    Effect::Write { name, data }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proxy::session::fixtures::{GUILD, event};
+
+    /// A process whose READY has named the guild.
+    fn process(library: Library) -> ProcessKnowledge {
+        let mut process =
+            ProcessKnowledge::new(library, IntentFilter::new(u64::MAX, u64::MAX), Calls::default());
+        process.set_bot("7".to_owned());
+        process.add_guild(GUILD, false);
+        process
+    }
+
+    fn prepare<'a>(process: &mut ProcessKnowledge, name: &str, data: &'a str) -> PreparedEvent<'a> {
+        process.event(ShardId(0), ShardTotal::ONE, &event(name, 1), data)
+    }
+
+    fn names(effects: &[Effect]) -> Vec<&'static str> {
+        let name = |effect: &Effect| match effect {
+            Effect::Write { name, .. } => *name,
+            Effect::LeaveCall(_) => "leave",
+        };
+        effects.iter().map(name).collect()
+    }
+
+    #[test]
+    fn an_ordinary_event_is_passed_on_without_a_copy() {
+        let prepared = prepare(&mut process(Library::Python), "MESSAGE_CREATE", "{}");
+
+        assert!(matches!(prepared.data, Some(Cow::Borrowed("{}"))));
+        assert!(prepared.before.is_empty() && prepared.after.is_empty());
+    }
+
+    #[test]
+    fn a_new_session_at_discord_shows_only_as_one_leave_for_each_missing_guild() {
+        let (mut process, left) = (process(Library::Others), r#"{"id":"5"}"#);
+
+        let ready = prepare(&mut process, "READY", r#"{"guilds":[]}"#);
+
+        assert_eq!(
+            (ready.before, ready.data),
+            (vec![write("GUILD_DELETE", left.to_owned())], None)
+        );
+        assert_eq!(prepare(&mut process, "GUILD_DELETE", left), PreparedEvent::default());
+    }
+
+    #[test]
+    fn a_guild_that_comes_anew_follows_an_outage_and_loses_its_deleted_channels() {
+        let mut process = process(Library::Python);
+
+        let first = process.guild(GUILD, r#"{"channels":[{"id":"8"}]}"#.to_owned(), true);
+        let second = process.guild(GUILD, r#"{"channels":[]}"#.to_owned(), false);
+
+        assert_eq!(names(&first), ["GUILD_CREATE"]);
+        assert_eq!(names(&second), ["GUILD_DELETE", "GUILD_CREATE", "CHANNEL_DELETE"]);
+    }
+
+    #[test]
+    fn a_guild_that_stays_unavailable_is_reported_only_after_ready() {
+        let mut process = process(Library::Others);
+
+        let [first, later] =
+            [true, false].map(|it| process.guild(GUILD, unavailable(GUILD).to_string(), it));
+
+        assert_eq!((names(&first), later), (vec!["GUILD_DELETE"], vec![]));
+    }
+
+    #[test]
+    fn the_call_of_an_earlier_process_is_left_and_not_shown() {
+        let state = r#"{"user_id":"7","channel_id":"9"}"#;
+
+        let prepared = prepare(&mut process(Library::Others), "VOICE_STATE_UPDATE", state);
+
+        assert_eq!((prepared.before, prepared.data), (vec![Effect::LeaveCall(GUILD)], None));
+    }
+}

@@ -1,0 +1,191 @@
+//! Numbers a session's payloads, and learns from pings how far its process has read. Pure.
+
+use std::collections::VecDeque;
+
+use tokio::time::Instant;
+
+use super::journal::Journal;
+use crate::model::{Checkpoint, ShardId};
+use crate::proxy::connection::answers::{dispatch, resumed};
+
+/// How many bytes may be unread. The answer to a heartbeat waits behind them, and must come within its interval.
+const UNREAD_BYTES_MAX: u64 = 1024 * 1024;
+
+/// A ping follows at least after this many bytes, so that a fast reader never has to wait.
+const PING_AFTER_BYTES: u64 = UNREAD_BYTES_MAX / 4;
+
+/// What a process has been sent, and how much of it the process has read.
+#[derive(Debug)]
+pub(super) struct ReadProgress {
+    journal: Journal<WrittenEvent>,
+    written_bytes: u64,
+    read_bytes: u64,
+    pings: VecDeque<UnansweredPing>,
+    read_at: Instant,
+}
+
+/// An event in the journal.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct WrittenEvent {
+    pub(super) shard: ShardId,
+    pub(super) position: Checkpoint,
+    pub(super) is_early: bool,
+}
+
+/// A payload for the socket, and the ping that must follow it.
+#[derive(Debug)]
+#[must_use]
+pub(super) struct Transmit {
+    pub(super) payload: String,
+    pub(super) ping: Option<[u8; 8]>,
+}
+
+#[derive(Debug)]
+struct UnansweredPing {
+    position: u64,
+    written_bytes: u64,
+}
+
+impl ReadProgress {
+    /// Continues after the payload with this sequence number.
+    pub(super) fn after(sequence: u64, now: Instant) -> Self {
+        // A number so high that it could overflow is not one of this gateway.
+        let journal = Journal::after(sequence.min(u64::MAX / 2), now);
+        Self { journal, written_bytes: 0, read_bytes: 0, pings: VecDeque::new(), read_at: now }
+    }
+
+    pub(super) const fn journal(&self) -> &Journal<WrittenEvent> {
+        &self.journal
+    }
+
+    /// When the process last answered a ping.
+    pub(super) const fn read_at(&self) -> Instant {
+        self.read_at
+    }
+
+    pub(super) const fn has_room(&self) -> bool {
+        self.written_bytes - self.read_bytes < UNREAD_BYTES_MAX
+    }
+
+    /// The payload that answers a RESUME.
+    pub(super) fn resumed(&mut self) -> String {
+        resumed(self.journal.next_sequence())
+    }
+
+    /// A payload that can't be sent again, so that the session can't be resumed before it.
+    pub(super) fn own(&mut self, name: &str, data: &str, now: Instant) -> Transmit {
+        let payload = dispatch(name, self.journal.next_own_sequence(), data);
+        self.transmit(payload, now)
+    }
+
+    /// The payload of an event, which stays in the journal until it is handled.
+    pub(super) fn event(
+        &mut self,
+        event: WrittenEvent,
+        name: &str,
+        data: &str,
+        now: Instant,
+    ) -> Transmit {
+        let payload = dispatch(name, self.journal.next_sequence(), data);
+        self.journal.sent(event);
+        self.transmit(payload, now)
+    }
+
+    /// Records an event that the process does not get.
+    pub(super) fn pass_over(&mut self, event: WrittenEvent) {
+        self.journal.passed_over(event);
+    }
+
+    /// A ping, if one is due. An urgent one is due whenever something was written since the last one.
+    pub(super) fn ping(&mut self, is_urgent: bool, now: Instant) -> Option<[u8; 8]> {
+        let ping = self.journal.ping(now, is_urgent)?;
+        let (position, written_bytes) = (self.journal.position(), self.written_bytes);
+        self.pings.pop_back_if(|last| last.written_bytes == written_bytes);
+        self.pings.push_back(UnansweredPing { position, written_bytes });
+        Some(ping)
+    }
+
+    /// Takes the answer to a ping. Returns the events that count as handled now.
+    pub(super) fn pong(&mut self, payload: &[u8], now: Instant) -> Vec<WrittenEvent> {
+        self.read_at = now;
+        self.journal.pong(payload, now);
+        while let Some(ping) = self.pings.pop_front_if(|it| self.journal.has_read(it.position)) {
+            self.read_bytes = ping.written_bytes;
+        }
+        self.journal.handled()
+    }
+
+    /// Removes and returns the matching events that the process has read.
+    pub(super) fn remove_read_if(
+        &mut self,
+        is_meant: impl Fn(&WrittenEvent) -> bool,
+    ) -> Vec<WrittenEvent> {
+        self.journal.remove_read_if(is_meant)
+    }
+
+    /// Removes and returns the matching events, read or not.
+    pub(super) fn remove_if(
+        &mut self,
+        is_meant: impl Fn(&WrittenEvent) -> bool,
+    ) -> Vec<WrittenEvent> {
+        self.journal.remove_if(is_meant)
+    }
+
+    /// Removes and returns the events up to the sequence number of a RESUME. `None` if the session can't continue there.
+    pub(super) fn read_through(&mut self, sequence: u64) -> Option<Vec<WrittenEvent>> {
+        self.journal.read_through(sequence)
+    }
+
+    fn transmit(&mut self, payload: String, now: Instant) -> Transmit {
+        self.written_bytes += payload.len() as u64;
+        let pinged_bytes = self.pings.back().map_or(self.read_bytes, |it| it.written_bytes);
+        let is_due = self.written_bytes - pinged_bytes >= PING_AFTER_BYTES;
+        Transmit { payload, ping: if is_due { self.ping(true, now) } else { None } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::proxy::session::fixtures::at;
+
+    const fn written(sequence: u64) -> WrittenEvent {
+        WrittenEvent { shard: ShardId(0), position: at(sequence), is_early: false }
+    }
+
+    #[test]
+    fn a_process_that_is_a_megabyte_behind_gets_more_when_it_answers_a_ping() {
+        let (now, data) = (Instant::now(), " ".repeat(PING_AFTER_BYTES as usize));
+        let mut progress = ReadProgress::after(0, now);
+        let pings = [(); 4].map(|()| progress.own("GUILD_CREATE", &data, now).ping.unwrap());
+
+        progress.pong(b"unasked", now);
+        assert!(!progress.has_room());
+        progress.pong(&pings[0], now);
+
+        assert!(progress.has_room());
+    }
+
+    #[test]
+    fn a_skipped_event_takes_no_sequence_number_and_is_handled_with_the_others() {
+        let now = Instant::now();
+        let mut progress = ReadProgress::after(7, now);
+
+        progress.pass_over(written(1));
+        let Transmit { payload, ping } = progress.event(written(2), "TYPING_START", "{}", now);
+
+        assert_eq!((payload, ping), (dispatch("TYPING_START", 8, "{}"), None));
+        let ping = progress.ping(true, now).unwrap();
+        assert_eq!(progress.pong(&ping, now), []);
+        assert_eq!(progress.pong(&ping, now + Duration::from_secs(1)), [written(1), written(2)]);
+    }
+
+    #[test]
+    fn the_highest_sequence_number_in_a_resume_does_not_overflow() {
+        let mut progress = ReadProgress::after(u64::MAX, Instant::now());
+
+        assert_eq!(progress.resumed(), resumed(u64::MAX / 2 + 1));
+    }
+}

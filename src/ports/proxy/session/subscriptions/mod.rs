@@ -1,0 +1,386 @@
+//! A session's subscriptions to its shards, and the events that have come on them and are not written yet.
+//!
+//! Time and the shards' owners are arguments. Messages to owners go into their channels, which never wait.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use tokio::{sync::mpsc, time::Instant};
+
+use super::{
+    feed::{Channel, Feed, FeedStage, LastAcknowledgement},
+    progress::WrittenEvent,
+};
+use crate::backlog::{Delivery, ListedGuild, Needs, Subscribe, WaitingEvent};
+use crate::model::{BotShard, Checkpoint, Epoch, NodeId, ShardId};
+use crate::relay::{Listing, Outlet, Tagged, ToEntry, ToOwner};
+use crate::state::Assignment;
+
+/// How many bytes of events may be on their way to a process, from all its shards together.
+const WINDOWS_BYTES: usize = 4 * 1024 * 1024;
+
+/// The smallest part of that for one shard.
+const WINDOW_BYTES_MIN: u32 = 32 * 1024;
+
+/// The largest part. It carries 250 MB a second at a round trip of 1 ms.
+const WINDOW_BYTES_MAX: u32 = 256 * 1024;
+
+/// How long a predecessor may take to read its last events, while its successor waits for them.
+const RELIEVED_WITHIN: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Subscriptions {
+    bot_shard: BotShard,
+    claim: Epoch,
+    feeds: BTreeMap<ShardId, Feed>,
+    /// Where the owners' messages go.
+    inbox: mpsc::UnboundedSender<Tagged<ToEntry>>,
+    /// Counts the channels.
+    tags: u64,
+    /// How many bytes each owner may send ahead. That bounds the two queues.
+    window: u32,
+    events: VecDeque<ShardEvent>,
+    early_events: VecDeque<ShardEvent>,
+    /// Whether a feed may have a listing whose guilds are not being loaded yet.
+    has_listings: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct ShardEvent {
+    pub(super) shard: ShardId,
+    pub(super) event: WaitingEvent,
+}
+
+/// What an owner's message means for the rest of the session.
+#[derive(Debug)]
+pub(super) enum OwnerNews {
+    /// The channel has ended.
+    Detached(ShardId),
+    /// The channel has ended, and the next one asks for the guilds anew.
+    Outdated(ShardId),
+    /// Pass this on to [`Subscriptions::listed`].
+    Listed(ShardId, Listing),
+    NeedsAcknowledgement,
+    /// The process has lost its place in the backlog.
+    Overrun(ShardId),
+    /// A process that has resumed its session has missed events.
+    Unresumable,
+}
+
+/// The last message that a session sends to the shards' owners.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum LastMessage {
+    Release,
+    Crashed,
+    Assist,
+}
+
+/// The channels.
+impl Subscriptions {
+    pub(super) fn new(
+        bot_shard: BotShard,
+        claim: Epoch,
+        shards: impl Iterator<Item = ShardId>,
+        needs: Needs,
+        inbox: mpsc::UnboundedSender<Tagged<ToEntry>>,
+    ) -> Self {
+        Self {
+            bot_shard,
+            claim,
+            feeds: shards.map(|shard| (shard, Feed::new(needs))).collect(),
+            inbox,
+            tags: 0,
+            window: 0,
+            events: VecDeque::new(),
+            early_events: VecDeque::new(),
+            has_listings: false,
+        }
+    }
+
+    /// Begins anew with other shards, after a resharding.
+    pub(super) fn switch_to(&mut self, shards: impl Iterator<Item = ShardId>) {
+        self.forget_events();
+        // A session that has begun during the pause may still lack guilds.
+        let lacked = [Needs::Guilds, Needs::List]
+            .into_iter()
+            .find(|needs| self.feeds.values().any(|it| it.needs == *needs));
+        self.feeds =
+            shards.map(|shard| (shard, Feed::new(lacked.unwrap_or(Needs::Nothing)))).collect();
+    }
+
+    /// Subscribes to each shard that has another owner than its channel, or no channel. Returns the shards whose
+    /// channels it has ended.
+    pub(super) fn follow_owners(
+        &mut self,
+        owner_of: impl Fn(ShardId) -> Option<Assignment>,
+        mut open: impl FnMut(NodeId, ShardId, Subscribe, Outlet<ToEntry>) -> Outlet<ToOwner>,
+        now: Instant,
+    ) -> Vec<ShardId> {
+        let moved = self.feeds.iter().filter(|(shard, feed)| {
+            let is_done = matches!(feed.stage, FeedStage::Released) && feed.channel.is_none();
+            !is_done && feed.channel.as_ref().is_none_or(|it| Some(it.owner) != owner_of(**shard))
+        });
+        let mut detached = Vec::new();
+        for shard in moved.map(|(shard, _)| *shard).collect::<Vec<_>>() {
+            detached.extend(self.detach(shard).then_some(shard));
+            let window = u32::try_from(WINDOWS_BYTES / self.feeds.len()).unwrap_or(u32::MAX);
+            self.tags += 1;
+            let tag = self.tags << 32 | u64::from(shard.0);
+            let feed = self.feeds.get_mut(&shard).filter(|it| matches!(it.stage, FeedStage::Asked));
+            let Some((feed, owner)) = feed.zip(owner_of(shard)) else { continue };
+            self.window = window.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+            let Feed { needs, written, handled, .. } = *feed;
+            let (bot_shard, claim, window) = (self.bot_shard, self.claim, self.window);
+            let subscribe = Subscribe { bot_shard, claim, needs, written, handled, window };
+            let outlet = open(owner.node, shard, subscribe, Outlet::new(&self.inbox, tag));
+            let told = LastAcknowledgement { written, handled, at: now };
+            feed.channel = Some(Channel { tag, owner, outlet, credit: 0, told });
+            if needs == Needs::Nothing {
+                feed.stage = FeedStage::Started;
+            }
+        }
+        detached
+    }
+
+    /// Ends a shard's channel, and forgets the events that have come on it. Returns whether there was a channel.
+    pub(super) fn detach(&mut self, shard: ShardId) -> bool {
+        let Some(feed) = self.feeds.get_mut(&shard) else { return false };
+        if feed.channel.take().is_none() {
+            return false;
+        }
+        feed.stage = if feed.is_released() { FeedStage::Released } else { FeedStage::Asked };
+        feed.needs_acknowledgement = false;
+        self.events.retain(|it| it.shard != shard);
+        self.early_events.retain(|it| it.shard != shard);
+        true
+    }
+
+    pub(super) fn has_channels(&self) -> bool {
+        self.feeds.values().any(|feed| feed.channel.is_some())
+    }
+
+    /// Takes a message of an owner.
+    pub(super) fn take(&mut self, tagged: Tagged<ToEntry>, now: Instant) -> Option<OwnerNews> {
+        let (tag, message) = tagged;
+        let shard = ShardId(tag as u32);
+        let feed = self.feeds.get_mut(&shard).filter(|feed| feed.has_tag(tag))?;
+        let is_releasing = matches!(feed.stage, FeedStage::Releasing);
+        match message.unwrap_or(ToEntry::Delivery(Delivery::Ended)) {
+            ToEntry::Delivery(Delivery::Ended) => {
+                self.detach(shard);
+                return Some(OwnerNews::Detached(shard));
+            }
+            ToEntry::Done | ToEntry::Outdated if is_releasing => feed.stage = FeedStage::Released,
+            ToEntry::Delivery(Delivery::BeginsAfter(start)) => feed.gone = start,
+            _ if is_releasing => {}
+            ToEntry::Delivery(Delivery::Event(event)) => {
+                let queue = if event.is_early { &mut self.early_events } else { &mut self.events };
+                queue.push_back(ShardEvent { shard, event });
+            }
+            ToEntry::Delivery(Delivery::Hurry) => {
+                feed.needs_acknowledgement = true;
+                return Some(OwnerNews::NeedsAcknowledgement);
+            }
+            ToEntry::Delivery(Delivery::GoesOn) => feed.needs_acknowledgement = false,
+            ToEntry::Delivery(Delivery::Relieved) => {
+                feed.stage = FeedStage::Relieved(now + RELIEVED_WITHIN)
+            }
+            ToEntry::Delivery(Delivery::Overrun) => return Some(OwnerNews::Overrun(shard)),
+            // Without the guilds that the process has, joins and leaves can't be told apart.
+            ToEntry::Outdated if feed.needs == Needs::List => return Some(OwnerNews::Unresumable),
+            ToEntry::Outdated => {
+                feed.needs = Needs::Guilds;
+                self.detach(shard);
+                return Some(OwnerNews::Outdated(shard));
+            }
+            ToEntry::Listed(listing) => return Some(OwnerNews::Listed(shard, listing)),
+            ToEntry::Done | ToEntry::Guilds(_) | ToEntry::Chunk(_) => {}
+        }
+        None
+    }
+}
+
+/// The guilds.
+impl Subscriptions {
+    /// Keeps a listing until its guilds are loaded. Returns them instead if the process has them already.
+    pub(super) fn listed(&mut self, shard: ShardId, listing: Listing) -> Option<Vec<ListedGuild>> {
+        let feed = self.feeds.get_mut(&shard)?;
+        if feed.needs == Needs::Guilds {
+            (feed.stage, self.has_listings) = (FeedStage::Listed(listing), true);
+            return None;
+        }
+        self.loaded(shard, listing.after, Needs::Nothing);
+        Some(listing.guilds)
+    }
+
+    /// Each shard, with its listing if one waits.
+    pub(super) fn listings(&self) -> impl Iterator<Item = (ShardId, Option<&Listing>)> {
+        self.feeds.iter().map(|(shard, feed)| match &feed.stage {
+            FeedStage::Listed(listing) => (*shard, Some(listing)),
+            _ => (*shard, None),
+        })
+    }
+
+    /// Takes the next listing whose guilds must be loaded.
+    pub(super) fn next_listing(&mut self) -> Option<(ShardId, Listing)> {
+        if !std::mem::take(&mut self.has_listings) {
+            return None;
+        }
+        let (shard, feed) =
+            self.feeds.iter_mut().find(|(_, feed)| matches!(feed.stage, FeedStage::Listed(_)))?;
+        self.has_listings = true;
+        match std::mem::replace(&mut feed.stage, FeedStage::Loading) {
+            FeedStage::Listed(listing) => Some((*shard, listing)),
+            _ => None,
+        }
+    }
+
+    /// The process has a shard's guilds, with the events up to `after`. The next subscription asks for `needs`.
+    pub(super) fn loaded(&mut self, shard: ShardId, after: Checkpoint, needs: Needs) {
+        if let Some(feed) = self.feeds.get_mut(&shard) {
+            feed.begin_after(after);
+            (feed.needs, feed.stage) = (needs, FeedStage::Loaded);
+        }
+    }
+
+    /// Lets the events of the shards flow whose guilds the process has.
+    pub(super) fn start_loaded(&mut self) {
+        for feed in self.feeds.values_mut().filter(|feed| matches!(feed.stage, FeedStage::Loaded)) {
+            feed.stage = FeedStage::Started;
+            feed.send(ToOwner::Start);
+        }
+    }
+
+    pub(super) fn lacks_guilds(&self) -> bool {
+        self.feeds
+            .values()
+            .any(|feed| feed.needs == Needs::Guilds && !matches!(feed.stage, FeedStage::Started))
+    }
+}
+
+/// The events.
+impl Subscriptions {
+    /// Takes the next event that may overtake guilds and other events.
+    pub(super) fn next_early_event(&mut self) -> Option<ShardEvent> {
+        self.early_events.pop_front()
+    }
+
+    pub(super) fn next_event(&mut self) -> Option<ShardEvent> {
+        self.events.pop_front()
+    }
+
+    pub(super) fn forget_events(&mut self) {
+        (self.events, self.early_events) = Default::default();
+    }
+
+    /// Records that an event is written, which makes room in its window. Returns `false` if the process has it already.
+    pub(super) fn write(&mut self, shard: ShardId, event: &WaitingEvent, now: Instant) -> bool {
+        let Some(feed) = self.feeds.get_mut(&shard) else { return false };
+        let is_new = feed.write(event.position, event.is_early);
+        if let Some(channel) = &mut feed.channel {
+            channel.credit = channel.credit.saturating_add(event.bytes());
+            if channel.credit >= self.window / 2 {
+                feed.acknowledge(now);
+            }
+        }
+        is_new
+    }
+
+    /// Records that the process has handled these events.
+    pub(super) fn handle(&mut self, events: Vec<WrittenEvent>) {
+        for WrittenEvent { shard, position, is_early } in events {
+            self.feeds.entry(shard).and_modify(|feed| feed.handle(position, is_early));
+        }
+    }
+
+    /// Whether the shard's events count as handled as soon as the process has read them.
+    pub(super) fn needs_acknowledgement(&self, shard: ShardId) -> bool {
+        self.feeds.get(&shard).is_some_and(|feed| feed.needs_acknowledgement)
+    }
+
+    pub(super) fn any_needs_acknowledgement(&self) -> bool {
+        self.feeds.values().any(|feed| feed.needs_acknowledgement)
+    }
+
+    pub(super) fn acknowledge(&mut self, shard: ShardId, now: Instant) {
+        self.feeds.entry(shard).and_modify(|feed| feed.acknowledge(now));
+    }
+
+    /// Tells each owner how far the process has come, if there is news. `read_at` is when it last answered a ping.
+    pub(super) fn acknowledge_news(&mut self, read_at: Instant, now: Instant) {
+        self.feeds.values_mut().for_each(|feed| feed.acknowledge_news(read_at, now));
+    }
+
+    /// Whether no owner can send this event again, because its shard has moved.
+    pub(super) fn is_gone(&self, event: &WrittenEvent) -> bool {
+        !event.is_early && self.feeds.get(&event.shard).is_some_and(|it| event.position <= it.gone)
+    }
+}
+
+/// The end.
+impl Subscriptions {
+    /// The process has got no events besides the handled ones.
+    pub(super) fn rewind_to_handled(&mut self) {
+        self.feeds.values_mut().for_each(|feed| feed.written = feed.handled);
+    }
+
+    /// Sends the last acknowledgement and `last` to the owners that lack them. Returns whether all have confirmed them.
+    pub(super) fn release(
+        &mut self,
+        last: LastMessage,
+        has_stopped: impl Fn(ShardId) -> bool,
+        now: Instant,
+    ) -> bool {
+        let mut is_confirmed = true;
+        for (shard, feed) in &mut self.feeds {
+            feed.needs = Needs::Nothing;
+            match feed.stage {
+                FeedStage::Released | FeedStage::Relieved(_) => continue,
+                FeedStage::Asked
+                    if has_stopped(*shard) || feed.handled == Checkpoint::default() =>
+                {
+                    (feed.channel, feed.stage) = (None, FeedStage::Released);
+                    continue;
+                }
+                FeedStage::Asked => feed.channel = None,
+                FeedStage::Releasing => {}
+                _ => {
+                    feed.acknowledge(now);
+                    feed.send(match last {
+                        LastMessage::Release => ToOwner::Release { has_crashed: false },
+                        LastMessage::Crashed => ToOwner::Release { has_crashed: true },
+                        LastMessage::Assist => ToOwner::Assist,
+                    });
+                    feed.stage = FeedStage::Releasing;
+                }
+            }
+            is_confirmed = false;
+        }
+        is_confirmed
+    }
+
+    /// Ends the channels whose owners have not confirmed the release.
+    pub(super) fn abandon_unconfirmed(&mut self) {
+        for feed in self.feeds.values_mut().filter(|feed| !feed.is_released()) {
+            (feed.channel, feed.stage) = (None, FeedStage::Released);
+        }
+    }
+
+    /// The shards on which a predecessor has nothing more to do, or no more time.
+    pub(super) fn relieved(
+        &self,
+        has_unhandled: impl Fn(ShardId) -> bool,
+        now: Instant,
+    ) -> Vec<ShardId> {
+        let relieved = self.feeds.iter().filter_map(|(shard, feed)| match feed.stage {
+            FeedStage::Relieved(late) if now >= late || !has_unhandled(*shard) => Some(*shard),
+            _ => None,
+        });
+        relieved.collect()
+    }
+}
