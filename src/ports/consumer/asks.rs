@@ -165,8 +165,8 @@ impl ConsumerConnection<'_> {
         let name = group.to_string();
         let joined = {
             let mut pool = self.hub.consumers.pool();
-            let asked = (group, wanted, window);
-            let joined = pool.join(self.id, asked, Arc::clone(&self.wake), Instant::now());
+            let joined =
+                pool.join(self.id, group, wanted, window, Arc::clone(&self.wake), Instant::now());
             // This must be set before the first event is sent.
             if joined.is_ok() {
                 self.known.want(guilds);

@@ -220,8 +220,11 @@ mod tests {
                 ConsumerId(id),
                 ConsumerLine { outbox, wants_notices: true, known: Arc::default() },
             );
-            let asked = (Group::new("bot").unwrap(), WantedEvents::All, 100);
-            consumers.pool().join(ConsumerId(id), asked, Arc::default(), Instant::now()).unwrap();
+            let group = Group::new("bot").unwrap();
+            consumers
+                .pool()
+                .join(ConsumerId(id), group, WantedEvents::All, 100, Arc::default(), Instant::now())
+                .unwrap();
             inbox
         };
         let (_stuck, mut reads) = (connect(1), connect(2));

@@ -209,7 +209,7 @@ impl Consumers {
         for (id, turn) in holders {
             let holding = Holding { shard, epoch, turn };
             // A consumer that disconnects or never reads must not keep the shard from stopping.
-            let sent = self.send_guild_to(id, holding, guild, (context.guilds(), before));
+            let sent = self.send_guild_to(id, holding, guild, context.guilds(), before);
             if context.stopping().run_until_cancelled(sent).await.is_none() {
                 return;
             }
@@ -221,7 +221,8 @@ impl Consumers {
         id: ConsumerId,
         holding: Holding,
         guild: GuildId,
-        (guilds, before): (&GuildReader, Sequence),
+        guilds: &GuildReader,
+        before: Sequence,
     ) {
         let Some(line) = self.line(id) else { return };
         if !line.known.is_wanted() || line.known.knows(holding, guild, guilds) {

@@ -165,11 +165,7 @@ pub(super) fn event(handed: &Handed) -> String {
 }
 
 /// A job that the consumer is to run.
-pub(super) fn job(
-    cluster: Option<ClusterId>,
-    (id, run): (JobId, RunToken),
-    job: &JobRecord,
-) -> String {
+pub(super) fn job(cluster: Option<ClusterId>, id: JobId, run: RunToken, job: &JobRecord) -> String {
     let JobSpec { queue, name, data, .. } = &*job.spec;
     json(&StartedJob {
         r#type: "job",

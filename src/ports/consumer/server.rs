@@ -78,10 +78,18 @@ pub struct ConsumerServer {
 
 #[derive(Debug)]
 struct SharedServer {
-    inside: OnceLock<(ConsumerHub, Arc<Calls>, Arc<ConsumerWorkers>)>,
+    services: OnceLock<NodeServices>,
     places: Arc<Semaphore>,
     stop: CancellationToken,
     tasks: TaskTracker,
+}
+
+/// What the connections use once the node has started.
+#[derive(Debug)]
+struct NodeServices {
+    hub: ConsumerHub,
+    calls: Arc<Calls>,
+    workers: Arc<ConsumerWorkers>,
 }
 
 impl ConsumerServer {
@@ -90,17 +98,17 @@ impl ConsumerServer {
     pub fn start(listener: TcpListener) -> Self {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let shared = Arc::new(SharedServer {
-            inside: OnceLock::new(),
+            services: OnceLock::new(),
             places: Arc::new(Semaphore::new(CONSUMERS_MAX)),
             stop: stop.clone(),
             tasks: tasks.clone(),
         });
         let (serving, stopped) = (Arc::clone(&shared), stop.clone());
         let places = ConnectionPlaces::new(OPENING_MAX, || traffic::refused("silent"));
-        let connections = (stop.clone(), tasks.clone());
+        let connections = tasks.clone();
         tasks.spawn(async move {
             let serve = |stream, _| serve(stream, Arc::clone(&serving));
-            let listening = accept_each(listener, places, connections, serve);
+            let listening = accept_each(listener, places, stopped.clone(), connections, serve);
             stopped.run_until_cancelled(vital("the WebSocket API's port", listening)).await;
         });
         Self { shared, stop, tasks }
@@ -110,7 +118,7 @@ impl ConsumerServer {
     pub(crate) fn open(&self, hub: ConsumerHub) {
         let calls = Arc::new(Calls::new(hub.consumers.clone(), hub.handlers.clone()));
         let workers = ConsumerWorkers::new(hub.jobs.clone());
-        let _ = self.shared.inside.set((hub, calls, workers));
+        let _ = self.shared.services.set(NodeServices { hub, calls, workers });
     }
 
     /// Closes all connections, and returns when they have ended.
@@ -146,7 +154,7 @@ async fn serve(stream: TcpStream, shared: Arc<SharedServer>) {
 }
 
 fn admit(shared: &Arc<SharedServer>, mut request: Request<Incoming>) -> Response<String> {
-    let Some((hub, ..)) = shared.inside.get() else {
+    let Some(NodeServices { hub, .. }) = shared.services.get() else {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "this node has not started yet");
     };
     let accept = match handshake::check(&request, &hub.token) {
@@ -159,12 +167,12 @@ fn admit(shared: &Arc<SharedServer>, mut request: Request<Incoming>) -> Response
             "256 consumers are connected, which is the maximum",
         );
     };
-    let (upgrade, inside) = (hyper::upgrade::on(&mut request), Arc::clone(shared));
+    let (upgrade, server) = (hyper::upgrade::on(&mut request), Arc::clone(shared));
     shared.tasks.spawn(async move {
-        let Some((hub, calls, workers)) = inside.inside.get() else { return };
+        let Some(NodeServices { hub, calls, workers }) = server.services.get() else { return };
         if let Ok(upgraded) = upgrade.await {
             let socket = connection::socket(TokioIo::new(upgraded));
-            ConsumerConnection::new(hub, calls, workers).run(socket, &inside.stop).await;
+            ConsumerConnection::new(hub, calls, workers).run(socket, &server.stop).await;
         }
         drop(place);
     });

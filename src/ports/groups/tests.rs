@@ -104,7 +104,7 @@ fn join_with(
     window: usize,
 ) -> ConsumerId {
     let id = ConsumerId(id);
-    pool.join(id, (group(name), wanted, window), Arc::new(Notify::new()), now())
+    pool.join(id, group(name), wanted, window, Arc::new(Notify::new()), now())
         .expect("there is room");
     id
 }
@@ -290,12 +290,13 @@ fn a_group_speaks_with_one_voice() {
     let one = join(&mut pool, 1, "bot");
     let wanted = WantedEvents::Named(BTreeSet::from(["MESSAGE_CREATE".into()]));
 
-    let other = (group("bot"), wanted, 1);
-    let joined = pool.join(ConsumerId(2), other.clone(), Arc::new(Notify::new()), now());
+    let joined =
+        pool.join(ConsumerId(2), group("bot"), wanted.clone(), 1, Arc::new(Notify::new()), now());
     assert_eq!(joined, Err(NotJoined::OtherEvents));
 
     pool.leave(one, now());
-    pool.join(ConsumerId(2), other, Arc::new(Notify::new()), now()).expect("nobody else is there");
+    pool.join(ConsumerId(2), group("bot"), wanted, 1, Arc::new(Notify::new()), now())
+        .expect("nobody else is there");
 }
 
 #[test]
@@ -435,8 +436,14 @@ fn groups_are_bounded() {
         join(&mut pool, nth, &format!("group-{nth}"));
     }
 
-    let one_more = (group("more"), WantedEvents::All, 1);
-    let joined = pool.join(ConsumerId(99), one_more, Arc::new(Notify::new()), now());
+    let joined = pool.join(
+        ConsumerId(99),
+        group("more"),
+        WantedEvents::All,
+        1,
+        Arc::new(Notify::new()),
+        now(),
+    );
     assert_eq!(joined, Err(NotJoined::TooMany));
 
     pool.leave(ConsumerId(0), now());

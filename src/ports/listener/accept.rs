@@ -18,7 +18,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) async fn accept_each<S>(
     listener: TcpListener,
     places: ConnectionPlaces,
-    (stop, tasks): (CancellationToken, TaskTracker),
+    stop: CancellationToken,
+    tasks: TaskTracker,
     serve: impl Fn(TcpStream, Busy) -> S,
 ) where
     S: Future<Output = ()> + Send + 'static,

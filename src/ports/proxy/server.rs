@@ -118,8 +118,8 @@ impl Server {
             }
             _ => 1,
         };
-        let rest = Rest::new(api, token, is_member.subscribe(), (port, stop.clone()))?
-            .recommending(shards);
+        let rest =
+            Rest::new(api, token, is_member.subscribe(), port, stop.clone())?.recommending(shards);
         let gateways = ConnectionPlaces::new(GATEWAYS_MAX, || traffic::refused("silent"));
         let shared = EndpointState {
             behind,
@@ -134,10 +134,11 @@ impl Server {
         let places = ConnectionPlaces::new(CONNECTIONS_MAX, || traffic::refused("silent"));
         // These connections watch `stop` themselves, so that they can finish their requests.
         let requests = TaskTracker::new();
-        let connections = (CancellationToken::new(), requests.clone());
+        let connections = requests.clone();
         tasks.spawn(async move {
             let serve = |stream, busy| serve(stream, Arc::clone(&serving), busy);
-            let listening = accept_each(listener, places, connections, serve);
+            let listening =
+                accept_each(listener, places, CancellationToken::new(), connections, serve);
             stopped.run_until_cancelled(vital("the port for bots", listening)).await;
         });
         Ok(Self { shared, stop, tasks, requests })
@@ -194,13 +195,19 @@ impl Drop for Server {
 /// Accepts connections in memory, for the deterministic simulation.
 #[cfg(simulation)]
 #[derive(Debug)]
-pub(crate) struct SimulatedPort(Arc<EndpointState>, tokio::runtime::Handle);
+pub(crate) struct SimulatedPort {
+    shared: Arc<EndpointState>,
+    runtime: tokio::runtime::Handle,
+}
 
 #[cfg(simulation)]
 impl Server {
     /// Its connections are served on the caller's runtime.
     pub(crate) fn simulated_port(&self) -> SimulatedPort {
-        SimulatedPort(Arc::clone(&self.shared), tokio::runtime::Handle::current())
+        SimulatedPort {
+            shared: Arc::clone(&self.shared),
+            runtime: tokio::runtime::Handle::current(),
+        }
     }
 }
 
@@ -212,8 +219,8 @@ impl SimulatedPort {
     /// Returns the client's end of a new connection.
     pub(crate) fn connect(&self, from: IpAddr) -> tokio::io::DuplexStream {
         let (near, far) = tokio::io::duplex(Self::BUFFER_BYTES);
-        let serving = serve_requests(far, from, Arc::clone(&self.0), Busy::default());
-        self.1.spawn(self.0.stop.clone().run_until_cancelled_owned(serving));
+        let serving = serve_requests(far, from, Arc::clone(&self.shared), Busy::default());
+        self.runtime.spawn(self.shared.stop.clone().run_until_cancelled_owned(serving));
         near
     }
 }
@@ -303,15 +310,7 @@ impl EndpointState {
                 GatewayConnection::serve(gateway, socket, accepted).await
             }
             Some(Behind::Node(hub)) => {
-                let Accepted { compression, url, busy, stop, .. } = accepted;
-                PerNodeConnection::serve(
-                    hub,
-                    socket,
-                    (compression, url),
-                    self.rest.answered(),
-                    (busy, stop),
-                )
-                .await;
+                PerNodeConnection::serve(hub, socket, accepted, self.rest.answered()).await;
             }
             None => {}
         }

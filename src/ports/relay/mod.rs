@@ -137,7 +137,8 @@ impl Relay {
     /// Opens a channel to the shard with this key, at its owner. If that fails, `replies` ends.
     pub(crate) fn open(
         &self,
-        (owner, shard): (NodeId, ShardId),
+        owner: NodeId,
+        shard: ShardId,
         request: Request,
         replies: Outlet<ToEntry>,
     ) -> Outlet<ToOwner> {

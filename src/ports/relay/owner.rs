@@ -58,14 +58,14 @@ impl Owner {
                 }
                 _ if shard.is_side() => None,
                 Request::Subscribe(subscribe) => {
-                    owner.subscription((shard, reader), subscribe, inbox, Arc::new(replies)).await
+                    owner.subscription(shard, reader, subscribe, inbox, Arc::new(replies)).await
                 }
                 Request::Guilds { guilds, with_members } => {
                     read_guilds(&reader, guilds, with_members, &replies).await
                 }
 
                 Request::Members { guild, frame } => {
-                    owner.members(&reader, (guild, &frame), inbox, &replies).await
+                    owner.members(&reader, guild, &frame, inbox, &replies).await
                 }
             }
         });
@@ -74,7 +74,8 @@ impl Owner {
 
     async fn subscription(
         &self,
-        (shard, reader): (ShardId, GuildReader),
+        shard: ShardId,
+        reader: GuildReader,
         subscribe: Subscribe,
         mut inbox: Inbox<ToOwner>,
         replies: Arc<Outlet<ToEntry>>,
@@ -170,7 +171,8 @@ impl Owner {
     async fn members(
         &self,
         reader: &GuildReader,
-        (guild, frame): (GuildId, &str),
+        guild: GuildId,
+        frame: &str,
         mut inbox: Inbox<ToOwner>,
         replies: &Outlet<ToEntry>,
     ) -> Option<()> {

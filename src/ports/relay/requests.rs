@@ -163,7 +163,7 @@ impl Relay {
         let state = self.state();
         let owner = state.shard(state.id_of(key)?)?.assignment()?.node;
         let (replies, inbox) = Outlet::alone();
-        Some((self.open((owner, key), request, replies), inbox))
+        Some((self.open(owner, key, request, replies), inbox))
     }
 }
 

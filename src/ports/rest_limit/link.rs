@@ -120,11 +120,11 @@ impl RestLimiter {
                 self.change(Permits::heartbeat);
             }
         };
-        let (halves, silent_max) = ((stream.sender, stream.receiver), renew_every + renew_within);
+        let silent_max = renew_every + renew_within;
         tokio::select! {
             biased;
             () = heartbeats => Ok(()),
-            ended = self.carry(halves, unsent, silent_max, Permits::hear_leader) => ended,
+            ended = self.carry(stream.sender, stream.receiver, unsent, silent_max, Permits::hear_leader) => ended,
         }
     }
 
@@ -132,8 +132,9 @@ impl RestLimiter {
         let (client, unsent) = self.change(|permits, _| permits.add_follower());
         let hear =
             |permits: &mut Permits, message, now| permits.hear_follower(client, message, now);
-        let halves = (stream.sender, stream.receiver);
-        if let Err(error) = self.carry(halves, unsent, FOLLOWER_SILENT_MAX, hear).await {
+        if let Err(error) =
+            self.carry(stream.sender, stream.receiver, unsent, FOLLOWER_SILENT_MAX, hear).await
+        {
             debug!(%error, %node, "a node no longer asks for REST permits");
         }
         self.change(|permits, now| permits.remove_follower(client, now));
@@ -142,7 +143,8 @@ impl RestLimiter {
     /// Sends and receives messages until the stream fails.
     async fn carry<Out: Serialize + Sync, In: DeserializeOwned>(
         &self,
-        (mut sender, mut receiver): (StreamSender, StreamReceiver),
+        mut sender: StreamSender,
+        mut receiver: StreamReceiver,
         mut unsent: mpsc::Receiver<Out>,
         silent_max: Duration,
         hear: impl Fn(&mut Permits, In, Instant) + Copy,

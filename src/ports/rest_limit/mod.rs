@@ -101,7 +101,7 @@ impl RestLimiter {
 
     /// Lets waiting requests go when their time has come. It never ends.
     pub(crate) async fn run(&self) {
-        let mut logged = (None, 0);
+        let mut logged = LoggedLimits::default();
         loop {
             let (wake, limit, invalid) = {
                 let (mut locked, now) = (self.0.permits.lock().unpoisoned(), Instant::now());
@@ -165,18 +165,27 @@ pub(crate) fn publish(view: &RestView) {
     gauge!("apolo_rest_banned").set(view.banned.len() as f64);
 }
 
+/// The global limit and the threshold of invalid answers that were last logged.
+#[derive(Clone, Copy, Debug, Default)]
+struct LoggedLimits {
+    limit: Option<u32>,
+    threshold: u64,
+}
+
 /// Logs a new global limit, and each threshold of invalid answers that is reached. Returns what is logged by now.
-fn log_changes(logged: (Option<u32>, u64), limit: Option<u32>, invalid: u64) -> (Option<u32>, u64) {
-    if let Some(per_second) = limit.filter(|_| limit != logged.0) {
+fn log_changes(logged: LoggedLimits, limit: Option<u32>, invalid: u64) -> LoggedLimits {
+    if let Some(per_second) = limit.filter(|_| limit != logged.limit) {
         info!(per_second, "the global limit of REST requests has changed");
     }
     let reached = [INVALID_THROTTLED, INVALID_NEAR].into_iter().find(|it| invalid >= *it);
-    if reached > Some(logged.1) {
+    if reached > Some(logged.threshold) {
         warn!(
             invalid,
             "Discord bans an address at 10,000 answers of 401, 403 or 429 in ten minutes; `apolo rest` shows their routes"
         );
     }
     // A count that hovers around a threshold is logged once.
-    (limit, if invalid < INVALID_NEAR / 2 { 0 } else { logged.1.max(reached.unwrap_or(0)) })
+    let threshold =
+        if invalid < INVALID_NEAR / 2 { 0 } else { logged.threshold.max(reached.unwrap_or(0)) };
+    LoggedLimits { limit, threshold }
 }

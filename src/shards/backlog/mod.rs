@@ -146,8 +146,7 @@ impl Backlogs {
         (id, shards, epoch): (ShardId, ShardTotal, Epoch),
         start: Checkpoint,
     ) -> BacklogFeed {
-        let shard = (id, shards);
-        let (before, now) = (self.shards().get(&shard.0).cloned(), Instant::now());
+        let (before, now) = (self.shards().get(&id).cloned(), Instant::now());
         if let Some(before) = before {
             if self.is_serving() && before.lock().go_on(epoch, now) {
                 return BacklogFeed::serving(self.clone(), before);
@@ -156,14 +155,14 @@ impl Backlogs {
         }
         let state = Arc::clone(&self.0.states.borrow());
         let total = state.claims().total().unwrap_or(ShardTotal::ONE);
-        let note = state.backlog_notes().get(&shard.0);
+        let note = state.backlog_notes().get(&id);
         let shared = Arc::new(SharedBacklog {
-            backlog: Mutex::new(ShardBacklog::new((shard, epoch), start, total, note, now)),
+            backlog: Mutex::new(ShardBacklog::new(id, shards, epoch, start, total, note, now)),
             counted_bytes: AtomicUsize::new(0),
             changed: Notify::new(),
         });
         let mut shards = self.shards();
-        shards.insert(shard.0, Arc::clone(&shared));
+        shards.insert(id, Arc::clone(&shared));
         self.0.shard_count.store(shards.len(), SeqCst);
         BacklogFeed::new(self.clone(), shared, start)
     }

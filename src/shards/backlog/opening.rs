@@ -70,8 +70,10 @@ impl EventQueue {
     pub(super) fn subscribe(
         &mut self,
         subscribe: Subscribe,
-        (id, sink): (ReaderId, Sink),
-        (shard, taken): (ShardId, Checkpoint),
+        id: ReaderId,
+        sink: Sink,
+        shard: ShardId,
+        taken: Checkpoint,
         now: Instant,
     ) -> Result<Opening, SubscribeRefusal> {
         let Subscribe { claim, needs, written, handled, window, .. } = subscribe;

@@ -197,7 +197,8 @@ impl EventQueue {
     pub(super) fn release(
         &mut self,
         id: ReaderId,
-        (shard, has_crashed): (ShardId, bool),
+        shard: ShardId,
+        has_crashed: bool,
     ) -> Option<Reader> {
         let reader = self.reader.take_if(|reader| reader.id == id)?;
         let unwritten = self.after(self.written);

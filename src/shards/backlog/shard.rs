@@ -60,8 +60,9 @@ pub(super) enum Run {
 
 #[derive(Debug)]
 pub(super) struct ShardBacklog {
-    /// The shard, and the cluster's number of shards.
-    pub(super) shard: (ShardId, ShardTotal),
+    shard: ShardId,
+    /// The cluster's number of shards.
+    shards: ShardTotal,
     pub(super) epoch: Epoch,
     /// Whether the backlog gets the shard's events. Until then its queues are empty.
     pub(super) is_serving: bool,
@@ -86,7 +87,9 @@ impl ShardBacklog {
     /// The backlog of a shard that starts after `start`, for `total` bot shards. `note` says what the last owner's
     /// backlog had before that.
     pub(super) fn new(
-        (shard, epoch): ((ShardId, ShardTotal), Epoch),
+        shard: ShardId,
+        shards: ShardTotal,
+        epoch: Epoch,
         start: Checkpoint,
         total: ShardTotal,
         note: Option<&BacklogNote>,
@@ -94,12 +97,13 @@ impl ShardBacklog {
     ) -> Self {
         let mut backlog = Self {
             shard,
+            shards,
             epoch,
             is_serving: false,
             run: Run::Running,
             total,
             newest_claim: Epoch::default(),
-            queues: queues(total, shard, now),
+            queues: queues(total, shard, shards, now),
             start,
             taken: start,
             shows_guilds_from: start,
@@ -209,13 +213,14 @@ impl ShardBacklog {
         if entry.kind == EntryKind::Ready {
             return self.queues.values_mut().for_each(|queue| queue.push(entry.clone(), now));
         }
-        let to = BotShard::of_event(self.total, entry.guild, self.shard);
+        let to = BotShard::of_event(self.total, entry.guild, (self.shard, self.shards));
         self.queues.get_mut(&to.index).expect("it reads this shard").push(entry, now);
     }
 
     /// Divides the waiting events among another number of bot shards.
     fn change_total(&mut self, total: ShardTotal, now: Instant) {
-        let before = std::mem::replace(&mut self.queues, queues(total, self.shard, now));
+        let before =
+            std::mem::replace(&mut self.queues, queues(total, self.shard, self.shards, now));
         self.total = total;
         let (mut entries, mut dropped) = (Vec::new(), Vec::new());
         for mut queue in before.into_values() {
@@ -260,8 +265,7 @@ impl ShardBacklog {
         if subscribe.needs == Needs::Nothing && subscribe.handled < self.start {
             sink(Delivery::BeginsAfter(self.start));
         }
-        let mut opening =
-            queue.subscribe(subscribe, (id, sink), (self.shard.0, self.taken), now)?;
+        let mut opening = queue.subscribe(subscribe, id, sink, self.shard, self.taken, now)?;
         opening.awaited.clone_from(&self.awaited);
         Ok((id, opening))
     }
@@ -469,8 +473,11 @@ impl ShardBacklog {
 
 fn queues(
     total: ShardTotal,
-    shard: (ShardId, ShardTotal),
+    shard: ShardId,
+    shards: ShardTotal,
     now: Instant,
 ) -> BTreeMap<u32, EventQueue> {
-    BotShard::of_shard(total, shard).map(|it| (it.index, EventQueue::new(it, now))).collect()
+    BotShard::of_shard(total, (shard, shards))
+        .map(|it| (it.index, EventQueue::new(it, now)))
+        .collect()
 }

@@ -28,13 +28,13 @@ impl Subscription {
 
     /// The process gets no more events. If it has crashed, those that it had are suspected.
     pub(crate) fn release(&self, has_crashed: bool) {
-        self.change(|queue, _| drop(queue.release(self.id, (self.shard, has_crashed))));
+        self.change(|queue, _| drop(queue.release(self.id, self.shard, has_crashed)));
     }
 
     /// The process has handed over. It gets the events that need not wait for its successor.
     pub(crate) fn assist(&self) {
         self.change(|queue, now| {
-            if let Some(reader) = queue.release(self.id, (self.shard, false)) {
+            if let Some(reader) = queue.release(self.id, self.shard, false) {
                 queue.assist(reader, now);
             }
         });

@@ -42,8 +42,9 @@ impl Rig {
     }
 
     fn after(taken: u64, note: Option<&BacklogNote>) -> Self {
-        let (shard, now) = (((ShardId(0), ShardTotal::ONE), epoch(1)), Instant::now());
-        let mut backlog = ShardBacklog::new(shard, at(taken), bot_shard(0).total, note, now);
+        let (total, now) = (bot_shard(0).total, Instant::now());
+        let mut backlog =
+            ShardBacklog::new(ShardId(0), ShardTotal::ONE, epoch(1), at(taken), total, note, now);
         backlog.is_serving = true;
         Self { backlog, taken, now }
     }
@@ -366,7 +367,7 @@ fn events_on_which_each_process_crashes_are_skipped_in_the_end_and_counted() {
             if got.contains(&50) {
                 rig.acknowledge(&process, *last, 0);
                 let queue = rig.backlog.queue(process.bot_shard).unwrap();
-                queue.release(process.id, (ShardId(0), true));
+                queue.release(process.id, ShardId(0), true);
                 return false;
             }
             rig.acknowledge(&process, *last, *last);

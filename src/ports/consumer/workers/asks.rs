@@ -20,7 +20,7 @@ impl ConsumerConnection<'_> {
         request: &WorkRequest,
     ) -> Result<Value, RequestProblem> {
         let WorkRequest { queue, worker, runs } = request;
-        let served = self.workers.serve((self.id, &self.wake), queue, *worker, runs);
+        let served = self.workers.serve(self.id, &self.wake, queue, *worker, runs);
         served.map(|()| Value::Null).map_err(|TooManyQueues| {
             let why = format!("the consumers of this node already work on {QUEUES_MAX} queues, which is the maximum");
             RequestProblem::new("overloaded", why)
@@ -39,7 +39,7 @@ impl ConsumerConnection<'_> {
             Err(problem) => return self.reply(id, Err::<(), _>(problem)).await,
         };
         let FinishedJob { job, run, end } = finished;
-        let ending = self.workers.finish((job, run), end);
+        let ending = self.workers.finish(job, run, end);
         let (id, outbox) = (id.map(RawValue::to_owned), self.outbox.clone());
         // It ends once the outcome is known, or when the node stops.
         tokio::spawn(async move {

@@ -63,7 +63,8 @@ impl ConsumerWorkers {
     /// Sends jobs of a queue to a consumer. `runs` are those that its process still has from an earlier connection.
     fn serve(
         self: &Arc<Self>,
-        (id, wake): (ConsumerId, &Arc<Notify>),
+        id: ConsumerId,
+        wake: &Arc<Notify>,
         queue: &Arc<str>,
         worker: Worker,
         runs: &[(JobId, RunToken)],
@@ -72,7 +73,7 @@ impl ConsumerWorkers {
         let mut known = self.known();
         for (job, run) in runs {
             if !known.table.resume(id, *run, wake) && is_over(&state, *job, *run) {
-                known.table.tell_cancelled(id, (*job, *run), wake);
+                known.table.tell_cancelled(id, *job, *run, wake);
             }
         }
         let served = known.table.serve(id, queue, worker, wake);
@@ -97,14 +98,15 @@ impl ConsumerWorkers {
             self.show_slots(&mut known, &assigned.job.spec.queue);
             self.give_back(assigned);
         };
-        Some(outgoing::job(self.jobs.state().cluster(), (id, run), &job))
+        Some(outgoing::job(self.jobs.state().cluster(), id, run, &job))
     }
 
     /// Ends a run as its consumer reports it. The run's slot is free at once. Await the result in a task that does not
     /// end with the connection.
     fn finish(
         self: &Arc<Self>,
-        (id, run): (JobId, RunToken),
+        id: JobId,
+        run: RunToken,
         end: Result<JobEnd, String>,
     ) -> impl Future<Output = Result<FinishedRun, JobsError>> + Send + use<> {
         let held = {

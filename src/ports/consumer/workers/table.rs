@@ -174,7 +174,7 @@ impl RunTable {
     pub(super) fn cancel(&mut self, run: RunToken) -> Option<HeldRun> {
         let held = self.end(run)?;
         if held.time_limit.is_some() && held.waits_until.is_none() {
-            self.tell_cancelled(held.consumer, (held.assigned.id, run), &held.wake);
+            self.tell_cancelled(held.consumer, held.assigned.id, run, &held.wake);
         }
         Some(held)
     }
@@ -183,7 +183,8 @@ impl RunTable {
     pub(super) fn tell_cancelled(
         &mut self,
         id: ConsumerId,
-        (job, run): (JobId, RunToken),
+        job: JobId,
+        run: RunToken,
         wake: &Notify,
     ) {
         self.unsent.entry(id).or_default().push_back(JobNews::Cancelled(job, run));

@@ -172,7 +172,9 @@ impl Pool {
     pub(crate) fn join(
         &mut self,
         id: ConsumerId,
-        (group, wanted, window): (Group, WantedEvents, usize),
+        group: Group,
+        wanted: WantedEvents,
+        window: usize,
         wake: Arc<Notify>,
         now: Instant,
     ) -> Result<MovedShards, NotJoined> {

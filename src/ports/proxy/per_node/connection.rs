@@ -31,8 +31,8 @@ use crate::proxy::{
     connection::admission::{self, Refusal},
     connection::answers,
     connection::bot_payload::{BotPayload, Command, Identify, Resume},
-    connection::compression::Compression,
     connection::frames::{BotDisconnect, BotFrame, PerNodeSocket, Socket},
+    connection::serve::Accepted,
     guilds::library::Library,
     traffic,
 };
@@ -99,10 +99,10 @@ impl<'a> PerNodeConnection<'a> {
     pub(in crate::ports::proxy) async fn serve(
         hub: &'a Arc<Hub>,
         socket: Socket,
-        (compression, url): (Compression, String),
+        accepted: Accepted<'a>,
         answered: broadcast::Receiver<u64>,
-        (busy, stop): (&'a Busy, &'a CancellationToken),
     ) {
+        let Accepted { compression, url, busy, stop, .. } = accepted;
         let (socket, listening) = PerNodeSocket::new(socket, compression);
         let outgoing = Outgoing::default();
         let (lent, calls) = (BTreeSet::new(), hub.calls.process(&hub.registry));
@@ -266,8 +266,9 @@ impl<'a> PerNodeConnection<'a> {
             .partition::<Vec<_>, _>(|taken| lent.contains(&taken.place()));
         opening.waiting = waiting.into();
         subscription.acknowledge(handled);
-        let source = (subscription, guard.predecessor.take());
-        let session = self.begin(Library::of(&library), source, (share, opening)).await?;
+        let predecessor = guard.predecessor.take();
+        let session =
+            self.begin(Library::of(&library), subscription, predecessor, share, opening).await?;
         traffic::began("identified");
         let took_ms = began.elapsed().as_millis();
         info!(session = session.id(), library, took_ms, "the bot has received its guilds");

@@ -10,7 +10,7 @@ use super::{
     connection::{CHECK_EVERY, PerNodeConnection, SETTLE_WITHIN},
     known::Moves,
     opening::{Arrival, GuildAtSequence, Opening},
-    session::PerNodeSession,
+    session::{ClusterShards, PerNodeSession},
     succession::Predecessor,
 };
 use crate::groups::{Subscription, TakenEvent};
@@ -34,8 +34,10 @@ impl PerNodeConnection<'_> {
     pub(super) async fn begin(
         &mut self,
         library: Library,
-        (subscription, predecessor): (Subscription, Option<Predecessor>),
-        (share, opening): (ShardShare, Opening),
+        subscription: Subscription,
+        predecessor: Option<Predecessor>,
+        share: ShardShare,
+        opening: Opening,
     ) -> Result<PerNodeSession, BotDisconnect> {
         let Opening { ready, guilds, copies, mut known, waiting } = opening;
         known.library = library;
@@ -44,15 +46,9 @@ impl PerNodeConnection<'_> {
         let group = self.hub.claims.with_record(share, |record| record.suspects.group(places));
         let ready = Ready { discords: ready, session: id, url: self.url.clone(), share };
         let total = self.hub.known_total().await;
-        let shared = (self.hub.named.clone(), total, self.set);
-        let mut session = PerNodeSession::new(
-            ready,
-            subscription,
-            (known, waiting),
-            shared,
-            group,
-            Instant::now(),
-        );
+        let shards = ClusterShards { named: self.hub.named.clone(), total, set: self.set };
+        let mut session =
+            PerNodeSession::new(ready, subscription, known, waiting, shards, group, Instant::now());
         let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();
         let Some(ready) = session.ready(&ids) else {
             warn!("Discord's READY can't be read, so no bot can be served");
@@ -68,7 +64,7 @@ impl PerNodeConnection<'_> {
         let bot = session.bot();
         let mut next_check = Instant::now();
         while let Some((guild, data)) = read.next().await {
-            let data = data.map(|data| self.calls.end_stray((guild, data), &bot, total));
+            let data = data.map(|data| self.calls.end_stray(guild, data, &bot, total));
             if Instant::now() >= next_check {
                 session.lend(Instant::now());
                 next_check = Instant::now() + CHECK_EVERY;
@@ -195,7 +191,7 @@ impl PerNodeConnection<'_> {
             let read = stream::iter(batch.to_vec()).map(read).buffered(READ_AT_ONCE);
             let mut batch: Vec<_> = read.collect().await;
             for (guild, data) in &mut batch {
-                *data = data.take().map(|data| self.calls.end_stray((*guild, data), &bot, total));
+                *data = data.take().map(|data| self.calls.end_stray(*guild, data, &bot, total));
             }
             if let Some(ready) = session.announce(&batch) {
                 self.socket.feed(ready).await?;
@@ -208,7 +204,7 @@ impl PerNodeConnection<'_> {
             self.send_events(session, false).await?;
         }
         for point in points.values() {
-            session.known.add_shard(point.shard, point.epoch, (point.session, point.taken));
+            session.known.add_shard(point.shard, point.epoch, point.session, point.taken);
         }
         for copy in copies {
             copy.review(&mut session.known).await;

@@ -114,7 +114,8 @@ impl ProcessCache {
         &mut self,
         shard: ShardId,
         epoch: Epoch,
-        (session, upto): (SessionNumber, Sequence),
+        session: SessionNumber,
+        upto: Sequence,
     ) {
         let (sent, guilds) = (BTreeSet::new(), GuildsSent::All);
         self.shards.insert(shard, KnownShard { epoch, session, upto, sent, guilds });
@@ -126,9 +127,10 @@ impl ProcessCache {
         &mut self,
         shard: ShardId,
         epoch: Epoch,
-        point: (SessionNumber, Sequence),
+        session: SessionNumber,
+        upto: Sequence,
     ) {
-        self.add_shard(shard, epoch, point);
+        self.add_shard(shard, epoch, session, upto);
         self.miss_guilds(shard);
     }
 
@@ -360,7 +362,7 @@ mod tests {
 
     fn known(library: Library) -> ProcessCache {
         let mut known = ProcessCache { library, ..ProcessCache::default() };
-        known.add_shard(SHARD, epoch(1), (SessionNumber(1), Sequence(0)));
+        known.add_shard(SHARD, epoch(1), SessionNumber(1), Sequence(0));
         known.add_guild(GUILD, false);
         known
     }
@@ -463,9 +465,9 @@ mod tests {
     #[test]
     fn the_guilds_of_a_shard_can_follow_its_events() {
         let mut known = ProcessCache::default();
-        let point = (SessionNumber(1), Sequence(4));
+        let (session, upto) = (SessionNumber(1), Sequence(4));
 
-        known.add_shard_without_guilds(SHARD, epoch(1), point);
+        known.add_shard_without_guilds(SHARD, epoch(1), session, upto);
 
         assert_eq!(known.judge(event("MESSAGE_CREATE", 5), Instant::now()), Verdict::Send);
         assert_eq!(known.compare(&[running(1, 5)], |_| false).come, [SHARD]);

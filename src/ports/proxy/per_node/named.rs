@@ -23,8 +23,14 @@ pub(super) struct NamedGuilds(Arc<Mutex<BTreeMap<ShardId, NamedByReady>>>);
 #[derive(Debug)]
 struct NamedByReady {
     /// In a later epoch, another node may have seen the bot leave a guild.
-    run: (Epoch, SessionNumber),
+    run: ShardRun,
     guilds: HashMap<GuildId, Stage>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct ShardRun {
+    epoch: Epoch,
+    session: SessionNumber,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -43,7 +49,14 @@ impl NamedGuilds {
             EventSummary { name: event.name(), guild: None, is_named: false, place, epoch };
         let data = || event.data().unwrap_or_default();
         match summary.name {
-            "READY" => self.begin(place.0, (epoch, place.1), named_by(data()).unwrap_or_default()),
+            "READY" => {
+                let (shard, session, _) = place;
+                self.begin(
+                    shard,
+                    ShardRun { epoch, session },
+                    named_by(data()).unwrap_or_default(),
+                );
+            }
             "GUILD_CREATE" | "GUILD_DELETE" => {
                 summary.guild = event.guild().map(|guild| (guild, availability(data())));
                 summary.is_named = self.follow(&summary).unwrap_or_default();
@@ -56,12 +69,13 @@ impl NamedGuilds {
     /// The guilds of a shard that READY has named, and whose data has not come yet.
     pub(super) fn awaited(&self, point: &DeliveryPoint) -> Vec<GuildId> {
         let shards = self.lock();
-        let named = shards.get(&point.shard).filter(|it| it.run == (point.epoch, point.session));
+        let run = ShardRun { epoch: point.epoch, session: point.session };
+        let named = shards.get(&point.shard).filter(|it| it.run == run);
         let guilds = named.into_iter().flat_map(|named| &named.guilds);
         guilds.filter(|(_, stage)| **stage == Stage::Awaited).map(|(guild, _)| *guild).collect()
     }
 
-    fn begin(&self, shard: ShardId, run: (Epoch, SessionNumber), guilds: HashSet<GuildId>) {
+    fn begin(&self, shard: ShardId, run: ShardRun, guilds: HashSet<GuildId>) {
         let mut shards = self.lock();
         if shards.get(&shard).is_none_or(|named| named.run != run) {
             let guilds = guilds.into_iter().map(|guild| (guild, Stage::Awaited)).collect();
@@ -73,7 +87,8 @@ impl NamedGuilds {
     fn follow(&self, event: &EventSummary<'_>) -> Option<bool> {
         let ((shard, session, sequence), (guild, availability)) = (event.place, event.guild?);
         let mut shards = self.lock();
-        let named = shards.get_mut(&shard).filter(|named| named.run == (event.epoch, session))?;
+        let run = ShardRun { epoch: event.epoch, session };
+        let named = shards.get_mut(&shard).filter(|named| named.run == run)?;
         let stage = named.guilds.get_mut(&guild)?;
         match *stage {
             Stage::Left(left) => return Some(sequence <= left),

@@ -154,7 +154,7 @@ impl Sources<'_> {
         };
         let mut known = ProcessCache::default();
         for point in points.values() {
-            known.add_shard(point.shard, point.epoch, (point.session, point.taken));
+            known.add_shard(point.shard, point.epoch, point.session, point.taken);
         }
         let copies = ListedCopy::of(&points).await;
         let guilds = gathered.guilds(&points).await;

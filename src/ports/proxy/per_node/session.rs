@@ -82,13 +82,22 @@ struct Group {
     sent: usize,
 }
 
+/// The cluster's shards when a session begins.
+#[derive(Debug)]
+pub(super) struct ClusterShards {
+    pub(super) named: NamedGuilds,
+    pub(super) total: ShardTotal,
+    pub(super) set: ShardSet,
+}
+
 impl PerNodeSession {
     /// A new session. The next payload must be its READY.
     pub(super) fn new(
         ready: Ready,
         subscription: Subscription,
-        (known, waiting): (ProcessCache, VecDeque<TakenEvent>),
-        (named, total, set): (NamedGuilds, ShardTotal, ShardSet),
+        known: ProcessCache,
+        waiting: VecDeque<TakenEvent>,
+        ClusterShards { named, total, set }: ClusterShards,
         group: Option<usize>,
         now: Instant,
     ) -> Self {
@@ -390,7 +399,7 @@ impl PerNodeSession {
             let ((shard, session, first), epoch) = (taken.place(), taken.epoch());
             if self.known.lacks_guilds(shard, epoch) {
                 let before = Sequence(first.0.saturating_sub(1));
-                self.known.add_shard_without_guilds(shard, epoch, (session, before));
+                self.known.add_shard_without_guilds(shard, epoch, session, before);
             }
         }
         self.waiting.extend(held);

@@ -117,7 +117,8 @@ impl ProcessCalls {
     /// leaves the channel.
     pub(super) fn end_stray(
         &self,
-        (guild, data): (GuildId, String),
+        guild: GuildId,
+        data: String,
         bot: &str,
         total: ShardTotal,
     ) -> String {

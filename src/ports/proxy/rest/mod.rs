@@ -87,7 +87,8 @@ impl Rest {
         api: &Url,
         token: Token,
         is_member: watch::Receiver<bool>,
-        (port, stop): (RestPort, CancellationToken),
+        port: RestPort,
+        stop: CancellationToken,
     ) -> Result<Self, RefusedUrl> {
         let (answered, _) = broadcast::channel(ANSWERED_MAX);
         let shards = Recommendation(Box::new(|| 1));

@@ -40,8 +40,8 @@ async fn endpoint(discord: &str) -> Endpoint {
     let token = Token::parse("s3cret").unwrap();
     let port =
         RestPort { kind: PortKind::Gateway, limiter: RestLimiter::new(None), needs_permits: true };
-    let port = (port, CancellationToken::new());
-    let rest = Rest::new(&Url::parse(discord).unwrap(), token, is_member, port).unwrap();
+    let stop = CancellationToken::new();
+    let rest = Rest::new(&Url::parse(discord).unwrap(), token, is_member, port, stop).unwrap();
     let rest = Arc::new(rest);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

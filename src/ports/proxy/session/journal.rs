@@ -35,8 +35,9 @@ pub(in crate::ports::proxy) struct Journal<T> {
     /// Counts payloads and skipped events. Pings contain it.
     position: u64,
     open: VecDeque<Entry<T>>,
-    /// The position in the last ping, and when it was sent.
-    asked: (u64, Instant),
+    /// The position in the last ping.
+    asked: u64,
+    asked_at: Instant,
     /// The positions that the process has read, and when.
     read: VecDeque<(u64, Instant)>,
     /// All events up to this position are handled.
@@ -60,7 +61,8 @@ impl<T> Journal<T> {
             own_position: 0,
             position: 0,
             open: VecDeque::new(),
-            asked: (0, now),
+            asked: 0,
+            asked_at: now,
             read: VecDeque::new(),
             handled: 0,
             heard: now,
@@ -129,17 +131,17 @@ impl<T> Journal<T> {
 
     /// The payload of a ping, if one is due. With `hurry`, a ping for new events is due at once.
     pub(in crate::ports::proxy) fn ping(&mut self, now: Instant, hurry: bool) -> Option<[u8; 8]> {
-        let is_news = hurry && self.asked.0 < self.position;
+        let is_news = hurry && self.asked < self.position;
         if !is_news && now < self.next_ping() {
             return None;
         }
-        self.asked = (self.position, now);
+        (self.asked, self.asked_at) = (self.position, now);
         Some(self.position.to_be_bytes())
     }
 
     /// When the next ping is due.
     pub(in crate::ports::proxy) fn next_ping(&self) -> Instant {
-        let (asked, at) = self.asked;
+        let (asked, at) = (self.asked, self.asked_at);
         if asked < self.position {
             return at + PING_EVERY;
         }
@@ -159,7 +161,7 @@ impl<T> Journal<T> {
         }
         let Ok(position) = payload.try_into().map(u64::from_be_bytes) else { return };
         let before = self.last_read();
-        if (before + 1..=self.asked.0).contains(&position) {
+        if (before + 1..=self.asked).contains(&position) {
             self.read.push_back((position, now));
             self.handled = self.handled.max(position.saturating_sub(LIVES_THROUGH));
             self.read.retain(|(read, _)| *read > self.handled);
@@ -221,7 +223,7 @@ impl<T> Journal<T> {
         }
         let position = self.position;
         let own = self.own;
-        *self = Self { sequence, own, position, asked: (position, now), ..Self::new(now) };
+        *self = Self { sequence, own, position, asked: position, ..Self::new(now) };
         self.handled = position;
         Some((read, again))
     }

@@ -15,7 +15,7 @@ impl BotSession<'_, '_> {
         let (relay, set) = (&self.gateway.relay, self.set);
         let owner_of = |shard: ShardId| state.shards().get(&shard).and_then(Shard::assignment);
         let open = |owner, shard, subscribe, replies| {
-            relay.open((owner, set.key(shard)), Request::Subscribe(subscribe), replies)
+            relay.open(owner, set.key(shard), Request::Subscribe(subscribe), replies)
         };
         for detached in self.subscriptions.follow_owners(owner_of, open, Instant::now()) {
             self.loads.forget(detached);
