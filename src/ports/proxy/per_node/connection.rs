@@ -19,6 +19,7 @@ use super::{
     commands::Outgoing,
     session::PerNodeSession,
     share_claims::{RESUMABLE_FOR, ShareGuard},
+    socket::PerNodeSocket,
     succession::succession,
     voice::{CallChange, ProcessCalls},
 };
@@ -31,7 +32,7 @@ use crate::proxy::{
     connection::admission::{self, Refusal},
     connection::answers,
     connection::bot_payload::{BotPayload, Command, Identify, Resume},
-    connection::frames::{BotDisconnect, BotFrame, PerNodeSocket, Socket},
+    connection::frames::{BotDisconnect, BotFrame, Socket},
     connection::serve::Accepted,
     guilds::library::Library,
     traffic,

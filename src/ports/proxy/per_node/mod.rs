@@ -30,6 +30,7 @@ mod named;
 mod opening;
 mod session;
 mod share_claims;
+mod socket;
 mod succession;
 mod voice;
 
