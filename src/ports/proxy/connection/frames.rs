@@ -94,3 +94,18 @@ pub(in crate::ports::proxy) async fn listen(
     let _ = frames.send(BotFrame::Closed { for_good }).await;
     pending().await
 }
+
+/// Fails if the connection has ended, or must end because of this frame.
+pub(in crate::ports::proxy) fn checked(frame: Option<BotFrame>) -> Result<BotFrame, BotDisconnect> {
+    match frame {
+        Some(BotFrame::Payload(BotPayload::UnknownOpcode)) => {
+            Err(BotDisconnect::Refused(4001, "an unknown opcode"))
+        }
+        Some(BotFrame::Malformed) => {
+            Err(BotDisconnect::Refused(4002, "a frame that can't be read"))
+        }
+        Some(BotFrame::Closed { for_good: true }) => Err(BotDisconnect::Done),
+        Some(BotFrame::Closed { for_good: false }) | None => Err(BotDisconnect::Gone),
+        Some(frame) => Ok(frame),
+    }
+}

@@ -14,7 +14,9 @@ use super::{
     answers::{HEARTBEAT_ACK, HEARTBEAT_ACK_AFTER},
     bot_payload::{BotPayload, Command},
     compression::Compression,
-    frames::{BotDisconnect, BotFrame, CLOSE_WITHIN, INCOMING_MAX, Socket, listen, packed},
+    frames::{
+        BotDisconnect, BotFrame, CLOSE_WITHIN, INCOMING_MAX, Socket, checked, listen, packed,
+    },
 };
 
 /// A bot's connection.
@@ -76,21 +78,11 @@ impl BotSocket {
                 },
             };
             self.received_at = Instant::now();
-            match frame {
-                Some(BotFrame::Payload(BotPayload::Heartbeat)) => {
+            match checked(frame)? {
+                BotFrame::Payload(BotPayload::Heartbeat) => {
                     self.answers_at.get_or_insert(self.received_at + HEARTBEAT_ACK_AFTER);
                 }
-                Some(BotFrame::Payload(BotPayload::UnknownOpcode)) => {
-                    return Err(BotDisconnect::Refused(4001, "an unknown opcode"));
-                }
-                Some(BotFrame::Malformed) => {
-                    return Err(BotDisconnect::Refused(4002, "a frame that can't be read"));
-                }
-                Some(BotFrame::Closed { for_good: true }) => return Err(BotDisconnect::Done),
-                Some(BotFrame::Closed { for_good: false }) | None => {
-                    return Err(BotDisconnect::Gone);
-                }
-                Some(frame) => return Ok(frame),
+                frame => return Ok(frame),
             }
         }
     }

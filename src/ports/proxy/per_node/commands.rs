@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::agent::ShardRegistry;
 use crate::gateway::CommandError;
 use crate::log::{debug, warn};
 use crate::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
 use crate::proxy::connection::bot_payload::Command;
-use crate::proxy::session::presence::{in_full, is_empty};
+use crate::proxy::session::presence::{is_empty, presence_command};
 
 /// The most commands that wait because their shards' queues are full. A library sends at most 120 a minute.
 const WAITING_MAX: usize = 256;
@@ -55,7 +55,7 @@ impl Outgoing {
     /// Sets the bot's presence in all current and later sessions.
     pub(super) fn show(&mut self, presence: Value) {
         if !presence.is_null() {
-            self.presence = Some(json!({ "op": 3, "d": in_full(presence) }).to_string());
+            self.presence = Some(presence_command(presence));
             self.shown.clear();
         }
     }
@@ -113,8 +113,11 @@ impl Outgoing {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::model::GuildId;
+    use crate::proxy::session::presence::in_full;
 
     #[test]
     fn a_command_for_several_guilds_is_split_by_shard() {

@@ -32,7 +32,7 @@ use crate::proxy::{
     connection::admission::{self, Refusal},
     connection::answers,
     connection::bot_payload::{BotPayload, Command, Identify, Resume},
-    connection::frames::{BotDisconnect, BotFrame, Socket},
+    connection::frames::{BotDisconnect, BotFrame, Socket, checked},
     connection::serve::Accepted,
     guilds::library::Library,
     traffic,
@@ -499,15 +499,15 @@ impl<'a> PerNodeConnection<'a> {
         heard: Option<BotFrame>,
         mut session: Option<&mut PerNodeSession>,
     ) -> Result<(), BotDisconnect> {
-        match heard {
-            Some(BotFrame::Payload(BotPayload::Heartbeat)) => {
+        match checked(heard)? {
+            BotFrame::Payload(BotPayload::Heartbeat) => {
                 sleep(answers::HEARTBEAT_ACK_AFTER).await;
                 self.socket.write(answers::HEARTBEAT_ACK.to_owned()).await
             }
-            Some(BotFrame::Payload(BotPayload::Command(_))) if !self.has_token => {
+            BotFrame::Payload(BotPayload::Command(_)) if !self.has_token => {
                 Err(BotDisconnect::Refused(4003, "a command before IDENTIFY"))
             }
-            Some(BotFrame::Payload(BotPayload::Command(command))) => {
+            BotFrame::Payload(BotPayload::Command(command)) => {
                 let left = match &mut session {
                     Some(session) => session.members.take(command, self.hub),
                     None => Some(command),
@@ -517,23 +517,13 @@ impl<'a> PerNodeConnection<'a> {
                 }
                 Ok(())
             }
-            Some(BotFrame::Payload(BotPayload::Identify(_) | BotPayload::Resume(_))) => {
-                Err(BotDisconnect::Refused(4005, "the session has begun already"))
-            }
-            Some(BotFrame::Payload(BotPayload::UnknownOpcode)) => {
-                Err(BotDisconnect::Refused(4001, "an unknown opcode"))
-            }
-            Some(BotFrame::Malformed) => {
-                Err(BotDisconnect::Refused(4002, "a frame that can't be read"))
-            }
-            Some(BotFrame::Pong(payload)) => {
+            BotFrame::Pong(payload) => {
                 if let Some(session) = session {
                     session.journal.pong(&payload, Instant::now());
                 }
                 Ok(())
             }
-            Some(BotFrame::Closed { for_good: true }) => Err(BotDisconnect::Done),
-            Some(BotFrame::Closed { for_good: false }) | None => Err(BotDisconnect::Gone),
+            _ => Err(BotDisconnect::Refused(4005, "the session has begun already")),
         }
     }
 }

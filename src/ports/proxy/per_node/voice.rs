@@ -11,13 +11,14 @@ use std::{
 };
 
 use serde::Deserialize;
-use serde_json::{json, value::RawValue};
+use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use crate::agent::ShardRegistry;
 use crate::log::{debug, info};
 use crate::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
 use crate::proxy::connection::bot_payload::Command;
+use crate::relay::leave_call;
 
 /// Stands for a process that has ended while the bot could not leave its voice channel.
 const ENDED: Uuid = Uuid::nil();
@@ -107,7 +108,7 @@ impl ProcessCalls {
         match calls.insert(guild, self.id) {
             Some(before) if before == self.id => CallChange::None,
             before => {
-                let leave = before.map(|_| Command::Guild { guild, frame: leave_frame(guild) });
+                let leave = before.map(|_| Command::Guild { guild, frame: leave_call(guild) });
                 CallChange::Begins { guild, leave }
             }
         }
@@ -141,7 +142,7 @@ impl ProcessCalls {
 
     fn leave(&self, calls: &mut BTreeMap<GuildId, Uuid>, guild: GuildId, total: ShardTotal) {
         let commands = self.registry.commands(shard_for_guild(guild, total));
-        let sent = commands.map(|commands| commands.try_send(leave_frame(guild)));
+        let sent = commands.map(|commands| commands.try_send(leave_call(guild)));
         if matches!(sent, Some(Ok(()))) {
             calls.remove(&guild);
         } else {
@@ -168,13 +169,6 @@ pub(super) fn is_leave_of(state: &str, user: &str) -> bool {
     state.is_ok_and(|state| state.user_id == user && state.channel_id.is_none())
 }
 
-fn leave_frame(guild: GuildId) -> String {
-    let nowhere = json!({
-        "guild_id": guild.to_string(), "channel_id": null, "self_mute": false, "self_deaf": false,
-    });
-    json!({ "op": 4, "d": nowhere }).to_string()
-}
-
 /// The guild without this user's voice state. `None` if there is none.
 fn without(data: &str, user: &str) -> Option<String> {
     let VoiceStates { voice_states } = serde_json::from_str(data).ok()?;
@@ -192,7 +186,7 @@ fn without(data: &str, user: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::presence::{in_full, is_empty};
+use super::presence::{is_empty, presence_command};
 use crate::guilds::MemberRequest;
 use crate::model::{
     BotShard, GuildId, SessionId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
@@ -128,10 +128,7 @@ impl ShownPresence {
     }
 
     pub(super) fn of(presence: Value) -> Self {
-        Self {
-            frame: json!({ "op": 3, "d": in_full(presence) }).to_string(),
-            shown: BTreeMap::new(),
-        }
+        Self { frame: presence_command(presence), shown: BTreeMap::new() }
     }
 
     /// Sends the presence to each session that lacks it. If several bot shards share a shard, the lowest connected one

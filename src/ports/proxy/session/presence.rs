@@ -2,6 +2,11 @@
 
 use serde_json::{Value, json};
 
+/// The gateway command that sets this presence.
+pub(in crate::ports::proxy) fn presence_command(presence: Value) -> String {
+    json!({ "op": 3, "d": in_full(presence) }).to_string()
+}
+
 /// The presence in the form that Discord documents. IDENTIFY is more lenient than opcode 3, and libraries rely on that:
 /// they leave out the status, and write `game` as in older versions of the API.
 pub(in crate::ports::proxy) fn in_full(mut presence: Value) -> Value {
