@@ -5,7 +5,10 @@ use std::{convert::Infallible, future::pending, time::Duration};
 use futures_util::{StreamExt as _, stream::SplitStream};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use tokio::sync::mpsc;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::mpsc,
+};
 use tokio_websockets::{Config, Limits, Message, ServerBuilder, WebSocketStream};
 
 use super::{
@@ -26,7 +29,7 @@ const FLUSH_THRESHOLD: usize = 64 * 1024;
 /// How long the node waits for the answer to its close frame.
 pub(in crate::ports::proxy) const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-pub(in crate::ports::proxy) type Socket = WebSocketStream<TokioIo<Upgraded>>;
+pub(in crate::ports::proxy) type Socket<S = TokioIo<Upgraded>> = WebSocketStream<S>;
 
 /// A frame from a bot.
 #[derive(Debug)]
@@ -55,7 +58,7 @@ pub(in crate::ports::proxy) enum BotDisconnect {
 }
 
 /// The WebSocket on a stream, after the handshake.
-pub(in crate::ports::proxy) fn socket(stream: TokioIo<Upgraded>) -> Socket {
+pub(in crate::ports::proxy) fn socket<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> Socket<S> {
     let config = Config::default().frame_size(usize::MAX).flush_threshold(FLUSH_THRESHOLD);
     let limits = Limits::default().max_payload_len(Some(FRAME_BYTES_MAX));
     ServerBuilder::new().config(config).limits(limits).serve(stream)
@@ -71,7 +74,7 @@ pub(in crate::ports::proxy) fn packed(compression: &mut Compression, payload: St
 
 /// Reads the bot's frames.
 pub(in crate::ports::proxy) async fn listen(
-    mut stream: SplitStream<Socket>,
+    mut stream: SplitStream<Socket<impl AsyncRead + AsyncWrite + Unpin>>,
     frames: mpsc::Sender<BotFrame>,
 ) -> Infallible {
     let mut for_good = false;

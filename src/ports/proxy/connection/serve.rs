@@ -94,11 +94,11 @@ impl<'a> GatewayConnection<'a> {
         }
     }
 
-    /// Tells the bot why its connection ends, unless it has ended it itself.
+    /// Ends the connection. Tells the bot why, unless it has ended it itself.
     pub(in crate::ports::proxy) async fn close(&mut self, end: &BotDisconnect) {
         debug!(?end, "a bot's connection ends");
         match *end {
-            BotDisconnect::Done | BotDisconnect::Gone => {}
+            BotDisconnect::Done | BotDisconnect::Gone => self.socket.disconnect(),
             BotDisconnect::Stopping => {
                 self.socket.close(4000, "this node can't serve the bot now").await
             }

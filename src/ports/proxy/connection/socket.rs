@@ -5,9 +5,11 @@ use std::{convert::Infallible, future::pending};
 
 use futures_util::{SinkExt as _, StreamExt as _, future::join, stream::SplitSink};
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     sync::mpsc,
     time::{Instant, sleep_until, timeout},
 };
+use tokio_util::sync::CancellationToken;
 use tokio_websockets::{CloseCode, Message};
 
 use super::{
@@ -25,6 +27,8 @@ pub(in crate::ports::proxy) struct BotSocket {
     outgoing: mpsc::UnboundedSender<Message>,
     incoming: mpsc::Receiver<BotFrame>,
     compression: Compression,
+    /// Ends the reading and writing, which drops the stream.
+    disconnected: CancellationToken,
     /// When to answer a heartbeat.
     answers_at: Option<Instant>,
     /// When the bot last sent anything.
@@ -42,15 +46,23 @@ impl BotSocket {
     /// Returns the connection, and a future that reads and writes. The future never ends, and must be polled together
     /// with everything else.
     pub(in crate::ports::proxy) fn new(
-        socket: Socket,
+        socket: Socket<impl AsyncRead + AsyncWrite + Unpin>,
         compression: Compression,
     ) -> (Self, impl Future<Output = Infallible>) {
         let (sink, stream) = socket.split();
         let ((frames, incoming), (outgoing, to_write)) =
             (mpsc::channel(INCOMING_MAX), mpsc::unbounded_channel());
+        let disconnected = CancellationToken::new();
+        let io = disconnected
+            .clone()
+            .run_until_cancelled_owned(join(listen(stream, frames), write(sink, to_write)));
+        let received_at = Instant::now();
         let socket =
-            Self { outgoing, incoming, compression, answers_at: None, received_at: Instant::now() };
-        (socket, async move { join(listen(stream, frames), write(sink, to_write)).await.0 })
+            Self { outgoing, incoming, compression, disconnected, answers_at: None, received_at };
+        (socket, async move {
+            io.await;
+            pending().await
+        })
     }
 
     pub(in crate::ports::proxy) fn write(&mut self, payload: String) {
@@ -96,19 +108,26 @@ impl BotSocket {
         }
     }
 
-    /// Sends a close frame, and waits a moment for the answer.
+    /// Sends a close frame, waits a moment for the answer, and disconnects.
     pub(in crate::ports::proxy) async fn close(&mut self, code: u16, reason: &str) {
         let _ = self.outgoing.send(Message::close(CloseCode::try_from(code).ok(), reason));
         let answered = async {
             while !matches!(self.incoming.recv().await, Some(BotFrame::Closed { .. }) | None) {}
         };
         let _ = timeout(CLOSE_WITHIN, answered).await;
+        self.disconnect();
+    }
+
+    /// Ends the TCP connection, which the session may outlive by minutes. After the close frames, libraries wait for
+    /// the server to do this before they connect again (RFC 6455, 7.1.1).
+    pub(in crate::ports::proxy) fn disconnect(&self) {
+        self.disconnected.cancel();
     }
 }
 
 /// Writes until the socket fails, which its reader notices too.
 async fn write(
-    mut sink: SplitSink<Socket, Message>,
+    mut sink: SplitSink<Socket<impl AsyncRead + AsyncWrite + Unpin>, Message>,
     mut messages: mpsc::UnboundedReceiver<Message>,
 ) -> Infallible {
     while let Some(message) = messages.recv().await
@@ -120,4 +139,49 @@ async fn write(
     }
     drop(messages);
     pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+
+    use super::*;
+    use crate::proxy::connection::frames;
+
+    /// Close frames with the code 4000. That of a client has a mask.
+    const NODE_CLOSES: &[u8] = b"\x88\x02\x0f\xa0";
+    const BOT_CLOSES: &[u8] = b"\x88\x82\0\0\0\0\x0f\xa0";
+
+    fn connect() -> (BotSocket, DuplexStream) {
+        let (node, bot) = duplex(1_024);
+        let (socket, io) = BotSocket::new(frames::socket(node), Compression::asked("").unwrap());
+        tokio::spawn(io);
+        (socket, bot)
+    }
+
+    async fn read_to_end(mut bot: DuplexStream) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        timeout(CLOSE_WITHIN, bot.read_to_end(&mut bytes)).await.expect("the stream ends").unwrap();
+        bytes
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_stream_ends_behind_the_close_frame_while_the_session_goes_on() {
+        let (mut socket, bot) = connect();
+
+        socket.close(4000, "").await;
+
+        assert_eq!(read_to_end(bot).await, NODE_CLOSES);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_bot_that_closes_gets_its_answer_before_the_stream_ends() {
+        let (mut socket, mut bot) = connect();
+        bot.write_all(BOT_CLOSES).await.unwrap();
+
+        assert!(matches!(socket.next().await, Err(BotDisconnect::Gone)));
+        socket.disconnect();
+
+        assert_eq!(read_to_end(bot).await, NODE_CLOSES);
+    }
 }

@@ -59,6 +59,7 @@ impl BotSession<'_, '_> {
         match end {
             BotDisconnect::Done => {
                 info!(%bot_shard, "a process of the bot has ended its session");
+                self.connection.socket.disconnect();
                 self.end_claim(LastMessage::Release).await;
             }
             BotDisconnect::Stopping => {
