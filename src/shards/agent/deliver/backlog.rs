@@ -26,7 +26,7 @@ impl Deliverer {
     /// Asks the backlog for its limits. Returns how far the checkpoint may go.
     pub(super) fn read_limits(&mut self) -> Sequence {
         let handled = self.tracker.handled();
-        let position = Checkpoint { session: self.session, sequence: handled };
+        let position = self.window.position(handled);
         self.limits = self.backlog.as_mut().and_then(|backlog| backlog.limits(position));
         self.limits.map_or(handled, |limits| handled.min(limits.checkpoint))
     }
@@ -35,10 +35,10 @@ impl Deliverer {
     pub(super) async fn commit_final_note(&mut self) {
         self.read_committed_checkpoint();
         let Some(backlog) = &self.backlog else { return };
-        let checkpoint = self.progress.lock().unpoisoned().kept().max(self.committed);
+        let checkpoint = self.progress.lock().unpoisoned().kept().max(self.window.committed());
         let handled = backlog.handled_early(checkpoint);
         if !handled.is_empty() {
-            self.log.skip_events(self.session, handled).await;
+            self.log.skip_events(self.window.session(), handled).await;
         }
         let note = backlog.final_note(checkpoint);
         if note.as_ref() != self.states.borrow().backlog_notes().get(&self.shared.shard) {

@@ -18,7 +18,7 @@ use crate::agent::deliver::{lanes::Lane, outcome::HandlerFailure};
 use crate::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
 use crate::gateway::{EventName, EventTypeFlags};
 use crate::log::{debug, error, warn};
-use crate::model::{GuildId, Sequence};
+use crate::model::{Checkpoint, GuildId, Sequence};
 
 /// An event or a guild that a handler will be called for.
 pub(super) struct PendingEvent {
@@ -110,9 +110,7 @@ impl Deliverer {
                     return Ok(Started::Finished);
                 }
                 let event = self.decode(name, raw, sequence);
-                if position.session == self.session {
-                    self.delivered = self.delivered.max(sequence);
-                }
+                self.window.note_delivered(Checkpoint { session: position.session, sequence });
                 (Some(sequence), first_poll(|| bot.deliver(context, event)))
             }
         };

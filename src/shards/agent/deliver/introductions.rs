@@ -89,9 +89,12 @@ impl Deliverer {
             && self.may_show_guilds()
             && let Some(guild) = self.introductions.next()
         {
-            let position =
-                EventPosition { session: self.session, sequence: self.taken, redelivered: false };
-            let before = Sequence(self.taken.0 + 1);
+            let position = EventPosition {
+                session: self.window.session(),
+                sequence: self.window.taken(),
+                redelivered: false,
+            };
+            let before = Sequence(self.window.taken().0 + 1);
             let work = HandlerWork::Guild { guild, before };
             let pending = PendingEvent { work, position, generation: self.generation };
             if let Some(pending) = self.lanes.wait(Some(guild), pending) {

@@ -20,6 +20,7 @@ mod sessions;
 mod tests;
 mod tracker;
 mod unacknowledged;
+mod window;
 
 use std::{
     sync::{Arc, Mutex},
@@ -45,9 +46,8 @@ use crate::backlog::{BacklogFeed, BacklogLimits};
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, GatewayItem};
 use crate::guilds::GuildCopy;
-use crate::hooks::{PlantedFault, is_planted};
 use crate::log::debug;
-use crate::model::{Sequence, Session, SessionNumber, Unpoisoned as _};
+use crate::model::{Checkpoint, Sequence, Session, SessionNumber, Unpoisoned as _};
 use crate::state::resharding::CallChanges;
 use crate::state::{State, claims::BacklogNote};
 use lanes::Lanes;
@@ -59,10 +59,7 @@ use handlers::{FinishedHandler, HandlerWork, PendingEvent};
 use introductions::Introductions;
 use points::PointRequests;
 use unacknowledged::Acknowledging;
-
-/// How many items are taken from the queue at once. This is enough to spread the cost of a wake-up, and few enough that
-/// a finished handler is noticed soon.
-const BATCH: usize = 64;
+use window::{BATCH, DeliveryWindow, WindowSize};
 
 /// How many handlers of a shard may run at once. A shard has at most 2,500 guilds, most of them idle, and more handlers
 /// than this would only wait for the same database.
@@ -71,20 +68,6 @@ const RUNNING_MAX: usize = 256;
 /// How many events may wait for running handlers of their guilds. At this number, the deliverer takes nothing more from
 /// the queue. The queue then fills up, and the connection falls behind. This bounds the memory for events.
 const WAITING_MAX: usize = 1_024;
-
-/// How far delivery may be ahead of the committed checkpoint, in sequence numbers.
-///
-/// It limits how many events Discord repeats after a crash, and tells the next process which events the previous one
-/// can't have delivered. A shard of a large bot has some hundred events a second, so a handler may take seconds before
-/// other events have to wait for it.
-const AHEAD_MAX: u64 = 2_048;
-
-/// The same while the bot uses the cluster's gateway, whose backlog holds the checkpoint back by as many events again.
-const AHEAD_WITH_BACKLOG_MAX: u64 = 2 * AHEAD_MAX;
-
-/// At this distance, the deliverer asks for an early report. On a busy node, the commit then still comes before
-/// delivery has to wait.
-const AHEAD_REPORT: u64 = AHEAD_MAX / 4;
 
 /// How many notices may wait for a slow notice handler. If there are more, events wait too.
 const NOTICES_MAX: usize = 256;
@@ -130,32 +113,18 @@ pub(crate) struct Deliverer {
     log: Arc<dyn SessionLog>,
     progress: Arc<Mutex<Progress>>,
     notices: mpsc::Sender<(Context, Notice)>,
-    session: SessionNumber,
+    window: DeliveryWindow,
     /// Grows with each rewind and each new session. A handler that was started under an earlier generation does not
     /// count for the current progress.
     generation: u64,
     tracker: Tracker,
-    /// The highest sequence of the session that was passed to the bot.
-    delivered: Sequence,
-    /// Another process may have delivered events up to this one: up to its committed checkpoint, and [`AHEAD_MAX`]
-    /// beyond it. RESUMED does not reset it, because earlier events may still follow in a replay.
-    inherited: Sequence,
-    /// The last event of the first replay, once that has ended. No earlier owner can have delivered a later one.
-    replayed: Option<Sequence>,
-    /// Whether the cluster does not know yet that the shard runs. Nothing is delivered before that. Otherwise, after a
-    /// crash, the next owner would assume that the shard had stopped in an orderly way.
-    unreported: bool,
-    /// The highest sequence that was taken from the queue.
-    taken: Sequence,
-    /// The checkpoint that the cluster has committed.
-    committed: Sequence,
     states: watch::Receiver<Arc<State>>,
     report_early: Arc<Notify>,
     /// Whether the handlers of the session had their time to finish, and none has started since.
     drained: bool,
     lanes: Lanes<PendingEvent>,
     running: JoinSet<FinishedHandler>,
-    /// Events that were not acknowledged yet when their handlers ended. [`AHEAD_MAX`] bounds their number.
+    /// Events that were not acknowledged yet when their handlers ended. The window bounds their number.
     unacknowledged: FuturesUnordered<Acknowledging>,
     live_counts: LiveGuildCounts,
     uncommitted: Arc<Mutex<UncommittedGuildCounts>>,
@@ -212,7 +181,13 @@ impl Deliverer {
         } = start;
         let wanted = bot.events();
         let has_backlog = shared.states.borrow().claims().total().is_some();
-        let ahead_max = if has_backlog { AHEAD_WITH_BACKLOG_MAX } else { AHEAD_MAX };
+        let size = if has_backlog { WindowSize::WithBacklog } else { WindowSize::Plain };
+        let checkpoint = Checkpoint { session, sequence: handled };
+        let window = if unreported {
+            DeliveryWindow::after_stop(checkpoint)
+        } else {
+            DeliveryWindow::after_crash(checkpoint, size)
+        };
         let introductions = Introductions::new(bot.introductions(), guilds.reader());
         let points = PointRequests::new(bot.asks_for_points());
         let (notices, inbox) = mpsc::channel(NOTICES_MAX);
@@ -222,19 +197,9 @@ impl Deliverer {
             log,
             progress,
             notices,
-            session,
+            window,
             generation: 0,
             tracker: Tracker::new(handled),
-            delivered: handled,
-            inherited: if session > SessionNumber::default() && !unreported {
-                Sequence(handled.0 + ahead_max + BATCH as u64)
-            } else {
-                Sequence::default()
-            },
-            replayed: None,
-            unreported,
-            taken: handled,
-            committed: handled,
             states: shared.states.clone(),
             report_early,
             drained: false,
@@ -268,7 +233,7 @@ impl Deliverer {
         grace: Duration,
     ) -> Result<(), FenceClosed> {
         let mut batch = Vec::with_capacity(BATCH);
-        if self.unreported {
+        if self.window.is_unreported() {
             self.report_early.notify_one();
             self.read_committed_checkpoint();
         }
@@ -277,7 +242,7 @@ impl Deliverer {
         self.follow_resharding().await?;
         loop {
             feed.limit_bytes(self.limits.and_then(|limits| limits.queue_bytes));
-            let most = if self.unreported && self.awaits_session() { 1 } else { BATCH };
+            let most = self.window.batch_max();
             // 1. Wait for a finished handler, for new items, or for anything else to do.
             let taken = tokio::select! {
                 biased;
@@ -298,7 +263,7 @@ impl Deliverer {
                 () = self.role.changed() => 0,
                 () = self.guilds.changed(), if self.waits_for_copy => 0,
                 () = self.introductions.due(), if self.has_room() => 0,
-                changed = self.states.changed(), if self.is_ahead() || self.unreported => {
+                changed = self.states.changed(), if self.window.awaits_commit(self.window_size()) => {
                     if changed.is_err() {
                         break;
                     }
@@ -348,7 +313,7 @@ impl Deliverer {
     /// Events that others have overtaken are still delivered. The checkpoint can't pass them, so the next owner would
     /// deliver those others again.
     async fn finish_handlers(&mut self) -> Result<(), FenceClosed> {
-        let delivered = self.delivered;
+        let delivered = self.window.delivered();
         self.lanes.retain_waiting(|pending| pending.position.sequence < delivered);
         if let Ok(drained) = timeout(OVERTAKEN_WITHIN, self.drain()).await {
             return drained;
@@ -360,37 +325,26 @@ impl Deliverer {
     fn has_room(&self) -> bool {
         self.lanes.waiting() < WAITING_MAX
             && self.running.len() < RUNNING_MAX
-            && !self.is_ahead()
+            && self.window.has_room(self.window_size())
             && !self.role.is_stopped()
             && self.limits.is_none_or(|limits| limits.queue_bytes.is_none())
-            && (!self.unreported || self.awaits_session())
     }
 
-    /// Whether the shard has no session yet. The first item in its queue is then the start of one. It is committed
-    /// without waiting for the first report, because until then the session would be lost together with this node.
-    fn awaits_session(&self) -> bool {
-        self.session == SessionNumber::default()
-    }
-
-    const fn ahead(&self) -> u64 {
-        self.taken.0.saturating_sub(self.committed.0)
-    }
-
-    const fn is_ahead(&self) -> bool {
-        self.ahead() >= if self.limits.is_some() { AHEAD_WITH_BACKLOG_MAX } else { AHEAD_MAX }
+    const fn window_size(&self) -> WindowSize {
+        if self.limits.is_some() { WindowSize::WithBacklog } else { WindowSize::Plain }
     }
 
     /// Reads from the state how far the shard's checkpoint is committed, and whether the shard is reported as running.
     fn read_committed_checkpoint(&mut self) {
         let state = self.states.borrow_and_update();
         let Some(shard) = state.shard(self.shared.shard) else { return };
-        if shard.checkpoint().session == self.session {
-            self.committed = self.committed.max(shard.checkpoint().sequence);
-            let oldest = self.limits.map_or(self.committed, |limits| limits.oldest);
-            self.guilds.committed(self.committed.min(oldest));
+        if self.window.note_committed(shard.checkpoint()) {
+            let oldest = self.limits.map_or(self.window.committed(), |limits| limits.oldest);
+            self.guilds.committed(self.window.committed().min(oldest));
         }
-        let mine = shard.epoch() == Some(self.shared.epoch);
-        self.unreported &= !mine || shard.health().last_check.is_none();
+        if shard.epoch() == Some(self.shared.epoch) && shard.health().last_check.is_some() {
+            self.window.note_reported();
+        }
     }
 
     async fn mark(&mut self, marker: FeedMarker) -> Result<(), FenceClosed> {
@@ -399,10 +353,10 @@ impl Deliverer {
             FeedMarker::SessionLost { session, after, received, reason } => {
                 self.end_session(session, after, received, reason).await?;
             }
-            FeedMarker::Rewound { session, after } if session == self.session => {
+            FeedMarker::Rewound { session, after } if session == self.window.session() => {
                 self.generation += 1;
                 self.tracker = Tracker::new(after);
-                self.taken = after;
+                self.window.rewind(after);
                 self.lanes.clear_waiting();
                 // Guilds to introduce may have been among the dropped items.
                 self.introductions.begin();
@@ -411,7 +365,7 @@ impl Deliverer {
             FeedMarker::Connected { resumed } => {
                 // Comes after a replay, whose events have all been passed to handlers by then.
                 debug!(shard = self.shared.shard.0, resumed, "connected");
-                self.replayed.get_or_insert(self.taken);
+                self.window.note_replayed();
                 self.send_notice(Notice::ShardReady { resumed }).await;
             }
             FeedMarker::Disconnected { reason } => {
@@ -424,7 +378,7 @@ impl Deliverer {
     fn dispatch(&mut self, dispatch: Dispatch) -> Result<(), FenceClosed> {
         let Dispatch { name, json, sequence, .. } = dispatch;
         let raw = Arc::new(json);
-        self.taken = self.taken.max(sequence);
+        self.window.note_taken(sequence);
         self.tracker.begin(sequence);
         self.guilds.take(name.as_str(), sequence, &raw);
         if LiveGuildCounts::counts(&name) && self.role.has_guilds() {
@@ -433,9 +387,8 @@ impl Deliverer {
         if !self.tap(name.as_str(), &raw, sequence) {
             return Ok(());
         }
-        let redelivered = sequence <= self.delivered.max(self.inherited)
-            && !is_planted(PlantedFault::UnmarkedRedelivery);
-        let position = EventPosition { session: self.session, sequence, redelivered };
+        let redelivered = self.window.is_redelivery(sequence);
+        let position = EventPosition { session: self.window.session(), sequence, redelivered };
         self.keep(position, &name, &raw);
         let work = HandlerWork::Event { name, raw };
         let pending = PendingEvent { work, position, generation: self.generation };
@@ -453,32 +406,30 @@ impl Deliverer {
     fn count(&mut self, name: &EventName, json: &str, sequence: Sequence) {
         if let Some(counted) = self.live_counts.observe(name.as_str(), json, sequence) {
             let mut uncommitted = self.uncommitted.lock().unpoisoned();
-            uncommitted.note(self.session, sequence, counted);
+            uncommitted.note(self.window.session(), sequence, counted);
         }
     }
 
     fn publish(&mut self) {
         let handled = self.read_limits();
-        if self.ahead() >= AHEAD_REPORT {
+        if self.window.is_filling() {
             self.read_committed_checkpoint();
         }
         let totals = self.live_counts.totals();
         let mut progress = self.progress.lock().unpoisoned();
         *progress = Progress {
-            session: self.session,
+            session: self.window.session(),
             handled,
             written: self.guilds.written(),
-            delivered: self.delivered,
-            inherited: self.replayed.map_or(self.inherited, |last| last.min(self.inherited)),
+            delivered: self.window.delivered(),
+            inherited: self.window.inherited(),
             totals,
             open: self.tracker.open(),
             outcomes: self.outcomes.totals(),
         };
         self.waits_for_copy = progress.kept() < handled;
         drop(progress);
-        // A backlog may keep the checkpoint far behind for good, which is no reason to report each step.
-        let step = if self.limits.is_some() { AHEAD_REPORT } else { 1 };
-        if self.ahead() >= AHEAD_REPORT && handled.0 >= self.committed.0 + step {
+        if self.window.needs_early_report(handled, self.window_size()) {
             self.report_early.notify_one();
         }
     }

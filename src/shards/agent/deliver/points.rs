@@ -35,7 +35,7 @@ impl Deliverer {
         for (lane, pending) in self.lanes.queued() {
             let is_event = matches!(pending.work, HandlerWork::Event { .. });
             if is_event
-                && pending.position.session == self.session
+                && pending.position.session == self.window.session()
                 && let Some(guild) = lane
             {
                 queued.entry(guild).or_insert(pending.position.sequence);
@@ -44,8 +44,8 @@ impl Deliverer {
         self.bot.take_point(DeliveryPoint {
             shard: self.shared.shard,
             epoch: self.shared.epoch,
-            session: self.session,
-            taken: self.taken,
+            session: self.window.session(),
+            taken: self.window.taken(),
             queued,
             guilds: self.shared.guilds.clone(),
         });

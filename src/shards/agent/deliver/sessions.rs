@@ -39,12 +39,8 @@ impl Deliverer {
             return Err(FenceClosed);
         }
         info!(shard = self.shared.shard.0, session = %number, "a new session has started");
-        self.session = number;
+        self.window.begin_session(number);
         self.tracker = Tracker::new(Sequence::default());
-        self.delivered = Sequence::default();
-        self.inherited = Sequence::default();
-        self.taken = Sequence::default();
-        self.committed = Sequence::default();
         self.live_counts.begin_session();
         self.guilds.begin_session(&id);
         Ok(())
@@ -83,7 +79,7 @@ impl Deliverer {
     }
 
     pub(super) async fn send_notice(&mut self, notice: Notice) {
-        let position = EventPosition { session: self.session, ..EventPosition::default() };
+        let position = EventPosition { session: self.window.session(), ..EventPosition::default() };
         let context = Context::new(Arc::clone(&self.shared), position);
         // This fails only if the runtime is shutting down.
         let _ = self.notices.send((context, notice)).await;

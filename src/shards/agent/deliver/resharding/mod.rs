@@ -144,7 +144,7 @@ impl Deliverer {
     /// Tells the bot that the shards have changed, if they have.
     pub(super) async fn tell_resharded(&mut self) {
         let Some(notice) = self.role.notice.take() else { return };
-        let position = EventPosition { session: self.session, ..EventPosition::default() };
+        let position = EventPosition { session: self.window.session(), ..EventPosition::default() };
         let (bot, context) =
             (Arc::clone(&self.bot), Context::new(Arc::clone(&self.shared), position));
         let told = tokio::spawn(
@@ -160,7 +160,7 @@ impl Deliverer {
 
     /// Whether the bot may be given guilds.
     pub(super) fn may_show_guilds(&self) -> bool {
-        self.role.last_skipped() <= Checkpoint { session: self.session, sequence: self.taken }
+        self.role.last_skipped() <= self.window.position(self.window.taken())
     }
 
     /// Looks at an event that the tracker has begun. Returns whether it is delivered.
@@ -179,7 +179,7 @@ impl Deliverer {
         match &mut role.kind {
             ShardKind::Live(None) => return true,
             ShardKind::Live(Some((session, skipped))) => {
-                let is_skipped = *session == self.session && skipped.contains(sequence);
+                let is_skipped = *session == self.window.session() && skipped.contains(sequence);
                 if !is_skipped || name == "RESUMED" || is_planted(PlantedFault::UnskippedEvents) {
                     return true;
                 }
@@ -228,15 +228,17 @@ impl Deliverer {
         if let Some(pause) = &mut self.role.pause {
             let now = Instant::now();
             let last_command = self.shared.commands.last_used(now).max(self.role.last_answer);
-            pause.advance(now, last_command, self.role.received.sequence(), self.taken);
+            pause.advance(now, last_command, self.role.received.sequence(), self.window.taken());
         }
 
         // 3. Let a new shard's checkpoint follow the comparison, and tell the leader.
-        if matches!(self.role.kind, ShardKind::New(_)) && orders.passed.session == self.session {
+        if matches!(self.role.kind, ShardKind::New(_))
+            && orders.passed.session == self.window.session()
+        {
             self.tracker.finish_up_to(orders.passed.sequence);
         }
         let activity = orders.compared.map(|_| self.activity()).unwrap_or_default();
-        let taken = Checkpoint { session: self.session, sequence: self.taken };
+        let taken = self.window.position(self.window.taken());
         self.role.tap.publish(&mut self.role.tapped, taken, activity);
         Ok(())
     }

@@ -17,7 +17,7 @@ use std::{
 use futures_util::future::FutureExt as _;
 use tokio::{task::JoinHandle, time::timeout};
 
-use super::*;
+use super::{window::AHEAD_MAX, *};
 use crate::bot::{ClosureBot, LostRange};
 use crate::gateway::{FeedLimits, Intake, LostReason, feed, test_commands};
 use crate::ipc::{self, Handlers, Ipc, Residents};
