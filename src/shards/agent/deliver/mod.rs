@@ -42,7 +42,7 @@ use self::resharding::ShardRole;
 use super::report::{
     live_guild_counts::LiveGuildCounts, uncommitted_guild_counts::UncommittedGuildCounts,
 };
-use crate::backlog::{BacklogFeed, BacklogLimits};
+use crate::backlog::BacklogFeed;
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, GatewayItem};
 use crate::guilds::GuildCopy;
@@ -50,6 +50,7 @@ use crate::log::debug;
 use crate::model::{Checkpoint, Sequence, Session, SessionNumber, Unpoisoned as _};
 use crate::state::resharding::CallChanges;
 use crate::state::{State, claims::BacklogNote};
+use backlog::BacklogLink;
 use lanes::Lanes;
 use outcome::Outcomes;
 use progress::Progress;
@@ -136,10 +137,7 @@ pub(crate) struct Deliverer {
     waits_for_copy: bool,
     introductions: Introductions,
     points: PointRequests,
-    /// Keeps the events for processes on the cluster's gateway.
-    backlog: Option<BacklogFeed>,
-    /// Set while the backlog gets the events.
-    limits: Option<BacklogLimits>,
+    backlog: BacklogLink,
     role: ShardRole,
 }
 
@@ -214,8 +212,7 @@ impl Deliverer {
             waits_for_copy: false,
             introductions,
             points,
-            backlog,
-            limits: None,
+            backlog: BacklogLink::new(backlog),
             role,
             shared,
         }
@@ -241,7 +238,7 @@ impl Deliverer {
         self.tell_resharded().await;
         self.follow_resharding().await?;
         loop {
-            feed.limit_bytes(self.limits.and_then(|limits| limits.queue_bytes));
+            feed.limit_bytes(self.backlog.queue_bytes_max());
             let most = self.window.batch_max();
             // 1. Wait for a finished handler, for new items, or for anything else to do.
             let taken = tokio::select! {
@@ -259,11 +256,11 @@ impl Deliverer {
                     self.tell_point();
                     0
                 }
-                () = backlog::changed(self.backlog.as_ref()) => 0,
+                () = self.backlog.changed() => 0,
                 () = self.role.changed() => 0,
                 () = self.guilds.changed(), if self.waits_for_copy => 0,
                 () = self.introductions.due(), if self.has_room() => 0,
-                changed = self.states.changed(), if self.window.awaits_commit(self.window_size()) => {
+                changed = self.states.changed(), if self.window.awaits_commit(self.backlog.window_size()) => {
                     if changed.is_err() {
                         break;
                     }
@@ -279,7 +276,7 @@ impl Deliverer {
             };
             // 2. Handle the new items, then publish the progress.
             self.take(batch.drain(..taken)).await?;
-            if self.backlog.as_ref().is_some_and(BacklogFeed::is_withdrawn) {
+            if self.backlog.feed().is_some_and(BacklogFeed::is_withdrawn) {
                 stop.cancel();
             }
         }
@@ -302,8 +299,8 @@ impl Deliverer {
     }
 
     async fn stop(&mut self, grace: Duration) {
-        let backlog = self.backlog.take();
-        let _ = timeout(grace, join(self.finish_handlers(), backlog::stop(backlog.as_ref()))).await;
+        let backlog = std::mem::take(&mut self.backlog);
+        let _ = timeout(grace, join(self.finish_handlers(), backlog.stop())).await;
         self.backlog = backlog;
         let _ = timeout(FLUSH_WITHIN, self.guilds.flush()).await;
         self.publish();
@@ -322,16 +319,32 @@ impl Deliverer {
         self.drain().await
     }
 
+    /// Tells the next owner exactly which events the stopped shard takes with it.
+    async fn commit_final_note(&mut self) {
+        self.read_committed_checkpoint();
+        let Some(backlog) = self.backlog.feed() else { return };
+        let checkpoint = self.progress.lock().unpoisoned().kept().max(self.window.committed());
+        let handled = backlog.handled_early(checkpoint);
+        if !handled.is_empty() {
+            self.log.skip_events(self.window.session(), handled).await;
+        }
+        let note = backlog.final_note(checkpoint);
+        if note.as_ref() != self.states.borrow().backlog_notes().get(&self.shared.shard) {
+            self.log.note_backlog(note).await;
+        }
+    }
+
     fn has_room(&self) -> bool {
         self.lanes.waiting() < WAITING_MAX
             && self.running.len() < RUNNING_MAX
-            && self.window.has_room(self.window_size())
+            && self.window.has_room(self.backlog.window_size())
             && !self.role.is_stopped()
-            && self.limits.is_none_or(|limits| limits.queue_bytes.is_none())
+            && !self.backlog.is_full()
     }
 
-    const fn window_size(&self) -> WindowSize {
-        if self.limits.is_some() { WindowSize::WithBacklog } else { WindowSize::Plain }
+    /// Reads the backlog's limits. Returns how far the checkpoint may go.
+    fn read_limits(&mut self) -> Sequence {
+        self.backlog.read_limits(self.window.position(self.tracker.handled()))
     }
 
     /// Reads from the state how far the shard's checkpoint is committed, and whether the shard is reported as running.
@@ -339,8 +352,7 @@ impl Deliverer {
         let state = self.states.borrow_and_update();
         let Some(shard) = state.shard(self.shared.shard) else { return };
         if self.window.note_committed(shard.checkpoint()) {
-            let oldest = self.limits.map_or(self.window.committed(), |limits| limits.oldest);
-            self.guilds.committed(self.window.committed().min(oldest));
+            self.guilds.committed(self.backlog.oldest_needed(self.window.committed()));
         }
         if shard.epoch() == Some(self.shared.epoch) && shard.health().last_check.is_some() {
             self.window.note_reported();
@@ -389,7 +401,7 @@ impl Deliverer {
         }
         let redelivered = self.window.is_redelivery(sequence);
         let position = EventPosition { session: self.window.session(), sequence, redelivered };
-        self.keep(position, &name, &raw);
+        self.backlog.push(position, &name, &raw);
         let work = HandlerWork::Event { name, raw };
         let pending = PendingEvent { work, position, generation: self.generation };
         if self.lanes.is_idle() {
@@ -429,7 +441,7 @@ impl Deliverer {
         };
         self.waits_for_copy = progress.kept() < handled;
         drop(progress);
-        if self.window.needs_early_report(handled, self.window_size()) {
+        if self.window.needs_early_report(handled, self.backlog.window_size()) {
             self.report_early.notify_one();
         }
     }

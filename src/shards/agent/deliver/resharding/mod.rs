@@ -222,7 +222,9 @@ impl Deliverer {
         }
         if orders.pause != self.role.pause.map(|pause| pause.id) {
             self.role.pause = orders.pause.map(|id| Pause { id, stage: PauseStage::AwaitsAnswers });
-            self.backlog.iter().for_each(|backlog| backlog.hurry(orders.pause.is_some()));
+            if let Some(backlog) = self.backlog.feed() {
+                backlog.hurry(orders.pause.is_some());
+            }
         }
         self.shared.commands.set_paused(orders.pause.is_some());
         if let Some(pause) = &mut self.role.pause {
@@ -244,7 +246,7 @@ impl Deliverer {
     }
 
     fn activity(&self) -> ShardActivity {
-        let flow = self.backlog.as_ref().map_or(BacklogFlow::Empty, BacklogFeed::flow);
+        let flow = self.backlog.feed().map_or(BacklogFlow::Empty, BacklogFeed::flow);
         let is_handled = self.tracker.open() == 0 && flow == BacklogFlow::Empty;
         let is_settled =
             self.role.is_stopped() && (is_handled || is_planted(PlantedFault::EarlySwitch));
