@@ -88,23 +88,12 @@ pub(crate) trait SessionLog: Send + Sync {
     /// Returns when it is durable that the session is lost, or `false` if this node no longer owns the shard.
     fn lose_session(&self, session: SessionNumber) -> BoxFuture<'_, bool>;
     /// Returns when it is durable which bot shards miss events, or when that can't be made durable.
-    fn note_backlog(&self, note: Option<BacklogNote>) -> BoxFuture<'_, ()> {
-        drop(note);
-        Box::pin(async {})
-    }
-
+    fn note_backlog(&self, note: Option<BacklogNote>) -> BoxFuture<'_, ()>;
     /// Returns when it is durable that later owners skip these events, or when that can't be made durable.
-    fn skip_events(&self, session: SessionNumber, events: Vec<Sequence>) -> BoxFuture<'_, ()> {
-        drop((session, events));
-        Box::pin(async {})
-    }
-
+    fn skip_events(&self, session: SessionNumber, events: Vec<Sequence>) -> BoxFuture<'_, ()>;
     /// Returns when it is durable which voice calls the old sessions have, or `false` if this node no longer owns the
     /// shard.
-    fn note_calls(&self, changes: CallChanges) -> BoxFuture<'_, bool> {
-        drop(changes);
-        Box::pin(async { true })
-    }
+    fn note_calls(&self, changes: CallChanges) -> BoxFuture<'_, bool>;
 }
 
 /// Delivers one shard's events.

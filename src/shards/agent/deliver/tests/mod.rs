@@ -2,21 +2,19 @@
 
 mod begun;
 mod cost;
+mod fake_log;
 mod known;
 mod leaving;
 mod stopping;
 
 use std::{
-    sync::{
-        OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{OnceLock, atomic::Ordering},
     time::Duration,
 };
 
-use futures_util::future::FutureExt as _;
 use tokio::{task::JoinHandle, time::timeout};
 
+use self::fake_log::FakeLog;
 use super::{window::AHEAD_MAX, *};
 use crate::bot::{ClosureBot, LostRange};
 use crate::gateway::{FeedLimits, Intake, LostReason, feed, test_commands};
@@ -112,32 +110,6 @@ struct Rig {
     committed: watch::Sender<Arc<State>>,
     report_early: Arc<Notify>,
     task: JoinHandle<Result<(), FenceClosed>>,
-}
-
-/// A session log that commits at once, unless it is held.
-#[derive(Default)]
-struct FakeLog {
-    held: AtomicBool,
-    released: Notify,
-    sessions: Mutex<Vec<String>>,
-}
-
-impl SessionLog for FakeLog {
-    fn start_session(&self, session: Session) -> BoxFuture<'_, bool> {
-        async move {
-            while self.held.load(Ordering::SeqCst) {
-                self.released.notified().await;
-            }
-            self.sessions.lock().unwrap().push(format!("start {}", session.number));
-            true
-        }
-        .boxed()
-    }
-
-    fn lose_session(&self, session: SessionNumber) -> BoxFuture<'_, bool> {
-        self.sessions.lock().unwrap().push(format!("lose {session}"));
-        futures_util::future::ready(true).boxed()
-    }
 }
 
 impl Rig {
