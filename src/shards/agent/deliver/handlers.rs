@@ -178,7 +178,9 @@ impl Deliverer {
             }
         };
         // An event that was left unhandled comes again. If its session has ended, it does not, and counts as failed.
-        if matches!(failure, Some(HandlerFailure::Unhandled)) && generation == self.generation {
+        if matches!(failure, Some(HandlerFailure::Unhandled))
+            && generation == self.tracker.generation()
+        {
             if self.shared.stopping.is_cancelled() {
                 // The checkpoint stays before this event, so the later ones come again in any case.
                 self.lanes.clear_waiting();
@@ -192,7 +194,7 @@ impl Deliverer {
             let failure = failure.to_string();
             error!(shard = self.shared.shard.0, %sequence, ?failure, "a handler failed");
         }
-        if generation == self.generation {
+        if generation == self.tracker.generation() {
             self.tracker.finish(sequence);
         }
     }

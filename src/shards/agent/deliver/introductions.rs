@@ -96,7 +96,7 @@ impl Deliverer {
             };
             let before = Sequence(self.window.taken().0 + 1);
             let work = HandlerWork::Guild { guild, before };
-            let pending = PendingEvent { work, position, generation: self.generation };
+            let pending = PendingEvent { work, position, generation: self.tracker.generation() };
             if let Some(pending) = self.lanes.wait(Some(guild), pending) {
                 self.start(pending, Some(Some(guild)))?;
             }

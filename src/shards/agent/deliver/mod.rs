@@ -8,6 +8,7 @@
 //! event.
 
 mod backlog;
+mod guild_counter;
 mod handlers;
 mod introductions;
 mod lanes;
@@ -44,16 +45,17 @@ use super::report::{
 };
 use crate::backlog::BacklogFeed;
 use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
-use crate::gateway::{Dispatch, EventName, EventTypeFlags, Feed, FeedMarker, GatewayItem};
+use crate::gateway::{Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem};
 use crate::guilds::GuildCopy;
 use crate::log::debug;
-use crate::model::{Checkpoint, Sequence, Session, SessionNumber, Unpoisoned as _};
+use crate::model::{Checkpoint, Sequence, Session, SessionNumber};
 use crate::state::resharding::CallChanges;
 use crate::state::{State, claims::BacklogNote};
 use backlog::BacklogLink;
+use guild_counter::GuildCounter;
 use lanes::Lanes;
 use outcome::Outcomes;
-use progress::Progress;
+use progress::{Progress, ProgressPublisher};
 use tracker::Tracker;
 
 use handlers::{FinishedHandler, HandlerWork, PendingEvent};
@@ -101,12 +103,9 @@ pub(crate) struct Deliverer {
     bot: Arc<dyn DynBot>,
     shared: Arc<ShardContext>,
     log: Arc<dyn SessionLog>,
-    progress: Arc<Mutex<Progress>>,
+    progress: ProgressPublisher,
     notices: mpsc::Sender<(Context, Notice)>,
     window: DeliveryWindow,
-    /// Grows with each rewind and each new session. A handler that was started under an earlier generation does not
-    /// count for the current progress.
-    generation: u64,
     tracker: Tracker,
     states: watch::Receiver<Arc<State>>,
     report_early: Arc<Notify>,
@@ -116,14 +115,11 @@ pub(crate) struct Deliverer {
     running: JoinSet<FinishedHandler>,
     /// Events that were not acknowledged yet when their handlers ended. The window bounds their number.
     unacknowledged: FuturesUnordered<Acknowledging>,
-    live_counts: LiveGuildCounts,
-    uncommitted: Arc<Mutex<UncommittedGuildCounts>>,
+    guild_counter: GuildCounter,
     outcomes: Outcomes,
     wanted: EventTypeFlags,
     /// The node's copy of the shard's guilds.
     guilds: GuildCopy,
-    /// Whether the published progress has handled events that the copy had not written by then.
-    waits_for_copy: bool,
     introductions: Introductions,
     points: PointRequests,
     backlog: BacklogLink,
@@ -182,10 +178,9 @@ impl Deliverer {
         Self {
             bot,
             log,
-            progress,
+            progress: ProgressPublisher::new(progress),
             notices,
             window,
-            generation: 0,
             tracker: Tracker::new(handled),
             states: shared.states.clone(),
             report_early,
@@ -193,12 +188,10 @@ impl Deliverer {
             lanes: Lanes::default(),
             running: JoinSet::new(),
             unacknowledged: FuturesUnordered::new(),
-            live_counts,
-            uncommitted,
+            guild_counter: GuildCounter::new(live_counts, uncommitted),
             outcomes: Outcomes::default(),
             wanted,
             guilds,
-            waits_for_copy: false,
             introductions,
             points,
             backlog: BacklogLink::new(backlog),
@@ -247,7 +240,7 @@ impl Deliverer {
                 }
                 () = self.backlog.changed() => 0,
                 () = self.role.changed() => 0,
-                () = self.guilds.changed(), if self.waits_for_copy => 0,
+                () = self.guilds.changed(), if self.progress.waits_for_copy() => 0,
                 () = self.introductions.due(), if self.has_room() => 0,
                 changed = self.states.changed(), if self.window.awaits_commit(self.backlog.window_size()) => {
                     if changed.is_err() {
@@ -312,7 +305,7 @@ impl Deliverer {
     async fn commit_final_note(&mut self) {
         self.read_committed_checkpoint();
         let Some(backlog) = self.backlog.feed() else { return };
-        let checkpoint = self.progress.lock().unpoisoned().kept().max(self.window.committed());
+        let checkpoint = self.progress.kept().max(self.window.committed());
         let handled = backlog.handled_early(checkpoint);
         if !handled.is_empty() {
             self.log.skip_events(self.window.session(), handled).await;
@@ -355,8 +348,8 @@ impl Deliverer {
                 self.end_session(session, after, received, reason).await?;
             }
             FeedMarker::Rewound { session, after } if session == self.window.session() => {
-                self.generation += 1;
-                self.tracker = Tracker::new(after);
+                self.tracker.end_generation();
+                self.tracker.restart(after);
                 self.window.rewind(after);
                 self.lanes.clear_waiting();
                 // Guilds to introduce may have been among the dropped items.
@@ -382,8 +375,8 @@ impl Deliverer {
         self.window.note_taken(sequence);
         self.tracker.begin(sequence);
         self.guilds.take(name.as_str(), sequence, &raw);
-        if LiveGuildCounts::counts(&name) && self.role.has_guilds() {
-            self.count(&name, &raw, sequence);
+        if self.role.has_guilds() {
+            self.guild_counter.observe(&name, &raw, self.window.position(sequence));
         }
         if !self.tap(name.as_str(), &raw, sequence) {
             return Ok(());
@@ -392,7 +385,7 @@ impl Deliverer {
         let position = EventPosition { session: self.window.session(), sequence, redelivered };
         self.backlog.push(position, &name, &raw);
         let work = HandlerWork::Event { name, raw };
-        let pending = PendingEvent { work, position, generation: self.generation };
+        let pending = PendingEvent { work, position, generation: self.tracker.generation() };
         if self.lanes.is_idle() {
             self.start(pending, None)?;
             return Ok(());
@@ -404,32 +397,21 @@ impl Deliverer {
         Ok(())
     }
 
-    fn count(&mut self, name: &EventName, json: &str, sequence: Sequence) {
-        if let Some(counted) = self.live_counts.observe(name.as_str(), json, sequence) {
-            let mut uncommitted = self.uncommitted.lock().unpoisoned();
-            uncommitted.note(self.window.session(), sequence, counted);
-        }
-    }
-
     fn publish(&mut self) {
         let handled = self.read_limits();
         if self.window.is_filling() {
             self.read_committed_checkpoint();
         }
-        let totals = self.live_counts.totals();
-        let mut progress = self.progress.lock().unpoisoned();
-        *progress = Progress {
+        self.progress.publish(Progress {
             session: self.window.session(),
             handled,
             written: self.guilds.written(),
             delivered: self.window.delivered(),
             inherited: self.window.inherited(),
-            totals,
+            totals: self.guild_counter.totals(),
             open: self.tracker.open(),
             outcomes: self.outcomes.totals(),
-        };
-        self.waits_for_copy = progress.kept() < handled;
-        drop(progress);
+        });
         if self.window.needs_early_report(handled, self.backlog.window_size()) {
             self.report_early.notify_one();
         }

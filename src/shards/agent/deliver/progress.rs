@@ -1,6 +1,8 @@
 //! A shard's progress. The deliverer publishes it, and the reports are made from it.
 
-use crate::model::{Checkpoint, Sequence, SessionNumber};
+use std::sync::{Arc, Mutex};
+
+use crate::model::{Checkpoint, Sequence, SessionNumber, Unpoisoned as _};
 
 use super::outcome::OutcomeTotals;
 use crate::agent::report::live_guild_counts::ShardGuildTotals;
@@ -42,5 +44,51 @@ impl Progress {
     #[must_use]
     pub fn kept(&self) -> Sequence {
         self.written.map_or(self.handled, |written| self.handled.min(written))
+    }
+}
+
+/// Shows a shard's progress to the agent.
+#[derive(Debug)]
+pub(super) struct ProgressPublisher {
+    shared: Arc<Mutex<Progress>>,
+    waits_for_copy: bool,
+}
+
+impl ProgressPublisher {
+    pub(super) const fn new(shared: Arc<Mutex<Progress>>) -> Self {
+        Self { shared, waits_for_copy: false }
+    }
+
+    pub(super) fn publish(&mut self, progress: Progress) {
+        *self.shared.lock().unpoisoned() = progress;
+        self.waits_for_copy = progress.kept() < progress.handled;
+    }
+
+    /// Whether the published progress has handled events that the copy had not written by then.
+    pub(super) const fn waits_for_copy(&self) -> bool {
+        self.waits_for_copy
+    }
+
+    /// How far the published progress lets the checkpoint go.
+    pub(super) fn kept(&self) -> Sequence {
+        self.shared.lock().unpoisoned().kept()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_checkpoint_waits_only_for_a_copy_that_is_behind_the_handlers() {
+        let mut publisher = ProgressPublisher::new(Arc::default());
+
+        for (written, kept, waits) in [(Some(7), 7, true), (Some(12), 10, false), (None, 10, false)]
+        {
+            let written = written.map(Sequence);
+            publisher.publish(Progress { handled: Sequence(10), written, ..Progress::default() });
+
+            assert_eq!((publisher.kept(), publisher.waits_for_copy()), (Sequence(kept), waits));
+        }
     }
 }

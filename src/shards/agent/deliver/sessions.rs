@@ -6,7 +6,7 @@ use futures_util::{future::FutureExt as _, stream::StreamExt as _};
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{Deliverer, FenceClosed};
-use crate::agent::deliver::{outcome::HandlerFailure, tracker::Tracker};
+use crate::agent::deliver::outcome::HandlerFailure;
 use crate::bot::{Context, DynBot, EventPosition, LostRange, Notice};
 use crate::gateway::LostReason;
 use crate::log::{error, info, warn};
@@ -40,8 +40,8 @@ impl Deliverer {
         }
         info!(shard = self.shared.shard.0, session = %number, "a new session has started");
         self.window.begin_session(number);
-        self.tracker = Tracker::new(Sequence::default());
-        self.live_counts.begin_session();
+        self.tracker.restart(Sequence::default());
+        self.guild_counter.begin_session();
         self.guilds.begin_session(&id);
         Ok(())
     }
@@ -73,7 +73,7 @@ impl Deliverer {
                 warn!(shard = self.shared.shard.0, "handlers of the old session are still running")
             }
         }
-        self.generation += 1;
+        self.tracker.end_generation();
         self.drained = true;
         Ok(())
     }

@@ -13,14 +13,37 @@ use crate::model::Sequence;
 #[derive(Debug)]
 pub(crate) struct Tracker {
     handled: Sequence,
-    /// The events after `handled`, in order, and whether their handlers have finished.
-    begun: VecDeque<(Sequence, bool)>,
+    /// The events after `handled`, in order.
+    begun: VecDeque<BegunEvent>,
+    /// Grows with each rewind and each new session. A handler that was started under an earlier generation does not
+    /// count for the current progress.
+    generation: u64,
+}
+
+#[derive(Debug)]
+struct BegunEvent {
+    sequence: Sequence,
+    is_finished: bool,
 }
 
 impl Tracker {
     /// Starts with everything up to `handled` finished.
     pub(crate) const fn new(handled: Sequence) -> Self {
-        Self { handled, begun: VecDeque::new() }
+        Self { handled, begun: VecDeque::new(), generation: 0 }
+    }
+
+    /// Forgets the open events, and goes on after `handled`.
+    pub(crate) fn restart(&mut self, handled: Sequence) {
+        *self = Self { generation: self.generation, ..Self::new(handled) };
+    }
+
+    /// From now on, the handlers of all events so far do not count.
+    pub(crate) const fn end_generation(&mut self) {
+        self.generation += 1;
+    }
+
+    pub(crate) const fn generation(&self) -> u64 {
+        self.generation
     }
 
     /// The checkpoint.
@@ -35,26 +58,26 @@ impl Tracker {
 
     /// Notes that an event has arrived. The checkpoint does not wait for one that arrives after it has passed.
     pub(crate) fn begin(&mut self, sequence: Sequence) {
-        if self.begun.back().is_none_or(|(last, _)| *last < sequence) {
+        if self.begun.back().is_none_or(|last| last.sequence < sequence) {
             if sequence > self.handled {
-                self.begun.push_back((sequence, false));
+                self.begun.push_back(BegunEvent { sequence, is_finished: false });
             }
         } else if let Err(at) = self.find(sequence)
             && sequence > self.handled
         {
-            self.begun.insert(at, (sequence, false));
+            self.begun.insert(at, BegunEvent { sequence, is_finished: false });
         }
     }
 
     /// Notes that an event's handler has finished.
     pub(crate) fn finish(&mut self, sequence: Sequence) {
         if let Ok(at) = self.find(sequence) {
-            self.begun[at].1 = true;
+            self.begun[at].is_finished = true;
             if is_planted(PlantedFault::EarlyCheckpoint) {
                 self.begun.drain(..at);
             }
         }
-        while let Some((sequence, true)) = self.begun.front() {
+        while let Some(BegunEvent { sequence, is_finished: true }) = self.begun.front() {
             self.handled = *sequence;
             self.begun.pop_front();
         }
@@ -62,13 +85,15 @@ impl Tracker {
 
     /// Notes that no event up to this one needs a handler.
     pub(crate) fn finish_up_to(&mut self, last: Sequence) {
-        while let Some((sequence, _)) = self.begun.pop_front_if(|(it, _)| *it <= last) {
+        while let Some(BegunEvent { sequence, .. }) =
+            self.begun.pop_front_if(|it| it.sequence <= last)
+        {
             self.handled = sequence;
         }
     }
 
     fn find(&self, sequence: Sequence) -> Result<usize, usize> {
-        self.begun.binary_search_by_key(&sequence, |(begun, _)| *begun)
+        self.begun.binary_search_by_key(&sequence, |begun| begun.sequence)
     }
 }
 
@@ -145,6 +170,19 @@ mod tests {
         tracker.finish(Sequence(9));
 
         assert_eq!(tracker.handled(), Sequence(5));
+    }
+
+    #[test]
+    fn a_restart_forgets_the_open_events_and_revives_no_generation() {
+        let mut tracker = Tracker::new(Sequence(5));
+        let first = tracker.generation();
+        tracker.begin(Sequence(6));
+
+        tracker.end_generation();
+        tracker.restart(Sequence(3));
+
+        assert_eq!((tracker.handled(), tracker.open()), (Sequence(3), 0));
+        assert_ne!(tracker.generation(), first);
     }
 
     proptest! {

@@ -17,7 +17,7 @@ use tokio::{task::JoinHandle, time::timeout};
 use self::fake_log::FakeLog;
 use super::{window::AHEAD_MAX, *};
 use crate::bot::{ClosureBot, LostRange};
-use crate::gateway::{FeedLimits, Intake, LostReason, feed, test_commands};
+use crate::gateway::{EventName, FeedLimits, Intake, LostReason, feed, test_commands};
 use crate::ipc::{self, Handlers, Ipc, Residents};
 use crate::jobs::Jobs;
 use crate::kv::Kv;
