@@ -76,7 +76,7 @@ pub(super) enum ShardEnd {
 }
 
 /// How long a stopped shard tries to commit its session. Discord keeps a disconnected session for some minutes.
-const KEEP_WITHIN: Duration = Duration::from_secs(60);
+const LATE_COMMIT_WITHIN: Duration = Duration::from_secs(60);
 
 /// The connection of a shard that is about to start.
 #[derive(Debug)]
@@ -132,7 +132,8 @@ pub(super) async fn run(
     if !matches!(exit, Ok(Exit::Halted(_))) {
         let begun = begun.borrow().clone();
         // This fails if the shard has a new owner, or if Discord has dropped the session in the meantime.
-        let _ = timeout(KEEP_WITHIN, keep_session(log.as_ref(), &shared, begun)).await;
+        let _ =
+            timeout(LATE_COMMIT_WITHIN, commit_late_session(log.as_ref(), &shared, begun)).await;
     }
     match (exit, delivered) {
         (Ok(Exit::Halted(code)), _) => ShardEnd::Halted(code),
@@ -147,7 +148,7 @@ pub(super) async fn run(
 ///
 /// Does nothing if another session is committed. The next owner tries to resume that one, learns that it is gone, and
 /// tells the bot which events are missing.
-async fn keep_session(log: &dyn SessionLog, shared: &ShardContext, begun: Option<Session>) {
+async fn commit_late_session(log: &dyn SessionLog, shared: &ShardContext, begun: Option<Session>) {
     let Some(session) = begun else { return };
     let is_missing = {
         let state = shared.states.borrow();

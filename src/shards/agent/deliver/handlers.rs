@@ -64,7 +64,7 @@ impl HandlerWork {
 
 impl Deliverer {
     /// Notes that a handler has finished, and starts the next one in its lane.
-    pub(super) fn finished(
+    pub(super) fn note_finished_handler(
         &mut self,
         done: Result<FinishedHandler, JoinError>,
     ) -> Result<(), FenceClosed> {
@@ -73,11 +73,11 @@ impl Deliverer {
             Some(sequence) => self.record_outcome(sequence, done.generation, done.ended),
             None => {
                 self.introductions.finished();
-                self.introduced(done.ended.unwrap_or_default());
+                self.note_introduction(done.ended.unwrap_or_default());
             }
         }
         while let Some(pending) = self.lanes.next(done.lane) {
-            if self.start(pending, Some(done.lane))? == Started::Runs {
+            if self.start_handler(pending, Some(done.lane))? == Started::Runs {
                 break;
             }
         }
@@ -85,7 +85,7 @@ impl Deliverer {
     }
 
     /// Starts a handler by polling it once.
-    pub(super) fn start(
+    pub(super) fn start_handler(
         &mut self,
         pending: PendingEvent,
         lane: Option<Lane>,
@@ -137,7 +137,7 @@ impl Deliverer {
         };
         match event {
             Some(sequence) => self.record_outcome(sequence, generation, ended(result)),
-            None => self.introduced(ended(result).unwrap_or_default()),
+            None => self.note_introduction(ended(result).unwrap_or_default()),
         }
         Ok(Started::Finished)
     }

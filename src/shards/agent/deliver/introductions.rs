@@ -84,7 +84,7 @@ impl Introductions {
 
 impl Deliverer {
     /// Starts as many introductions as there is room for.
-    pub(super) fn introduce(&mut self) -> Result<(), FenceClosed> {
+    pub(super) fn start_introductions(&mut self) -> Result<(), FenceClosed> {
         while self.has_room()
             && self.may_show_guilds()
             && let Some(guild) = self.introductions.next()
@@ -98,14 +98,14 @@ impl Deliverer {
             let work = HandlerWork::Guild { guild, before };
             let pending = PendingEvent { work, position, generation: self.tracker.generation() };
             if let Some(pending) = self.lanes.wait(Some(guild), pending) {
-                self.start(pending, Some(Some(guild)))?;
+                self.start_handler(pending, Some(Some(guild)))?;
             }
         }
         Ok(())
     }
 
     /// Notes how an introduction ended. If it failed, the bot still gets the guild's events.
-    pub(super) fn introduced(&mut self, failure: Option<HandlerFailure>) {
+    pub(super) fn note_introduction(&mut self, failure: Option<HandlerFailure>) {
         if let Some(failure) =
             failure.filter(|failure| !matches!(failure, HandlerFailure::Unhandled))
         {

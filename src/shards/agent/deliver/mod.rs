@@ -1,11 +1,19 @@
 //! Delivers events from a shard's queue to the bot's handlers.
 //!
-//! Handlers of one guild run one after the other (`lanes`), those of different guilds concurrently. The deliverer
-//! tracks which events are finished (`tracker`), and publishes the shard's [`Progress`].
+//! The [`Deliverer`] waits, commits and calls the bot. Its parts keep the state:
+//!
+//! | part | knows |
+//! |---|---|
+//! | `window` | how far delivery may be ahead of the committed checkpoint, and which events are repeats |
+//! | `lanes` | which events wait: handlers of one guild run in order, those of different guilds concurrently |
+//! | `tracker` | which events are finished |
+//! | `backlog` | the limits that the cluster's gateway sets |
+//! | `guild_counter`, `outcome`, `progress` | what the agent reports: the shard's [`Progress`] |
+//! | `introductions`, `points` | what the bot has to be told about its guilds |
+//! | `resharding` | which events are compared or skipped, and when the shard pauses |
 //!
 //! Order of calls: [`Deliverer::new`], then [`Deliverer::run`], which takes items from the queue. An event goes to
-//! `dispatch`, and from there to `start`, which polls its handler. When the handler has finished, `record_outcome` marks the
-//! event.
+//! `dispatch`, and from there to `start_handler`. When the handler has finished, `record_outcome` marks the event.
 
 mod backlog;
 mod guild_counter;
@@ -216,7 +224,7 @@ impl Deliverer {
             self.report_early.notify_one();
             self.read_committed_checkpoint();
         }
-        self.read_limits();
+        self.read_backlog_limits();
         self.tell_resharded().await;
         self.follow_resharding().await?;
         loop {
@@ -227,11 +235,11 @@ impl Deliverer {
                 biased;
                 () = stop.cancelled() => break,
                 Some(done) = self.running.join_next() => {
-                    self.finished(done)?;
+                    self.note_finished_handler(done)?;
                     0
                 }
                 Some(acknowledged) = self.unacknowledged.next() => {
-                    self.acknowledged(acknowledged);
+                    self.note_acknowledgements(acknowledged);
                     0
                 }
                 () = self.points.asked(), if self.may_show_guilds() => {
@@ -257,7 +265,7 @@ impl Deliverer {
                 }
             };
             // 2. Handle the new items, then publish the progress.
-            self.take(batch.drain(..taken)).await?;
+            self.take_items(batch.drain(..taken)).await?;
             if self.backlog.feed().is_some_and(BacklogFeed::is_withdrawn) {
                 stop.cancel();
             }
@@ -267,16 +275,19 @@ impl Deliverer {
         Ok(())
     }
 
-    async fn take(&mut self, items: impl Iterator<Item = GatewayItem>) -> Result<(), FenceClosed> {
+    async fn take_items(
+        &mut self,
+        items: impl Iterator<Item = GatewayItem>,
+    ) -> Result<(), FenceClosed> {
         for item in items {
             match item {
                 GatewayItem::Dispatch(dispatch) => self.dispatch(dispatch)?,
-                GatewayItem::Marker(marker) => self.mark(marker).await?,
+                GatewayItem::Marker(marker) => self.take_marker(marker).await?,
             }
         }
-        self.introduce()?;
+        self.start_introductions()?;
         self.follow_resharding().await?;
-        self.publish();
+        self.publish_progress();
         Ok(())
     }
 
@@ -285,7 +296,7 @@ impl Deliverer {
         let _ = timeout(grace, join(self.finish_handlers(), backlog.stop())).await;
         self.backlog = backlog;
         let _ = timeout(FLUSH_WITHIN, self.guilds.flush()).await;
-        self.publish();
+        self.publish_progress();
         let _ = timeout(FLUSH_WITHIN, self.commit_final_note()).await;
     }
 
@@ -294,11 +305,11 @@ impl Deliverer {
     async fn finish_handlers(&mut self) -> Result<(), FenceClosed> {
         let delivered = self.window.delivered();
         self.lanes.retain_waiting(|pending| pending.position.sequence < delivered);
-        if let Ok(drained) = timeout(OVERTAKEN_WITHIN, self.drain()).await {
+        if let Ok(drained) = timeout(OVERTAKEN_WITHIN, self.wait_for_handlers()).await {
             return drained;
         }
         self.lanes.clear_waiting();
-        self.drain().await
+        self.wait_for_handlers().await
     }
 
     /// Tells the next owner exactly which events the stopped shard takes with it.
@@ -325,7 +336,7 @@ impl Deliverer {
     }
 
     /// Reads the backlog's limits. Returns how far the checkpoint may go.
-    fn read_limits(&mut self) -> Sequence {
+    fn read_backlog_limits(&mut self) -> Sequence {
         self.backlog.read_limits(self.window.position(self.tracker.handled()))
     }
 
@@ -341,7 +352,7 @@ impl Deliverer {
         }
     }
 
-    async fn mark(&mut self, marker: FeedMarker) -> Result<(), FenceClosed> {
+    async fn take_marker(&mut self, marker: FeedMarker) -> Result<(), FenceClosed> {
         match marker {
             FeedMarker::SessionStarted(session) => self.begin_session(session).await?,
             FeedMarker::SessionLost { session, after, received, reason } => {
@@ -378,7 +389,7 @@ impl Deliverer {
         if self.role.has_guilds() {
             self.guild_counter.observe(&name, &raw, self.window.position(sequence));
         }
-        if !self.tap(name.as_str(), &raw, sequence) {
+        if !self.record_for_resharding(name.as_str(), &raw, sequence) {
             return Ok(());
         }
         let redelivered = self.window.is_redelivery(sequence);
@@ -387,18 +398,18 @@ impl Deliverer {
         let work = HandlerWork::Event { name, raw };
         let pending = PendingEvent { work, position, generation: self.tracker.generation() };
         if self.lanes.is_idle() {
-            self.start(pending, None)?;
+            self.start_handler(pending, None)?;
             return Ok(());
         }
         let lane = pending.work.lane();
         if let Some(pending) = self.lanes.wait(lane, pending) {
-            self.start(pending, Some(lane))?;
+            self.start_handler(pending, Some(lane))?;
         }
         Ok(())
     }
 
-    fn publish(&mut self) {
-        let handled = self.read_limits();
+    fn publish_progress(&mut self) {
+        let handled = self.read_backlog_limits();
         if self.window.is_filling() {
             self.read_committed_checkpoint();
         }

@@ -17,11 +17,11 @@ const OLD_SESSION_DRAIN: Duration = Duration::from_secs(30);
 
 impl Deliverer {
     /// Lets the running handlers finish, so that their events count as handled.
-    pub(super) async fn drain(&mut self) -> Result<(), FenceClosed> {
+    pub(super) async fn wait_for_handlers(&mut self) -> Result<(), FenceClosed> {
         loop {
             tokio::select! {
-                Some(done) = self.running.join_next() => self.finished(done)?,
-                Some(acknowledged) = self.unacknowledged.next() => self.acknowledged(acknowledged),
+                Some(done) = self.running.join_next() => self.note_finished_handler(done)?,
+                Some(acknowledged) = self.unacknowledged.next() => self.note_acknowledgements(acknowledged),
                 () = self.points.asked(), if !self.is_drained() => self.tell_point(),
                 else => return Ok(()),
             }
@@ -67,7 +67,7 @@ impl Deliverer {
         if self.drained {
             return Ok(());
         }
-        match timeout(OLD_SESSION_DRAIN, self.drain()).await {
+        match timeout(OLD_SESSION_DRAIN, self.wait_for_handlers()).await {
             Ok(drained) => drained?,
             Err(_) => {
                 warn!(shard = self.shared.shard.0, "handlers of the old session are still running")

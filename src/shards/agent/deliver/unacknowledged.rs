@@ -44,7 +44,7 @@ pub(super) struct LateAcknowledgement {
 
 impl Deliverer {
     /// Handles an acknowledgement, and all others that have arrived by now.
-    pub(super) fn acknowledged(&mut self, first: LateAcknowledgement) {
+    pub(super) fn note_acknowledgements(&mut self, first: LateAcknowledgement) {
         let mut next = Some(first);
         while let Some(LateAcknowledgement { sequence, generation, ended }) = next {
             self.record_outcome(sequence, generation, ended);

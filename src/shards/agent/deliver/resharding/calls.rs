@@ -84,7 +84,7 @@ impl OldCalls {
     }
 
     /// Takes the changes that have to be committed.
-    pub(super) fn news(&mut self) -> Option<CallChanges> {
+    pub(super) fn take_changes(&mut self) -> Option<CallChanges> {
         let calls = std::mem::take(&mut self.changes.calls);
         (!calls.is_empty()).then_some(CallChanges { user: self.changes.user, calls })
     }
@@ -99,7 +99,7 @@ mod tests {
     /// Returns whether the event has begun or ended a call.
     fn take(calls: &mut OldCalls, name: &str, data: &str) -> Option<bool> {
         calls.take(name, &format!(r#"{{"d":{data}}}"#), GUILD, Some(&SessionId("old".into())));
-        calls.news().map(|news| news.calls[0].1)
+        calls.take_changes().map(|changes| changes.calls[0].1)
     }
 
     fn state(user: u64, session: &str, channel: &str) -> String {

@@ -37,7 +37,7 @@ use crate::model::{Checkpoint, Sequence, SessionNumber, ShardId};
 use crate::state::{State, resharding::SkippedEvents};
 
 /// How often a paused shard checks whether it may stop. This is a hundredth of the longest pause.
-const PAUSE_LOOK_EVERY: Duration = Duration::from_millis(20);
+const PAUSE_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// How long the first events of a new shard wait for the bot's handler of [`Notice::Resharded`].
 const NOTICE_WITHIN: Duration = Duration::from_secs(1);
@@ -135,7 +135,7 @@ impl ShardRole {
             biased;
             // This holds the sender, so the channel stays open.
             _ = self.orders.changed() => {}
-            () = async { sleep(PAUSE_LOOK_EVERY).await }, if is_stopping => {}
+            () = async { sleep(PAUSE_CHECK_EVERY).await }, if is_stopping => {}
         }
     }
 }
@@ -164,7 +164,12 @@ impl Deliverer {
     }
 
     /// Looks at an event that the tracker has begun. Returns whether it is delivered.
-    pub(super) fn tap(&mut self, name: &str, json: &str, sequence: Sequence) -> bool {
+    pub(super) fn record_for_resharding(
+        &mut self,
+        name: &str,
+        json: &str,
+        sequence: Sequence,
+    ) -> bool {
         let role = &mut self.role;
         if let Some(intents) = role.current.compared {
             let at = Instant::now();
@@ -208,7 +213,7 @@ impl Deliverer {
     pub(super) async fn follow_resharding(&mut self) -> Result<(), FenceClosed> {
         // 1. Commit the calls before the leader can learn that their events have come.
         if let ShardKind::New(calls) | ShardKind::Old(calls) = &mut self.role.kind
-            && let Some(changes) = calls.news()
+            && let Some(changes) = calls.take_changes()
             && !self.log.note_calls(changes).await
         {
             return Err(FenceClosed);
