@@ -120,7 +120,7 @@ mod tests {
         Session { number: SessionNumber(1), id, resume_url: String::new() }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_session_that_was_committed_twice_counts_as_committed() {
         let log = log().await;
 
@@ -128,7 +128,7 @@ mod tests {
         assert!(log.start_session(session("a")).await);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn another_session_of_the_same_number_is_not_taken_for_this_one() {
         let log = log().await;
         assert!(log.start_session(session("a")).await);

@@ -43,7 +43,7 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
     let _peer = gateway.ready("new").await;
     let mut status = handles.status;
     let ready = status.wait_for(|status| status.session.is_some());
-    drop(timeout(DEADLINE, ready).await.expect("READY is handled").expect("it runs"));
+    drop(timeout(REAL_DEADLINE, ready).await.expect("READY is handled").expect("it runs"));
 
     match how {
         Ends::Fenced => fence.take_down(),
@@ -52,7 +52,7 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
     log.held.store(false, Ordering::SeqCst);
     log.released.notify_one();
 
-    let end = timeout(DEADLINE, running).await.expect("it ends").expect("it does not panic");
+    let end = timeout(REAL_DEADLINE, running).await.expect("it ends").expect("it does not panic");
     assert!(matches!(
         (how, end),
         (Ends::Fenced, ShardEnd::Fenced) | (Ends::Stopped, ShardEnd::Stopped)
@@ -82,7 +82,7 @@ async fn a_session_does_not_replace_one_whose_loss_the_bot_was_not_told() {
     assert!(committed_by_the_end(state, Ends::Fenced).await.is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_is_committed_before_the_first_report_and_its_events_wait_for_that() {
     let (told, mut got) = mpsc::unbounded_channel();
     let telling = |bot: ClosureBot| {
@@ -91,16 +91,11 @@ async fn a_session_is_committed_before_the_first_report_and_its_events_wait_for_
             async {}
         })
     };
-    let rig = Rig::with_all(telling, (0, 0), true, Arc::default());
+    let rig = Rig::with_all(telling, 0, 0, true, Arc::default());
 
     rig.intake.mark(FeedMarker::SessionStarted(session()));
     rig.event(1, 1);
-    let committed = async {
-        while rig.log.sessions.lock().unwrap().is_empty() {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(DEADLINE, committed).await.expect("the session is committed");
+    yield_until("the session is committed", || !rig.log.sessions.lock().unwrap().is_empty()).await;
     assert!(got.is_empty(), "delivered before the cluster knew that the shard runs");
     rig.commit(1);
 

@@ -17,7 +17,7 @@ fn an_event_stays_within_its_budget() {
         runtime.block_on(async {
             for sequence in last.get() + 1..=last.get() + times {
                 rig.event(sequence, sequence % 50);
-                rig.handled_reaches(sequence).await;
+                timeout(REAL_DEADLINE, rig.handled_reaches(sequence)).await.unwrap();
             }
         });
         last.set(last.get() + times);

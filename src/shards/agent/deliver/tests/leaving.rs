@@ -46,7 +46,7 @@ impl DynBot for Leaving {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_event_left_to_the_next_owner_holds_the_checkpoint_back() {
     let leave = CancellationToken::new();
     let left = leave.clone();
@@ -63,7 +63,7 @@ async fn an_event_left_to_the_next_owner_holds_the_checkpoint_back() {
         })
     };
     let leaving = |bot| Arc::new(Leaving(Arc::new(bot))) as Arc<dyn DynBot>;
-    let rig = Rig::wrapped(bot, leaving, (1, 10), false, Arc::default());
+    let rig = Rig::wrapped(bot, leaving, 1, 10, false, Arc::default());
     let progress = Arc::clone(&rig.progress);
     rig.event(11, 1);
     rig.event(12, 2);

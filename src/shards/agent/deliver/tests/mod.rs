@@ -96,8 +96,22 @@ fn session() -> Session {
 const DEADLINE: Duration = Duration::from_secs(5);
 const GRACE: Duration = Duration::from_secs(2);
 
+/// The deadline on the real clock, which a test with a socket needs.
+const REAL_DEADLINE: Duration = Duration::from_secs(30);
+
 /// The epoch that the shard runs under.
 const EPOCH: Epoch = Epoch { generation: 1, index: LogIndex(4) };
+
+/// Lets the other tasks run until `holds`. It counts turns, because paused time stands still while a task yields.
+async fn yield_until(what: &str, holds: impl Fn() -> bool) {
+    for _ in 0..100_000 {
+        if holds() {
+            return;
+        }
+        tokio::task::yield_now().await;
+    }
+    panic!("expected that {what}");
+}
 
 /// A deliverer under test, with everything that it is connected to.
 struct Rig {
@@ -124,22 +138,24 @@ impl Rig {
         handled: u64,
         log: Arc<FakeLog>,
     ) -> Self {
-        Self::with_all(bot, (session, handled), false, log)
+        Self::with_all(bot, session, handled, false, log)
     }
 
     fn with_all(
         bot: impl FnOnce(ClosureBot) -> ClosureBot,
-        (session, handled): (u64, u64),
+        session: u64,
+        handled: u64,
         unreported: bool,
         log: Arc<FakeLog>,
     ) -> Self {
-        Self::wrapped(bot, |bot| Arc::new(bot), (session, handled), unreported, log)
+        Self::wrapped(bot, |bot| Arc::new(bot), session, handled, unreported, log)
     }
 
     fn wrapped(
         bot: impl FnOnce(ClosureBot) -> ClosureBot,
         wrap: fn(ClosureBot) -> Arc<dyn DynBot>,
-        (session, handled): (u64, u64),
+        session: u64,
+        handled: u64,
         unreported: bool,
         log: Arc<FakeLog>,
     ) -> Self {
@@ -234,12 +250,7 @@ impl Rig {
     }
 
     async fn handled_reaches(&self, sequence: u64) {
-        let reached = async {
-            while self.handled() < sequence {
-                tokio::task::yield_now().await;
-            }
-        };
-        timeout(DEADLINE, reached).await.expect("the checkpoint moves");
+        yield_until("the checkpoint moves", || self.handled() >= sequence).await;
     }
 
     async fn next(&mut self) -> Notice {
@@ -265,7 +276,7 @@ impl Inbox {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guilds_events_are_handled_in_order_and_others_meanwhile() {
     let (told, mut got) = mpsc::unbounded_channel();
     let gate = Arc::new(Notify::new());
@@ -293,7 +304,7 @@ async fn a_guilds_events_are_handled_in_order_and_others_meanwhile() {
     rig.handled_reaches(14).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_panic_or_an_error_costs_its_event_and_nothing_else() {
     let rig = Rig::new(|bot| {
         bot.on_event(|context, _| async move {
@@ -315,7 +326,7 @@ async fn a_panic_or_an_error_costs_its_event_and_nothing_else() {
     assert_eq!(rig.progress.lock().unwrap().outcomes.failed, 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_is_durable_before_its_first_event_is_delivered() {
     let log = Arc::new(FakeLog::default());
     log.held.store(true, Ordering::SeqCst);
@@ -336,7 +347,7 @@ async fn a_session_is_durable_before_its_first_event_is_delivered() {
     assert_eq!(*rig.log.sessions.lock().unwrap(), ["start 1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_event_that_cannot_be_decoded_is_handed_over_raw_and_in_order() {
     let (told, mut got) = mpsc::unbounded_channel();
     let rig = Rig::new(|bot| {
@@ -357,7 +368,7 @@ async fn an_event_that_cannot_be_decoded_is_handed_over_raw_and_in_order() {
     assert_eq!(rig.progress.lock().unwrap().outcomes.failed, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_checkpoint_passes_numbers_that_did_not_come() {
     let (rig, mut inbox) = Rig::telling();
 
@@ -374,7 +385,7 @@ async fn the_checkpoint_passes_numbers_that_did_not_come() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_event_that_is_repeated_after_a_rewind_is_marked_as_redelivered() {
     let (rig, mut inbox) = Rig::telling_fresh();
     rig.event(11, 1);
@@ -388,7 +399,7 @@ async fn an_event_that_is_repeated_after_a_rewind_is_marked_as_redelivered() {
     assert_eq!(inbox.next().await, (12, false));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restarted_process_marks_what_its_predecessor_may_have_delivered() {
     let (rig, mut inbox) = Rig::telling();
     let last = 10 + AHEAD_MAX + BATCH as u64;
@@ -403,7 +414,7 @@ async fn a_restarted_process_marks_what_its_predecessor_may_have_delivered() {
     assert_eq!(inbox.next().await, (last + 1, false), "no predecessor was that far ahead");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_earlier_resumed_amid_a_replay_does_not_end_the_marks() {
     let (rig, mut inbox) = Rig::telling();
 
@@ -415,7 +426,7 @@ async fn an_earlier_resumed_amid_a_replay_does_not_end_the_marks() {
     assert_eq!(inbox.next().await, (12, true));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_an_orderly_stop_nothing_is_marked_and_delivery_waits_for_the_first_report() {
     let (told, mut got) = mpsc::unbounded_channel();
     let telling = |bot: ClosureBot| {
@@ -424,7 +435,7 @@ async fn after_an_orderly_stop_nothing_is_marked_and_delivery_waits_for_the_firs
             async {}
         })
     };
-    let rig = Rig::with_all(telling, (1, 10), true, Arc::default());
+    let rig = Rig::with_all(telling, 1, 10, true, Arc::default());
 
     rig.event(11, 1);
     timeout(DEADLINE, rig.report_early.notified()).await.expect("a report is asked for");
@@ -437,7 +448,7 @@ async fn after_an_orderly_stop_nothing_is_marked_and_delivery_waits_for_the_firs
     assert_eq!(got.recv().await, Some((11, false)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn delivery_waits_when_it_is_too_far_ahead_of_the_committed_checkpoint() {
     let (rig, mut inbox) = Rig::telling();
     let most = AHEAD_MAX + BATCH as u64;
@@ -456,7 +467,7 @@ async fn delivery_waits_when_it_is_too_far_ahead_of_the_committed_checkpoint() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_delivered_once_the_fence_is_down() {
     let (rig, inbox) = Rig::telling();
 
@@ -468,7 +479,7 @@ async fn nothing_is_delivered_once_the_fence_is_down() {
     assert!(inbox.is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fence_that_falls_between_two_events_keeps_the_second_back() {
     let (told, mut got) = mpsc::unbounded_channel();
     let fence = Arc::new(OnceLock::<Fence>::new());
@@ -490,7 +501,7 @@ async fn a_fence_that_falls_between_two_events_keeps_the_second_back() {
     assert_eq!((got.try_recv().ok(), got.try_recv().ok()), (Some(11), None));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stop_lets_a_running_handler_finish_and_counts_it() {
     let started = Arc::new(Notify::new());
     let gate = Arc::new(Notify::new());
@@ -516,7 +527,7 @@ async fn a_stop_lets_a_running_handler_finish_and_counts_it() {
     assert_eq!(progress.lock().unwrap().handled, Sequence(11), "12 waited and is left to Discord");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lost_session_is_told_with_its_range() {
     let mut rig = Rig::new(|bot| bot);
     let reason = LostReason::InvalidSession;
@@ -530,7 +541,7 @@ async fn a_lost_session_is_told_with_its_range() {
     assert_eq!(*rig.log.sessions.lock().unwrap(), ["lose 1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unwanted_event_counts_as_handled() {
     let wanted = EventTypeFlags::MESSAGE_CREATE;
     let (rig, inbox) = Rig::telling_with(|bot| bot.events(wanted), 1, 10, Arc::default());

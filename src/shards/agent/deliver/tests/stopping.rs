@@ -8,7 +8,7 @@ use super::Rig;
 use crate::gateway::FeedMarker;
 use crate::model::Sequence;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stop_still_delivers_an_event_that_another_guilds_event_has_overtaken() {
     let (gate, (told, mut got)) = (Arc::new(Semaphore::new(0)), mpsc::unbounded_channel());
     let open = Arc::clone(&gate);
@@ -33,7 +33,7 @@ async fn a_stop_still_delivers_an_event_that_another_guilds_event_has_overtaken(
     assert_eq!((progress.handled, progress.delivered), (Sequence(13), Sequence(13)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_owner_reports_possible_repeats_until_its_replay_has_ended() {
     for has_ended in [false, true] {
         let rig = Rig::new(|bot| bot.on_event(|_, _| async {}));
