@@ -133,6 +133,12 @@ pub struct AgentOptions {
     pub health_check_interval: Duration,
     /// A shard without a connection for this long is dead.
     pub shard_timeout: Duration,
+    /// Gets the close codes. If only this node's token is wrong, the cluster's identifies are not halted.
+    pub token: TokenStanding,
+    /// Keep the shards' events for processes on the cluster's gateway.
+    pub(crate) backlogs: Option<Backlogs>,
+    /// No shard starts until this is cancelled.
+    pub may_start: Option<CancellationToken>,
 }
 
 /// A shard and the fatal close code that it got.
@@ -156,12 +162,8 @@ pub struct Agent {
     /// Signalled by shards that are far ahead of their committed checkpoint, to ask for an early report.
     report_early: Arc<Notify>,
     silence: Silence,
-    token: TokenStanding,
     /// Exchanges copies of guilds with other nodes.
     copies: Option<Copies>,
-    /// Keep the shards' events for processes on the cluster's gateway.
-    backlogs: Option<Backlogs>,
-    start: Option<CancellationToken>,
     sets: resharding::KnownSets,
 }
 
@@ -186,27 +188,8 @@ impl Agent {
             renew_early: Arc::default(),
             report_early: Arc::default(),
             silence: Silence::default(),
-            token: TokenStanding::default(),
-            backlogs: None,
-            start: None,
             sets: resharding::KnownSets::default(),
         }
-    }
-
-    /// Reports close codes to `token`. If only this node's token is wrong, the cluster's identifies are not halted.
-    #[must_use]
-    pub fn with_token(self, token: TokenStanding) -> Self {
-        Self { token, ..self }
-    }
-
-    /// Gives each shard a backlog.
-    pub(crate) fn with_backlogs(self, backlogs: Option<Backlogs>) -> Self {
-        Self { backlogs, ..self }
-    }
-
-    /// Starts no shard until `start` is cancelled.
-    pub(crate) fn after(self, start: Option<CancellationToken>) -> Self {
-        Self { start, ..self }
     }
 
     /// Runs until `stop`. Then it lets handlers finish, commits their progress, and closes every connection in a way
@@ -285,7 +268,7 @@ impl Agent {
             releasing: self.final_reports.epochs(),
             resting: &self.halts.resting | &self.waiting_for_resharding(state),
             may_run: self.options.lease.holds()
-                && self.start.as_ref().is_none_or(CancellationToken::is_cancelled),
+                && self.options.may_start.as_ref().is_none_or(CancellationToken::is_cancelled),
         };
         for action in decide(state, self.options.me, &doing) {
             match action {

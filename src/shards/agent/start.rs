@@ -113,7 +113,8 @@ impl Agent {
         after: Checkpoint,
         role: &ShardRole,
     ) -> Option<BacklogFeed> {
-        let backlog = self.backlogs.as_ref().filter(|_| !owned.0.is_side())?.open(owned, after);
+        let backlog =
+            self.options.backlogs.as_ref().filter(|_| !owned.0.is_side())?.open(owned, after);
         backlog.show_guilds_from(role.last_skipped());
         Some(backlog)
     }

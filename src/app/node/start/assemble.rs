@@ -20,8 +20,9 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     discord::DiscordApi, first_intents, local_shards::LocalShards, member::ClusterMember, presence,
 };
-use crate::agent::{self, Agent, ShardRegistry};
+use crate::agent::{self, Agent, ShardRegistry, TokenStanding};
 use crate::api;
+use crate::backlog::Backlogs;
 use crate::bot::DynBot;
 use crate::cluster::Waiting;
 use crate::config::{Config, host_name};
@@ -95,6 +96,33 @@ pub(in crate::app::node) struct Services {
     pub(in crate::app::node) resharder: Resharder,
 }
 
+/// What shards need to connect to Discord.
+struct DiscordAccess {
+    gateway: gateway::GatewayOptions,
+    permits: ClusterPermits,
+    token: TokenStanding,
+}
+
+/// What links the node's shards to bots in other processes.
+struct BotLinks {
+    relay: Option<Relay>,
+    first_intents: Option<proxy::FirstIntents>,
+}
+
+impl BotLinks {
+    fn backlogs(&self) -> Option<Backlogs> {
+        self.relay.as_ref().map(|relay| relay.backlogs().clone())
+    }
+}
+
+/// What a node shares with its view, so that it can be drained and told to leave.
+#[derive(Clone)]
+struct AdminHandles {
+    server: AdminServer,
+    draining: CancellationToken,
+    leave: Arc<Notify>,
+}
+
 impl Parts {
     pub(in crate::app::node) async fn assemble(
         self,
@@ -104,6 +132,7 @@ impl Parts {
     ) -> Result<Node, NodeError> {
         let raft = member.raft.clone();
         let stop = Stops::default();
+        // 1. Start the leader's loop first, because a leader without it would grant and plan nothing.
         let options = control::ControlOptions {
             spawn_delay: self.config.shard_spawn_delay,
             voters: self.config.voters,
@@ -111,8 +140,8 @@ impl Parts {
         let (control, handles) =
             LeaderLoop::new(raft.clone(), member.lease.clone(), Some(&member.transport), options);
         let heard_groups = control.groups();
-        // Must run before anything else, because a leader without this loop would grant and plan nothing.
         let control = self.threads.spawn(control.run(stop.rest.clone()));
+        // 2. Wait until shards can connect to Discord.
         let (gateway, bot_token) = match self.wait_for_discord(&member, &mut discord, waiting).await
         {
             Ok(settled) => settled,
@@ -122,27 +151,28 @@ impl Parts {
         };
         let here: Arc<dyn gateway::Permits> = Arc::new(handles.permits);
         let permits = ClusterPermits::new(raft.clone(), Some(member.transport.clone()), here);
-        let registry = ShardRegistry::default();
-        let ipc = self.ipc(&member, &registry);
-        let (kv, jobs, committing) = self.open_kv_and_jobs(&member, &stop.rest);
-        let resharder = self.resharder(&member, &registry, discord.renews_sessions(), &stop.rest);
-        let services = Services { registry, ipc, kv, jobs, resharder };
         let token = discord.token();
-        let agent = self.agent(&member, gateway, permits.clone(), handles.reports, &services);
-        let relay = self.relay(&member, &services.registry, &stop.rest);
-        let backlogs = relay.as_ref().map(|it| it.backlogs().clone());
-        let first_intents = first_intents::begin(&self.config, &raft, &stop.rest);
-        let agent = agent.with_token(token.clone()).with_backlogs(backlogs.clone());
-        let agent = agent.after(first_intents.as_ref().map(|first| first.committed.clone()));
-        let (draining, leave) = (CancellationToken::new(), Arc::new(Notify::new()));
-        let mut view = self.view(&member, &services, handles.admin.clone());
-        (view.draining, view.leave) = (draining.clone(), Arc::clone(&leave));
-        view.gateway.backlogs = backlogs;
-        self.show(view, &member);
+        let access = DiscordAccess { gateway, permits: permits.clone(), token: token.clone() };
+        // 3. Start what the shards use, and build their agent.
+        let (services, committing) = self.start_services(&member, &discord, &stop.rest);
+        let links = BotLinks {
+            relay: self.start_relay(&member, &services.registry, &stop.rest),
+            first_intents: first_intents::begin(&self.config, &raft, &stop.rest),
+        };
+        let agent = self.agent(&member, access, handles.reports, &services, &links);
+        // 4. Open the node to operators and bots.
+        let admin = AdminHandles {
+            server: handles.admin,
+            draining: CancellationToken::new(),
+            leave: Arc::default(),
+        };
+        self.show(self.view(&member, &services, admin.clone(), &links), &member);
         self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
-        self.let_bots_in(&member, bot_token, &services, (relay, first_intents));
+        self.let_bots_in(&member, bot_token, &services, links);
+        // 5. Start the node's tasks.
         let asking = groups::ask(&member, self.own_groups(), heard_groups, stop.rest.clone());
-        let upkeep = self.background(&member, join(committing, asking).map(drop), &stop.rest);
+        let upkeep =
+            self.start_background_tasks(&member, join(committing, asking).map(drop), &stop.rest);
         let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
         let permits = permits.run(stop.rest.clone());
         Ok(Node {
@@ -156,9 +186,9 @@ impl Parts {
             upkeep,
             permits: self.threads.spawn(vital("the task that gets identify permits", permits)),
             token,
-            draining,
-            admin: handles.admin,
-            leave,
+            draining: admin.draining,
+            admin: admin.server,
+            leave: admin.leave,
             pod,
             stop,
             member,
@@ -182,6 +212,20 @@ impl Parts {
         Ok((gateway, token.transpose()?))
     }
 
+    /// Starts the services. The returned future must run until `stop`.
+    fn start_services(
+        &self,
+        member: &ClusterMember,
+        discord: &DiscordApi,
+        stop: &CancellationToken,
+    ) -> (Services, impl Future<Output = ()> + Send + use<>) {
+        let registry = ShardRegistry::default();
+        let ipc = self.ipc(member, &registry);
+        let (kv, jobs, committing) = self.open_kv_and_jobs(member, stop);
+        let resharder = self.start_resharder(member, &registry, discord.renews_sessions(), stop);
+        (Services { registry, ipc, kv, jobs, resharder }, committing)
+    }
+
     /// Opens the key-value store and the job queue. The returned future must run until `stop`.
     fn open_kv_and_jobs(
         &self,
@@ -202,7 +246,7 @@ impl Parts {
     }
 
     /// Starts this node's part in reshardings, which runs until `stop`.
-    fn resharder(
+    fn start_resharder(
         &self,
         member: &ClusterMember,
         registry: &ShardRegistry,
@@ -269,15 +313,16 @@ impl Parts {
         &self,
         member: &ClusterMember,
         Services { registry, kv, jobs, resharder, .. }: &Services,
-        admin: AdminServer,
+        admin: AdminHandles,
+        links: &BotLinks,
     ) -> NodeView {
         NodeView {
             me: member.me,
             name: self.config.name.clone(),
             raft: member.raft.clone(),
             lease: member.lease.clone(),
-            admin,
-            leave: Arc::default(),
+            admin: admin.server,
+            leave: admin.leave,
             kv: kv.clone(),
             jobs: JobsApi::new(jobs, kv, member.raft.clone()),
             credentials: Arc::clone(&member.credentials),
@@ -292,7 +337,7 @@ impl Parts {
                 vital: member.vital,
             },
             clocks: self.startup_status.clocks(),
-            draining: CancellationToken::new(),
+            draining: admin.draining,
             shards_per_pod: self.config.shards_per_pod,
             bot_port: self.endpoints.bot_port.as_ref().map(BotPort::shown),
             rest: self.endpoints.rest.own.clone(),
@@ -300,13 +345,13 @@ impl Parts {
             gateway: OwnGateway {
                 address: self.endpoints.gateway.as_ref().map(|it| it.address),
                 last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),
-                backlogs: None,
+                backlogs: links.backlogs(),
             },
         }
     }
 
     /// The background tasks, which run until `stop`.
-    fn background(
+    fn start_background_tasks(
         &self,
         member: &ClusterMember,
         committing: impl Future<Output = ()> + Send + 'static,
@@ -353,7 +398,7 @@ impl Parts {
         member: &ClusterMember,
         token: Option<Token>,
         services: &Services,
-        (relay, first_intents): (Option<Relay>, Option<proxy::FirstIntents>),
+        BotLinks { relay, first_intents }: BotLinks,
     ) {
         let states = || member.raft.states();
         if let Some((port, token)) = self.endpoints.bot_port.as_ref().zip(token) {
@@ -384,7 +429,7 @@ impl Parts {
 
     /// Starts the relay, if the node passes its events on to other processes. It runs until `stop`. A node needs it
     /// even without a gateway port, because processes at other nodes get the events of its shards.
-    fn relay(
+    fn start_relay(
         &self,
         member: &ClusterMember,
         registry: &ShardRegistry,
@@ -448,10 +493,10 @@ impl Parts {
     fn agent(
         &self,
         member: &ClusterMember,
-        gateway: gateway::GatewayOptions,
-        permits: ClusterPermits,
+        DiscordAccess { gateway, permits, token }: DiscordAccess,
         local: agent::LocalReports,
         services: &Services,
+        links: &BotLinks,
     ) -> Agent {
         let options = agent::AgentOptions {
             me: member.me,
@@ -470,6 +515,9 @@ impl Parts {
             guilds: self.guilds(),
             health_check_interval: self.config.health_check_interval,
             shard_timeout: self.config.shard_timeout,
+            token,
+            backlogs: links.backlogs(),
+            may_start: links.first_intents.as_ref().map(|first| first.committed.clone()),
         };
         Agent::new(member.raft.clone(), options)
     }

@@ -87,7 +87,7 @@ impl Agent {
         let shard = shard.number();
         error!(shard = shard.0, code = fatal.0, "{}", fatal.advice());
         metrics::counter!("apolo_halts_total", "code" => fatal.0.to_string()).increment(1);
-        if self.token.closed(fatal) {
+        if self.options.token.closed(fatal) {
             // Only this node's token is wrong. The node is about to stop, and others will run its shards.
             return;
         }
