@@ -39,7 +39,8 @@ pub(super) fn lacking(
 pub(super) fn moves(
     state: &State,
     groups: &BTreeMap<NodeId, NodeGroups>,
-    (takers, avoided): (&[NodeId], &BTreeSet<NodeId>),
+    takers: &[NodeId],
+    avoided: &BTreeSet<NodeId>,
     room: usize,
 ) -> Vec<ShardMove> {
     let plan = |(node, own): (&NodeId, &NodeGroups)| {

@@ -70,7 +70,7 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
     });
     moves.extend(elsewhere);
     if moves.is_empty() {
-        moves = groups::moves(state, &seen.groups, (&takers, &avoided), room);
+        moves = groups::moves(state, &seen.groups, &takers, &avoided, room);
     }
     if moves.is_empty() && seen.since_handoffs >= COOL_DOWN {
         moves = balance(state, load, room);

@@ -118,7 +118,8 @@ impl PeerLink {
             protocol,
             writer,
             FrameReader::new(receive, max),
-            (place, self.retired.clone()),
+            place,
+            self.retired.clone(),
         ))
     }
 

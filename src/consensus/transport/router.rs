@@ -134,7 +134,7 @@ async fn serve(link: Arc<PeerLink>, (send, receive): Pipe) {
             reader.set_max(protocol.frame_max());
             writer.set(protocol.frame_max(), protocol.priority());
             link.shared.counters.serve();
-            let stream = Stream::new(protocol, writer, reader, (place, link.retired.clone()));
+            let stream = Stream::new(protocol, writer, reader, place, link.retired.clone());
             handler.serve(link.peer.clone(), protocol, stream).await;
         }
         Err(why) => {

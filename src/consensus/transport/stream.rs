@@ -52,7 +52,8 @@ impl Stream {
         protocol: Protocol,
         writer: FrameWriter,
         reader: FrameReader,
-        (place, retired): (StreamPlace, CancellationToken),
+        place: StreamPlace,
+        retired: CancellationToken,
     ) -> Self {
         let place = Arc::new(place);
         Self {

@@ -78,7 +78,7 @@ pub(crate) fn events(lines: &str) {
     let trimmed = trim(guild, own).into_owned();
     let at_once = fold(trimmed.clone(), &changes, own);
     let shown = show(recounted(&at_once, -1));
-    let shown = VolatileParts::default().with_presences(READY, &shown, (own.unwrap_or(1), "{}"));
+    let shown = VolatileParts::default().with_presences(READY, &shown, own.unwrap_or(1), "{}");
 
     let is_object = |text: &str| reference(text).is_some_and(|value| value.is_object());
     if is_object(guild) && changes.iter().all(|(_, data)| is_object(data)) {

@@ -284,7 +284,7 @@ impl OpenCopy {
         let Some(copy) = &mut self.copy else { return Ok(guild) };
         let Some(own) = copy.session.own else { return Ok(guild) };
         let ready = copy.guild(READY, Sequence(u64::MAX))?.unwrap_or_default();
-        Ok(self.volatile.with_presences(id, &guild, (own, &ready)))
+        Ok(self.volatile.with_presences(id, &guild, own, &ready))
     }
 
     pub(super) fn give_up(&mut self) {

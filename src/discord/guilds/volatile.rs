@@ -159,12 +159,7 @@ impl VolatileParts {
     }
 
     /// Sets the presences of the members that a guild lists. `ready` is the stored READY, and `own` the bot's user id.
-    pub(super) fn with_presences(
-        &self,
-        id: GuildId,
-        guild: &str,
-        (own, ready): (u64, &str),
-    ) -> String {
+    pub(super) fn with_presences(&self, id: GuildId, guild: &str, own: u64, ready: &str) -> String {
         let [members, count, large] = fields(guild, ["members", "member_count", "large"]);
         let Some(members) = members.and_then(elements) else { return guild.to_owned() };
         let own_in = |data| {

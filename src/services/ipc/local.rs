@@ -149,7 +149,8 @@ impl StartedJob {
 
 impl Local {
     pub(super) fn new(
-        (me, boot): (NodeId, BootEpoch),
+        me: NodeId,
+        boot: BootEpoch,
         handlers: Handlers,
         residents: Arc<dyn Residents>,
     ) -> Self {

@@ -47,7 +47,7 @@ async fn receive(local: &Arc<Local>, peer: Peer, mut stream: Stream, opened_at: 
         Err(error) => return debug!(node = %peer.node, %error, "could not receive a message"),
     };
     match RequestFrame::read(&frame) {
-        Ok(request) => answer(local, &peer, (request, opened_at), stream).await,
+        Ok(request) => answer(local, &peer, request, opened_at, stream).await,
         Err(error) => {
             warn!(node = %peer.node, %error, "received an unreadable message");
             stream.refuse(StreamRefused::Failed);
@@ -59,7 +59,8 @@ async fn receive(local: &Arc<Local>, peer: Peer, mut stream: Stream, opened_at: 
 async fn answer(
     local: &Arc<Local>,
     peer: &Peer,
-    (request, opened_at): (RequestFrame<'_>, Instant),
+    request: RequestFrame<'_>,
+    opened_at: Instant,
     mut stream: Stream,
 ) {
     // 1. Accept the message. Its deadline counts from the opening of the stream, even if this task had to wait, because

@@ -341,7 +341,8 @@ impl Jobs {
     /// [`Jobs::end`], which waits a moment for room if the queue is too full for the jobs that come with the end.
     pub(crate) async fn end_when_room(
         &self,
-        (id, run): (JobId, RunToken),
+        id: JobId,
+        run: RunToken,
         job: &JobRecord,
         end: JobEnd,
     ) -> Result<bool, JobsError> {

@@ -89,7 +89,7 @@ impl Worker {
             JobEnd::new(self.after_failure(job, error, rand::rng().random()))
         };
         let end = end.unwrap_or_else(|error| failed(&error));
-        let refusal = match jobs.end_when_room((id, run), job, end).await {
+        let refusal = match jobs.end_when_room(id, run, job, end).await {
             Ok(true) => return Ok(FinishedRun::Ended),
             Ok(false) => return Ok(FinishedRun::Late),
             Err(JobsError::Refused(refusal)) => refusal,

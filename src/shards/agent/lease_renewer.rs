@@ -52,7 +52,15 @@ struct PendingGrant {
     index: LogIndex,
 }
 
-type RenewalFuture = BoxFuture<'static, (NodeId, Moment, Option<LeaseAnswer>)>;
+/// How a renewal has ended.
+struct RenewalOutcome {
+    leader: NodeId,
+    sent: Moment,
+    /// `None` if no readable answer came in time.
+    answer: Option<LeaseAnswer>,
+}
+
+type RenewalFuture = BoxFuture<'static, RenewalOutcome>;
 
 impl LeaseRenewer {
     /// Runs until `stop`.
@@ -88,12 +96,12 @@ impl LeaseRenewer {
                 () = self.renew_early.notified() => due = due.min(Instant::now()),
                 answered = answer_to(&mut renewing) => {
                     renewing = None;
-                    if is_disowned(answered.2) {
+                    if is_disowned(answered.answer) {
                         // An earlier grant is void too: the leader made it before it gave the shards to other nodes.
                         granted = None;
                         if self.lease.revoke() {
                             warn!(
-                                leader = %answered.0,
+                                leader = %answered.leader,
                                 "the lease has ended: the leader has declared this node lost"
                             );
                         }
@@ -161,14 +169,14 @@ impl LeaseRenewer {
                     None
                 }
             };
-            (leader, sent, answer)
+            RenewalOutcome { leader, sent, answer }
         };
         Some(asked.boxed())
     }
 
     fn answered(
         &self,
-        (leader, sent, answer): (NodeId, Moment, Option<LeaseAnswer>),
+        RenewalOutcome { leader, sent, answer }: RenewalOutcome,
     ) -> Option<PendingGrant> {
         match answer? {
             LeaseAnswer::Granted { term, index } => Some(PendingGrant { term, sent, index }),
@@ -190,7 +198,7 @@ const fn is_disowned(answer: Option<LeaseAnswer>) -> bool {
 }
 
 /// Waits for the answer to the current renewal. Never returns if there is none.
-async fn answer_to(renewing: &mut Option<RenewalFuture>) -> (NodeId, Moment, Option<LeaseAnswer>) {
+async fn answer_to(renewing: &mut Option<RenewalFuture>) -> RenewalOutcome {
     match renewing {
         Some(renewing) => renewing.await,
         None => pending().await,

@@ -22,6 +22,14 @@ use crate::lease::Fence;
 use crate::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
 use crate::state::{ClusterConfig, Shard, State};
 
+/// A shard as this node owns it.
+#[derive(Clone, Copy)]
+struct OwnedShard {
+    shard: ShardId,
+    total: ShardTotal,
+    epoch: Epoch,
+}
+
 impl Agent {
     pub(super) fn start(&mut self, state: &State, shard: ShardId, epoch: Epoch, fence: Fence) {
         let Some((config, held)) = state.config_of(shard).zip(state.shard(shard)) else { return };
@@ -31,7 +39,8 @@ impl Agent {
             .expect("the gateway's URL was admitted when the node started");
         let notice = self.sets.notice_for(shard);
         let role = ShardRole::new(state, shard, handles.received.clone(), notice);
-        let (stop, owned) = (CancellationToken::new(), (shard, config.total, epoch));
+        let stop = CancellationToken::new();
+        let owned = OwnedShard { shard, total: config.total, epoch };
         let after = held.session().map(|_| held.checkpoint()).unwrap_or_default();
         let backlog = self.backlog_of(owned, after, &role);
         let guilds = self.copy_of(&role, held, backlog.as_ref());
@@ -109,12 +118,12 @@ impl Agent {
 
     fn backlog_of(
         &self,
-        owned: (ShardId, ShardTotal, Epoch),
+        OwnedShard { shard, total, epoch }: OwnedShard,
         after: Checkpoint,
         role: &ShardRole,
     ) -> Option<BacklogFeed> {
-        let backlog =
-            self.options.backlogs.as_ref().filter(|_| !owned.0.is_side())?.open(owned, after);
+        let backlogs = self.options.backlogs.as_ref().filter(|_| !shard.is_side())?;
+        let backlog = backlogs.open((shard, total, epoch), after);
         backlog.show_guilds_from(role.last_skipped());
         Some(backlog)
     }
@@ -135,7 +144,7 @@ impl Agent {
     /// The parts of a handler's context that all events of a shard share.
     fn shared(
         &self,
-        (shard, total, epoch): (ShardId, ShardTotal, Epoch),
+        OwnedShard { shard, total, epoch }: OwnedShard,
         commands: Commands,
         fence: Fence,
         stopping: CancellationToken,

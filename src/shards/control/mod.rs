@@ -289,7 +289,7 @@ impl LeaderLoop {
                 removal::remove(&proposer, &state, node, self.membership.wanted()).await
             }
             AdminRequest::Leave { node, check } => {
-                removal::leave(&proposer, &state, (node, check), self.membership.wanted()).await
+                removal::leave(&proposer, &state, node, check, self.membership.wanted()).await
             }
         };
         // The operator may have given up waiting.

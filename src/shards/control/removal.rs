@@ -107,7 +107,8 @@ pub(super) async fn remove(
 pub(super) async fn leave(
     proposer: &Proposer,
     state: &State,
-    (node, check): (NodeId, bool),
+    node: NodeId,
+    check: bool,
     wanted: usize,
 ) -> Result<AdminResponse, AdminRefusal> {
     let members = proposer.raft().members().borrow().clone();

@@ -24,7 +24,8 @@ pub(super) fn as_known_here(health: SystemHealth, holds: bool) -> SystemHealth {
 pub(in crate::app::node) fn add(
     view: &mut StatusView,
     state: &State,
-    (me, uptime_ms): (NodeId, u64),
+    me: NodeId,
+    uptime_ms: u64,
     answers: &PeerAnswers,
     formats: &BTreeMap<NodeId, Format>,
 ) {

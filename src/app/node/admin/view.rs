@@ -157,8 +157,8 @@ impl NodeView {
         let answers = self.peer_status.ask(&self.raft.states()).await;
         let state = self.state();
         let mut view = self.view_of(&state);
-        let own = (self.me, whole_millis(self.started.elapsed()));
-        add(&mut view, &state, own, &answers, &self.raft.allowed_formats());
+        let uptime_ms = whole_millis(self.started.elapsed());
+        add(&mut view, &state, self.me, uptime_ms, &answers, &self.raft.allowed_formats());
         view
     }
 

@@ -291,7 +291,7 @@ impl NodeEntry {
         let stop = CancellationToken::new();
         let mut tasks = self.keep_finding(&raft, &transport, promise.as_ref(), met, &stop);
         let NodeCore { ticks, space, .. } =
-            self.observe((&raft, &transport, &lease), &mut tasks, &stop);
+            self.observe(&raft, &transport, &lease, &mut tasks, &stop);
         let data_dir = self.config.data_dir.clone();
         let (own, peers) = (Arc::clone(&credentials), transport.clone());
         let renewal = proof.look_after(own, peers, data_dir.clone(), stop.clone());
@@ -324,7 +324,9 @@ impl NodeEntry {
     /// Starts the tasks that observe Raft's loop, the disk, the clocks and the lease, and publishes what they see.
     fn observe(
         &self,
-        (raft, transport, lease): (&RaftHandle, &Transport, &OwnLease),
+        raft: &RaftHandle,
+        transport: &Transport,
+        lease: &OwnLease,
         tasks: &mut Vec<JoinHandle<()>>,
         stop: &CancellationToken,
     ) -> NodeCore {

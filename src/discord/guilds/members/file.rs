@@ -212,7 +212,8 @@ impl MemberFile {
         &mut self,
         guild: GuildId,
         sequence: Sequence,
-        (change, user): (MemberChange, Option<u64>),
+        change: MemberChange,
+        user: Option<u64>,
         data: &str,
     ) -> io::Result<()> {
         let Some(ListState { blocks, .. }) = self.lists.get(&guild).copied() else {

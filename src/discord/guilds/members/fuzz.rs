@@ -23,7 +23,7 @@ pub(in crate::discord::guilds) fn file(path: &Path) -> io::Result<()> {
             })?;
         }
         list.put_into("{}")?;
-        file.change(guild, next, (MemberChange::Remove, Some(7)), r#"{"user":{"id":"7"}}"#)?;
+        file.change(guild, next, MemberChange::Remove, Some(7), r#"{"user":{"id":"7"}}"#)?;
     }
     file.commit(next);
     while file.fold_some(next)? {}

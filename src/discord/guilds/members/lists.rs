@@ -156,7 +156,7 @@ impl MemberLists {
             let total = members.len().max((chunk.count as usize - 1) * CHUNK);
             file.begin(guild, sequence, &members, total)?;
             for (user, change, data) in gather.get_mut().take_waiting() {
-                file.change(guild, sequence, (change, user), &data)?;
+                file.change(guild, sequence, change, user, &data)?;
             }
         } else {
             file.extend(guild, sequence, &members)?;
@@ -179,9 +179,9 @@ impl MemberLists {
         };
         if change == MemberChange::OwnUser {
             let (Some(own), Some(file)) = (id(data, "id"), &mut self.file) else { return Ok(()) };
-            let about = (change, Some(own.0));
+            let user = Some(own.0);
             let mut guilds = file.guilds().into_iter();
-            return guilds.try_for_each(|guild| file.change(guild, sequence, about, data));
+            return guilds.try_for_each(|guild| file.change(guild, sequence, change, user, data));
         }
         let Some(guild) = id(data, "guild_id") else { return Ok(()) };
         if let Some(gather) = self.gathers.get_mut(&guild)
@@ -192,7 +192,7 @@ impl MemberLists {
         let user = block::user_of(data);
         match &mut self.file {
             Some(file) if user.is_some() || change == MemberChange::RoleDelete => {
-                file.change(guild, sequence, (change, user), data)
+                file.change(guild, sequence, change, user, data)
             }
             _ => Ok(()),
         }

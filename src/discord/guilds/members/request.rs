@@ -102,7 +102,7 @@ impl MemberRequest {
                         None => not_found.push(*user),
                     }
                 }
-                send(self.chunk(&found, &not_found, (0, 1)));
+                send(self.chunk(&found, &not_found, 0, 1));
             }
             Wanted::Named(start, limit) => {
                 let limit = if *limit == 0 { FOUND_MAX } else { FOUND_MAX.min(*limit) };
@@ -115,7 +115,7 @@ impl MemberRequest {
                     }
                 }
                 found.truncate(limit);
-                send(self.chunk(&found, &[], (0, 1)));
+                send(self.chunk(&found, &[], 0, 1));
             }
         }
         Ok(())
@@ -149,7 +149,7 @@ impl MemberRequest {
                 members.extend(block?.into_values());
             }
             let rest = members.split_off(wanted.min(members.len()));
-            if !send(self.chunk(&members, &[], (index, count))) {
+            if !send(self.chunk(&members, &[], index, count)) {
                 break;
             }
             (members, left) = (rest, left - wanted);
@@ -157,12 +157,7 @@ impl MemberRequest {
         Ok(())
     }
 
-    fn chunk(
-        &self,
-        members: &[String],
-        not_found: &[u64],
-        (index, count): (usize, usize),
-    ) -> String {
+    fn chunk(&self, members: &[String], not_found: &[u64], index: usize, count: usize) -> String {
         let not_found = not_found.iter().map(|id| format!("\"{id}\"")).collect::<Vec<_>>();
         let mut chunk = format!(
             r#"{{"guild_id":"{}","members":[{}],"not_found":[{}],"chunk_index":{index},"chunk_count":{count}"#,
@@ -252,7 +247,7 @@ mod tests {
     fn a_chunk_has_discords_form() {
         let request = request(Wanted::Any(0)).unwrap();
 
-        let chunk = request.chunk(&["{}".to_owned(), "{}".to_owned()], &[8], (1, 2));
+        let chunk = request.chunk(&["{}".to_owned(), "{}".to_owned()], &[8], 1, 2);
 
         let expected = json!({
             "guild_id": "7", "members": [{}, {}], "not_found": ["8"], "chunk_index": 1, "chunk_count": 2, "nonce": "n",

@@ -67,7 +67,8 @@ impl Delivery {
         local: Arc<Local>,
         states: watch::Receiver<Arc<State>>,
         transport: Option<Transport>,
-        (receiver_slots, closed): (Arc<ReceiverSlots>, CancellationToken),
+        receiver_slots: Arc<ReceiverSlots>,
+        closed: CancellationToken,
     ) -> Self {
         let mut progress = DeliveryProgress::new(local.handlers.is_idempotent(&header.event));
         if header.kind == MessageKind::Broadcast {

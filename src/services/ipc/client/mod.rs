@@ -148,7 +148,7 @@ impl Ipc {
     #[must_use]
     pub fn new(options: Options) -> Self {
         let Options { me, boot, handlers, residents, states, transport } = options;
-        let local = Arc::new(Local::new((me, boot), handlers, residents));
+        let local = Arc::new(Local::new(me, boot, handlers, residents));
         if let Some(transport) = &transport {
             server::serve(transport, &local);
             shared_stream::serve(transport, &local);
@@ -245,7 +245,7 @@ impl Ipc {
                 (receiver, locate(&state, receiver)?, total_of(&state))
             };
             let header = header.as_ref().map_err(Clone::clone)?;
-            match self.send_to(header, (receiver, location), total).await {
+            match self.send_to(header, receiver, location, total).await {
                 // The guild has another shard now. This repeats only once for each resharding.
                 Err(IpcError::OwnerLost { may_have_run: false })
                     if matches!(target, Target::Guild(_))
@@ -258,7 +258,8 @@ impl Ipc {
     async fn send_to(
         &self,
         header: &Header,
-        (receiver, location): (Receiver, Option<Location>),
+        receiver: Receiver,
+        location: Option<Location>,
         total: Option<ShardTotal>,
     ) -> Result<Bytes, IpcError> {
         let _room = reserve(&self.shared.requests, 1)?;
@@ -425,8 +426,8 @@ impl Ipc {
     fn delivery(&self, header: Header) -> Delivery {
         let ClientState { local, states, slots, closed, .. } = &*self.shared;
         let transport = self.shared.transport().clone();
-        let bounds = (Arc::clone(slots), closed.clone());
-        Delivery::new(header, Arc::clone(local), states.clone(), transport, bounds)
+        let (slots, closed) = (Arc::clone(slots), closed.clone());
+        Delivery::new(header, Arc::clone(local), states.clone(), transport, slots, closed)
     }
 }
 
