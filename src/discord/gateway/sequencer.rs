@@ -116,8 +116,8 @@ impl Sequencer {
         (self.skipped_after, self.far, self.broke) = (None, None, false);
         let last = self.last.0;
         self.holes.retain(|(first, _)| *first <= last);
-        if let Some(hole) = self.holes.back_mut() {
-            hole.1 = hole.1.min(last);
+        if let Some((_, end)) = self.holes.back_mut() {
+            *end = last.min(*end);
         }
         self.suspects = self.suspects.split_off(&self.last.next());
         if self.suspects.len() < SUSPECTS_MAX {

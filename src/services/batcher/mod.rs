@@ -192,14 +192,14 @@ impl<C: BatchedChange> Batcher<C> {
         let (mut batch, mut weight, mut bytes) = (Vec::new(), 0, 0);
         let mut waiting = Some(first);
         while let Some(queued) = waiting {
-            let more = (queued.change.weight(), queued.change.bytes());
-            let fits = weight + more.0 <= C::WEIGHT_MAX && bytes + more.1 <= C::BYTES_MAX;
+            let (more_weight, more_bytes) = (queued.change.weight(), queued.change.bytes());
+            let fits = weight + more_weight <= C::WEIGHT_MAX && bytes + more_bytes <= C::BYTES_MAX;
             if !batch.is_empty() && !fits {
                 self.next = Some(queued);
                 break;
             }
             if queued.claim.take() {
-                (weight, bytes) = (weight + more.0, bytes + more.1);
+                (weight, bytes) = (weight + more_weight, bytes + more_bytes);
                 batch.push(queued);
             }
             waiting = (weight < C::WEIGHT_MAX).then(|| self.inbox.try_recv().ok()).flatten();

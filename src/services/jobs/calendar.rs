@@ -45,7 +45,13 @@ pub(super) struct Calendar(BTreeMap<(Arc<str>, Arc<str>), Planned>);
 struct Planned {
     schedule: Schedule,
     /// Without one, the schedule never fires.
-    next: Option<(CronSchedule, UnixMillis)>,
+    next: Option<NextFiring>,
+}
+
+#[derive(Debug)]
+struct NextFiring {
+    cron: CronSchedule,
+    at: UnixMillis,
 }
 
 impl Calendar {
@@ -63,7 +69,8 @@ impl Calendar {
             if known.is_none() {
                 self.0.insert(key.clone(), Planned::new(schedule));
             }
-            let Some((cron, next)) = self.0.get(key).and_then(|planned| planned.next.as_ref())
+            let Some(NextFiring { cron, at: next }) =
+                self.0.get(key).and_then(|planned| planned.next.as_ref())
             else {
                 continue;
             };
@@ -86,7 +93,7 @@ impl Planned {
         });
         let next = cron.ok().and_then(|cron| {
             let next = cron.next(schedule.last)?;
-            Some((cron, next))
+            Some(NextFiring { cron, at: next })
         });
         Self { schedule: schedule.clone(), next }
     }

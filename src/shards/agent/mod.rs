@@ -40,7 +40,7 @@ pub use report::live_guild_counts::ShardGuildTotals;
 pub use shard_registry::{ShardNow, ShardRegistry};
 pub(crate) use {
     shard_registry::RegisteredShard,
-    tap::{ShardActivity, ShardTap},
+    tap::{SentProbe, ShardActivity, ShardTap},
 };
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -152,7 +152,8 @@ pub struct Agent {
     running: BTreeMap<ShardId, RunningShard>,
     tasks: JoinSet<(ShardId, ShardEnd)>,
     /// Fatal close codes on their way from the shards to the agent.
-    fatal: (mpsc::Sender<Fatal>, mpsc::Receiver<Fatal>),
+    fatal_closes: mpsc::Receiver<Fatal>,
+    fatal_sender: mpsc::Sender<Fatal>,
     halts: Halts,
     final_reports: FinalReports,
     guild_counts: GuildCountProposer,
@@ -174,6 +175,7 @@ impl Agent {
         if let Some(behind_since) = options.guilds.as_ref().and_then(Guilds::behind_since) {
             options.permits = Arc::new(PacedPermits { permits: options.permits, behind_since });
         }
+        let (fatal_sender, fatal_closes) = mpsc::channel(FATAL_MAX);
         Self {
             final_reports: FinalReports::new(raft.clone()),
             guild_counts: GuildCountProposer::new(raft.clone()),
@@ -182,7 +184,8 @@ impl Agent {
             options,
             running: BTreeMap::new(),
             tasks: JoinSet::new(),
-            fatal: mpsc::channel(FATAL_MAX),
+            fatal_closes,
+            fatal_sender,
             halts: Halts::default(),
             reports: watch::Sender::default(),
             renew_early: Arc::default(),
@@ -216,7 +219,7 @@ impl Agent {
                 biased;
                 () = stop.cancelled() => break,
                 // Before the end of the shard itself is handled, or the shard would be started again.
-                Some((shard, fatal)) = self.fatal.1.recv() => self.halt(shard, fatal),
+                Some((shard, fatal)) = self.fatal_closes.recv() => self.halt(shard, fatal),
                 Some(ended) = self.tasks.join_next() => self.ended(ended, &state),
                 () = self.final_reports.settled() => {}
                 // The checkpoints had to wait for the guild counts, and may be reported now.

@@ -16,14 +16,22 @@ pub(super) struct KnownSets {
     open: Option<OpenSets>,
     /// The total of the live set.
     total: Option<ShardTotal>,
-    /// The total before the last switch that this process has seen, and the shards that have told the bot of it.
-    switch: Option<(ShardTotal, BTreeSet<ShardId>)>,
+    switch: Option<SeenSwitch>,
+}
+
+/// The last switch that this process has seen.
+#[derive(Debug)]
+struct SeenSwitch {
+    /// The total before it.
+    from: ShardTotal,
+    /// The shards that have told the bot of it.
+    told: BTreeSet<ShardId>,
 }
 
 impl KnownSets {
     /// What a shard that starts here has to tell the bot first.
     pub(super) fn notice_for(&mut self, shard: ShardId) -> Option<Notice> {
-        let ((from, told), to) = (self.switch.as_mut()?, self.total?);
+        let (SeenSwitch { from, told }, to) = (self.switch.as_mut()?, self.total?);
         (!shard.is_side() && told.insert(shard)).then_some(Notice::Resharded { from: *from, to })
     }
 }
@@ -37,7 +45,7 @@ impl Agent {
         let open = OpenSets { live: resharding.live, next, last: resharding.last };
         let (before, total) = (self.sets.open.replace(open), self.sets.total.replace(config.total));
         if before.is_some_and(|before| before.live != open.live) {
-            self.sets.switch = total.map(|from| (from, BTreeSet::new()));
+            self.sets.switch = total.map(|from| SeenSwitch { from, told: BTreeSet::new() });
         }
         if let Some(guilds) = &self.options.guilds {
             // An operator may have changed the intents on another node.

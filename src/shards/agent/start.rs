@@ -85,7 +85,7 @@ impl Agent {
         self.running.insert(shard, running);
         let connection =
             shard::ShardConnection { supervisor, feed: handles.feed, begun: handles.begun };
-        let fatal = self.fatal.0.clone();
+        let fatal = self.fatal_sender.clone();
         let run = async move { (shard, shard::run(connection, start, stop, fence, fatal).await) };
         self.tasks.spawn_on(run, &self.options.bots);
     }

@@ -21,11 +21,18 @@ pub(crate) struct ShardTap {
     pub(crate) run: u64,
     pub(super) orders: watch::Sender<TapOrders>,
     seen: Mutex<TappedEvents>,
-    /// The number of the leader's last probe, and the count of acknowledged heartbeats that answers it.
-    pub(crate) probe: Mutex<Option<(u64, u64)>>,
+    pub(crate) probe: Mutex<Option<SentProbe>>,
     /// The last voice server that each call of an old shard was given, until its process has got it.
     voice_servers: Mutex<Vec<(GuildId, String)>>,
     has_voice_server: Notify,
+}
+
+/// The leader's last probe of a shard.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SentProbe {
+    pub(crate) number: u64,
+    /// The count of acknowledged heartbeats that answers it.
+    pub(crate) needed: u64,
 }
 
 /// What a shard has to do for a resharding.
@@ -104,7 +111,8 @@ impl ShardTap {
             {
                 let mut servers = self.voice_servers.lock().unpoisoned();
                 if let Some(at) = servers.iter().position(|(guild, _)| bot_shard.has(*guild)) {
-                    return Some(servers.remove(at).1);
+                    let (_, server) = servers.remove(at);
+                    return Some(server);
                 }
             }
             tokio::select! {

@@ -17,11 +17,18 @@ type NoticeHandler = Arc<dyn Fn(Context, Notice) -> BoxFuture<'static, ()> + Sen
 #[derive(Clone)]
 pub struct ClosureBot {
     event: Option<EventHandler>,
-    /// The guild handler, and the guilds that the bot knows, if it wants guilds.
-    guild: Option<(EventHandler, Arc<KnownGuilds>)>,
+    /// Set if the bot wants guilds.
+    guild: Option<GuildHandler>,
     notices: Vec<NoticeHandler>,
     events: EventTypeFlags,
     typed: bool,
+}
+
+/// The guild handler, and the guilds that the bot knows.
+#[derive(Clone)]
+struct GuildHandler {
+    take: EventHandler,
+    known: Arc<KnownGuilds>,
 }
 
 /// What an event closure may return: nothing, or a `Result` with an error that can be logged.
@@ -86,7 +93,7 @@ impl ClosureBot {
         F: Fn(Context, Event) -> Fut + Send + Sync + 'static,
         Fut: Future<Output: IntoHandlerResult> + Send + 'static,
     {
-        self.guild = Some((boxed(handler), Arc::default()));
+        self.guild = Some(GuildHandler { take: boxed(handler), known: Arc::default() });
         self
     }
 
@@ -134,7 +141,7 @@ impl DynBot for ClosureBot {
             return handler(context, event);
         }
         async move {
-            if let Some((take, known)) = &self.guild
+            if let Some(GuildHandler { take, known }) = &self.guild
                 && let Some(guild) = known.ahead_of(&context, &event, self.typed).await
             {
                 take(context.clone(), guild).await?;
@@ -165,7 +172,7 @@ impl DynBot for ClosureBot {
     }
 
     fn introductions(&self) -> Option<watch::Receiver<u64>> {
-        self.guild.as_ref().map(|(_, known)| known.rounds())
+        self.guild.as_ref().map(|guild| guild.known.rounds())
     }
 
     fn introduce(
@@ -175,7 +182,7 @@ impl DynBot for ClosureBot {
         before: Sequence,
     ) -> BoxFuture<'static, HandlerResult> {
         async move {
-            let Some((take, known)) = &self.guild else { return Ok(()) };
+            let Some(GuildHandler { take, known }) = &self.guild else { return Ok(()) };
             match known.missing(&context, guild, before, self.typed).await {
                 Some(guild) => take(context, guild).await,
                 None => Ok(()),

@@ -51,8 +51,14 @@ pub(super) struct Autopilot {
     stable: BTreeMap<NodeId, Moment>,
     /// Since when each voter has been lost.
     lost: BTreeMap<NodeId, Moment>,
-    /// A newer format than the present one, and since when every member has allowed it.
-    allowed: Option<(Format, Moment)>,
+    allowed: Option<AllowedFormat>,
+}
+
+/// A newer format than the present one, and since when every member has allowed it.
+#[derive(Clone, Copy, Debug)]
+struct AllowedFormat {
+    format: Format,
+    since: Moment,
 }
 
 /// The members, and what is known about them.
@@ -111,7 +117,7 @@ impl Autopilot {
         if let Some(gone) = replaced.or_else(|| left_over(sight)) {
             return Some(MembershipChange::Forget(gone));
         }
-        let (format, since) = self.allowed?;
+        let AllowedFormat { format, since } = self.allowed?;
         // While every node runs for the first time, the cluster is new, and nothing is being updated.
         let is_new = sight.nodes.values().all(|node| node.boot == BootEpoch(1));
         (is_new || now.since(since) >= SOAK).then_some(MembershipChange::Format(format))
@@ -134,8 +140,8 @@ impl Autopilot {
             }
         }
         let allowed = allowed(sight);
-        if self.allowed.map(|(format, _)| format) != allowed {
-            self.allowed = allowed.map(|format| (format, now));
+        if self.allowed.map(|known| known.format) != allowed {
+            self.allowed = allowed.map(|format| AllowedFormat { format, since: now });
         }
         self.stable.retain(|id, _| sight.members.contains(*id));
         self.lost.retain(|id, _| sight.members.contains(*id));

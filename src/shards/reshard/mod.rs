@@ -88,7 +88,7 @@ impl Resharder {
             state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
         let answers = self.ask(present.map(|(id, _)| *id), &NodeRequest::Facts, FACTS_WITHIN).await;
         let named = |(id, answer): (NodeId, Option<(Instant, NodeFacts)>)| {
-            (state.nodes()[&id].name.clone(), answer.map(|it| it.1))
+            (state.nodes()[&id].name.clone(), answer.map(|(_, facts)| facts))
         };
         answers.into_iter().map(named).collect()
     }

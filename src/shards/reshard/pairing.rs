@@ -23,7 +23,7 @@ type EventKey = (u64, bool);
 #[derive(Debug, Default)]
 pub(super) struct Pairing {
     /// With a serial number, so that equal events pair in their order.
-    open: BTreeMap<(EventKey, u64), (ShardId, Sequence, Instant)>,
+    open: BTreeMap<(EventKey, u64), OpenEvent>,
     open_by_age: BTreeSet<(Instant, EventKey, u64)>,
     overdue: BTreeMap<EventKey, Instant>,
     overdue_by_age: VecDeque<(Instant, EventKey)>,
@@ -31,6 +31,13 @@ pub(super) struct Pairing {
     last_paired: BTreeMap<ShardId, Sequence>,
     serial: u64,
     pub(super) paired: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct OpenEvent {
+    shard: ShardId,
+    sequence: Sequence,
+    at: Instant,
 }
 
 impl Pairing {
@@ -43,18 +50,20 @@ impl Pairing {
         at: Instant,
     ) -> Option<Duration> {
         let (own, other) = ((fingerprint, shard.is_side()), (fingerprint, !shard.is_side()));
-        if let Some((&key, &pair)) = self.open.range((other, 0)..=(other, u64::MAX)).next() {
-            self.open.remove(&key);
-            self.open_by_age.remove(&(pair.2, key.0, key.1));
+        if let Some((&(key, serial), &pair)) =
+            self.open.range((other, 0)..=(other, u64::MAX)).next()
+        {
+            self.open.remove(&(key, serial));
+            self.open_by_age.remove(&(pair.at, key, serial));
             let (side, sequence) =
-                if shard.is_side() { (shard, sequence) } else { (pair.0, pair.1) };
+                if shard.is_side() { (shard, sequence) } else { (pair.shard, pair.sequence) };
             let last = self.last_paired.entry(side).or_default();
             (*last, self.paired) = (sequence.max(*last), self.paired + 1);
             return None;
         }
         // It stays open in any case, because it may be another event with the same bytes.
         self.serial += 1;
-        self.open.insert((own, self.serial), (shard, sequence, at));
+        self.open.insert((own, self.serial), OpenEvent { shard, sequence, at });
         self.open_by_age.insert((at, own, self.serial));
         self.overdue.remove(&other).map(|first| at.saturating_duration_since(first))
     }
@@ -63,10 +72,10 @@ impl Pairing {
     pub(super) fn expire(&mut self, now: Instant, patience: Duration) -> Option<ShardId> {
         let mut last = None;
         while let Some(&(at, key, serial)) =
-            self.open_by_age.first().filter(|it| it.0 + patience <= now)
+            self.open_by_age.first().filter(|(at, ..)| *at + patience <= now)
         {
             self.open_by_age.pop_first();
-            last = self.open.remove(&(key, serial)).map(|(shard, ..)| shard);
+            last = self.open.remove(&(key, serial)).map(|event| event.shard);
             self.overdue.insert(key, at);
             self.overdue_by_age.push_back((at, key));
         }
@@ -86,7 +95,7 @@ impl Pairing {
         let mut open: BTreeMap<_, Vec<_>> = BTreeMap::new();
         self.open
             .values()
-            .for_each(|(shard, sequence, _)| open.entry(*shard).or_default().push(*sequence));
+            .for_each(|event| open.entry(event.shard).or_default().push(event.sequence));
         open.values_mut().for_each(|sequences| sequences.sort_unstable());
         open
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::wire::{
     NodeFacts, NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample, encode,
 };
-use crate::agent::{RegisteredShard, ShardActivity, ShardRegistry};
+use crate::agent::{RegisteredShard, SentProbe, ShardActivity, ShardRegistry};
 use crate::gateway::ConnectionPhase;
 use crate::hooks::spawn_blocking;
 use crate::model::{GuildId, Sequence, ShardId, Unpoisoned as _};
@@ -95,9 +95,9 @@ fn sample(id: ShardId, shard: &RegisteredShard, probe: Option<u64>) -> ShardSamp
 fn is_probed(shard: &RegisteredShard, probe: u64) -> bool {
     let (mut sent, answers) = (shard.tap.probe.lock().unpoisoned(), shard.received.heartbeats());
     match *sent {
-        Some((number, needed)) if number == probe => return answers >= needed,
+        Some(SentProbe { number, needed }) if number == probe => return answers >= needed,
         _ if (0..PROBE_HEARTBEATS).all(|_| shard.commands.try_heartbeat()) => {
-            *sent = Some((probe, answers + PROBE_HEARTBEATS));
+            *sent = Some(SentProbe { number: probe, needed: answers + PROBE_HEARTBEATS });
         }
         _ => {}
     }

@@ -65,8 +65,14 @@ fn agreed(clocks: impl Iterator<Item = Option<i64>>) -> Option<i64> {
 /// Notices that this machine's clock was set.
 #[derive(Debug, Default)]
 struct OwnClock {
-    /// When the machine was started, by its clock, and since when that has not changed.
-    started: Option<(u64, Moment)>,
+    started: Option<MachineStart>,
+}
+
+/// When the machine was started, by its clock, and since when that has not changed.
+#[derive(Debug)]
+struct MachineStart {
+    unix_ms: u64,
+    since: Moment,
 }
 
 impl OwnClock {
@@ -77,12 +83,12 @@ impl OwnClock {
         match &mut self.started {
             None => {
                 // Nothing is known of earlier changes, but the node has just connected to the others.
-                self.started = Some((started, Moment::NEVER));
+                self.started = Some(MachineStart { unix_ms: started, since: Moment::NEVER });
                 true
             }
-            Some((known, since)) => {
-                if known.abs_diff(started) >= SET_MS {
-                    (*known, *since) = (started, moment);
+            Some(MachineStart { unix_ms, since }) => {
+                if unix_ms.abs_diff(started) >= SET_MS {
+                    (*unix_ms, *since) = (started, moment);
                 }
                 *since == Moment::NEVER || moment.since(*since) >= UNKNOWN_FOR
             }

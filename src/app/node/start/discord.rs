@@ -57,9 +57,16 @@ pub(in crate::app::node) struct DiscordApi {
     answered: bool,
     /// Failed requests in a row.
     failures: u32,
-    /// The last answer about identifies, and when it arrived.
-    last: Option<(Instant, LimitObservation)>,
+    /// The last answer about identifies.
+    last: Option<SeenLimit>,
     token: TokenStanding,
+}
+
+/// An answer about identifies, and when it arrived.
+#[derive(Clone, Copy, Debug)]
+struct SeenLimit {
+    limit: LimitObservation,
+    seen: Instant,
 }
 
 /// The answers of Discord's API about a bot.
@@ -258,7 +265,7 @@ impl DiscordApi {
         if let Some(fixed) = fixed {
             cluster_config::check_bot(fixed, application.id)?;
         }
-        self.last = Some((Instant::now(), sighting));
+        self.last = Some(SeenLimit { limit: sighting, seen: Instant::now() });
         observe(raft, &url, application.recommended, &sighting).await?;
         let Some(fixed) = fixed else {
             let cluster_config = cluster_config::first(&application, &self.wanted)?;
@@ -305,20 +312,20 @@ impl DiscordApi {
 
     /// How long to wait after an answer.
     fn next_look(&self) -> Duration {
-        self.last.map_or(budget::LOOK_EVERY, |(_, last)| last.look_after())
+        self.last.map_or(budget::LOOK_EVERY, |last| last.limit.look_after())
     }
 
     /// Starts a new period of the identify limit at the time that Discord had announced, because it does not answer
     /// now.
     async fn begin_day(&mut self, raft: &RaftHandle) {
         let now = state(raft);
-        let next = self.last.and_then(|(seen, last)| {
-            last.next_day(seen.elapsed(), UnixMillis::now(), now.ledger())
+        let next = self.last.and_then(|SeenLimit { limit, seen }| {
+            limit.next_day(seen.elapsed(), UnixMillis::now(), now.ledger())
         });
         let (Some(next), Some(gateway)) = (next, now.gateway()) else { return };
         info!("the daily limit of identifies has reset, as Discord had announced");
         match observe(raft, &gateway.url, gateway.recommended, &next).await {
-            Ok(()) => self.last = Some((Instant::now(), next)),
+            Ok(()) => self.last = Some(SeenLimit { limit: next, seen: Instant::now() }),
             Err(error) => {
                 warn!(%error, "could not confirm that the reset of the daily limit is committed")
             }
@@ -326,8 +333,8 @@ impl DiscordApi {
     }
 
     fn until_day_ends(&self) -> Option<Duration> {
-        let (seen, last) = self.last?;
-        last.over_after()?.checked_sub(seen.elapsed()).filter(|left| !left.is_zero())
+        let SeenLimit { limit, seen } = self.last?;
+        limit.over_after()?.checked_sub(seen.elapsed()).filter(|left| !left.is_zero())
     }
 }
 

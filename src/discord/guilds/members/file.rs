@@ -50,7 +50,11 @@ const REWRITTEN_MIN: u64 = 128 * 1024;
 const GONE_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A guild, and the number of a block in its list.
-type BlockId = (GuildId, u32);
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct BlockId {
+    guild: GuildId,
+    block: u32,
+}
 
 /// The member lists of one shard. An error means that the file can't be used any more.
 #[derive(Debug)]
@@ -134,7 +138,7 @@ impl MemberFile {
                 }
                 RecordKind::Folded | RecordKind::Change => {
                     let entry = IndexEntry { sequence: head.sequence, place };
-                    index.add((head.guild, number), entry);
+                    index.add(BlockId { guild: head.guild, block: number }, entry);
                 }
                 RecordKind::Position => noted = head.sequence,
             }
@@ -178,7 +182,7 @@ impl MemberFile {
         for block in 0..blocks {
             let members = parts.get(&block).into_iter().flatten().copied();
             let body = [&block.to_le_bytes()[..], &pack(&block::write(members))?];
-            self.add(RecordKind::Folded, (guild, block), sequence, &body)?;
+            self.add(RecordKind::Folded, BlockId { guild, block }, sequence, &body)?;
         }
         Ok(())
     }
@@ -195,7 +199,7 @@ impl MemberFile {
         };
         for (block, members) in divided(members, blocks) {
             let list = block::write(members);
-            self.add_change((guild, block), sequence, MemberChange::Chunk, &list)?;
+            self.add_change(BlockId { guild, block }, sequence, MemberChange::Chunk, &list)?;
         }
         Ok(())
     }
@@ -224,7 +228,7 @@ impl MemberFile {
             None => (0..blocks).collect(),
         };
         for block in concerned {
-            self.add_change((guild, block), sequence, change, data)?;
+            self.add_change(BlockId { guild, block }, sequence, change, data)?;
         }
         Ok(())
     }
@@ -254,7 +258,9 @@ impl MemberFile {
         let is_complete = |list: &&ListState| list.complete.is_some_and(|at| at < before);
         let Some(list) = self.lists.get(&guild).filter(is_complete) else { return Ok(None) };
         let blocks = 0..list.blocks;
-        let blocks = blocks.map(|block| self.index.before((guild, block), before).into()).collect();
+        let blocks = blocks
+            .map(|block| self.index.before(BlockId { guild, block }, before).into())
+            .collect();
         self.file.flush()?;
         Ok(Some(MemberList::new(self.file.reader(), blocks)))
     }
@@ -271,7 +277,7 @@ impl MemberFile {
         change: MemberChange,
         data: &str,
     ) -> io::Result<()> {
-        let body = [&id.1.to_le_bytes()[..], &[change as u8], &pack(data)?];
+        let body = [&id.block.to_le_bytes()[..], &[change as u8], &pack(data)?];
         self.add(RecordKind::Change, id, sequence, &body)
     }
 
@@ -282,7 +288,7 @@ impl MemberFile {
         sequence: Sequence,
         body: &[&[u8]],
     ) -> io::Result<()> {
-        let head = RecordHead { kind, is_last: false, sequence, guild: id.0 };
+        let head = RecordHead { kind, is_last: false, sequence, guild: id.guild };
         let place = self.file.add(head, body)?;
         self.index.add(id, IndexEntry { sequence, place });
         Ok(())
@@ -312,11 +318,11 @@ impl MemberFile {
             self.file.flush()?;
             let members = members(&self.file.reader(), &entries)?;
             if members.len() > BLOCK_MEMBERS_MAX {
-                self.forget(id.0)?;
+                self.forget(id.guild)?;
                 continue;
             }
             let list = pack(&block::write(members.values().map(|member| &**member)))?;
-            let body = [&id.1.to_le_bytes()[..], &list];
+            let body = [&id.block.to_le_bytes()[..], &list];
             self.add(RecordKind::Folded, id, last.sequence, &body)?;
         }
         Ok(!self.ripe.is_empty())
@@ -342,7 +348,7 @@ impl MemberFile {
         for (id, entries) in self.index.histories() {
             for entry in entries {
                 let (kind, sequence) = (entry.place.kind, entry.sequence);
-                let head = RecordHead { kind, is_last: false, sequence, guild: id.0 };
+                let head = RecordHead { kind, is_last: false, sequence, guild: id.guild };
                 let place = file.add(head, &[&self.file.read(entry.place)?])?;
                 index.add(id, IndexEntry { sequence, place });
             }
@@ -380,7 +386,7 @@ fn forget(
     guild: GuildId,
 ) -> bool {
     let Some(list) = lists.remove(&guild) else { return false };
-    (0..list.blocks).for_each(|block| index.forget((guild, block)));
+    (0..list.blocks).for_each(|block| index.forget(BlockId { guild, block }));
     true
 }
 

@@ -33,21 +33,29 @@ struct EventPace {
     since: Instant,
     /// Whether it is connected.
     connected: bool,
-    /// The start of the current minute, and the number of events since.
-    minute: (Instant, u64),
+    /// The start of the current minute.
+    minute_began: Instant,
+    /// The number of events since then.
+    minute_events: u64,
     /// The number of events in each earlier minute, up to that of the last event.
     minutes: VecDeque<u64>,
 }
 
 impl EventPace {
     fn new(now: Instant, seen: Sequence) -> Self {
-        let minute = (now, 0);
-        Self { seen, since: now, connected: true, minute, minutes: VecDeque::new() }
+        Self {
+            seen,
+            since: now,
+            connected: true,
+            minute_began: now,
+            minute_events: 0,
+            minutes: VecDeque::new(),
+        }
     }
 
     fn take(&mut self, now: Instant, seen: Sequence) {
         if !std::mem::replace(&mut self.connected, true) {
-            (self.since, self.minute) = (now, (now, 0));
+            (self.since, self.minute_began, self.minute_events) = (now, now, 0);
         }
         // If the sequence is lower, it belongs to another session.
         let fresh = seen.0.saturating_sub(self.seen.0);
@@ -57,15 +65,16 @@ impl EventPace {
             return;
         }
         // Minutes are only counted when an event arrives. So the minutes of a silence don't change the known rate.
-        let mut ended = now.saturating_duration_since(self.minute.0).as_secs() / MINUTE.as_secs();
+        let mut ended =
+            now.saturating_duration_since(self.minute_began).as_secs() / MINUTE.as_secs();
         if ended > 0 {
-            self.minutes.push_back(self.minute.1);
+            self.minutes.push_back(self.minute_events);
             ended = ended.min(MINUTES as u64);
             self.minutes.extend((1..ended).map(|_| 0));
             self.minutes.drain(..self.minutes.len().saturating_sub(MINUTES));
-            self.minute = (now, 0);
+            (self.minute_began, self.minute_events) = (now, 0);
         }
-        self.minute.1 += fresh;
+        self.minute_events += fresh;
         self.since = now;
     }
 
@@ -84,7 +93,7 @@ impl EventPace {
 
     /// Whether events keep coming at about the usual rate.
     fn speaks(&self, now: Instant) -> bool {
-        let lately = now.saturating_duration_since(self.minute.0) < MINUTE * 2;
+        let lately = now.saturating_duration_since(self.minute_began) < MINUTE * 2;
         let calmest = self.calmest().unwrap_or(u64::MAX);
         let last = self.minutes.back().copied().unwrap_or_default();
         self.connected && lately && calmest > 0 && last.saturating_mul(2) >= calmest

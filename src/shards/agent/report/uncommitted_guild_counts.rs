@@ -120,7 +120,10 @@ impl UncommittedGuildCounts {
                     // If the first part is sent again, it must not undo what the session has reported since.
                     whole: n == 0 && self.whole.is_some() && known.is_none(),
                     here: part.clone().filter_map(|(_, change)| change.size).collect(),
-                    gone: part.filter(|it| it.1.size.is_none()).map(|it| *it.0).collect(),
+                    gone: part
+                        .filter(|(_, it)| it.size.is_none())
+                        .map(|(guild, _)| **guild)
+                        .collect(),
                 }
             })
             .collect();
