@@ -155,11 +155,11 @@ impl LeaderLoop {
 
     /// Runs until `stop`. After that, this node renews no leases.
     pub async fn run(mut self, stop: CancellationToken) {
-        stop.run_until_cancelled(self.look_on()).await;
+        stop.run_until_cancelled(self.run_rounds()).await;
         self.lease_server.begin(None);
     }
 
-    async fn look_on(&mut self) {
+    async fn run_rounds(&mut self) {
         let states = self.raft.states();
         let mut changes = self.raft.cluster_states();
         let mut leadership = self.raft.leadership();
@@ -232,7 +232,7 @@ impl LeaderLoop {
         }
 
         // 3. Take the shards of lost nodes, and take back nodes that renew again.
-        self.meet(state);
+        self.note_changed_nodes(state);
         self.lose_the_silent(&proposer, state).await?;
         self.take_back(&proposer, state).await?;
 
@@ -301,7 +301,7 @@ impl LeaderLoop {
 
     /// Notices nodes that are new, have restarted, are lost or are back. Each gets time for its first renewal, and if
     /// its loss was proposed, the proposal is settled.
-    fn meet(&mut self, state: &State) {
+    fn note_changed_nodes(&mut self, state: &State) {
         let now = self.lease.clock().now();
         let mut term = self.lease_server.term();
         let Some(term) = term.as_mut() else { return };

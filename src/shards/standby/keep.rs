@@ -74,7 +74,7 @@ impl CopyServer {
             Some(CopyRequest::Fetch(shard)) => self.lend(shard, stream).await,
             Some(CopyRequest::Keep) => {
                 debug!(node = %peer.node, "keeps copies of another node's guilds");
-                self.keep(stream).await;
+                self.receive_copies(stream).await;
                 debug!(node = %peer.node, "no longer keeps copies of another node's guilds");
             }
             None => stream.refuse(StreamRefused::NotServed),
@@ -116,7 +116,7 @@ impl CopyServer {
         let _ = stream.receive(FRAME_WITHIN).await;
     }
 
-    async fn keep(&self, mut stream: Stream) {
+    async fn receive_copies(&self, mut stream: Stream) {
         let mut kept = BTreeMap::<ShardId, KeptCopy>::new();
         while let Ok(Some(frame)) = stream.receive(QUIET_MAX).await {
             let Some(items) = decode::<Vec<Item>>(&frame) else {

@@ -269,7 +269,7 @@ impl DiscordApi {
         observe(raft, &url, application.recommended, &sighting).await?;
         let Some(fixed) = fixed else {
             let cluster_config = cluster_config::first(&application, &self.wanted)?;
-            afford(raft, cluster_config)?;
+            check_identify_budget(raft, cluster_config)?;
             commit(raft, Command::FixClusterConfig(cluster_config)).await?;
             return Ok(self.done(url));
         };
@@ -277,7 +277,7 @@ impl DiscordApi {
         {
             cluster_config::check_total(cluster_config.total, &application)?;
             if !cluster_config::is_free(&before, raft.id()) {
-                afford(raft, cluster_config)?;
+                check_identify_budget(raft, cluster_config)?;
             }
             commit(raft, Command::Reshard { from: fixed.total, cluster_config }).await?;
             return Ok(self.done(url));
@@ -379,7 +379,10 @@ fn ends_the_start(error: &NodeError, state: &State, knows_its_bot: bool) -> bool
 }
 
 /// Returns an error if there are not enough identifies today for all shards of this configuration.
-fn afford(raft: &RaftHandle, cluster_config: ClusterConfig) -> Result<(), ClusterConfigError> {
+fn check_identify_budget(
+    raft: &RaftHandle,
+    cluster_config: ClusterConfig,
+) -> Result<(), ClusterConfigError> {
     let (state, identifies) = (state(raft), cluster_config.total.get());
     check_budget(&state, identifies)?;
     let buckets = state.ledger().limits().map_or(1, |limits| limits.max_concurrency);

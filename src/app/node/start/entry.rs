@@ -135,7 +135,7 @@ impl NodeEntry {
         };
         let memory: Arc<dyn Backend> = Arc::new(store::MemoryStore::default());
         let standing = FormationStanding::Lost(Some(lost));
-        match self.seek(&trust, node, BootEpoch(1), memory, standing).await? {
+        match self.seek_cluster(&trust, node, BootEpoch(1), memory, standing).await? {
             Found::Join { cluster, .. } => self.open(Some(cluster)).await,
             Found::Formed { .. } => Err(error.into()),
         }
@@ -169,7 +169,7 @@ impl NodeEntry {
         };
         let Some(standing) = standing else { return Ok((settled, Proof::Held(held))) };
         let (node, boot) = (settled.identity.node, settled.identity.boot);
-        match self.seek(&held, node, boot, Arc::clone(&settled.store), standing).await? {
+        match self.seek_cluster(&held, node, boot, Arc::clone(&settled.store), standing).await? {
             Found::Formed { promise, founder } => {
                 settled.cluster = promise.cluster;
                 settled.promise = Some(promise);
@@ -229,7 +229,7 @@ impl NodeEntry {
         }
     }
 
-    async fn seek(
+    async fn seek_cluster(
         &self,
         held: &HeldAuthority,
         node: NodeId,

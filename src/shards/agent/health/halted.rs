@@ -82,7 +82,7 @@ impl Agent {
         self.halts.resting.insert(shard);
         self.halts.asked = Some(Instant::now());
         if let Some(abort) = self.abort_for(shard, fatal) {
-            return self.insist(shard, abort);
+            return self.commit_halt(shard, abort);
         }
         let shard = shard.number();
         error!(shard = shard.0, code = fatal.0, "{}", fatal.advice());
@@ -91,10 +91,10 @@ impl Agent {
             // Only this node's token is wrong. The node is about to stop, and others will run its shards.
             return;
         }
-        self.insist(shard, Command::Halt { code: fatal.0, shard });
+        self.commit_halt(shard, Command::Halt { code: fatal.0, shard });
     }
 
-    fn insist(&self, shard: ShardId, halt: Command) {
+    fn commit_halt(&self, shard: ShardId, halt: Command) {
         let raft = self.raft.clone();
         tokio::spawn(async move {
             let until = Instant::now() + HALT_WITHIN;
