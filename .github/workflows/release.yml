@@ -10,6 +10,9 @@ permissions:
   contents: read
 
 jobs:
+  long-tests:
+    uses: ./.github/workflows/long-tests.yml
+
   packages:
     strategy:
       fail-fast: false

@@ -1,0 +1,23 @@
+name: long tests
+
+on:
+  schedule:
+    - cron: "47 1 * * *"
+  workflow_dispatch:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends nftables iproute2
+      # Root may mount file systems and cut the network.
+      - run: sudo --preserve-env env HOME="$HOME" PATH="$PATH" chaos/long-tests
