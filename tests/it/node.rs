@@ -1,10 +1,11 @@
 //! Tests the binary as a single node, which needs no lease and so can't lose one on a busy machine.
 
-use apolo::simulator::world::EventKind;
+use apolo::simulator::{Fault, When, world::EventKind};
 use harness::{
     discord::{happen, small_bot},
     nodes::Nodes,
     process::Process,
+    until,
 };
 use serde_json::Value;
 
@@ -26,6 +27,8 @@ async fn a_released_log_filter_selects_the_lines_of_its_modules() {
         ["--log-format=json", "--log-level=apolo::gateway=debug,apolo::node::start=info"];
     let mut nodes = Nodes::start_with(small_bot(1, 0.0), 1, &settings).await;
 
+    nodes.discord.inject(Fault::Reconnect { when: When::Now }).unwrap();
+    until("the gateway has logged", async || nodes.log(0).contains(r#""apolo::gateway::"#)).await;
     nodes.stop(0).await;
 
     let log = nodes.log(0);

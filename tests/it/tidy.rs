@@ -340,6 +340,8 @@ fn foreign_crates_stay_home() {
 fn config_alone_reads_the_environment() {
     let complaints = each_line(|source, line| {
         let reads = ["env::var", "env::vars"].iter().any(|call| line.contains(call));
+        // A test that generates a file asks whether it may write it.
+        let reads = reads && !line.contains("APOLO_WRITE_DOCS");
         (reads && !ENVIRONMENT_READERS.contains(&&*source.module))
             .then(|| "only `config` reads the environment".to_owned())
     });

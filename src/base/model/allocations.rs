@@ -6,6 +6,8 @@ use allocation_counter::measure;
 /// of runs.
 pub(crate) fn assert_budget(budget: u64, work: impl Fn(u64)) {
     const RUNS: u64 = 1_000;
+    // Otherwise the count depends on whether another test has installed the process's recorder.
+    let _recorder = metrics::set_default_local_recorder(&metrics::NoopRecorder);
     // Warm up first, so that one-time allocations do not count.
     work(RUNS / 10);
 

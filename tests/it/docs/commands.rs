@@ -1,10 +1,7 @@
 //! Tests that each command in the documentation is parsed by apolo's own definition, or listed here with the reason why
 //! not. `tests/system/docs.rs` runs them.
 
-use harness::{
-    apolo,
-    manual::{of_apolo, pages, shell},
-};
+use harness::manual::{of_apolo, pages, shell};
 
 /// Programs that the tests do not run, with the reasons.
 const OTHERS: &[(&[&str], &str)] = &[

@@ -30,9 +30,6 @@ use super::account::Account;
 /// The time limit of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// How often a condition is checked that can't notify.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-
 /// After a fault, this many new events prove that a shard's stream goes on: more than could have been on their way
 /// before it.
 const EVENTS_AFTER: u64 = 20;

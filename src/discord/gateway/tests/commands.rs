@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{
     task::yield_now,
-    time::{Instant, advance, pause, resume},
+    time::{Instant, advance},
 };
 
 use super::*;
@@ -55,9 +55,7 @@ async fn commands_beyond_120_in_a_minute_wait_in_order_for_the_next() {
     }
     assert!(taken <= most, "{taken} were taken: more than Discord allows left the queue");
 
-    pause();
     advance(Duration::from_secs(61)).await;
-    resume();
 
     for number in 0..taken {
         assert_eq!(peer.expect(3).await["d"]["since"], number);
