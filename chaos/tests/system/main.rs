@@ -10,4 +10,8 @@ mod flood;
 mod kills;
 mod kubelet;
 mod linear;
+#[cfg(any(debug_assertions, feature = "simulation"))]
+mod simulate;
+#[cfg(any(debug_assertions, feature = "simulation"))]
+mod simulation;
 mod volume;

@@ -20,6 +20,7 @@ fn guild_of(nodes: &Nodes, index: u64) -> (GuildId, ShardId) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_was_away_for_more_events_than_discord_keeps_gets_all_of_them() {
+    let _load = crate::LOAD.lock().await;
     let nodes = Nodes::start(1, &["--backlog-size=128MiB"]).await;
     Process::start(nodes.gateway(0), [0, 1]).await.close().await;
     let guild = nodes.guilds()[0];
@@ -37,6 +38,7 @@ async fn a_process_that_was_away_for_more_events_than_discord_keeps_gets_all_of_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_was_away_beyond_the_backlog_gets_the_newest_events_and_the_others_are_counted()
  {
+    let _load = crate::LOAD.lock().await;
     let nodes = Nodes::start(1, &["--backlog-size=1MiB"]).await;
     Process::start(nodes.gateway(0), [0, 1]).await.close().await;
     let guild = nodes.guilds()[0];
@@ -57,6 +59,7 @@ async fn a_process_that_was_away_beyond_the_backlog_gets_the_newest_events_and_t
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_hangs_loses_its_session_and_holds_up_no_other_for_long() {
+    let _load = crate::LOAD.lock().await;
     let nodes = Nodes::start(3, &["--backlog-size=1MiB"]).await;
     let processes =
         join_all((0..5).map(|index| Process::start(nodes.gateway(index as usize % 3), [index, 5])))
@@ -83,6 +86,7 @@ async fn a_process_that_hangs_loses_its_session_and_holds_up_no_other_for_long()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_with_a_long_backlog_keeps_its_session_through_a_drain_and_a_crash_and_counts_the_loss()
  {
+    let _load = crate::LOAD.lock().await;
     for crashes in [false, true] {
         let mut nodes = Nodes::start(3, &[]).await;
         let (guild, shard) = guild_of(&nodes, 0);
@@ -121,6 +125,7 @@ async fn a_shard_with_a_long_backlog_keeps_its_session_through_a_drain_and_a_cra
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_interaction_overtakes_the_backlog_and_an_old_one_is_dropped() {
+    let _load = crate::LOAD.lock().await;
     let nodes = Nodes::start(1, &[]).await;
     let process = Process::start(nodes.gateway(0), [0, 1]).await;
     let guild = nodes.guilds()[0];

@@ -1,0 +1,28 @@
+//! Tests that the simulation is repeatable, and finds faults.
+
+use crate::{MACHINE, simulate::simulate};
+
+#[test]
+fn seeds_pass_and_give_the_same_digest_twice() {
+    let _machine = MACHINE.blocking_lock();
+    let (status, said) = simulate(&["--seeds", "2..6", "--twice"]);
+
+    assert_eq!(status, Some(0), "{said}");
+    assert!(said.contains("4 seeds, 0 failed"), "{said}");
+}
+
+#[test]
+fn a_planted_fault_is_found_and_the_printed_command_repeats_it() {
+    let _machine = MACHINE.blocking_lock();
+    let (status, said) = simulate(&["--seeds", "0..20", "--plant", "early-checkpoint"]);
+    assert_eq!(status, Some(1), "{said}");
+    let failure = said.lines().find(|line| line.contains(" failed: at ")).expect("it is named");
+    let (_, command) = said.split_once("repeat it with: chaos/simulation ").expect("it is printed");
+
+    let (status, again) = simulate(&command.lines().next().unwrap().split(' ').collect::<Vec<_>>());
+
+    assert_eq!(status, Some(1), "{again}");
+    assert!(failure.contains("no checkpoint passes an unhandled event"), "{failure}");
+    assert!(again.contains(failure), "{again}");
+    assert!(u64::from_str_radix(again.lines().last().unwrap(), 16).is_ok(), "{again}");
+}
