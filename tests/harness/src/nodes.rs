@@ -214,6 +214,12 @@ impl Nodes {
         (0..self.addresses.len()).find(|nth| owner == Some(name(*nth))).expect("it has an owner")
     }
 
+    /// The leader, as the first node knows it.
+    pub async fn leader(&self) -> usize {
+        let leader = self.view(0).await.expect("it answers").leader;
+        (0..self.addresses.len()).find(|nth| leader == Some(name(*nth))).expect("there is one")
+    }
+
     pub async fn has_shards(&self, nth: usize) -> bool {
         let owns = |view: StatusView| view.shards.iter().any(|it| it.node == Some(name(nth)));
         self.view(nth).await.is_some_and(owns)

@@ -37,6 +37,21 @@ async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_repeats_nothing_while_a_node_with_a_long_lease_is_frozen() {
+    let nodes = Nodes::start(3, &[PATIENT]).await;
+    let leader = nodes.leader().await;
+    let old = Process::start(nodes.gateway(leader), [0, 1]).await;
+    let chat = Chat::start(&nodes);
+    chat.reaches(|| old.got().messages.iter().cloned().collect()).await;
+
+    nodes.signal((leader + 1) % 3, "STOP");
+    let new = Process::start(nodes.gateway((leader + 2) % 3), [0, 1]).await;
+    chat.reaches(|| new.got().messages.iter().cloned().collect()).await;
+
+    assert_eq!(repeated(&[&old, &new], &chat.stop().await).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_old_process_answers_while_the_new_one_loads_and_takes_over_again_if_that_one_ends() {
     let nodes = Nodes::start(3, &[PATIENT]).await;
     let guild = nodes.guilds()[0];

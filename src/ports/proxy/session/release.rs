@@ -14,8 +14,11 @@ use crate::state::claims::{ClaimChange, ClaimRequest, Demand};
 /// How long a process may take to answer the last ping.
 const READS_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long the owners may take to confirm the last acknowledgements. That includes a failover.
+/// How long the owners may take to confirm the last acknowledgements, at least.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long the next owner of a shard may take to resume it, after the lease of a silent owner has ended.
+const RESUMED_WITHIN: Duration = Duration::from_secs(3);
 
 /// How long a stopping node tries to commit a release. Without it, the claim moves when the node is lost.
 const RELEASED_WITHIN: Duration = Duration::from_secs(1);
@@ -234,18 +237,30 @@ impl BotSession<'_, '_> {
         let early = self.progress.remove_if(|it| it.is_early);
         self.subscriptions.handle(early);
         self.subscriptions.forget_events();
-        let late = Instant::now() + CONFIRMED_WITHIN;
+        let late = Instant::now() + self.confirmed_within();
         while !self.tell_owners(last) {
             tokio::select! {
                 Some(message) = self.inbox.recv() => drop(self.take(message)),
                 _ = self.check_interval.tick() => self.follow_owners(&self.gateway.relay.state()),
-                () = sleep_until(late) => break,
+                () = sleep_until(late) => {
+                    let bot_shard = self.claim.process.bot_shard;
+                    warn!(%bot_shard, "a shard's node has not confirmed the last acknowledgements; the next process may get some events again");
+                    break;
+                }
             }
         }
         self.subscriptions.abandon_unconfirmed();
         let gone = self.count_gone();
         self.progress.remove_if(|_| true);
         gone
+    }
+
+    /// Includes a failover, because only this session can tell the next owner what was handled. A stop can't wait so long.
+    fn confirmed_within(&self) -> Duration {
+        if self.connection.accepted.stop.is_cancelled() {
+            return CONFIRMED_WITHIN;
+        }
+        CONFIRMED_WITHIN.max(self.gateway.lease.timing().ttl + RESUMED_WITHIN)
     }
 
     /// Tells the owners that have not been told. Returns whether all have confirmed it.
