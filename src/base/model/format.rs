@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 /// down again, because the log already contains entries in the newer one.
 ///
 /// Format 5 includes everything up to the restore of a backup. Format 6 adds the format itself, and
-/// [`Command::RaiseFormat`]. Format 7 adds the job queue, format 8 the claims of the bot's processes, and format 9
-/// resharding.
+/// [`Command::RaiseFormat`]. Format 7 adds the job queue, format 8 the claims of the bot's processes, format 9
+/// resharding, and format 10 leases from the voters.
 ///
 /// [`Command::RaiseFormat`]: crate::state::Command::RaiseFormat
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ impl Format {
     /// The format of a new cluster, and of a node that does not report any.
     pub const MIN: Self = Self(5);
     /// The newest format that this version can read.
-    pub const MAX: Self = Self::RESHARDING;
+    pub const MAX: Self = Self::VOTER_LEASES;
     /// The first format with a job queue.
     pub const JOBS: Self = Self(7);
     /// The first format with claims, which the cluster's gateway needs.
@@ -35,6 +35,8 @@ impl Format {
 
     /// The first format in which the shards can be changed while the bot runs.
     pub const RESHARDING: Self = Self(9);
+    /// The first format in which a majority of the voters grants leases, instead of the leader.
+    pub const VOTER_LEASES: Self = Self(10);
 }
 
 impl Default for Format {

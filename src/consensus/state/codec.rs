@@ -140,7 +140,7 @@ const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
         end
     };
     let has = match version {
-        9 => END.len(),
+        9 | 10 => END.len(),
         8 => 27,
         7 => 21,
         6 => 12,
