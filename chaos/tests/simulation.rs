@@ -20,6 +20,7 @@ fn wrong_arguments_are_refused_with_their_cause() {
     for (arguments, cause) in [
         (&["--seeds", "5..5"][..], "the lower one first"),
         (&["--seed", "1", "--plant", "nothing"], "early-vote"),
+        (&["--seed", "1", "--trouble", "nothing"], "no-quorum"),
         (&["--seed", "1", "--trace", "/nowhere/trace"], "can't write /nowhere/trace"),
     ] {
         let (status, said) = simulate(arguments);

@@ -1,6 +1,10 @@
 //! The machines, their network, and the thread for everything outside of them.
 
-use std::{collections::BTreeSet, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::Duration,
+};
 
 use apolo::{
     UnixMillis,
@@ -8,6 +12,7 @@ use apolo::{
 };
 use tokio::runtime::Handle;
 
+use super::discord::Outage;
 use super::machine::{Machine, address};
 use super::thread::Thread;
 use super::world::World;
@@ -31,14 +36,24 @@ pub(crate) enum Effect {
     StalledCore(usize),
     StalledBot(usize),
     SlowDisk(usize),
+    StalledDisk(usize),
+    /// Each sync of each disk takes this long.
+    SlowSyncs(Duration),
+    NoDiscord(usize, Outage),
     Drained(usize),
     /// Nothing gets from the first machine to the second.
     Blocked(usize, usize),
     SlowNetwork,
+    /// The state of all links between the machines.
+    Links {
+        round_trip: Duration,
+        loss_percent: u8,
+    },
 }
 
 #[derive(Debug)]
 pub(crate) struct Cluster {
+    world: &'static World,
     pub(crate) machines: Vec<Machine>,
     pub(crate) effects: BTreeSet<Effect>,
     network: SimulatedNetwork,
@@ -57,7 +72,7 @@ impl Cluster {
         };
         let machine = |number| Machine::new(world, network.clone(), number, folder);
         let machines = (0..world.plan.nodes).map(machine).collect();
-        Self { machines, effects: BTreeSet::new(), network, outside }
+        Self { world, machines, effects: BTreeSet::new(), network, outside }
     }
 
     pub(crate) fn outside(&self) -> &Handle {
@@ -90,15 +105,18 @@ impl Cluster {
         for machine in &mut self.machines {
             let has = |effect: fn(usize) -> Effect| effects.contains(&effect(machine.number));
             let (is_frozen, is_slow) = (has(Effect::Frozen), has(Effect::SlowDisk));
+            let is_stalled = has(Effect::StalledDisk);
             let stalled = (has(Effect::StalledCore), has(Effect::StalledBot));
             (machine.is_core_stalled, machine.is_bot_stalled) = stalled;
             machine.is_frozen = is_frozen;
-            machine.disk.lock().is_slow = is_slow;
+            let mut disk = machine.disk.lock();
+            (disk.is_slow, disk.is_stalled, disk.sync) = (is_slow, is_stalled, None);
         }
         let is_slow = effects.contains(&Effect::SlowNetwork);
         let conditions = if is_slow { SLOW_NETWORK } else { NetworkConditions::default() };
         self.network.set_conditions_everywhere(conditions);
         self.network.heal_all();
+        let mut outages = BTreeMap::new();
         for effect in &effects {
             match *effect {
                 Effect::Blocked(from, to) => self.network.block(address(from), address(to)),
@@ -108,9 +126,25 @@ impl Cluster {
                         self.network.partition(address(silent), address(other));
                     }
                 }
+                Effect::SlowSyncs(sync) => {
+                    self.machines.iter().for_each(|it| it.disk.lock().sync = Some(sync));
+                }
+                Effect::NoDiscord(machine, outage) => {
+                    outages.insert(machine, outage);
+                }
+                Effect::Links { round_trip, loss_percent } => {
+                    let (way, loss) = (round_trip / 2, f64::from(loss_percent) / 100.0);
+                    let (delay, jitter) = (way * 9 / 10, way / 10);
+                    self.network.set_conditions_everywhere(NetworkConditions {
+                        delay,
+                        jitter,
+                        loss,
+                    });
+                }
                 _ => {}
             }
         }
+        self.world.discord.lock().set_outages(outages);
         self.effects = effects;
     }
 

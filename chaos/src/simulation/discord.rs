@@ -23,6 +23,7 @@ use super::checks::{Condition, check};
 use super::plan::{Plan, millis};
 use super::record;
 use super::system::now;
+use super::troubles::Trouble;
 use super::world::World;
 
 /// Nothing is ever sent there, because the hooks answer first.
@@ -36,11 +37,28 @@ const IDENTIFIES_A_DAY: u32 = 1_000;
 const BUCKET_PERIOD: Duration = Duration::from_secs(5);
 const HEARTBEAT_EVERY_MS: u64 = 41_250;
 
+/// A shard that keeps losing its sessions waits for minutes on purpose.
+const LOST_SESSIONS_MAX: usize = 3;
+
+/// How long a session lives without a heartbeat, in the runs in which sessions expire.
+pub(crate) const SESSION_LIFE: Duration = Duration::from_secs(60);
+
+pub(crate) const REFUSED_RESUMES: &str = "a RESUME is refused beside an open socket";
+
 /// The part of the events that are new roles.
 const ROLE_SHARE: f64 = 0.2;
 
 /// The role ids of each guild.
 pub(crate) type GuildRoles = BTreeMap<GuildId, BTreeSet<u64>>;
+
+/// How a machine fails to reach the gateway.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Outage {
+    /// Its connections end at once.
+    Refused,
+    /// Its connections pass nothing on, and break when the outage ends.
+    Dropped,
+}
 
 #[derive(Debug)]
 pub(crate) struct Discord {
@@ -51,10 +69,17 @@ pub(crate) struct Discord {
     /// A session's id is its position.
     pub(crate) sessions: Vec<Session>,
     connections: BTreeMap<u64, Connection>,
-    connections_opened: u64,
+    pub(crate) connections_opened: u64,
+    /// By machine.
+    outages: BTreeMap<usize, Outage>,
+    refuses_second_socket: bool,
+    expires_sessions: bool,
+    lost_sessions: usize,
     /// When each bucket was last used.
     identified_at: BTreeMap<u32, Duration>,
     pub(crate) events: u64,
+    /// The time of each event. Its number is its position plus one.
+    pub(crate) happened_at: Vec<Duration>,
     next_event_at: Duration,
     /// A session in whose guilds nothing happens, and until when.
     quiet: Option<(usize, Duration)>,
@@ -73,6 +98,9 @@ pub(crate) struct Session {
     /// The sequence number of each is its position plus one.
     pub(crate) dispatches: Vec<Dispatch>,
     pub(crate) connection: Option<u64>,
+    /// When its shard has last sent anything.
+    heard_at: Duration,
+    /// Whether it cannot be resumed. After a refused RESUME, its old socket still gets events.
     pub(crate) has_ended: bool,
 }
 
@@ -177,6 +205,11 @@ impl Discord {
             sessions: Vec::new(),
             connections: BTreeMap::new(),
             connections_opened: 0,
+            outages: BTreeMap::new(),
+            refuses_second_socket: plan.refuses_second_socket,
+            expires_sessions: plan.trouble == Some(Trouble::NoQuorum),
+            lost_sessions: 0,
+            happened_at: Vec::new(),
             identified_at: BTreeMap::new(),
             events: 0,
             next_event_at: Duration::ZERO,
@@ -205,6 +238,9 @@ impl Discord {
         let (now, mut arrived) = (now(), Vec::new());
         let is_due = |(due, _): &mut (Duration, DiscordFrame)| *due <= now;
         self.connections.retain(|id, connection| {
+            if let Some(outage) = self.outages.get(&connection.machine) {
+                return *outage == Outage::Dropped;
+            }
             if let Some(until) = connection.silent_until {
                 return now < until;
             }
@@ -218,6 +254,14 @@ impl Discord {
         });
         for (id, frame) in arrived {
             self.receive(id, &frame);
+            for session in self.sessions.iter_mut().filter(|it| it.connection == Some(id)) {
+                session.heard_at = now;
+            }
+        }
+        for session in 0..self.sessions.len() {
+            if self.expires_sessions && now > self.sessions[session].heard_at + SESSION_LIFE {
+                self.end(session);
+            }
         }
         if has_events && now >= self.next_event_at {
             let pause = rand::random_range(0.0..2.0) / self.events_per_second;
@@ -233,6 +277,7 @@ impl Discord {
     /// Causes an event in a guild, and returns its number.
     pub(crate) fn happen(&mut self, guild: GuildId) -> u64 {
         self.events += 1;
+        self.happened_at.push(now());
         let (event, id) = (self.events, guild.0);
         let (name, data) = if rand::random_bool(ROLE_SHARE) {
             self.guilds.entry(guild).or_default().insert(event);
@@ -242,7 +287,8 @@ impl Discord {
             ("MESSAGE_CREATE", format!(r#"{{"id":"{event}","channel_id":"1","guild_id":"{id}"}}"#))
         };
         for session in 0..self.sessions.len() {
-            if !self.sessions[session].has_ended && self.sessions[session].has(guild) {
+            let is_live = !self.sessions[session].has_ended || self.is_connected(session);
+            if is_live && self.sessions[session].has(guild) {
                 self.dispatch(session, name, &data, Some(event));
             }
         }
@@ -262,6 +308,14 @@ impl Discord {
     /// Ends a machine's connections without a close frame. What it has sent is lost.
     pub(crate) fn cut_machine(&mut self, machine: usize) {
         self.connections.retain(|_, connection| connection.machine != machine);
+    }
+
+    /// Replaces the outages of all machines.
+    pub(crate) fn set_outages(&mut self, outages: BTreeMap<usize, Outage>) {
+        self.connections.retain(|_, it| {
+            outages.contains_key(&it.machine) || !self.outages.contains_key(&it.machine)
+        });
+        self.outages = outages;
     }
 
     /// Closes one of a machine's connections, and keeps its session.
@@ -298,9 +352,18 @@ impl Discord {
 
     pub(crate) fn end_a_session(&mut self, machine: usize) {
         if let Some(session) = self.choose_session(machine) {
-            self.close(session, 4009);
-            self.sessions[session].has_ended = true;
+            self.lost_sessions += 1;
+            self.end(session);
         }
+    }
+
+    pub(crate) const fn may_lose_a_session(&self) -> bool {
+        self.lost_sessions < LOST_SESSIONS_MAX
+    }
+
+    fn end(&mut self, session: usize) {
+        self.close(session, 4009);
+        self.sessions[session].has_ended = true;
     }
 
     fn choose_session(&self, machine: usize) -> Option<usize> {
@@ -360,6 +423,7 @@ impl Discord {
             began_after: self.events,
             dispatches,
             connection: Some(id),
+            heard_at: now(),
             has_ended: false,
         });
         let own: Vec<_> =
@@ -390,7 +454,21 @@ impl Discord {
         }
     }
 
+    /// Whether a node still holds the session's socket, so that Discord refuses another one.
+    fn refuses_resume(&self, session: usize) -> bool {
+        let Session { connection, has_ended, .. } = self.sessions[session];
+        let socket = connection.and_then(|id| self.connections.get(&id));
+        let is_open = socket.is_some_and(|it| !it.shard.is_closed());
+        self.refuses_second_socket && self.may_lose_a_session() && is_open && !has_ended
+    }
+
     fn resume(&mut self, id: u64, login: &Login) {
+        if let Some(session) = login.session().filter(|it| self.refuses_resume(*it)) {
+            record::count(REFUSED_RESUMES);
+            record::tell(&format!("  {REFUSED_RESUMES}: session {session}"));
+            self.lost_sessions += 1;
+            self.sessions[session].has_ended = true;
+        }
         let Some(session) = login.session().filter(|it| !self.sessions[*it].has_ended) else {
             return self.send(id, DiscordFrame::Text(r#"{"op":9,"d":false}"#.to_owned()));
         };

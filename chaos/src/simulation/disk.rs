@@ -24,6 +24,10 @@ pub(crate) struct Disk {
     identity: Option<DirectoryIdentity>,
     waiting: VecDeque<WaitingWrite>,
     pub(crate) is_slow: bool,
+    /// Whether it completes no write.
+    pub(crate) is_stalled: bool,
+    /// How long each sync takes, if that is long.
+    pub(crate) sync: Option<Duration>,
 }
 
 struct WaitingWrite {
@@ -41,7 +45,16 @@ impl fmt::Debug for Disk {
 impl Disk {
     pub(crate) fn new(world: &'static World, machine: usize) -> Self {
         let (durable, waiting) = (MemoryStore::default(), VecDeque::new());
-        Self { world, machine, durable, identity: None, waiting, is_slow: false }
+        Self {
+            world,
+            machine,
+            durable,
+            identity: None,
+            waiting,
+            is_slow: false,
+            is_stalled: false,
+            sync: None,
+        }
     }
 
     /// Opens the disk for a process. `node` is the id that an empty disk gets.
@@ -59,6 +72,9 @@ impl Disk {
     pub(crate) fn advance(disk: &Shared<Self>) {
         loop {
             let mut own = disk.lock();
+            if own.is_stalled {
+                return;
+            }
             let Some(at) = own.waiting.iter().position(|it| it.done.is_some()) else { return };
             let due = own.waiting[at].done.take_if(|(due, _)| *due <= now());
             let Some((_, done)) = due else { return };
@@ -93,6 +109,14 @@ impl Disk {
         }
     }
 
+    /// When a new write is durable. Writes that come during a long sync share the next one.
+    fn durable_at(&self) -> Duration {
+        let Some(sync) = self.sync else { return now() + self.delay() };
+        let last = self.waiting.iter().rev().find_map(|it| Some(it.done.as_ref()?.0));
+        let free_at = last.unwrap_or_default().max(now());
+        if free_at >= now() + sync { free_at } else { free_at + sync }
+    }
+
     fn delay(&self) -> Duration {
         match self.is_slow {
             true => any_span(Duration::from_millis(10), Duration::from_secs(2)),
@@ -116,7 +140,7 @@ impl Backend for OpenDisk {
             disk.world.votes.lock().check(vote);
         }
         if write.is_durable() {
-            let done = Some((now() + disk.delay(), done));
+            let done = Some((disk.durable_at(), done));
             disk.waiting.push_back(WaitingWrite { write, done });
         } else {
             disk.waiting.push_back(WaitingWrite { write, done: None });

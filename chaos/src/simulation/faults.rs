@@ -5,21 +5,24 @@ use std::time::Duration;
 use apolo::{
     control::AdminRequest,
     lease::Timing,
+    model::Format,
     state::{Command, Drain, State},
     transport::limits::IDLE,
 };
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::cluster::{Cluster, Effect};
+use super::discord::Outage;
 use super::load::process::Fleet;
 use super::machine::{Drift, Machine};
-use super::plan::{BotKind, Plan, any_span};
+use super::plan::{BotKind, Leases, Plan, any_span, millis};
 use super::record;
 use super::reshardings::{self, Reshardings};
 use super::system::now;
+use super::troubles;
 use super::world::{Phase, World};
 
-/// The longest fault.
+/// The longest fault, apart from the lasting ones.
 const SPAN_MAX: Duration = Duration::from_secs(8);
 
 /// The longest freeze during which no broadcast may be missed.
@@ -28,8 +31,8 @@ const SHORT_FREEZE_MAX: Duration = Duration::from_secs(5);
 /// How much faster or slower a clock runs. Two clocks then drift apart by less than `Timing::margin` within a lease.
 const DRIFT_MAX: f64 = 0.02;
 
-/// A shard that keeps losing its sessions waits for minutes on purpose.
-const LOST_SESSIONS_MAX: usize = 3;
+/// How many times longer than other faults those may be that also occur as lasting troubles.
+const LASTING_FACTOR_MAX: u32 = 4;
 
 /// How much longer than other faults a silence lasts. It has to outlast the comparison of a resharding.
 const SILENCE_FACTOR: u32 = 8;
@@ -64,10 +67,18 @@ pub(crate) enum Fault {
     ProcessCrash,
     Silence,
     Abort,
+    StalledDisk,
+    StalledDisks,
+    SlowSyncs,
+    BadLinks,
+    BrokenLink,
+    NoLinks,
+    RefusedByDiscord,
+    DroppedPackets,
 }
 
 impl Fault {
-    pub(crate) const ALL: [(&str, Self); 23] = [
+    pub(crate) const ALL: [(&str, Self); 31] = [
         ("kill", Self::Kill),
         ("kill of all nodes", Self::KillAll),
         ("orderly restart", Self::Restart),
@@ -91,6 +102,14 @@ impl Fault {
         ("crash of a process", Self::ProcessCrash),
         ("silent connection to Discord", Self::Silence),
         ("abort of a resharding", Self::Abort),
+        ("stalled disk", Self::StalledDisk),
+        ("stall of all disks", Self::StalledDisks),
+        ("slow syncs", Self::SlowSyncs),
+        ("slow or lossy links", Self::BadLinks),
+        ("broken link", Self::BrokenLink),
+        ("loss of all links", Self::NoLinks),
+        ("refusal by Discord", Self::RefusedByDiscord),
+        ("loss of packets to Discord", Self::DroppedPackets),
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -108,9 +127,26 @@ impl Fault {
             | Self::Drain
             | Self::Transfer
             | Self::Leave
+            | Self::BadLinks
+            | Self::BrokenLink
+            | Self::NoLinks
             | Self::LostDisk => plan.nodes > 1,
             _ => true,
         }
+    }
+
+    const fn may_last(self) -> bool {
+        matches!(
+            self,
+            Self::StalledDisk
+                | Self::StalledDisks
+                | Self::SlowSyncs
+                | Self::BadLinks
+                | Self::BrokenLink
+                | Self::NoLinks
+                | Self::RefusedByDiscord
+                | Self::DroppedPackets
+        )
     }
 
     /// Whether no event may come twice because of it.
@@ -136,7 +172,8 @@ pub(crate) struct Faults {
     next_at: Duration,
     repeat_at: Duration,
     has_changed_members: bool,
-    lost_sessions: usize,
+    /// When the next node of a rolling upgrade may restart.
+    upgrade_at: Duration,
     /// Until when a transfer of the leadership may be in progress.
     transfers_until: Duration,
     reshardings: Reshardings,
@@ -151,7 +188,7 @@ impl Faults {
             next_at: zero,
             repeat_at: zero,
             has_changed_members: false,
-            lost_sessions: 0,
+            upgrade_at: millis(0, 30_000),
             transfers_until: zero,
             reshardings: Reshardings::default(),
         }
@@ -162,12 +199,21 @@ impl Faults {
         if self.world.plan.reshards && self.world.phase() == Phase::Faults {
             self.next_at = self.next_at.min(self.reshardings.act(self.world, cluster, state));
         }
-        if self.world.phase() == Phase::Faults && now() >= self.next_at {
-            let plan = &self.world.plan;
+        let plan = &self.world.plan;
+        if self.world.phase() == Phase::Faults
+            && now() >= self.next_at
+            && let Some(fault) = plan.faults.choose(&mut rand::rng())
+        {
             self.next_at = now() + plan.fault_every.mul_f64(-(1.0 - rand::random::<f64>()).ln());
-            let fault = *plan.faults.choose(&mut rand::rng()).expect("a plan has faults");
-            self.begin(fault, cluster, fleet, state);
-            self.apply(cluster);
+            self.begin(*fault, self.choose_machine(), cluster, fleet, state);
+        }
+        if self.world.phase() == Phase::Faults
+            && plan.leases == Leases::Upgraded
+            && now() >= self.upgrade_at
+            && let Some(old) = cluster.machines.iter().position(|it| it.format_max < Format::MAX)
+        {
+            self.upgrade_at = now() + millis(500, 3_000);
+            self.begin(Fault::Restart, old, cluster, fleet, state);
         }
         if self.lasting.extract_if(.., |(_, until)| *until <= now()).count() > 0 {
             self.apply(cluster);
@@ -204,8 +250,18 @@ impl Faults {
         cluster.impair(self.lasting.iter().map(|(effect, _)| *effect).collect());
     }
 
-    fn begin(&mut self, fault: Fault, cluster: &mut Cluster, fleet: &mut Fleet, state: &State) {
-        let (machine, mut span) = (self.choose_machine(), choose_span());
+    fn begin(
+        &mut self,
+        fault: Fault,
+        machine: usize,
+        cluster: &mut Cluster,
+        fleet: &mut Fleet,
+        state: &State,
+    ) {
+        let mut span = choose_span();
+        if fault.may_last() {
+            span *= rand::random_range(1..=LASTING_FACTOR_MAX);
+        }
         if self.world.plan.misses_no_broadcast {
             span = span.min(SHORT_FREEZE_MAX);
         }
@@ -218,6 +274,10 @@ impl Faults {
             Fault::KillAll
                 | Fault::FreezeAll
                 | Fault::SlowNetwork
+                | Fault::StalledDisks
+                | Fault::SlowSyncs
+                | Fault::BadLinks
+                | Fault::NoLinks
                 | Fault::Deploy
                 | Fault::ProcessCrash
         );
@@ -229,6 +289,7 @@ impl Faults {
             self.world.events.lock().allow_repeats(now() + span);
         }
         self.lasting.extend(effects.into_iter().map(|effect| (effect, now() + span)));
+        self.apply(cluster);
     }
 
     fn may_begin(&self, fault: Fault, machine: usize, cluster: &Cluster, state: &State) -> bool {
@@ -242,7 +303,7 @@ impl Faults {
             Fault::Freeze if self.world.plan.misses_no_broadcast => {
                 !cluster.machines.iter().any(|machine| machine.is_frozen)
             }
-            Fault::LostSession => self.lost_sessions < LOST_SESSIONS_MAX,
+            Fault::LostSession => self.world.discord.lock().may_lose_a_session(),
             Fault::ClockDrift => own.drift.is_none_or(|drift| drift.until <= now()),
             _ => true,
         }
@@ -284,10 +345,7 @@ impl Faults {
                 all.clone().filter(|it| *it != machine).for_each(|it| cluster.cut(machine, it));
             }
             Fault::Disconnect => self.world.discord.lock().disconnect(machine),
-            Fault::LostSession => {
-                self.lost_sessions += 1;
-                self.world.discord.lock().end_a_session(machine);
-            }
+            Fault::LostSession => self.world.discord.lock().end_a_session(machine),
             Fault::Silence => self.world.discord.lock().silence(machine, span * SILENCE_FACTOR),
             Fault::Abort => reshardings::abort(self.world, own),
             Fault::Deploy => fleet.deploy(),
@@ -308,6 +366,15 @@ impl Faults {
             Fault::SlowNetwork => vec![Effect::SlowNetwork],
             Fault::SlowDisk => vec![Effect::SlowDisk(machine)],
             Fault::Drain => vec![Effect::Drained(machine)],
+            Fault::StalledDisk => vec![Effect::StalledDisk(machine)],
+            Fault::StalledDisks => all.map(Effect::StalledDisk).collect(),
+            Fault::SlowSyncs => vec![troubles::slow_syncs()],
+            Fault::BadLinks if rand::random() => vec![troubles::slow_links()],
+            Fault::BadLinks => vec![troubles::lossy_links()],
+            Fault::BrokenLink => troubles::broken_link(self.world, machine),
+            Fault::NoLinks => troubles::no_links(self.world),
+            Fault::RefusedByDiscord => vec![Effect::NoDiscord(machine, Outage::Refused)],
+            Fault::DroppedPackets => vec![Effect::NoDiscord(machine, Outage::Dropped)],
             _ => Vec::new(),
         }
     }

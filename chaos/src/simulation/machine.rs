@@ -12,6 +12,7 @@ use apolo::{
     BootEpoch, NodeError, ShardTotal, Token,
     config::Config,
     lease::{Clock, OwnLease, Timing},
+    model::Format,
     node::{self, host::Host},
     store::{Backend, OpenError, OpenStore, StoreOptions},
     transport::{Credentials, SimulatedNetwork, TransportOptions},
@@ -24,10 +25,11 @@ use super::checks::{Condition, check};
 use super::discord::{API, TOKEN};
 use super::disk::Disk;
 use super::load;
+use super::plan::Leases;
 use super::record;
 use super::system::{self, ClockError, now};
 use super::thread::Thread;
-use super::world::{Shared, StartedNode, World, set_running_machine};
+use super::world::{Phase, Shared, StartedNode, World, set_running_machine};
 
 /// How far a wall clock is wrong at most.
 const WALL_ERROR_MAX_NS: i64 = 500_000_000;
@@ -50,6 +52,8 @@ pub(crate) struct Machine {
     pub(crate) process: Option<Process>,
     /// Whether its node was told to leave, and has not been replaced yet.
     pub(crate) is_leaving: bool,
+    /// The newest format that its node allows.
+    pub(crate) format_max: Format,
     pub(crate) is_frozen: bool,
     pub(crate) is_core_stalled: bool,
     pub(crate) is_bot_stalled: bool,
@@ -91,6 +95,7 @@ impl Machine {
             drift: None,
             process: None,
             is_leaving: false,
+            format_max: Format::MAX,
             is_frozen: false,
             is_core_stalled: false,
             is_bot_stalled: false,
@@ -103,6 +108,10 @@ impl Machine {
 
     /// Starts the node, as `apolo join` does.
     pub(crate) fn start(&mut self) {
+        self.format_max = match (self.world.plan.leases, self.world.phase()) {
+            (Leases::Leader, _) | (Leases::Upgraded, Phase::Starting) => Format::RESHARDING,
+            _ => Format::MAX,
+        };
         let config = self.config();
         // The copies of guilds are only kept beside such a file.
         fs::create_dir_all(&config.data_dir)
@@ -233,6 +242,7 @@ impl Machine {
         (config.http_addr, config.gateway_addr) = (any_port, Some(any_port));
         (config.bot_addr, config.discord_addr) = (None, None);
         config.discord_api = API.parse().expect("it is a URL");
+        config.format_max = self.format_max;
         config.token = Token::parse(TOKEN);
         config.total_shards = ShardTotal::new(plan.shards).ok();
         config

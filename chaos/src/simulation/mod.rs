@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  seed ─▶ plan ─▶ run ─┬─ faults ─▶ cluster ─▶ machine: two threads, a disk, a clock ─▶ apolo's node
+//!                       ├─ troubles ───┘                                                   │
 //!                       ├─ discord ◀── the shards                                          │
 //!                       ├─ load: bots, processes, keys, jobs, messages ◀───────────────────┘
 //!                       └─ checks ─▶ record: counts, timeline, digest, the first failure
@@ -25,6 +26,7 @@ mod run;
 mod seeds;
 mod system;
 mod thread;
+mod troubles;
 mod world;
 
 use std::{
@@ -37,8 +39,9 @@ use std::{
 use apolo::hooks::PlantedFault;
 use clap::{ArgGroup, Parser};
 
-use plan::PLANTED_FAULTS;
+use plan::{Choices, PLANTED_FAULTS};
 use record::Outcome;
+use troubles::Trouble;
 
 /// Runs whole clusters of apolo in simulated time, with faults
 #[derive(Debug, Parser)]
@@ -57,6 +60,9 @@ struct Arguments {
     /// Turn on a known bug, to see that the simulation finds it
     #[arg(long, value_name = "NAME", value_parser = planted_fault)]
     plant: Option<PlantedFault>,
+    /// Give every run this lasting trouble, and no other fault
+    #[arg(long, value_name = "NAME", value_parser = trouble)]
+    trouble: Option<Trouble>,
     /// Run each seed twice, and fail if the digests differ
     #[arg(long, conflicts_with = "seed")]
     twice: bool,
@@ -69,6 +75,12 @@ struct Arguments {
     /// Print the outcome as JSON, for the process that runs many seeds
     #[arg(long, hide = true, conflicts_with = "seeds")]
     json: bool,
+}
+
+impl Arguments {
+    const fn choices(&self) -> Choices {
+        Choices { planted: self.plant, trouble: self.trouble }
+    }
 }
 
 pub(crate) fn main() -> ExitCode {
@@ -89,7 +101,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn run_one(seed: u64, arguments: &Arguments) -> io::Result<bool> {
-    let outcome = run::run(seed, arguments.plant, arguments.trace.as_deref())?;
+    let outcome = run::run(seed, arguments.choices(), arguments.trace.as_deref())?;
     let mut out = io::stdout().lock();
     if arguments.json {
         writeln!(out, "{}", serde_json::to_string(&outcome)?)?;
@@ -97,7 +109,7 @@ fn run_one(seed: u64, arguments: &Arguments) -> io::Result<bool> {
         let Outcome { timeline, failure, digest, .. } = &outcome;
         writeln!(out, "{}", timeline.join("\n"))?;
         if let Some(failure) = failure {
-            writeln!(out, "\n{}\n", describe_failure(seed, arguments.plant, failure))?;
+            writeln!(out, "\n{}\n", describe_failure(seed, arguments.choices(), failure))?;
         }
         writeln!(out, "{digest:016x}")?;
     }
@@ -105,14 +117,15 @@ fn run_one(seed: u64, arguments: &Arguments) -> io::Result<bool> {
 }
 
 /// The broken condition, and the command that repeats it.
-fn describe_failure(seed: u64, planted: Option<PlantedFault>, failure: &str) -> String {
-    let plant = plant_arguments(planted).into_iter().flat_map(|it| [" ", it]).collect::<String>();
-    format!("seed {seed} failed: {failure}\nrepeat it with: chaos/simulation --seed {seed}{plant}")
+fn describe_failure(seed: u64, choices: Choices, failure: &str) -> String {
+    let rest = arguments_for(choices).into_iter().flat_map(|it| [" ", it]).collect::<String>();
+    format!("seed {seed} failed: {failure}\nrepeat it with: chaos/simulation --seed {seed}{rest}")
 }
 
-fn plant_arguments(planted: Option<PlantedFault>) -> Vec<&'static str> {
+fn arguments_for(Choices { planted, trouble }: Choices) -> Vec<&'static str> {
     let named = PLANTED_FAULTS.iter().filter(|(_, fault)| Some(*fault) == planted);
-    named.flat_map(|(name, _)| ["--plant", name]).collect()
+    let trouble = trouble.map(|it| ["--trouble", it.name()]);
+    named.map(|(name, _)| ["--plant", name]).chain(trouble).flatten().collect()
 }
 
 fn seed_range(text: &str) -> Result<Range<u64>, String> {
@@ -126,8 +139,16 @@ fn seed_range(text: &str) -> Result<Range<u64>, String> {
 }
 
 fn planted_fault(text: &str) -> Result<PlantedFault, String> {
-    let found = PLANTED_FAULTS.iter().find(|(name, _)| *name == text);
+    find_by_name(PLANTED_FAULTS, text)
+}
+
+fn trouble(text: &str) -> Result<Trouble, String> {
+    find_by_name(Trouble::ALL, text)
+}
+
+fn find_by_name<T: Copy, const N: usize>(all: [(&str, T); N], text: &str) -> Result<T, String> {
+    let found = all.iter().find(|(name, _)| *name == text);
     found
-        .map(|(_, fault)| *fault)
-        .ok_or_else(|| format!("the names are {}", PLANTED_FAULTS.map(|(name, _)| name).join(", ")))
+        .map(|(_, it)| *it)
+        .ok_or_else(|| format!("the names are {}", all.map(|(name, _)| name).join(", ")))
 }

@@ -8,6 +8,7 @@ use apolo::hooks::{PausePoint, PlantedFault};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use super::faults::Fault;
+use super::troubles::Trouble;
 
 pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
     ("between the views of the state", PausePoint::BetweenStateViews),
@@ -37,8 +38,21 @@ pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 15] = [
     ("late-switch", PlantedFault::LateSwitch),
 ];
 
-/// The part of the runs in which the number of shards changes.
+/// The part of the runs that have one lasting trouble instead of faults.
+const TROUBLE_SHARE: f64 = 0.25;
+
+/// The part of the runs with faults in which Discord refuses a RESUME while the session's socket is open.
+const REFUSING_SHARE: f64 = 0.3;
+
+/// The part of the runs with faults in which the number of shards changes.
 const RESHARDING_SHARE: f64 = 0.25;
+
+/// What the command line chooses instead of the seed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Choices {
+    pub(crate) planted: Option<PlantedFault>,
+    pub(crate) trouble: Option<Trouble>,
+}
 
 #[derive(Debug)]
 pub(crate) struct Plan {
@@ -62,6 +76,19 @@ pub(crate) struct Plan {
     /// The most time that passes between two turns of a thread.
     pub(crate) step_max: Duration,
     pub(crate) planted: Option<PlantedFault>,
+    pub(crate) trouble: Option<Trouble>,
+    pub(crate) leases: Leases,
+    /// Whether Discord refuses a RESUME while the session's socket is open. Otherwise it closes that socket.
+    pub(crate) refuses_second_socket: bool,
+}
+
+/// Who grants the leases. The cluster's format decides that.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Leases {
+    Voters,
+    Leader,
+    /// The leader, until a rolling restart during the faults raises the format.
+    Upgraded,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -81,7 +108,7 @@ pub(crate) enum Load {
 }
 
 impl Plan {
-    pub(crate) fn draw(seed: u64, planted: Option<PlantedFault>) -> Self {
+    pub(crate) fn draw(seed: u64, Choices { planted, trouble }: Choices) -> Self {
         let random = &mut StdRng::seed_from_u64(seed);
         let nodes = one_of(random, &[1, 3, 3, 3, 3, 3, 3, 3, 5, 5]);
         let bot = match random.random_range(0..3) {
@@ -104,12 +131,36 @@ impl Plan {
             has_small_log: random.random(),
             step_max: Duration::from_millis(one_of(random, &[5, 10, 20])),
             planted,
+            trouble: None,
+            leases: Leases::Voters,
+            refuses_second_socket: false,
         };
+        let drawn = random.random_bool(TROUBLE_SHARE).then(|| one_of(random, &Trouble::ALL).1);
+        if let Some(trouble) = trouble.or(drawn) {
+            plan.add_trouble(trouble);
+            return plan;
+        }
         plan.draw_faults(random);
+        plan.refuses_second_socket = random.random_bool(REFUSING_SHARE);
+        plan.leases = match random.random_range(0..6) {
+            0 => Leases::Leader,
+            1 if !plan.misses_no_broadcast => Leases::Upgraded,
+            _ => Leases::Voters,
+        };
         if !plan.misses_no_broadcast && random.random_bool(RESHARDING_SHARE) {
             plan.add_resharding(random);
         }
         plan
+    }
+
+    /// The limits are those of the default settings, and long steps would add to each round trip.
+    fn add_trouble(&mut self, trouble: Trouble) {
+        self.trouble = Some(trouble);
+        self.has_small_log = false;
+        self.step_max = self.step_max.min(Duration::from_millis(10));
+        if trouble.needs_peers() {
+            (self.nodes, self.voters) = (self.nodes.max(3), self.voters.max(3));
+        }
     }
 
     /// A switch needs ten calm seconds, so faults are rarer. With few events, a dead connection looks like a quiet one.
@@ -134,7 +185,7 @@ impl Plan {
             }
             _ => {
                 while self.faults.is_empty() {
-                    self.faults = some_of(random, &possible, 0.25);
+                    self.faults = some_of(random, &possible, 0.2);
                 }
                 let points = some_of(random, &PAUSE_POINTS.map(|(_, point)| point), 0.25);
                 let chance = |point| (point, one_of(random, &[0.005, 0.05, 0.5]));
@@ -152,6 +203,11 @@ impl fmt::Display for Plan {
             f,
             "{nodes} nodes, {voters} voters, {shards} shards; bot: {bot:?}; load: {loads:?}"
         )?;
+        if let Some(trouble) = self.trouble {
+            return write!(f, "trouble: {}", trouble.name());
+        }
+        let second_socket = if self.refuses_second_socket { "refuses" } else { "accepts" };
+        writeln!(f, "leases: {:?}; Discord {second_socket} a second socket", self.leases)?;
         if self.reshards {
             writeln!(f, "the operator changes the number of shards")?;
         }

@@ -1,6 +1,7 @@
-//! One run: the cluster starts, suffers faults for a minute, recovers, and finishes its work.
+//! One run: the cluster starts, suffers faults for a minute or one lasting trouble, recovers, and finishes its work.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::Path,
     sync::mpsc::{self, RecvTimeoutError},
@@ -8,11 +9,12 @@ use std::{
     time::Duration,
 };
 
-use apolo::{GuildId, hooks::PlantedFault, state::NodePresence};
+use apolo::{GuildId, state::NodePresence};
 
 use super::checks::{
     Condition, check,
     events::{self, DropCounter, Reader},
+    service::{AFTER_TROUBLE, Service},
     states::{States, session_of},
 };
 use super::cluster::Cluster;
@@ -20,13 +22,23 @@ use super::discord::shard_of;
 use super::faults::Faults;
 use super::load::process::Fleet;
 use super::machine::Machine;
-use super::plan::{BotKind, Load, Plan, millis};
+use super::plan::{BotKind, Choices, Load, Plan, millis};
 use super::record::{self, Outcome};
 use super::system::{self, now};
+use super::troubles::Trouble;
 use super::world::{Phase, World};
 
 const START_WITHIN: Duration = Duration::from_secs(20);
 const FAULTS_FOR: Duration = Duration::from_secs(60);
+
+/// How long a cluster may take to form if its disks are slow.
+const SLOW_START_WITHIN: Duration = Duration::from_secs(60);
+
+/// For how long all must have worked before a trouble begins. Its limits are for established sessions and claims.
+const CALM_FOR: Duration = Duration::from_secs(10);
+
+/// How soon all shards must be connected when Discord accepts connections again.
+const RETURN_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long the nodes that stop or leave at the end of the faults may take for that.
 const DEPARTURES_WITHIN: Duration = Duration::from_secs(120);
@@ -47,11 +59,7 @@ const HANG_AFTER: Duration = Duration::from_secs(60);
 const STACK_BYTES: usize = 64 << 20;
 
 /// Runs a seed. A process can do that only once.
-pub(crate) fn run(
-    seed: u64,
-    planted: Option<PlantedFault>,
-    trace: Option<&Path>,
-) -> io::Result<Outcome> {
+pub(crate) fn run(seed: u64, choices: Choices, trace: Option<&Path>) -> io::Result<Outcome> {
     record::begin(trace)?;
     metrics::set_global_recorder(DropCounter).map_err(io::Error::other)?;
     // The copies of guilds are real files, which need no disk.
@@ -59,7 +67,7 @@ pub(crate) fn run(
     let (path, (running, ended)) = (folder.path().to_owned(), mpsc::channel::<()>());
     thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         system::begin(seed);
-        let plan = Plan::draw(seed, planted);
+        let plan = Plan::draw(seed, choices);
         record::describe_run(format!("seed {seed}: {plan}\n"));
         // It is leaked, because its nodes are not stopped.
         Box::leak(Box::new(Run::new(World::install(plan), &path))).play();
@@ -103,10 +111,13 @@ impl Run {
     }
 
     fn play(&mut self) {
-        self.wait(START_WITHIN, |run| run.node_problem().map(|why| (Condition::Recovery, why)));
+        self.form();
 
         *self.world.phase.lock() = Phase::Faults;
-        self.pass(FAULTS_FOR);
+        match self.world.plan.trouble {
+            Some(trouble) => self.endure(trouble),
+            None => self.pass(FAULTS_FOR),
+        }
 
         *self.world.phase.lock() = Phase::Recovery;
         if !record::has_failed() {
@@ -132,6 +143,52 @@ impl Run {
                 self.world.discord.lock().events
             ));
         }
+    }
+
+    fn form(&mut self) {
+        let slowness = self.world.plan.trouble.and_then(Trouble::at_start);
+        if let Some(effect) = slowness {
+            record::tell(&format!("from the start: {effect:?}"));
+            self.cluster.impair(BTreeSet::from([effect]));
+        }
+        let within = if slowness.is_some() { SLOW_START_WITHIN } else { START_WITHIN };
+        self.wait(within, |run| Some((Condition::ClusterForms, run.node_problem()?)));
+    }
+
+    /// Waits until the bot works, causes the trouble, and checks what the bot gets meanwhile.
+    fn endure(&mut self, trouble: Trouble) {
+        self.wait(SETTLING_WITHIN, |run| {
+            Some((
+                Condition::ClusterForms,
+                run.connection_problem().or_else(|| run.guild_problem())?,
+            ))
+        });
+        self.pass(CALM_FOR);
+        if record::has_failed() {
+            return;
+        }
+
+        let (service, span) = (Service::watch(self.world, trouble), trouble.span());
+        let effects = trouble.strike(self.world, &mut self.cluster);
+        record::count(trouble.name());
+        record::tell(&format!("{}, for {span:?}: {effects:?}", trouble.name()));
+        self.world.events.lock().allow_repeats(now() + span);
+        self.cluster.impair(effects.into_iter().collect());
+        self.pass(span);
+
+        record::tell("the trouble ends");
+        self.cluster.impair(BTreeSet::new());
+        service.check_connections();
+        if trouble == Trouble::RefusedCluster {
+            self.pass(RETURN_WITHIN);
+            let problem = self.connection_problem();
+            check(Condition::ShardsReturn, problem.is_none(), || problem.unwrap_or_default());
+        }
+        self.pass(AFTER_TROUBLE);
+        while !service.is_decided() && !record::has_failed() {
+            self.pass(LOOK_EVERY);
+        }
+        service.check();
     }
 
     /// Lets time pass, until the end of `span` or a failure.
@@ -188,6 +245,14 @@ impl Run {
         })
     }
 
+    fn connection_problem(&self) -> Option<String> {
+        let (discord, shards) = (self.world.discord.lock(), self.states.newest.shards());
+        let connected =
+            shards.values().filter_map(session_of).filter(|it| discord.is_connected(*it));
+        let (connected, all) = (connected.count(), self.world.plan.shards as usize);
+        (connected < all).then(|| format!("{connected} of {all} shards are connected"))
+    }
+
     /// Returns each session that is committed and alive, with its new event.
     fn cause_an_event_in_each_session(&self) -> Vec<(usize, u64)> {
         let mut discord = self.world.discord.lock();
@@ -207,7 +272,8 @@ impl Run {
     fn shard_problem(&self, events: &[(usize, u64)]) -> Option<String> {
         let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
         let is_rust = matches!(self.world.plan.bot, BotKind::Rust { .. });
-        let (session, _) = events.iter().find(|(session, event)| {
+        let mut alive = events.iter().filter(|(session, _)| !discord.sessions[*session].has_ended);
+        let (session, _) = alive.find(|(session, event)| {
             !discord.is_connected(*session) || is_rust && !ledger.was_delivered(*event)
         })?;
         Some(format!("shard {} delivers no events", discord.sessions[*session].shard))
@@ -267,6 +333,7 @@ impl Run {
     fn count_last_checks(&self) {
         let plan = &self.world.plan;
         let waited_for = [
+            (Condition::ClusterForms, true),
             (Condition::Recovery, true),
             (Condition::EventsArrive, true),
             (Condition::ReshardingEnds, plan.reshards),

@@ -14,13 +14,15 @@ use indicatif::{ProgressBar, ProgressStyle};
 use nix::sys::resource::{UsageWho, getrusage};
 use tokio::time::Instant;
 
-use super::checks::Condition;
+use super::checks::{Condition, states::RAISED_FORMATS};
+use super::discord::REFUSED_RESUMES;
 use super::disk::{SENT_SNAPSHOTS, SNAPSHOTS};
 use super::faults::Fault;
 use super::plan::PAUSE_POINTS;
 use super::record::Outcome;
+use super::troubles::Trouble;
 use super::world::Shared;
-use super::{Arguments, describe_failure, plant_arguments};
+use super::{Arguments, arguments_for, describe_failure};
 
 #[derive(Debug, Default)]
 struct Totals {
@@ -75,7 +77,7 @@ fn run_checked(seed: u64, arguments: &Arguments) -> io::Result<Outcome> {
 fn run_process(seed: u64, arguments: &Arguments) -> io::Result<Outcome> {
     let output = Command::new(env::current_exe()?)
         .args(["--json", "--seed", &seed.to_string()])
-        .args(plant_arguments(arguments.plant))
+        .args(arguments_for(arguments.choices()))
         .stdin(Stdio::null())
         .output()?;
     Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
@@ -104,8 +106,9 @@ impl Totals {
     ) -> io::Result<bool> {
         let groups = [
             ("faults", Fault::ALL.map(|(name, _)| name).to_vec()),
+            ("troubles", Trouble::ALL.map(|(name, _)| name).to_vec()),
             ("pause points", PAUSE_POINTS.map(|(name, _)| name).to_vec()),
-            ("snapshots", vec![SNAPSHOTS, SENT_SNAPSHOTS]),
+            ("rare paths", vec![SNAPSHOTS, SENT_SNAPSHOTS, REFUSED_RESUMES, RAISED_FORMATS]),
             ("checks", Condition::ALL.map(|(name, _)| name).to_vec()),
         ];
         let mut never = Vec::new();
@@ -126,7 +129,7 @@ impl Totals {
         )?;
         writeln!(out, "{speed:.0} simulated seconds for each second of one core")?;
         for (seed, failure) in &self.failures {
-            writeln!(out, "\n{}", describe_failure(*seed, arguments.plant, failure))?;
+            writeln!(out, "\n{}", describe_failure(*seed, arguments.choices(), failure))?;
         }
         if !never.is_empty() {
             writeln!(out, "\nnever occurred: {}", never.join("; "))?;

@@ -70,6 +70,10 @@ impl EventLedger {
         self.delivered.contains_key(&event)
     }
 
+    pub(crate) fn delivered_at(&self, event: u64) -> Option<Duration> {
+        self.delivered.get(&event).copied()
+    }
+
     pub(crate) fn is_handled(&self, event: u64) -> bool {
         self.handled.contains(&event)
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod events;
 pub(crate) mod owners;
+pub(crate) mod service;
 pub(crate) mod states;
 pub(crate) mod votes;
 
@@ -28,10 +29,15 @@ pub(crate) enum Condition {
     GuildsAreRight,
     ReshardingEnds,
     SwitchesCleanly,
+    ClusterForms,
+    EventsInTime,
+    NoIdentify,
+    ShardsReturn,
+    NoStorm,
 }
 
 impl Condition {
-    pub(crate) const ALL: [(&str, Self); 19] = [
+    pub(crate) const ALL: [(&str, Self); 24] = [
         ("no node acts for a shard after a later owner", Self::OneOwner),
         ("no checkpoint passes an unhandled event", Self::Checkpoints),
         ("a repeated event is marked", Self::RepeatsAreMarked),
@@ -51,6 +57,11 @@ impl Condition {
         ("the bot's guilds equal Discord's in the end", Self::GuildsAreRight),
         ("a resharding ends after the faults", Self::ReshardingEnds),
         ("new shards take over when the old ones have finished", Self::SwitchesCleanly),
+        ("a new cluster forms", Self::ClusterForms),
+        ("events come in time during a trouble", Self::EventsInTime),
+        ("a trouble costs no IDENTIFY", Self::NoIdentify),
+        ("shards return within five seconds after Discord", Self::ShardsReturn),
+        ("a trouble causes no storm of connections", Self::NoStorm),
     ];
 }
 

@@ -10,7 +10,9 @@ use apolo::{
 use super::{Condition, check, events};
 use crate::simulation::plan::BotKind;
 use crate::simulation::record;
-use crate::simulation::world::World;
+use crate::simulation::world::{Phase, World};
+
+pub(crate) const RAISED_FORMATS: &str = "the format is raised during the faults";
 
 #[derive(Debug, Default)]
 pub(crate) struct States {
@@ -39,6 +41,10 @@ impl States {
             if index > self.newest.applied() {
                 record::trace(&format!("node{machine} has applied entry {}", index.0));
                 self.tell_changes(&state);
+                if state.format() != self.newest.format() && world.phase() == Phase::Faults {
+                    record::count(RAISED_FORMATS);
+                    record::tell(&format!("  the format is {}", state.format()));
+                }
                 if state.resharding().live != self.newest.resharding().live {
                     self.check_switch(world, &state);
                 }
