@@ -6,6 +6,8 @@
 //! is needed: without the rule, one of the four is violated. `tests` has the scenarios, and a test for each rule. Its
 //! test `in_wider_bounds` explores more, and is run by hand.
 //!
+//! Its leases are the leader's, as in the formats before 10. `voters` is a separate model of leases from the voters.
+//!
 //! # Reading it
 //!
 //! Begin with the protocol's rules in `rule`, its times in `time`, and the list of all actions in `machine`. `raft`,
@@ -66,6 +68,7 @@ mod scenario;
 mod settle;
 mod tests;
 mod time;
+mod voters;
 
 use rule::{Rule, Rules};
 
