@@ -99,6 +99,10 @@ impl Source for Fake {
             .map(|nth| ShardRow { shard: ShardId(nth + 2), ..connected.clone() });
         StatusView {
             started: true,
+            bot_name: None,
+            application: None,
+            commands: None,
+            troubles: Vec::new(),
             node: NodeStatus { name: "apolo-0".to_owned(), ..NodeStatus::default() },
             health: Some(health),
             waiting: None,

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use crate::api::{GatewayView, NodeRow, RaftRole, RestView, StatusView, readiness};
+use crate::api::{CommandsView, NodeRow, RaftRole, StatusView, readiness};
 use crate::config::ClientFlags;
 use crate::model::{HealthStatus, UnixMillis, escaped};
 
@@ -81,11 +81,7 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     let _ = writeln!(text, "{} ({}), apolo {build}, up {up}", node.name, node.id);
     match view.health {
         Some(health) => {
-            let is_degraded = gateway.is_some_and(GatewayView::is_degraded)
-                || view.rest.as_ref().is_some_and(RestView::is_degraded)
-                || view.shards.iter().any(|row| row.guilds_suspended);
-            let verdict = match health.status {
-                HealthStatus::Healthy if is_degraded => "degraded",
+            let verdict = match view.verdict() {
                 HealthStatus::Healthy => "healthy",
                 HealthStatus::Degraded => "degraded",
                 HealthStatus::Critical => "critical",
@@ -102,6 +98,9 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
             );
         }
         None => text.push_str("the number of shards is not known yet\n"),
+    }
+    if view.health.is_some() {
+        text.push_str(&commands(view.commands));
     }
     if let Some(gateway) = gateway {
         let _ = writeln!(text, "{}", bot_shards::summary(gateway));
@@ -142,10 +141,42 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     text
 }
 
+/// The share of the commands that were answered in time, and where their time went.
+fn commands(commands: Option<CommandsView>) -> String {
+    let Some(commands) = commands else {
+        return "commands: unknown, because no answer has passed through apolo yet\n".to_owned();
+    };
+    let Some(share) = commands.share() else {
+        return "commands: none in the last minute\n".to_owned();
+    };
+    let (in_time, received) =
+        (thousands(commands.in_time.into()), thousands(commands.received.into()));
+    let mut text = format!(
+        "commands: {share} answered in time, {in_time} of {received} counted in the last minute\n"
+    );
+    let times = commands.parts().into_iter().filter_map(|(part, times)| {
+        times.map(|it| format!("{part} {} ms (p95 {})", it.median_ms, it.p95_ms))
+    });
+    for (title, line) in
+        [("time", times.collect::<Vec<_>>().join(", ")), ("missed", commands.misses())]
+    {
+        if !line.is_empty() {
+            let _ = writeln!(text, "  {title}: {line}");
+        }
+    }
+    text
+}
+
 /// Whether the node is ready, with the reasons and the warnings.
 fn conditions(view: &StatusView) -> String {
     let (mut text, readiness) = (String::new(), readiness(view));
-    text.push_str(if readiness.ready { "ready\n" } else { "not ready\n" });
+    text.push_str(match (readiness.ready, view.verdict()) {
+        (true, HealthStatus::Critical) => {
+            "this node passes its own checks, but the bot is not served\n"
+        }
+        (true, _) => "ready\n",
+        (false, _) => "not ready\n",
+    });
     for condition in readiness.conditions {
         let mark = if condition.holds { "ok " } else { "NO " };
         let _ = writeln!(text, "  {mark} {:<9} {}", condition.name, escaped(&condition.detail));
@@ -226,6 +257,18 @@ mod tests {
     }
 
     #[test]
+    fn ready_never_stands_beside_critical() {
+        let mut view = crate::api::sample_view(2);
+        assert!(describe(&view, UnixMillis(0)).contains("\nready\n"));
+
+        view.health.as_mut().unwrap().status = HealthStatus::Critical;
+
+        let text = describe(&view, UnixMillis(0));
+        assert!(readiness(&view).ready);
+        assert!(text.contains("\ncritical: ") && !text.contains("\nready"), "{text}");
+    }
+
+    #[test]
     fn a_node_whose_copies_are_suspended_is_not_called_healthy() {
         let health = SystemHealth {
             status: HealthStatus::Healthy,
@@ -280,6 +323,7 @@ mod tests {
         let expected = "\
 apolo-0 (00000000000000ab), apolo 0.1.0, up 1h 2m 3s
 critical: 0 of 16 shards ready, 16,000 guilds, 1,234,567 members, as last known
+commands: unknown, because no answer has passed through apolo yet
 identifies: 984 of 1,000 left today, 16 at a time, full again in 2h
 not ready
   ok  member    is a member of its cluster

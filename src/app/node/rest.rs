@@ -5,6 +5,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::start::member::ClusterMember;
 use crate::api::RestView;
 use crate::config::{Config, RestLimit};
+use crate::gateway::Interactions;
 use crate::proxy::{PortKind, RestPort};
 use crate::rest_limit::{RestCluster, RestLimiter};
 use crate::vital::vital;
@@ -13,6 +14,8 @@ use crate::vital::vital;
 #[derive(Debug)]
 pub(super) struct RestService {
     pub(super) own: OwnRest,
+    /// Where the ports note the answers to interactions.
+    pub(super) interactions: Interactions,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -28,7 +31,7 @@ impl RestService {
         let limiter = RestLimiter::new(config.rest_limit.fixed());
         let own = OwnRest { limiter: limiter.clone(), setting: config.rest_limit };
         let task = tokio::spawn(vital("the REST rate limiter", async move { limiter.run().await }));
-        Self { own, _task: AbortOnDropHandle::new(task) }
+        Self { own, interactions: Interactions::default(), _task: AbortOnDropHandle::new(task) }
     }
 
     /// How a port of this kind forwards requests.
@@ -38,7 +41,12 @@ impl RestService {
             RestLimit::Fixed(_) => true,
             RestLimit::Off => false,
         };
-        RestPort { kind, limiter: self.own.limiter.clone(), needs_permits }
+        RestPort {
+            kind,
+            interactions: self.interactions.clone(),
+            limiter: self.own.limiter.clone(),
+            needs_permits,
+        }
     }
 
     /// Shares the limit with the cluster, until `stop`. It belongs on the node's own threads: among a flood of

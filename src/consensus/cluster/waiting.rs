@@ -255,8 +255,8 @@ impl Display for Waiting {
                 if *reached >= needed {
                     return write!(
                         f,
-                        "no leader answers yet, though {reached} of {voters} voters are in reach; an election takes a \
-                         few seconds"
+                        "no leader answers yet, though {reached} of {voters} voters are in reach; if this lasts, look \
+                         for a slow disk or link"
                     );
                 }
                 write!(

@@ -168,6 +168,11 @@ impl RaftHandle {
         self.pulse.under_way()
     }
 
+    /// Shows how fast the disk is, without keeping the store open.
+    pub(crate) fn pulse(&self) -> Pulse {
+        self.pulse.clone()
+    }
+
     /// Waits for an answer from Raft's event loop. Returns `false` if the loop has ended. A loop that is stuck never
     /// answers.
     pub async fn turns(&self) -> bool {

@@ -4,6 +4,7 @@ use super::{
     batch::ItemBatch,
     control::ResumeFrom,
     feed::Intake,
+    interactions::Interactions,
     numbering,
     options::ResumePoint,
     payload::PayloadLimits,
@@ -21,6 +22,7 @@ pub(super) struct ShardMemory {
     pub(super) publisher: StatusPublisher,
     pub(super) sequencer: Sequencer,
     pub(super) limits: PayloadLimits,
+    pub(super) interactions: Interactions,
     pub(super) session: Option<Session>,
     number: SessionNumber,
     /// Whether [`FeedMarker::Connected`] was queued and [`FeedMarker::Disconnected`] was not.
@@ -32,6 +34,7 @@ impl ShardMemory {
         intake: Intake,
         publisher: StatusPublisher,
         limits: PayloadLimits,
+        interactions: Interactions,
         resume: Option<ResumePoint>,
         previous: SessionNumber,
     ) -> Self {
@@ -44,6 +47,7 @@ impl ShardMemory {
             publisher,
             sequencer: Sequencer::resuming(after),
             limits,
+            interactions,
             session,
             number,
             connected: false,

@@ -96,6 +96,9 @@ impl GatewayConnection<'_> {
     ) -> PayloadOutcome {
         self.dispatched_at = self.now;
         let kind = name.as_ref().and_then(EventName::kind);
+        if kind == Some(EventType::InteractionCreate) {
+            self.core.interactions.received(&json);
+        }
         let (sequence, json) = match sequence {
             // READY decides how its session is numbered.
             Some(sent) if kind == Some(EventType::Ready) => {

@@ -40,6 +40,7 @@ mod hosts;
 mod identify_gate;
 mod intake;
 mod intents;
+mod interactions;
 mod link;
 mod name;
 mod numbering;
@@ -66,6 +67,8 @@ pub use control::{
 pub use feed::{Feed, FeedLimits};
 pub use hosts::{DISCORD_API, Hosts, RefusedUrl, api_origin};
 pub(crate) use intents::intents_needed;
+pub use interactions::Interactions;
+pub(crate) use interactions::{InteractionRow, InteractionStage, StageAges};
 pub use name::EventName;
 pub use options::{GatewayOptions, IdentifyProfile, ResumePoint, Timers};
 pub use payload::PayloadLimits;

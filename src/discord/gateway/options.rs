@@ -8,8 +8,8 @@ use twilight_model::gateway::payload::outgoing::{
 };
 
 use super::{
-    feed::FeedLimits, hosts::Hosts, identify_gate::IdentifyGate, payload::PayloadLimits,
-    reconnect::Backoff,
+    feed::FeedLimits, hosts::Hosts, identify_gate::IdentifyGate, interactions::Interactions,
+    payload::PayloadLimits, reconnect::Backoff,
 };
 use crate::model::{Sequence, Session, SessionNumber, ShardId, ShardTotal, Token};
 
@@ -39,6 +39,8 @@ pub struct GatewayOptions {
     pub feed: FeedLimits,
     /// The largest payload that is accepted.
     pub payload: PayloadLimits,
+    /// Where the arrival of interactions is noted.
+    pub interactions: Interactions,
 }
 
 /// A session, and how far it has been delivered.
@@ -66,6 +68,7 @@ impl GatewayOptions {
             backoff: Backoff::default(),
             feed: FeedLimits::default(),
             payload: PayloadLimits::default(),
+            interactions: Interactions::default(),
         }
     }
 }

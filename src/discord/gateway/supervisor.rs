@@ -84,6 +84,7 @@ impl Supervisor {
             intake,
             publisher,
             options.payload,
+            options.interactions.clone(),
             options.resume.clone(),
             options.previous,
         );

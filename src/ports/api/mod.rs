@@ -8,6 +8,7 @@
 //! `http/openapi.json` describes their JSON, with their comments. A new field needs a default, because nodes and
 //! commands of different versions talk to each other.
 
+mod commands;
 mod gateway;
 mod job_errors;
 mod jobs;
@@ -19,8 +20,10 @@ mod reshard;
 mod rest;
 mod source;
 mod tokens;
+mod troubles;
 mod view;
 
+pub use commands::{CommandTimes, CommandsView};
 #[cfg(test)]
 pub(crate) use gateway::tests::gateway as sample_gateway;
 pub use gateway::{
@@ -49,6 +52,7 @@ pub use source::{
     BackupStream, ChangeRequest, ChangeResult, GuildProblem, NotStarted, Operations, Source,
 };
 pub use tokens::{TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};
+pub use troubles::Trouble;
 pub(crate) use view::own_commit;
 #[cfg(test)]
 pub(crate) use view::tests::view as sample_view;

@@ -43,7 +43,10 @@ pub(super) fn notes(view: &StatusView) -> Vec<String> {
         .wrong_clocks
         .iter()
         .map(|clock| format!("{clock}; set it right, for example with an NTP client"));
-    clocks
+    view.troubles
+        .iter()
+        .map(|trouble| trouble.text.clone())
+        .chain(clocks)
         .chain(view.gateway.iter().flat_map(of_the_gateway))
         .chain(view.rest.iter().flat_map(RestView::notes))
         .chain(over)

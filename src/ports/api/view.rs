@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{GatewayView, QueuesView, ReshardView, RestView};
+use super::{CommandsView, GatewayView, QueuesView, ReshardView, RestView, Trouble};
 use crate::model::{
     DiskSpace, Format, Sequence, SessionNumber, ShardId, ShardStatus, SystemHealth, UnixMillis,
     WrongClock,
@@ -28,6 +28,18 @@ pub struct StatusView {
     pub node: NodeStatus,
     /// The health of all shards. `None` until the number of shards is known.
     pub health: Option<SystemHealth>,
+    /// The bot's user name. `None` until a node has a copy of its guilds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bot_name: Option<String>,
+    /// The id of the bot's application.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub application: Option<String>,
+    /// How many commands are answered in time. `None` until an answer has passed through a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commands: Option<CommandsView>,
+    /// What is wrong anywhere in the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub troubles: Vec<Trouble>,
     /// Whether the data directory is open.
     #[serde(default)]
     pub started: bool,
@@ -48,7 +60,7 @@ pub struct StatusView {
     /// Whether this node has a lease, and may run shards.
     #[serde(default)]
     pub lease: bool,
-    /// Why the node has no lease: the voters that it can't reach, and the reasons.
+    /// Why the node has no lease or no leader: the voters that it can't reach, and the reasons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacks: Option<String>,
     /// The nodes of the cluster.
@@ -521,6 +533,7 @@ pub(super) mod tests {
             resharding: None,
             jobs: None,
             shards: (0..shards).map(connected).collect(),
+            ..StatusView::default()
         }
     }
 

@@ -66,6 +66,9 @@ struct Since {
     since: u64,
     /// Only events of this shard.
     shard: Option<ShardId>,
+    /// Whether a list includes the events about the bot's processes. A stream always does.
+    #[serde(default)]
+    bot: bool,
 }
 
 impl Since {
@@ -89,6 +92,7 @@ async fn events(
         let (forgotten, mut entries) =
             (timeline.forgotten_since(wanted.since), timeline.since(wanted.since));
         entries.retain(|entry| wanted.wants(entry));
+        entries.retain(|entry| wanted.bot || !entry.kind.is_of_the_bot());
         let mut response = Json(entries).into_response();
         if forgotten > 0 {
             response.headers_mut().insert(FORGOTTEN, forgotten.into());

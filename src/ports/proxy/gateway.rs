@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use serde_json::Value;
 
 use super::FirstIntents;
+use crate::gateway::Interactions;
 use crate::lease::OwnLease;
 use crate::model::{Format, ShardTotal, Token};
 use crate::relay::Relay;
@@ -13,6 +14,7 @@ use crate::relay::Relay;
 #[derive(Debug)]
 pub(crate) struct GatewayPort {
     pub(crate) relay: Relay,
+    pub(crate) interactions: Interactions,
     /// Events are sent only while the node has a lease, because its claims may move without one.
     pub(crate) lease: OwnLease,
     /// The bot's token. Bots use the same one here as at Discord.

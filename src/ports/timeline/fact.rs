@@ -48,11 +48,15 @@ pub enum FactKind {
     Unhalted,
     /// A resharding has begun or ended, or the bot has another number of shards.
     Resharded,
+    /// The bot has no process at all.
+    BotMissing,
+    /// The bot has a process again.
+    BotConnected,
 }
 
 impl FactKind {
     /// Every kind.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 19] = [
         Self::NodeJoined,
         Self::NodeLeft,
         Self::NodeStarted,
@@ -70,6 +74,8 @@ impl FactKind {
         Self::Halted,
         Self::Unhalted,
         Self::Resharded,
+        Self::BotMissing,
+        Self::BotConnected,
     ];
 
     /// Its name in the API.
@@ -93,13 +99,20 @@ impl FactKind {
             Self::Halted => "halted",
             Self::Unhalted => "unhalted",
             Self::Resharded => "resharded",
+            Self::BotMissing => "botMissing",
+            Self::BotConnected => "botConnected",
         }
     }
 
     /// Whether an operator should look at this, even if nothing may need to be done.
     #[must_use]
     pub const fn is_grave(self) -> bool {
-        matches!(self, Self::NodeLost | Self::ShardDead | Self::Halted)
+        matches!(self, Self::NodeLost | Self::ShardDead | Self::Halted | Self::BotMissing)
+    }
+
+    /// Whether it is about the bot's processes. Older versions of `apolo events` can't read a list with these kinds.
+    pub(crate) const fn is_of_the_bot(self) -> bool {
+        matches!(self, Self::BotMissing | Self::BotConnected)
     }
 }
 
@@ -160,6 +173,11 @@ impl Fact {
         }
     }
 
+    /// The bot has got its first process, or has lost its last one.
+    pub(crate) const fn of_the_bot(has_process: bool) -> Self {
+        Self::new(if has_process { FactKind::BotConnected } else { FactKind::BotMissing })
+    }
+
     pub(super) fn at(kind: FactKind, node: impl Into<String>) -> Self {
         Self { node: Some(node.into()), ..Self::new(kind) }
     }
@@ -199,6 +217,8 @@ impl Fact {
             FactKind::Handoff => {
                 format!("{shards} of {from} {run} on {node} now, after {took:.1} s")
             }
+            FactKind::BotMissing => "the bot has no process at all".to_owned(),
+            FactKind::BotConnected => "a process of the bot has connected".to_owned(),
             FactKind::Halted | FactKind::Unhalted | FactKind::Resharded => self.more.clone(),
         }
     }

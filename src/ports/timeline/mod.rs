@@ -3,6 +3,7 @@
 //!
 //! Each node derives its timeline from the replicated state. So all nodes report the same events, each since its own
 //! start. The timeline is kept only in memory. For earlier events, see the log of the node that led at the time.
+//! Whether the bot has a process is not all in the state, so the node's health monitor adds that.
 //!
 //! ```text
 //!  states ──▶ Narrator ──facts──▶ Timeline ──▶ /api/v1/events, the dashboard, `apolo events`

@@ -4,6 +4,7 @@ mod absence;
 pub(crate) mod damage;
 mod deploys;
 mod handshake;
+mod health;
 mod long_absence;
 mod moves;
 mod reshard;

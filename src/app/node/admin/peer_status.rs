@@ -23,6 +23,7 @@ use crate::hooks::spawn_blocking;
 use crate::log::info;
 use crate::model::{LogIndex, NodeId, ShardId, ShardTotal};
 use crate::node::monitors::groups::OwnGroups;
+use crate::node::monitors::health::{HealthCursor, HealthMonitor, HealthReport};
 use crate::placement::NodeGroups;
 use crate::state::{NodePresence, State};
 use crate::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
@@ -52,6 +53,8 @@ enum StatusRequest {
     },
     /// Asks the node to restart these shards, if it runs them.
     Respawn(Vec<ShardId>),
+    /// Asks what the node knows about the cluster's health. Older nodes refuse this.
+    Health(HealthCursor),
     /// Asks for the node's consumer groups. Older nodes refuse this.
     Groups,
     /// Asks for the node's part of the backlogs of this many bot shards. Older nodes refuse this.
@@ -63,6 +66,7 @@ enum StatusRequest {
 enum StatusAnswer {
     How(Box<StatusPage>),
     Respawned(u32),
+    Health(HealthReport),
     Groups(NodeGroups),
     Backlogs(NodeBacklogs),
 }
@@ -208,6 +212,19 @@ impl PeerStatus {
         }
     }
 
+    /// Asks `node` what it knows about the cluster's health.
+    pub(in crate::app::node) async fn health(
+        &self,
+        node: NodeId,
+        after: HealthCursor,
+        within: Duration,
+    ) -> Option<HealthReport> {
+        match self.request(node, &StatusRequest::Health(after), within).await? {
+            StatusAnswer::Health(report) => Some(report),
+            _ => None,
+        }
+    }
+
     /// Asks `node` to restart shards. Returns how many it restarts.
     pub(in crate::app::node) async fn respawn(
         &self,
@@ -246,10 +263,12 @@ pub(in crate::app::node) fn serve(
     registry: ShardRegistry,
     groups: OwnGroups,
     gateway: OwnGateway,
+    health: HealthMonitor,
     own_status: impl Fn() -> OwnStatus + Send + Sync + 'static,
 ) {
     let answer = move |ask| match ask {
         StatusRequest::How { from } => StatusAnswer::How(Box::new(page(own_status(), from))),
+        StatusRequest::Health(after) => StatusAnswer::Health(health.report(after)),
         StatusRequest::Groups => StatusAnswer::Groups(groups.now()),
         StatusRequest::Backlogs(total) => StatusAnswer::Backlogs(gateway.backlogs(total)),
         StatusRequest::Respawn(shards) => {

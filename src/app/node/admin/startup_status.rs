@@ -9,7 +9,7 @@ use super::{gauges, node_core::NodeCore, peer_status::OwnStatus, view::NodeView}
 use crate::api::{self, NotStarted, Operations, Source, StatusView};
 use crate::cluster::Waiting;
 use crate::model::{UnixMillis, whole_millis};
-use crate::node::monitors::clocks::NodeClocks;
+use crate::node::monitors::{clocks::NodeClocks, health::troubles_at_start};
 use crate::telemetry::Metrics;
 use crate::timeline::Timeline;
 
@@ -76,6 +76,10 @@ impl Source for StartupStatus {
         let led = core.as_ref().filter(|core| let_in && core.raft.reaches_quorum());
         StatusView {
             started,
+            troubles: core
+                .iter()
+                .flat_map(|it| troubles_at_start(&self.name, &it.raft.pulse()))
+                .collect(),
             wrong_clocks: self.clocks.wrong(state.as_deref()),
             leader: led.and_then(NodeCore::leader_name),
             node: api::NodeStatus {

@@ -32,7 +32,11 @@ use crate::lease::OwnLease;
 use crate::model::{GuildId, NodeId, ShardId, UnixMillis, whole_millis};
 use crate::node::{
     consumers::ShownPort,
-    monitors::{clocks::NodeClocks, target},
+    monitors::{
+        clocks::NodeClocks,
+        health::{self, HealthMonitor},
+        target,
+    },
     rest::OwnRest,
     start::member::without_leader,
     stop::leave,
@@ -61,6 +65,7 @@ pub(in crate::app::node) struct NodeView {
     pub(in crate::app::node) peer_status: PeerStatus,
     pub(in crate::app::node) metrics: Option<Metrics>,
     pub(in crate::app::node) started: Instant,
+    pub(in crate::app::node) health: HealthMonitor,
     pub(in crate::app::node) core: NodeCore,
     pub(in crate::app::node) clocks: NodeClocks,
     pub(in crate::app::node) draining: CancellationToken,
@@ -128,11 +133,13 @@ impl NodeView {
             },
             health: state.health().map(|health| as_known_here(health, self.lease.holds())),
             format: state.format(),
+            application: state.cluster_config().map(|config| config.application.0.to_string()),
             never_started: self.never_started(state),
             term: state.lead().map_or(0, |lead| lead.term),
             leader: self.core.leader_name(),
             lease: self.lease.holds(),
-            lacks: (!self.lease.holds()).then(|| without_leader(&self.raft).to_string()),
+            lacks: (!self.lease.holds() || self.core.leader().is_none())
+                .then(|| without_leader(&self.raft).to_string()),
             started: true,
             wrong_clocks: self.clocks.wrong(Some(state)),
             waiting: None,
@@ -148,7 +155,7 @@ impl NodeView {
             jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
             resharding: reshard::view(state),
             shards: self.rows(state),
-            ..self.core.pulse()
+            ..self.health.add_to(self.core.pulse())
         }
     }
 
@@ -213,6 +220,7 @@ impl Source for NodeView {
         }
         let Some(metrics) = &self.metrics else { return String::new() };
         let mut text = metrics.render();
+        text.push_str(&Metrics::render_once(|| health::publish(&view)));
         if let Some(gateway) = view.gateway.filter(|it| it.total.is_some()) {
             text.push_str(&Metrics::render_once(|| gauges::publish_gateway(gateway)));
         }

@@ -54,6 +54,7 @@ use crate::node::{
     monitors::{
         cluster_time::ClusterTime,
         groups::{self, OwnGroups},
+        health::HealthMonitor,
         story, target,
     },
     stop,
@@ -166,7 +167,7 @@ impl Parts {
             draining: CancellationToken::new(),
             leave: Arc::default(),
         };
-        self.show(self.view(&member, &services, admin.clone(), &links), &member);
+        self.show(self.view(&member, &services, admin.clone(), &links), &member, &stop.rest);
         self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
         self.let_bots_in(&member, bot_token, &services, links);
         // 5. Start the node's tasks.
@@ -208,6 +209,8 @@ impl Parts {
             ended = member.ended() => return Err(ended),
         };
         let gateway = connection(&self.config, &self.token, url)?;
+        let interactions = self.endpoints.rest.interactions.clone();
+        let gateway = gateway::GatewayOptions { interactions, ..gateway };
         let token = self.endpoints.bot_port.as_ref().map(|_| consumers::token(&self.config));
         Ok((gateway, token.transpose()?))
     }
@@ -330,6 +333,11 @@ impl Parts {
             peer_status: PeerStatus::new(member.me, member.transport.clone()),
             metrics: self.metrics.clone(),
             started: Instant::now(),
+            health: HealthMonitor::new(
+                member,
+                self.endpoints.rest.interactions.clone(),
+                OwnGroups(self.consumers.clone()),
+            ),
             core: NodeCore {
                 raft: member.raft.clone(),
                 ticks: member.ticks.clone(),
@@ -376,7 +384,9 @@ impl Parts {
     }
 
     /// Shows the node over HTTP and to the other nodes.
-    fn show(&self, view: NodeView, member: &ClusterMember) {
+    fn show(&self, view: NodeView, member: &ClusterMember, stop: &CancellationToken) {
+        let health = view.health.clone();
+        health.start(member, &view, self.startup_status.told(), &self.threads, stop);
         let (registry, gateway) = (view.registry.clone(), view.gateway.clone());
         self.startup_status.open(view);
         // Weak, because the status holds the transport, which in turn would hold the status.
@@ -384,7 +394,7 @@ impl Parts {
         let look = move || {
             shown.upgrade().map(|startup_status| startup_status.own_status()).unwrap_or_default()
         };
-        peer_status::serve(&member.transport, registry, self.own_groups(), gateway, look);
+        peer_status::serve(&member.transport, registry, self.own_groups(), gateway, health, look);
     }
 
     fn own_groups(&self) -> OwnGroups {
@@ -408,6 +418,7 @@ impl Parts {
         let presence = self.config.presence.as_ref().and_then(presence::json);
         let gateway = proxy::GatewayPort {
             relay,
+            interactions: self.endpoints.rest.interactions.clone(),
             lease: member.lease.clone(),
             token: self.token.clone(),
             has_spares: self.config.spares,

@@ -18,6 +18,8 @@ const KINDS = {
   shardReady: ['ready', 'shards'],
   shardDisconnected: ['disconnected', 'shards'],
   shardDead: ['dead', 'shards'],
+  botMissing: ['no bot', 'nodes'],
+  botConnected: ['bot', 'nodes'],
   halted: ['halted', 'shards'],
   unhalted: ['unhalted', 'shards'],
 };
@@ -28,7 +30,7 @@ const KEPT_MAX = 2_048;
 const SHOWN_MAX = 300;
 // Events of one kind within this time share a row, because a node's shards come and go together.
 const TOGETHER_MS = 5_000;
-const APART = new Set(['failover', 'handoff', 'nodeLost', 'nodeBack', 'halted', 'unhalted', 'leaderChanged', 'resharded']);
+const APART = new Set(['failover', 'handoff', 'nodeLost', 'nodeBack', 'halted', 'unhalted', 'leaderChanged', 'resharded', 'botMissing', 'botConnected']);
 
 const MINUTE = 60_000;
 const SPANS = [5, 15, 60, 360, 1_440].map((minutes) => minutes * MINUTE);

@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::{Rest, body::ForwardedBody, forward::ForwardError, is_oauth, reply, route::segments};
+use crate::gateway::Interactions;
 use crate::rest_limit::{Caller, Refusal, RefusalReason, RestLimiter, UNKNOWN_WEBHOOK};
 
 /// How many bytes of a waiting request are read. Only after the end of a body is it noticed that the client has gone.
@@ -33,6 +34,7 @@ pub(crate) enum PortKind {
 #[derive(Debug)]
 pub(crate) struct RestPort {
     pub(crate) kind: PortKind,
+    pub(crate) interactions: Interactions,
     pub(crate) limiter: RestLimiter,
     /// Without permits, requests are only counted.
     pub(crate) needs_permits: bool,

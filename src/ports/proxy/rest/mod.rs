@@ -22,7 +22,10 @@ use url::Url;
 
 use super::{LastRefusal, connection::admission::OTHER_TOKEN};
 use crate::log::warn;
-use crate::{gateway::RefusedUrl, model::Token};
+use crate::{
+    gateway::{InteractionStage, RefusedUrl},
+    model::Token,
+};
 pub(crate) use limit::{PortKind, RestPort};
 use {
     forward::Forward,
@@ -149,9 +152,13 @@ impl Rest {
 
     async fn forward(&self, request: Request<Incoming>) -> Response<Body> {
         let interaction = answered_interaction(&request);
+        if let Some(id) = interaction {
+            self.port.interactions.note(id, InteractionStage::Answered);
+        }
         match self.send(request).await {
             Ok(answer) => {
                 if let Some(id) = interaction.filter(|_| answer.status().is_success()) {
+                    self.port.interactions.note(id, InteractionStage::Accepted);
                     // Without a connected bot, there is no receiver.
                     let _ = self.answered.send(id);
                 }

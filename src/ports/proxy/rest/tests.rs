@@ -38,8 +38,12 @@ async fn endpoint(discord: &str) -> Endpoint {
     drop(rustls::crypto::ring::default_provider().install_default());
     let (join, is_member) = watch::channel(true);
     let token = Token::parse("s3cret").unwrap();
-    let port =
-        RestPort { kind: PortKind::Gateway, limiter: RestLimiter::new(None), needs_permits: true };
+    let port = RestPort {
+        kind: PortKind::Gateway,
+        interactions: Default::default(),
+        limiter: RestLimiter::new(None),
+        needs_permits: true,
+    };
     let stop = CancellationToken::new();
     let rest = Rest::new(&Url::parse(discord).unwrap(), token, is_member, port, stop).unwrap();
     let rest = Arc::new(rest);
@@ -390,8 +394,12 @@ impl Queue {
         drop(rustls::crypto::ring::default_provider().install_default());
         let ((url, scripted), (_, listener)) = (scripted().await, scripted().await);
         let (address, limiter) = (listener.local_addr().unwrap(), RestLimiter::new(None));
-        let port =
-            RestPort { kind: PortKind::Gateway, limiter: limiter.clone(), needs_permits: true };
+        let port = RestPort {
+            kind: PortKind::Gateway,
+            interactions: Default::default(),
+            limiter: limiter.clone(),
+            needs_permits: true,
+        };
         let token = Token::parse("s3cret").unwrap();
         let server = Server::start(listener, &Url::parse(&url).unwrap(), token, port).unwrap();
         let send = async || {

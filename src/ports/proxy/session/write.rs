@@ -93,6 +93,9 @@ impl BotSession<'_, '_> {
             self.knowledge.event(shard, self.shards, &event, data);
         self.apply(before);
         let Some(data) = data else { return self.progress.pass_over(written) };
+        if name == "INTERACTION_CREATE" {
+            self.gateway.interactions.written(&data);
+        }
         let transmit = self.progress.event(written, name, &data, now);
         self.write(transmit);
         self.apply(after);

@@ -1,0 +1,165 @@
+//! Finds out what the bot's users get, and which node is the cause if that is too little.
+//!
+//! Once a second, voters ask all nodes, and the others ask the voters (`rounds`, `wire`). A node passes on what it has
+//! heard, so one broken link hides nothing. No leader and no disk take part. `commands` and `troubles` judge the result,
+//! and `delays` measures this process. This only informs people: it moves nothing, and fails no probe.
+
+mod commands;
+mod delays;
+mod gauges;
+mod rounds;
+mod troubles;
+mod wire;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::groups::OwnGroups;
+use crate::agent::ShardRegistry;
+use crate::api::{CommandsView, StatusView, Trouble};
+use crate::consumer::{Consumers, GROUP_DEFAULT};
+use crate::gateway::Interactions;
+use crate::model::{NodeId, Unpoisoned as _, whole_millis};
+use crate::node::start::member::ClusterMember;
+use crate::store::Pulse;
+use delays::{Delays, TICK};
+pub(in crate::app::node) use gauges::publish;
+use troubles::ObservedNode;
+use wire::NodeSigns;
+pub(in crate::app::node) use wire::{HealthCursor, HealthReport};
+
+/// How often the bot's name is read, while it is unknown and afterwards.
+const NAME_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+
+/// What this node knows about the cluster's health. Clones share it.
+#[derive(Clone, Debug)]
+pub(in crate::app::node) struct HealthMonitor {
+    me: NodeId,
+    pulse: Pulse,
+    boot: u64,
+    interactions: Interactions,
+    groups: OwnGroups,
+    known: Arc<Mutex<KnownHealth>>,
+}
+
+#[derive(Debug, Default)]
+struct KnownHealth {
+    delays: Delays,
+    /// The last signs of the other nodes, and when they were measured.
+    heard: BTreeMap<NodeId, (Instant, NodeSigns)>,
+    bot_name: Option<String>,
+    commands: Option<CommandsView>,
+    troubles: Vec<Trouble>,
+}
+
+impl HealthMonitor {
+    pub(in crate::app::node) fn new(
+        member: &ClusterMember,
+        interactions: Interactions,
+        groups: OwnGroups,
+    ) -> Self {
+        let (me, pulse, boot) = (member.me, member.raft.pulse(), member.boot.0);
+        Self { me, pulse, boot, interactions, groups, known: Arc::default() }
+    }
+
+    /// Adds the findings of the last round to a view.
+    pub(in crate::app::node) fn add_to(&self, view: StatusView) -> StatusView {
+        let known = self.known();
+        let (bot_name, troubles) = (known.bot_name.clone(), known.troubles.clone());
+        StatusView { bot_name, commands: known.commands, troubles, ..view }
+    }
+
+    /// The answer to another node.
+    pub(in crate::app::node) fn report(&self, after: HealthCursor) -> HealthReport {
+        let now = Instant::now();
+        let revision = if after.boot == self.boot { after.revision } else { 0 };
+        let (interactions, revision) = self.interactions.table().rows_after(revision, now);
+        let own = (self.me, 0, self.own_signs(now));
+        let known = self.known();
+        let others =
+            known.heard.iter().map(|(id, (at, signs))| (*id, whole_millis(now - *at), *signs));
+        HealthReport {
+            cursor: HealthCursor { boot: self.boot, revision },
+            interactions,
+            nodes: others.chain([own]).collect(),
+            bot_name: known.bot_name.clone(),
+        }
+    }
+
+    /// Measures this process, and reads the bot's name. This belongs on the threads that carry the events.
+    async fn measure(self, registry: ShardRegistry) {
+        tokio::select! {
+            biased;
+            () = self.measure_delays() => {}
+            () = self.follow_name(&registry) => {}
+        }
+    }
+
+    async fn measure_delays(&self) {
+        loop {
+            self.known().delays.tick(Instant::now());
+            sleep(TICK).await;
+        }
+    }
+
+    async fn follow_name(&self, registry: &ShardRegistry) {
+        loop {
+            let name = bot_name(registry).await;
+            let pause = if name.is_some() { NAME_EVERY.1 } else { NAME_EVERY.0 };
+            if name.is_some() {
+                self.known().bot_name = name;
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Takes the answer to a request that was sent at `asked`. Ages count from then, so that news never gets younger by
+    /// going round.
+    fn take(&self, report: HealthReport, asked: Instant) {
+        self.interactions.table().take_rows(&report.interactions, asked);
+        let mut known = self.known();
+        known.bot_name = known.bot_name.take().or(report.bot_name);
+        for (node, age_ms, signs) in report.nodes {
+            let Some(at) = asked.checked_sub(Duration::from_millis(age_ms)) else { continue };
+            if node != self.me && known.heard.get(&node).is_none_or(|(last, _)| *last < at) {
+                known.heard.insert(node, (at, signs));
+            }
+        }
+    }
+
+    fn own_signs(&self, now: Instant) -> NodeSigns {
+        let groups = self.groups.0.iter().flat_map(Consumers::groups);
+        let groups: Vec<_> = groups.filter(|it| it.required || it.name == GROUP_DEFAULT).collect();
+        let known = self.known();
+        NodeSigns {
+            paused_ms: known.delays.paused_ms(now),
+            starved_percent: known.delays.starved_percent(),
+            has_bot: self.groups.0.is_none() || groups.iter().any(|group| group.consumers > 0),
+            awaits_bot: groups.iter().any(|group| group.absent_ms.is_some()),
+            ..NodeSigns::of_the_disk(&self.pulse)
+        }
+    }
+
+    fn known(&self) -> MutexGuard<'_, KnownHealth> {
+        self.known.lock().unpoisoned()
+    }
+}
+
+/// The troubles of a node that is still starting. It knows only its own disk.
+pub(in crate::app::node) fn troubles_at_start(name: &str, pulse: &Pulse) -> Vec<Trouble> {
+    let signs = NodeSigns::of_the_disk(pulse);
+    ObservedNode { name: name.to_owned(), signs, ..ObservedNode::default() }.troubles()
+}
+
+/// The bot's name in the READY of one of this node's shards.
+async fn bot_name(registry: &ShardRegistry) -> Option<String> {
+    let guilds = registry.shards().into_iter().find_map(|it| registry.guilds(it.shard))?;
+    let ready: Value = serde_json::from_str(&guilds.ready().await?).ok()?;
+    ready["user"]["username"].as_str().map(str::to_owned)
+}

@@ -1,0 +1,232 @@
+//! The loop that asks the other nodes, judges their answers, and reports changes.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    HealthCursor, HealthMonitor,
+    commands::CommandHistory,
+    troubles::{NO_BOT, ObservedCluster, ObservedNode, SILENT_FROM},
+};
+use crate::api::{CommandsView, Trouble};
+use crate::backlog::Backlogs;
+use crate::lease::OwnLease;
+use crate::log::{info, warn};
+use crate::model::{Format, NodeId, UnixMillis};
+use crate::node::{
+    admin::{peer_status::PeerStatus, view::NodeView},
+    start::member::ClusterMember,
+    threads::Threads,
+};
+use crate::raft::{Leadership, RaftHandle};
+use crate::state::{NodePresence, State, claims::ClaimStatus};
+use crate::timeline::{Fact, Timeline};
+use crate::vital::vital;
+
+/// How often the nodes are asked, and how long they have to answer.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// A trouble that returns within this time is not logged again.
+const OVER_AFTER: Duration = Duration::from_secs(30);
+
+struct HealthRounds {
+    monitor: HealthMonitor,
+    peers: PeerStatus,
+    raft: RaftHandle,
+    lease: OwnLease,
+    backlogs: Option<Backlogs>,
+    timeline: Timeline,
+    cursors: BTreeMap<NodeId, HealthCursor>,
+    /// Since when this node has been listening for each node. Silence counts from then at the earliest.
+    listening: BTreeMap<NodeId, Instant>,
+    history: CommandHistory,
+    leaderless_since: Option<Instant>,
+    botless_since: Option<Instant>,
+    /// The kind and the node of each logged trouble, and when it was last seen.
+    logged: BTreeMap<(String, Option<String>), Instant>,
+}
+
+impl HealthMonitor {
+    /// Keeps the findings up to date, until `stop`.
+    pub(in crate::app::node) fn start(
+        &self,
+        member: &ClusterMember,
+        view: &NodeView,
+        timeline: Timeline,
+        threads: &Threads,
+        stop: &CancellationToken,
+    ) {
+        let rounds = HealthRounds {
+            monitor: self.clone(),
+            peers: PeerStatus::new(member.me, member.transport.clone()),
+            lease: member.lease.clone(),
+            backlogs: view.gateway.backlogs.clone(),
+            raft: member.raft.clone(),
+            timeline,
+            cursors: BTreeMap::new(),
+            listening: BTreeMap::new(),
+            history: CommandHistory::default(),
+            leaderless_since: None,
+            botless_since: None,
+            logged: BTreeMap::new(),
+        };
+        // On the node's own threads, so that a busy bot can't make other nodes look silent.
+        let asking = vital("the task that asks for the nodes' health", rounds.run());
+        threads.spawn(stop.clone().run_until_cancelled_owned(asking));
+        let measuring =
+            vital("the task that measures delays", self.clone().measure(view.registry.clone()));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
+    }
+}
+
+impl HealthRounds {
+    async fn run(mut self) {
+        let mut last = Instant::now();
+        loop {
+            // 1. Ask the others. Older nodes can't tell their part.
+            let (began, state) = (Instant::now(), self.state());
+            let hears_all = state.format() >= Format::VOTER_LEASES || state.nodes().len() == 1;
+            if hears_all {
+                self.ask(&state, began).await;
+            } else {
+                self.monitor.interactions.table().clear();
+            }
+            // 2. Judge. After a pause of its own, this node knows nothing about the others for one round.
+            let now = Instant::now();
+            let was_paused = now - std::mem::replace(&mut last, now) > 3 * ROUND;
+            if was_paused || !hears_all {
+                self.listening.clear();
+            }
+            let commands = self.judge_commands(now).filter(|_| hears_all);
+            let troubles = self.observe(commands, hears_all, now).troubles();
+            // 3. Tell.
+            self.log(&troubles, now);
+            self.show(commands, troubles);
+            sleep_until(began + ROUND).await;
+        }
+    }
+
+    async fn ask(&mut self, state: &State, now: Instant) {
+        let (me, voters) = (self.raft.id(), self.raft.members().borrow().voters.clone());
+        let mut asked: Vec<_> = state.nodes().keys().copied().collect();
+        asked.retain(|node| *node != me && (voters.contains(&me) || voters.contains(node)));
+        let requests = asked.iter().map(|node| {
+            self.peers.health(*node, self.cursors.get(node).copied().unwrap_or_default(), ROUND)
+        });
+        let reports = join_all(requests).await;
+        for (node, report) in asked.into_iter().zip(reports) {
+            let Some(report) = report else { continue };
+            self.cursors.insert(node, report.cursor);
+            self.monitor.take(report, now);
+        }
+        self.cursors.retain(|node, _| state.nodes().contains_key(node));
+        self.listening.retain(|node, _| state.nodes().contains_key(node));
+        self.monitor.known().heard.retain(|node, _| state.nodes().contains_key(node));
+    }
+
+    fn judge_commands(&mut self, now: Instant) -> Option<CommandsView> {
+        let expired = self.monitor.interactions.table().expire(now);
+        let recent = self.monitor.interactions.table().settled(now);
+        let uses_gateway = self.uses_gateway();
+        self.history.judge(&recent, &expired, uses_gateway, now)
+    }
+
+    fn observe(
+        &mut self,
+        commands: Option<CommandsView>,
+        hears_all: bool,
+        now: Instant,
+    ) -> ObservedCluster {
+        let state = self.state();
+        let nodes = self.observe_nodes(&state, now);
+        let (reach, has_lease) = (self.raft.reach(), self.lease.holds());
+        let leadership = *self.raft.leadership().borrow();
+        let has_leader = match leadership {
+            Leadership::Leading { .. } => true,
+            // Raft names the last leader until there is another.
+            Leadership::Following { leader } => leader.is_some_and(|leader| {
+                state.nodes().get(&leader).is_none_or(|it| !reach.missing.contains_key(&it.name))
+            }),
+        };
+        let awaits_bot =
+            self.uses_gateway() || hears_all && nodes.iter().any(|node| node.signs.awaits_bot);
+        let has_bot = nodes.iter().any(|node| node.signs.has_bot)
+            || state.claims().held().any(|claim| claim.status == ClaimStatus::Connected);
+        // Without a lease, the node can't know that the bot is gone everywhere.
+        let is_botless = !has_bot && (awaits_bot && has_lease || self.botless_since.is_some());
+        ObservedCluster {
+            nodes,
+            voters: reach.voters,
+            unreached: reach.missing.into_keys().collect(),
+            has_lease,
+            leaderless_for: lasting(&mut self.leaderless_since, !has_leader, now),
+            botless_for: lasting(&mut self.botless_since, is_botless, now),
+            fall: commands.and_then(|commands| commands.note()),
+        }
+    }
+
+    fn observe_nodes(&mut self, state: &State, now: Instant) -> Vec<ObservedNode> {
+        let mut heard = self.monitor.known().heard.clone();
+        heard.insert(self.raft.id(), (now, self.monitor.own_signs(now)));
+        let voters = self.raft.members().borrow().voters.clone();
+        let observed = state.nodes().iter().map(|(id, node)| {
+            let since = *self.listening.entry(*id).or_insert(now);
+            let last = heard.get(id).copied();
+            let fresh = last.filter(|(at, _)| now - *at < SILENT_FROM);
+            ObservedNode {
+                name: node.name.clone(),
+                is_voter: voters.contains(id),
+                is_lost: node.presence == NodePresence::Lost,
+                silent_for: now - last.map_or(since, |(at, _)| at.max(since)),
+                signs: fresh.map(|(_, signs)| signs).unwrap_or_default(),
+            }
+        });
+        let mut nodes: Vec<_> = observed.collect();
+        nodes.sort_by(|one, other| one.name.cmp(&other.name));
+        nodes
+    }
+
+    /// Logs the troubles of this node and of the whole. Other nodes log their own, and the leader logs losses.
+    fn log(&mut self, troubles: &[Trouble], now: Instant) {
+        let own = self.state().nodes().get(&self.raft.id()).map(|node| node.name.clone());
+        for Trouble { kind, node, text, .. } in troubles {
+            let is_own = node.is_none() || *node == own && kind != "lost";
+            if is_own && self.logged.insert((kind.clone(), node.clone()), now).is_none() {
+                warn!(kind, "{text}");
+            }
+        }
+        self.logged.retain(|(kind, _), seen| {
+            let is_over = now - *seen >= OVER_AFTER;
+            if is_over {
+                info!(kind, "a trouble has been over for {} s", OVER_AFTER.as_secs());
+            }
+            !is_over
+        });
+    }
+
+    fn show(&self, commands: Option<CommandsView>, troubles: Vec<Trouble>) {
+        let has_bot = |troubles: &[Trouble]| troubles.iter().all(|it| it.kind != NO_BOT);
+        let mut known = self.monitor.known();
+        if has_bot(&known.troubles) != has_bot(&troubles) {
+            self.timeline.push([Fact::of_the_bot(has_bot(&troubles))], UnixMillis::now());
+        }
+        (known.commands, known.troubles) = (commands, troubles);
+    }
+
+    fn uses_gateway(&self) -> bool {
+        self.backlogs.as_ref().is_some_and(Backlogs::is_serving)
+    }
+
+    fn state(&self) -> Arc<State> {
+        Arc::clone(&self.raft.cluster_states().borrow())
+    }
+}
+
+/// For how long something has been so without a break.
+fn lasting(since: &mut Option<Instant>, is_so: bool, now: Instant) -> Duration {
+    *since = is_so.then(|| since.unwrap_or(now));
+    since.map_or(Duration::ZERO, |since| now - since)
+}

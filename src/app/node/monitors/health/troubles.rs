@@ -1,0 +1,192 @@
+//! Puts into words what is wrong with the nodes, the cluster and the bot. Pure.
+
+use std::time::Duration;
+
+use super::wire::NodeSigns;
+use crate::api::Trouble;
+use crate::model::HealthStatus::{self, Critical, Degraded, Healthy};
+
+/// A node of which nothing was heard for this long is silent. News through another node may be two rounds old.
+pub(super) const SILENT_FROM: Duration = Duration::from_secs(5);
+
+/// A write that has taken this long is stalled, as for `/ready`.
+const STALLED_FROM_MS: u64 = 2_000;
+
+/// A shorter time without a leader or without the bot is an election or a reconnect.
+const ABSENT_FROM: Duration = Duration::from_secs(3);
+
+/// The kind of the trouble that the timeline also reports.
+pub(super) const NO_BOT: &str = "noBot";
+
+/// What is known of a node.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ObservedNode {
+    pub(super) name: String,
+    pub(super) is_voter: bool,
+    pub(super) is_lost: bool,
+    pub(super) silent_for: Duration,
+    /// Empty if the node is silent.
+    pub(super) signs: NodeSigns,
+}
+
+/// What is known of the cluster.
+#[derive(Debug, Default)]
+pub(super) struct ObservedCluster {
+    pub(super) nodes: Vec<ObservedNode>,
+    pub(super) voters: usize,
+    /// The voters that this node is not connected to.
+    pub(super) unreached: Vec<String>,
+    pub(super) has_lease: bool,
+    pub(super) leaderless_for: Duration,
+    pub(super) botless_for: Duration,
+    /// The warning about commands, if there is one.
+    pub(super) fall: Option<String>,
+}
+
+impl ObservedCluster {
+    /// All troubles: first those of the whole, then those of each node.
+    pub(super) fn troubles(&self) -> Vec<Trouble> {
+        let bot = (self.botless_for >= ABSENT_FROM).then(|| {
+            let text = "the bot has no process at all, so no command is answered: start it";
+            trouble(NO_BOT, Critical, text.to_owned())
+        });
+        let fall = self.fall.clone().map(|text| trouble("commands", Degraded, text));
+        let whole = [self.of_the_voters(), bot, fall].into_iter().flatten();
+        whole.chain(self.nodes.iter().flat_map(ObservedNode::troubles)).collect()
+    }
+
+    fn of_the_voters(&self) -> Option<Trouble> {
+        let (voters, needed) = (self.voters, self.voters / 2 + 1);
+        let reached = voters.saturating_sub(self.unreached.len());
+        if reached < needed {
+            let text = format!(
+                "no quorum: this node reaches {reached} of {voters} voters and needs {needed}, so its events wait; start \
+                 {}, or repair the network",
+                self.unreached.join(", ")
+            );
+            return Some(trouble("noQuorum", Critical, text));
+        }
+        let effect = if self.has_lease {
+            "running shards go on delivering events, but failovers, new sessions and writes wait"
+        } else {
+            "this node's events wait"
+        };
+        let stalled = self.nodes.iter().filter(|node| {
+            node.is_voter && node.stalled_ms().is_some() && !self.unreached.contains(&node.name)
+        });
+        if reached.saturating_sub(stalled.count()) < needed {
+            let text = format!("nothing can be committed until a stalled disk recovers: {effect}");
+            return Some(trouble("noCommits", Degraded, text));
+        }
+        (self.leaderless_for >= ABSENT_FROM).then(|| {
+            let seconds = self.leaderless_for.as_secs();
+            let text = format!("this node has reached no leader for {seconds} s: {effect}");
+            trouble("noLeader", Degraded, text)
+        })
+    }
+}
+
+impl ObservedNode {
+    pub(super) fn troubles(&self) -> Vec<Trouble> {
+        let found = [self.of_its_absence(), self.of_its_disk(), self.of_its_process()];
+        let named = |trouble| Trouble { node: Some(self.name.clone()), ..trouble };
+        found.into_iter().flatten().map(named).collect()
+    }
+
+    fn of_its_absence(&self) -> Option<Trouble> {
+        let (name, seconds) = (&self.name, self.silent_for.as_secs());
+        let silence = format!("has not answered for {seconds} s: it is down, paused or cut off");
+        let (kind, text) = match (self.is_lost, self.silent_for >= SILENT_FROM) {
+            (true, true) => ("lost", format!("{name} is lost, and {silence}")),
+            (true, false) => ("lost", format!("{name} is lost")),
+            (false, true) => ("silent", format!("{name} {silence}")),
+            (false, false) => return None,
+        };
+        Some(trouble(kind, Degraded, text))
+    }
+
+    fn of_its_disk(&self) -> Option<Trouble> {
+        let name = &self.name;
+        if let Some(ms) = self.stalled_ms() {
+            let text =
+                format!("the disk of {name} is stalled: a write has waited for {} s", ms / 1_000);
+            return Some(trouble("diskStalled", Degraded, text));
+        }
+        let ms = self.signs.slow_write_ms?;
+        let text = format!("the disk of {name} is slow: recent writes took {ms} ms each");
+        Some(trouble("diskSlow", Healthy, text))
+    }
+
+    fn of_its_process(&self) -> Option<Trouble> {
+        let name = &self.name;
+        if let Some(percent) = self.signs.starved_percent {
+            let text =
+                format!("{name} is short of processor time: it waits for {percent} % of the time");
+            return Some(trouble("starved", Healthy, text));
+        }
+        let seconds = Duration::from_millis(self.signs.paused_ms?).as_secs_f64();
+        let text = format!(
+            "{name} was paused for {seconds:.1} s: it was frozen, or got no processor time"
+        );
+        Some(trouble("paused", Healthy, text))
+    }
+
+    fn stalled_ms(&self) -> Option<u64> {
+        self.signs.write_under_way_ms.filter(|ms| *ms >= STALLED_FROM_MS)
+    }
+}
+
+fn trouble(kind: &str, level: HealthStatus, text: String) -> Trouble {
+    Trouble { kind: kind.to_owned(), node: None, level, text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster() -> ObservedCluster {
+        let node = |name: &str| ObservedNode {
+            name: name.to_owned(),
+            is_voter: true,
+            ..ObservedNode::default()
+        };
+        let nodes = ["a", "b", "c"].map(node).to_vec();
+        ObservedCluster { nodes, voters: 3, has_lease: true, ..ObservedCluster::default() }
+    }
+
+    fn kinds(cluster: &ObservedCluster) -> Vec<String> {
+        let troubles = cluster.troubles().into_iter();
+        troubles.map(|it| format!("{} {}", it.kind, it.node.as_deref().unwrap_or("-"))).collect()
+    }
+
+    #[test]
+    fn each_trouble_names_its_node() {
+        let mut cluster = cluster();
+        cluster.nodes[0].signs.write_under_way_ms = Some(50);
+        assert_eq!(cluster.troubles(), []);
+
+        cluster.nodes[0].signs.slow_write_ms = Some(120);
+        cluster.nodes[0].signs.paused_ms = Some(3_000);
+        cluster.nodes[1].signs.write_under_way_ms = Some(2_000);
+        cluster.nodes[1].signs.starved_percent = Some(40);
+        cluster.nodes[2].silent_for = SILENT_FROM;
+
+        assert_eq!(
+            kinds(&cluster),
+            ["diskSlow a", "paused a", "diskStalled b", "starved b", "silent c"]
+        );
+    }
+
+    #[test]
+    fn without_commits_events_go_on_and_without_a_quorum_they_wait() {
+        let mut cluster = ObservedCluster { leaderless_for: Duration::from_secs(60), ..cluster() };
+        assert!(cluster.troubles()[0].text.contains("no leader for 60 s: running shards go on"));
+
+        cluster.nodes[0].signs.write_under_way_ms = Some(9_000);
+        cluster.unreached.push("b".to_owned());
+        assert_eq!(kinds(&cluster), ["noCommits -", "diskStalled a"]);
+
+        cluster.unreached.push("c".to_owned());
+        assert!(cluster.troubles()[0].text.contains("so its events wait; start b, c"));
+    }
+}

@@ -1,0 +1,64 @@
+//! What nodes tell each other about the cluster's health. It is JSON, like the other messages of `peer_status`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::gateway::InteractionRow;
+use crate::model::{NodeId, whole_millis};
+use crate::store::Pulse;
+
+/// How far a node's interactions have been read.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(in crate::app::node) struct HealthCursor {
+    /// Revisions begin anew with each start.
+    pub(super) boot: u64,
+    pub(super) revision: u64,
+}
+
+/// All that a node knows, including what it has heard from others.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::app::node) struct HealthReport {
+    pub(super) cursor: HealthCursor,
+    pub(super) interactions: Vec<InteractionRow>,
+    /// Each node's last signs, with their age in milliseconds.
+    pub(super) nodes: Vec<(NodeId, u64, NodeSigns)>,
+    pub(super) bot_name: Option<String>,
+}
+
+/// What only a node itself can measure.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeSigns {
+    pub(super) write_under_way_ms: Option<u64>,
+    pub(super) slow_write_ms: Option<u64>,
+    pub(super) paused_ms: Option<u64>,
+    pub(super) starved_percent: Option<u64>,
+    /// Whether the bot runs in this node or beside it. Processes on the cluster's gateway are in the state.
+    pub(super) has_bot: bool,
+    /// Whether events wait for a bot there.
+    pub(super) awaits_bot: bool,
+}
+
+impl NodeSigns {
+    pub(super) fn of_the_disk(pulse: &Pulse) -> Self {
+        Self {
+            write_under_way_ms: pulse.under_way().map(whole_millis),
+            slow_write_ms: pulse.slow_writes().map(whole_millis),
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_of_version_1_is_read_whole() {
+        let recorded = include_str!("../../../../../tests/data/node/health-v1.txt");
+
+        let report: HealthReport = serde_json::from_str(recorded).unwrap();
+
+        assert_eq!(serde_json::to_string(&report).unwrap(), recorded.trim_end());
+    }
+}

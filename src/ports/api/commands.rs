@@ -1,0 +1,83 @@
+//! How many of the bot's commands are answered in time, as the API shows it.
+
+use serde::{Deserialize, Serialize};
+
+/// The interactions of the last minute in the whole cluster: slash commands, buttons and so on. At most 50 of each
+/// second are counted.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Commands"))]
+pub struct CommandsView {
+    /// How many came from Discord. This is the sum of the five outcomes.
+    pub received: u32,
+    /// How many were answered within 3 s.
+    pub in_time: u32,
+    /// How many did not reach the bot within 3 s.
+    pub undelivered: u32,
+    /// How many reached the bot, and got no answer.
+    pub unanswered: u32,
+    /// How many were answered too late.
+    pub late: u32,
+    /// How many answers Discord refused, or did not get in time.
+    pub failed: u32,
+    /// How many of 1,000 are usually answered in time. `None` until there have been enough.
+    pub usual_per_mille: Option<u32>,
+    /// Whether clearly fewer than usual are answered in time.
+    pub fallen: bool,
+    /// The time until the bot got an interaction.
+    pub apolo: Option<CommandTimes>,
+    /// The time from then until its answer.
+    pub bot: Option<CommandTimes>,
+    /// The time from then until Discord had accepted the answer.
+    pub discord: Option<CommandTimes>,
+}
+
+/// How long one part of the way takes.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct CommandTimes {
+    /// The median, in milliseconds.
+    pub median_ms: u32,
+    /// The 95th percentile, in milliseconds.
+    pub p95_ms: u32,
+}
+
+impl CommandsView {
+    /// The parts of the way, with their names.
+    pub(crate) const fn parts(&self) -> [(&'static str, Option<CommandTimes>); 3] {
+        [("apolo", self.apolo), ("bot", self.bot), ("discord", self.discord)]
+    }
+
+    /// The share that was answered in time, in words. It is rounded down, so that 100 % means all.
+    pub(crate) fn share(&self) -> Option<String> {
+        self.in_time.saturating_mul(1_000).checked_div(self.received).map(percent)
+    }
+
+    /// What became of the others. Empty if there are none.
+    pub(crate) fn misses(&self) -> String {
+        let misses = [
+            (self.undelivered, "did not reach the bot in time"),
+            (self.unanswered, "got no answer from the bot"),
+            (self.late, "got a late answer"),
+            (self.failed, "got an answer that Discord did not accept in time"),
+        ];
+        let found = misses.into_iter().filter(|(count, _)| *count > 0);
+        found.map(|(count, what)| format!("{count} {what}")).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The warning about a fall.
+    pub(crate) fn note(&self) -> Option<String> {
+        let share = self.share().filter(|_| self.fallen)?;
+        let usual = self.usual_per_mille.map(|it| format!(" (usually {})", percent(it)));
+        Some(format!(
+            "only {share} of the last minute's commands were answered in time{}: {}",
+            usual.unwrap_or_default(),
+            self.misses()
+        ))
+    }
+}
+
+fn percent(per_mille: u32) -> String {
+    format!("{} %", f64::from(per_mille) / 10.0)
+}
