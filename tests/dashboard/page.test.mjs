@@ -303,6 +303,25 @@ test('a bot shard without a process is shown, and the cluster is not healthy', {
   assert.deepEqual(complaints, []);
 });
 
+test('the first tile has the commands, and a bot without any process is critical', { skip }, async () => {
+  await open({}, { before: (node) => Object.assign(node.view, { botName: '<b>Ada</b>' }) });
+  await settled('.tile', 'unknown');
+  assert.equal(await textOf('#bot'), '<b>Ada</b>');
+
+  const text = 'the bot has no process at all';
+  mock.view.commands = { received: 3_000, inTime: 2_999, fallen: false, apolo: { medianMs: 2, p95Ms: 40 }, bot: null };
+  mock.view.troubles = [{ kind: 'noBot', node: null, level: 'critical', text }];
+  mock.ready.notes.push(text);
+  mock.happen('botMissing', { text });
+
+  await settled('#verdict-title', 'Critical');
+  await settled('#events', text);
+  assert.equal(await textOf('#commands'), '99.9 %');
+  assert.match(await textOf('[data-part="apolo"]'), /2\sms40\sms/);
+  assert.deepEqual([await textOf('#reasons'), await textOf('#notes')], ['The bot has no process at all.', '']);
+  assert.deepEqual(complaints, []);
+});
+
 test('REST requests are shown by route, and the cluster is not healthy near the ban', { skip }, async () => {
   const route = { route: 'PUT /guilds/:id/bans/:id', statuses: [{ status: 204, count: 20 }, { status: 403, count: 4_000 }],
     refused: 3, recentlyRefused: 0, recentlyInvalid: 4_000, permits: 4_020, waitUsSum: 8_040_000, waitUsMax: 90_000 };

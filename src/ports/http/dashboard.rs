@@ -46,6 +46,7 @@ const PAGE: &str = include_str!("dashboard/index.html");
 
 /// The dashboard's other files: name, type and content.
 const PARTS: &[(&str, &str, &str)] = &[
+    ("commands.js", JS, include_str!("dashboard/commands.js")),
     ("dashboard.css", CSS, include_str!("dashboard/dashboard.css")),
     ("dashboard.js", JS, include_str!("dashboard/dashboard.js")),
     ("details.js", JS, include_str!("dashboard/details.js")),

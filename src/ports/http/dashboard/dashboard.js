@@ -1,5 +1,6 @@
 // The page's entry point: it reads two event streams and draws everything from them.
 
+import { renderCommands } from './commands.js';
 import { Details } from './details.js';
 import { Gateway } from './gateway.js';
 import { verdict } from './health.js';
@@ -77,6 +78,7 @@ function render() {
   renderLink();
   renderVerdict();
   if (!status) return;
+  renderCommands(status);
   renderFigures();
   nodes.render(status);
   gateway.render(status);
@@ -144,12 +146,14 @@ function titles() {
   const health = status?.health;
   const sign = { healthy: '✓', degraded: '▲', critical: '✖' }[level] ?? '…';
   const figures = health ? ` ${health.readyShards}/${health.totalShards}` : '';
-  const wanted = stale ? '? stale – apolo' : `${sign}${figures} ${title.toLowerCase()} – apolo`;
+  const name = status?.botName ? `${status.botName} – apolo` : 'apolo';
+  const wanted = stale ? `? stale – ${name}` : `${sign}${figures} ${title.toLowerCase()} – ${name}`;
   if (document.title !== wanted) document.title = wanted;
 }
 
 function renderFigures() {
-  const { health, identifies, kept, node } = status;
+  const { health, identifies, kept, node, botName, application } = status;
+  write(at('bot'), botName ?? (application ? `application ${application}` : ''));
   write(at('seen'), `seen from ${node.name || 'this node'}${node.version ? ` · ${release(node)}` : ''} · up ${span(node.uptimeMs)}`);
 
   write(at('ready-shards'), health ? number(health.readyShards) : NONE);

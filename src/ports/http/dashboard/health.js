@@ -11,14 +11,14 @@ const TITLES = { healthy: 'Healthy', degraded: 'Degraded', critical: 'Critical',
 
 // Conditions of `/ready` that this file describes in its own words.
 const SAID_HERE = new Set(['member', 'halt', 'draining']);
-const FATAL = new Set(['store', 'leader', 'lease']);
 
 export function verdict(status, ready, counts) {
   if (!status) return { level: 'unknown', title: TITLES.unknown, reasons: [], notes: [] };
   const name = status.node?.name || 'this node';
-  const notes = [...(ready?.notes ?? [])];
+  const grave = (status.troubles ?? []).filter((it) => it.level !== 'healthy');
+  const notes = (ready?.notes ?? []).filter((note) => !grave.some((it) => it.text === note));
   if (status.waiting) {
-    const reasons = [`${name} has not started yet: ${status.waiting}`];
+    const reasons = [`${name} has not started yet: ${status.waiting}`, ...grave.map(sentence)];
     return { level: 'waiting', title: TITLES.waiting, reasons, notes };
   }
 
@@ -28,16 +28,19 @@ export function verdict(status, ready, counts) {
     const { code, shard, advice } = status.halted;
     add('critical', `Identifies are halted: Discord closed shard ${shard} with ${code}. ${advice}`);
   }
+  // Lost nodes follow below, with their shards.
+  for (const it of grave.filter(({ kind }) => kind !== 'lost')) add(it.level, sentence(it));
+  // A node with a lease delivers events, even without a leader or a disk.
   const failing = (ready?.conditions ?? []).filter((it) => !it.holds && !SAID_HERE.has(it.name));
-  for (const { name: what, detail } of failing) add(FATAL.has(what) ? 'critical' : 'degraded', `${name}, ${what}: ${detail}`);
+  for (const { name: what, detail } of failing) add(what === 'lease' ? 'critical' : 'degraded', `${name}, ${what}: ${detail}`);
   const said = new Set(failing.map((it) => it.name));
-  if (status.storeFailure && !said.has('store')) add('critical', `${name}, store: ${status.storeFailure}`);
-  if (!status.leader && !said.has('leader')) add('critical', 'No leader is known.');
+  if (status.storeFailure && !said.has('store')) add('degraded', `${name}, store: ${status.storeFailure}`);
+  if (!status.leader && !said.has('leader')) add('degraded', 'No leader is known.');
 
   for (const node of status.nodes ?? []) {
     const owned = node.shards ? ` and still owns ${plural(node.shards, 'shard')}` : '';
     if (node.lost) add('degraded', `${node.name} is lost${owned}.`);
-    else if (silent(node)) notes.push(`${node.name} does not answer ${name}.`);
+    else if (silent(node) && !grave.some((it) => it.kind === 'silent' && it.node === node.name)) notes.push(`${node.name} does not answer ${name}.`);
     if (node.drains && !node.lost) notes.push(`${node.name} is handing off its shards.`);
   }
   if (status.draining && !(status.nodes ?? []).some((it) => it.drains && it.name === name)) {
@@ -63,6 +66,11 @@ export function verdict(status, ready, counts) {
   const reasons = found.map((it) => it.text);
   if (!reasons.length) reasons.push(calm(status));
   return { level, title: TITLES[level], reasons, notes };
+}
+
+// A node's name keeps its case.
+function sentence({ node, text }) {
+  return `${node && text.startsWith(`${node} `) ? text : text[0].toUpperCase() + text.slice(1)}.`;
 }
 
 function calm({ health, nodes = [], leader }) {

@@ -1,0 +1,26 @@
+// The first tile: the share of commands that were answered in time, and where their time went.
+
+import { NONE, milliseconds, number, write } from './words.js';
+
+const at = (id) => document.getElementById(id);
+
+export function renderCommands({ commands }) {
+  const [figure, under] = share(commands);
+  write(at('commands'), figure);
+  write(at('commands-under'), under);
+  at('commands').classList.toggle('bad', Boolean(commands?.fallen));
+  at('command-times').hidden = !commands?.received;
+  for (const row of at('command-times').tBodies[0].rows) {
+    const times = commands?.[row.dataset.part];
+    write(row.cells[1], milliseconds(times?.medianMs));
+    write(row.cells[2], milliseconds(times?.p95Ms));
+  }
+}
+
+function share(commands) {
+  if (!commands) return ['unknown', 'no answer has passed through apolo yet'];
+  const { inTime, received } = commands;
+  if (!received) return [NONE, 'none in the last minute'];
+  // Rounded down, so that 100 % means all.
+  return [`${Math.floor((1_000 * inTime) / received) / 10} %`, `${number(inTime)} of ${number(received)} counted in the last minute`];
+}
