@@ -28,6 +28,17 @@ groups:
         annotations:
           summary: "in the last hours, shards had no connection for longer than the objective of 99.9 % allows"
           action: "Run `apolo shards` to see which shards keep reconnecting, and why their last connection ended."
+      - alert: ApoloCommandsUnanswered
+        # Bots leave some commands unanswered on purpose, so the nodes compare the share with the usual one. One bad
+        # moment stays in their window for a minute.
+        expr: >-
+          min by (job, namespace) (apolo_commands_in_time_ratio)
+          and on (job, namespace) apolo_trouble{kind="commands"}
+        for: 90s
+        labels: { severity: page }
+        annotations:
+          summary: "only {{ $value | humanizePercentage }} of the bot's commands are answered in time"
+          action: "Run `apolo status`: it says where the time goes, and its warnings name the cause."
 
   - name: apolo-cluster
     rules:
@@ -46,7 +57,7 @@ groups:
         for: 10s
         labels: { severity: page }
         annotations:
-          summary: "no node knows a leader, so no shard runs"
+          summary: "no node knows a leader, so no shard can move or start"
           action: "Run `apolo status` on each node: it says what the node waits for, and which voters it can't reach. Start those, or repair the network between the nodes."
       - alert: ApoloTwoLeaders
         expr: sum by (job, namespace) (apolo_raft_leads) > 1

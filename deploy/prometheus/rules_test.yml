@@ -40,6 +40,23 @@ tests:
     promql_expr_test:
       - { expr: 'ALERTS', eval_time: 2h, exp_samples: [] }
 
+  - name: a lasting fall of the answered commands pages, and a habit or one bad moment does not
+    interval: 10s
+    input_series:
+      - { series: 'apolo_commands_in_time_ratio{job="habit",instance="a"}', values: "0.5x60" }
+      - { series: 'apolo_commands_in_time_ratio{job="bot",instance="b"}', values: "0.9x6 1x11 0.65x40" }
+      - { series: 'apolo_trouble{job="bot",instance="b",kind="commands"}', values: "1x6 stale _x11 1x40" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: ApoloCommandsUnanswered }
+      - { eval_time: 3m, alertname: ApoloCommandsUnanswered }
+      - eval_time: 5m
+        alertname: ApoloCommandsUnanswered
+        exp_alerts:
+          - exp_labels: { severity: page, job: bot }
+            exp_annotations:
+              summary: "only 65% of the bot's commands are answered in time"
+              action: "Run `apolo status`: it says where the time goes, and its warnings name the cause."
+
   - name: two installations that are well are not added up
     interval: 1m
     input_series:
@@ -230,7 +247,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: page }
             exp_annotations:
-              summary: "no node knows a leader, so no shard runs"
+              summary: "no node knows a leader, so no shard can move or start"
               action: "Run `apolo status` on each node: it says what the node waits for, and which voters it can't reach. Start those, or repair the network between the nodes."
 
   - name: ApoloNoLeader, of a node that alone has lost its leader
