@@ -11,6 +11,7 @@ use super::{
     port::{FeedMarker, LostReason},
     sequencer::Sequencer,
     status_publisher::StatusPublisher,
+    turns::OwnTurn,
 };
 use crate::log::warn;
 use crate::model::{Sequence, Session, SessionId, SessionNumber};
@@ -24,6 +25,7 @@ pub(super) struct ShardMemory {
     pub(super) limits: PayloadLimits,
     pub(super) interactions: Interactions,
     pub(super) session: Option<Session>,
+    pub(super) turn: OwnTurn,
     number: SessionNumber,
     /// Whether [`FeedMarker::Connected`] was queued and [`FeedMarker::Disconnected`] was not.
     connected: bool,
@@ -49,6 +51,7 @@ impl ShardMemory {
             limits,
             interactions,
             session,
+            turn: OwnTurn::default(),
             number,
             connected: false,
         }

@@ -80,6 +80,7 @@ impl GatewayConnection<'_> {
             return ended(Cause::Garbage, "an invalid HELLO");
         };
         self.heartbeat = heartbeat;
+        self.core.turn.greeted();
         self.dispatched_at = self.now;
         self.stage = match self.attempt {
             ConnectionAttempt::Resume(_) => ConnectionStage::Resuming,

@@ -58,6 +58,7 @@ mod stop;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod turns;
 #[cfg(simulation)]
 mod twin;
 
@@ -83,6 +84,7 @@ pub use rest::{
 pub use status_publisher::ReceivedSequence;
 pub use stop::Stop;
 pub use supervisor::{Handles, Supervisor};
+pub use turns::ReconnectTurns;
 pub use twilight_gateway::{EventTypeFlags, Intents};
 #[cfg(test)]
 pub(crate) use {

@@ -9,7 +9,7 @@ use twilight_model::gateway::payload::outgoing::{
 
 use super::{
     feed::FeedLimits, hosts::Hosts, identify_gate::IdentifyGate, interactions::Interactions,
-    payload::PayloadLimits, reconnect::Backoff,
+    payload::PayloadLimits, reconnect::Backoff, turns::ReconnectTurns,
 };
 use crate::model::{Sequence, Session, SessionNumber, ShardId, ShardTotal, Token};
 
@@ -35,6 +35,8 @@ pub struct GatewayOptions {
     pub timers: Timers,
     /// Waits between connections.
     pub backoff: Backoff,
+    /// Shortens these waits during an outage, together with the node's other shards.
+    pub turns: Option<ReconnectTurns>,
     /// How many events may wait for the deliverer.
     pub feed: FeedLimits,
     /// The largest payload that is accepted.
@@ -66,6 +68,7 @@ impl GatewayOptions {
             previous: SessionNumber::default(),
             timers: Timers::default(),
             backoff: Backoff::default(),
+            turns: None,
             feed: FeedLimits::default(),
             payload: PayloadLimits::default(),
             interactions: Interactions::default(),

@@ -24,6 +24,7 @@ use super::{
     },
     status_publisher::{ReceivedSequence, StatusPublisher},
     stop::Stop,
+    turns::OwnTurn,
 };
 use crate::log::{error, info, warn};
 use crate::model::Session;
@@ -80,7 +81,7 @@ impl Supervisor {
         let (commands, outbox) = Outbox::new();
         let control = ReplayRequests::default();
         let (received, begun) = (publisher.received.clone(), publisher.begun());
-        let core = ShardMemory::new(
+        let mut core = ShardMemory::new(
             intake,
             publisher,
             options.payload,
@@ -88,6 +89,7 @@ impl Supervisor {
             options.resume.clone(),
             options.previous,
         );
+        core.turn = OwnTurn::new(options.turns.clone());
         let reconnect = ReconnectPolicy::new(options.backoff);
         let handles = Handles { feed, control: control.clone(), commands, status, received, begun };
         let supervisor = Self {
@@ -174,6 +176,7 @@ impl Supervisor {
                 () = stop.fenced() => return Exit::Stopped,
                 () = stop.drained() => return Exit::Stopped,
                 () = sleep_until(until) => {}
+                () = self.core.turn.comes(), if self.reconnect.may_hurry(attempt) => self.reconnect.hurry(),
             }
         }
     }
@@ -195,6 +198,7 @@ impl Supervisor {
         let gate = IdentifyGate::default();
         let link = self.link(attempt, gate.clone());
         self.core.publisher.connecting();
+        self.core.turn.count_attempt();
         metrics::counter!("apolo_gateway_connects_total").increment(1);
         let mut around = Around {
             shard: self.options.shard,

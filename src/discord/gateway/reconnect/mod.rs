@@ -18,7 +18,8 @@ use super::port::{FatalClose, LostReason};
 /// How long to wait between attempts.
 ///
 /// There are at least `fast.0` between two attempts, and at most 20 attempts in a minute. Reconnects that
-/// the node itself asks for are exempt, and limited to two a second.
+/// the node itself asks for are exempt, and limited to two a second. So are the node's
+/// [turns](super::ReconnectTurns) during an outage, which have a limit of their own.
 ///
 /// - After a healthy connection, the wait is `fast`.
 /// - After one that became ready but did not last, it is `fast` too for the first few in a row, because Discord may ask
@@ -33,7 +34,7 @@ pub struct Backoff {
     /// The span after the first failure. The wait is a random time in the upper half of the span, which doubles with
     /// each further failure.
     pub base: Duration,
-    /// The longest span. It is also how late a shard may come back after an outage of Discord. The session can only be
+    /// The longest span. Without turns, a shard may come back this late after an outage. The session can only be
     /// resumed while the missed events are in Discord's buffer: 3,500 events (discord-api-docs #24), which is about
     /// 35 s of a busy shard.
     pub cap: Duration,
@@ -187,6 +188,16 @@ impl ReconnectPolicy {
     /// Consecutive identifies whose sessions did not last.
     pub(super) const fn failed_identifies(&self) -> u32 {
         self.identifies
+    }
+
+    /// Whether this attempt may start before its time. The wait after identifies whose sessions did not last is kept.
+    pub(super) fn may_hurry(&self, attempt: ConnectionAttempt) -> bool {
+        attempt != ConnectionAttempt::Identify || self.next_identify(0.0).is_none()
+    }
+
+    /// The planned attempt starts early. It counts towards the limit of the node's turns, and not towards the shard's.
+    pub(super) fn hurry(&mut self) {
+        self.attempts.pop_back();
     }
 
     /// Decides what to do after a connection has ended. `random` is between 0 and 1.

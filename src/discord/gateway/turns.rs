@@ -1,0 +1,117 @@
+//! Lets the shards of a node find the end of an outage together.
+//!
+//! Each shard backs off by itself, for up to half a minute. Meanwhile the waiting shards take turns to try earlier, so
+//! the node's extra attempts do not grow with its shards. When one gets a HELLO, all others follow.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{Mutex, watch},
+    time::{Instant, sleep},
+};
+
+/// The time between two turns. It is also the least time between two calls to all waiting shards, in case Discord
+/// accepts only some connections.
+const TURN_EVERY: Duration = Duration::from_secs(3);
+
+/// The shards that follow are spread over this time.
+const FOLLOW_WITHIN: Duration = Duration::from_secs(1);
+
+/// The turns of one node. Its shards have clones.
+#[derive(Clone, Debug, Default)]
+pub struct ReconnectTurns {
+    /// Held by the shard whose turn is next. The lock is fair.
+    next: Arc<Mutex<()>>,
+    /// When the waiting shards were last called.
+    called: watch::Sender<Option<Instant>>,
+}
+
+/// One shard's part in the turns.
+#[derive(Debug, Default)]
+pub(super) struct OwnTurn {
+    turns: Option<ReconnectTurns>,
+    /// The attempts since the last HELLO, including the current one.
+    attempts: u32,
+}
+
+impl OwnTurn {
+    pub(super) const fn new(turns: Option<ReconnectTurns>) -> Self {
+        Self { turns, attempts: 0 }
+    }
+
+    pub(super) const fn count_attempt(&mut self) {
+        self.attempts = self.attempts.saturating_add(1);
+    }
+
+    /// Notes a HELLO. If it ends a series of failures, the waiting shards are called.
+    pub(super) fn greeted(&mut self) {
+        if std::mem::take(&mut self.attempts) > 1
+            && let Some(turns) = &self.turns
+        {
+            turns.called.send_if_modified(|called| {
+                let is_due = called.is_none_or(|at| at.elapsed() >= TURN_EVERY);
+                if is_due {
+                    *called = Some(Instant::now());
+                }
+                is_due
+            });
+        }
+    }
+
+    /// Completes when the shard may end its back-off early. It never may after a connection that got a HELLO.
+    pub(super) async fn comes(&self) {
+        let Some(turns) = self.turns.as_ref().filter(|_| self.attempts > 0) else {
+            return pending().await;
+        };
+        let mut called = turns.called.subscribe();
+        let turn = async {
+            let _next = turns.next.lock().await;
+            sleep(TURN_EVERY).await;
+        };
+        tokio::select! {
+            biased;
+            _ = called.changed() => sleep(FOLLOW_WITHIN.mul_f64(rand::random())).await,
+            () = turn => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hundred_shards_try_as_rarely_as_one_and_return_together() {
+        let (turns, back) = (ReconnectTurns::default(), Instant::now() + Duration::from_secs(61));
+        let shard = async |_| {
+            let (mut own, mut refused) = (OwnTurn::new(Some(turns.clone())), 0);
+            own.count_attempt();
+            loop {
+                own.comes().await;
+                own.count_attempt();
+                if Instant::now() >= back {
+                    own.greeted();
+                    return refused;
+                }
+                refused += 1;
+            }
+        };
+
+        let refused: u32 = join_all((0..100).map(shard)).await.into_iter().sum();
+
+        assert_eq!(refused, 20);
+        assert!(back.elapsed() <= TURN_EVERY + FOLLOW_WITHIN);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_that_has_reached_discord_keeps_its_back_off() {
+        let mut own = OwnTurn::new(Some(ReconnectTurns::default()));
+        own.count_attempt();
+        own.greeted();
+
+        assert!(timeout(Duration::from_secs(600), own.comes()).await.is_err());
+    }
+}
