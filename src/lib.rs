@@ -81,7 +81,7 @@ pub use services::backup;
 pub use shards::{agent, control, identify, reshard};
 
 use base::{data_dir, log, system, vital};
-use ports::{groups, listener, relay, rest_limit};
+use ports::{groups, listener, paths, relay, rest_limit};
 use services::batcher;
 use shards::{backlog, standby};
 

@@ -5,6 +5,7 @@
 //! | `proxy` | the gateway and the REST API for unchanged bots; `proxy/per_node` is the per-node port |
 //! | `relay` | channels between owners and entry nodes; the timers of claims |
 //! | `rest_limit` | one REST rate limit for all nodes |
+//! | `paths` | which network paths are broken, and detours around them |
 //! | `consumer` | the WebSocket API, with workers in other languages |
 //! | `groups` | which process beside a node gets an event |
 //! | `http` | probes, metrics, API and dashboard |
@@ -20,6 +21,7 @@ pub(crate) mod groups;
 #[doc(hidden)]
 pub mod http;
 pub(crate) mod listener;
+pub(crate) mod paths;
 #[doc(hidden)]
 pub mod proxy;
 pub(crate) mod relay;

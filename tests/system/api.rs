@@ -117,6 +117,7 @@ impl Source for Fake {
             write_under_way_ms: None,
             disk: None,
             wrong_clocks: Vec::new(),
+            paths: Vec::new(),
             silent_ms: 0,
             draining: false,
             halted: Some(halt()),

@@ -14,7 +14,7 @@ use crate::cluster::{Discover, PeerAddress, PeerAnswer, PeerQuestion};
 use crate::transport::{CertificateIdentity, JoinToken};
 use crate::{
     backup, bot, config, consumer, control, gateway, guilds, identify, invite, ipc, jobs, lease,
-    node, proxy, raft, relay, reshard, rest_limit, standby, state, store, transport,
+    node, paths, proxy, raft, relay, reshard, rest_limit, standby, state, store, transport,
 };
 
 /// Some related parsers, and valid inputs for them.
@@ -74,6 +74,8 @@ pub const PEERS: Target = Target {
         ipc::fuzz(bytes);
         lease::fuzz(bytes);
         node::fuzz(bytes);
+        paths::fuzz(bytes);
+        proxy::fuzz_detour(bytes);
         raft::fuzz(bytes);
         relay::fuzz(bytes);
         reshard::fuzz(bytes);

@@ -1,11 +1,14 @@
 //! Runs the node's part of the REST rate limit. Every node has one, because any node may lead.
 
+use std::sync::{Arc, OnceLock};
+
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::start::member::ClusterMember;
 use crate::api::RestView;
 use crate::config::{Config, RestLimit};
 use crate::gateway::Interactions;
+use crate::paths::Paths;
 use crate::proxy::{PortKind, RestPort};
 use crate::rest_limit::{RestCluster, RestLimiter};
 use crate::vital::vital;
@@ -16,6 +19,8 @@ pub(super) struct RestService {
     pub(super) own: OwnRest,
     /// Where the ports note the answers to interactions.
     pub(super) interactions: Interactions,
+    /// Set once the node is a member of its cluster.
+    pub(super) paths: Arc<OnceLock<Paths>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -31,7 +36,12 @@ impl RestService {
         let limiter = RestLimiter::new(config.rest_limit.fixed());
         let own = OwnRest { limiter: limiter.clone(), setting: config.rest_limit };
         let task = tokio::spawn(vital("the REST rate limiter", async move { limiter.run().await }));
-        Self { own, interactions: Interactions::default(), _task: AbortOnDropHandle::new(task) }
+        Self {
+            own,
+            paths: Arc::default(),
+            interactions: Interactions::default(),
+            _task: AbortOnDropHandle::new(task),
+        }
     }
 
     /// How a port of this kind forwards requests.
@@ -46,6 +56,7 @@ impl RestService {
             interactions: self.interactions.clone(),
             limiter: self.own.limiter.clone(),
             needs_permits,
+            paths: Arc::clone(&self.paths),
         }
     }
 

@@ -1,13 +1,15 @@
-//! Decides which shards are handed off to another node: those of nodes that are being drained, those that their node
-//! can't connect, those of nodes that lack a consumer group, and those of nodes with too many. They are planned in this
-//! order, and each shard for one reason only.
+//! Decides which shards are handed off to another node: those of nodes that are being drained or don't reach Discord,
+//! those that their node can't connect, those of nodes that lack a consumer group, and those of nodes with too many. They
+//! are planned in this order, and each shard for one reason only.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use super::{MOVES_MAX, NodeGroups, balance::balance, groups, load::Load, nodes};
+use super::{
+    GatewayReach, MOVES_MAX, NodeGroups, balance::balance, groups, load::Load, nodes, reach,
+};
 use crate::model::{NodeId, ShardId, ShardStatus};
 use crate::state::{Drain, NodeRecord, Shard, ShardMove, State};
 
@@ -35,6 +37,8 @@ pub struct LeaderObservations {
     pub avoid: BTreeSet<NodeId>,
     /// The consumer groups of the nodes that have reported them.
     pub groups: BTreeMap<NodeId, NodeGroups>,
+    /// Which nodes reach Discord's gateway.
+    pub reach: GatewayReach,
 }
 
 /// The nodes that can't connect one of their shards, while most shards of other nodes are connected.
@@ -46,15 +50,21 @@ pub fn troubled(state: &State, seen: &LeaderObservations) -> BTreeSet<NodeId> {
 /// The handoffs that should begin now. Each goes to a node that accepts shards.
 #[must_use]
 pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
-    let takers = nodes(state, NodeRecord::takes_shards);
+    let mut takers = nodes(state, NodeRecord::takes_shards);
     let under_way = state.shards().values().filter(|shard| shard.handoff().is_some()).count();
 
     let lacking = groups::lacking(&seen.groups, &takers);
-    let avoid = &seen.avoid | &lacking;
+    let avoid = &(&seen.avoid | &lacking) | &seen.reach.lost;
     let mut moves = drains(state, &avoid, &takers);
-    moves.extend(state.of_side_set().iter().flat_map(|side| drains(side, &avoid, &takers)));
+    let side = state.of_side_set();
+    moves.extend(side.iter().flat_map(|side| drains(side, &avoid, &takers)));
+    takers.retain(|node| !lacking.contains(node) && !seen.reach.lost.contains(node));
+    let rescue = |set: &State| reach::moves(set, &seen.reach, &takers, &avoid);
+    moves.extend(rescue(state));
+    moves.extend(side.iter().flat_map(rescue));
     moves.truncate(MOVES_MAX);
-    let stuck = stuck(state, seen);
+    let mut stuck = stuck(state, seen);
+    stuck.retain(|(_, node)| !seen.reach.lost.contains(node) || moves.is_empty());
     let troubled = stuck.iter().map(|(_, node)| *node);
     let avoided: BTreeSet<NodeId> = avoid.into_iter().chain(troubled).collect();
     let sound: Vec<NodeId> =

@@ -10,6 +10,7 @@
 //! - During a resharding, each set of shards is spread by itself.
 //! - Healthy shards move rarely, and never back and forth (`handoffs`).
 //! - A node that lacks a required consumer group hands its shards to nodes that have it, and gets no others (`groups`).
+//! - So does a node that does not reach Discord's gateway while others do (`reach`).
 //!
 //! The number of shards that a node should run is not a limit. If a node has more, this is shown ([`over_target`]), but
 //! no shard is left without an owner.
@@ -18,11 +19,13 @@ mod balance;
 mod groups;
 mod handoffs;
 mod load;
+mod reach;
 #[cfg(test)]
 mod tests;
 
 pub use groups::{ABSENT_MAX, NodeGroups};
 pub use handoffs::{COOL_DOWN, HANDOFFS_MAX, LeaderObservations, STUCK_AFTER, handoffs, troubled};
+pub use reach::GatewayReach;
 
 use std::collections::BTreeSet;
 

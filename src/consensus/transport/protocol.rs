@@ -43,6 +43,10 @@ pub enum Protocol {
     Rest = 15,
     /// What the leader of a resharding asks about the shards.
     Reshard = 16,
+    /// Reports of broken network paths.
+    Paths = 19,
+    /// A stream of the relay or a REST request, on its way around a broken path.
+    Detour = 20,
 }
 
 /// Streams of one class share a limit, and don't count towards that of another class.
@@ -56,7 +60,7 @@ pub(super) enum Class {
 
 impl Protocol {
     /// Every protocol, in the order of its number.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 18] = [
         Self::Raft,
         Self::Lease,
         Self::Permit,
@@ -73,6 +77,8 @@ impl Protocol {
         Self::RelayGuilds,
         Self::Rest,
         Self::Reshard,
+        Self::Paths,
+        Self::Detour,
     ];
 
     /// The protocol's label in metrics and log lines.
@@ -95,6 +101,8 @@ impl Protocol {
             Self::RelayGuilds => "relay_guilds",
             Self::Rest => "rest",
             Self::Reshard => "reshard",
+            Self::Paths => "paths",
+            Self::Detour => "detour",
         }
     }
 
@@ -117,7 +125,9 @@ impl Protocol {
             | Self::Relay
             | Self::RelayGuilds
             | Self::Rest
-            | Self::Reshard => limits::FRAME_MAX,
+            | Self::Reshard
+            | Self::Paths
+            | Self::Detour => limits::FRAME_MAX,
         }
     }
 
@@ -126,8 +136,13 @@ impl Protocol {
         match self {
             Self::Raft => 10,
             Self::Lease | Self::Permit | Self::Propose => 9,
-            Self::Join | Self::AdminRequest | Self::Sign | Self::Rest | Self::Reshard => 5,
-            Self::Ipc | Self::IpcShared | Self::Relay => 0,
+            Self::Join
+            | Self::AdminRequest
+            | Self::Sign
+            | Self::Rest
+            | Self::Reshard
+            | Self::Paths => 5,
+            Self::Ipc | Self::IpcShared | Self::Relay | Self::Detour => 0,
             Self::Neighbour | Self::RelayGuilds => -5,
             Self::Snapshot => -10,
             Self::Guilds => -15,
@@ -144,8 +159,9 @@ impl Protocol {
             | Self::AdminRequest
             | Self::Sign
             | Self::Rest
-            | Self::Reshard => Class::Control,
-            Self::Ipc | Self::IpcShared => Class::Messages,
+            | Self::Reshard
+            | Self::Paths => Class::Control,
+            Self::Ipc | Self::IpcShared | Self::Detour => Class::Messages,
             Self::Snapshot | Self::Neighbour | Self::Guilds => Class::Bulk,
             Self::Relay | Self::RelayGuilds => Class::Relay,
         }
@@ -185,6 +201,8 @@ pub const fn allowed(role: CertificateRole, protocol: Protocol) -> bool {
                 | Protocol::RelayGuilds
                 | Protocol::Rest
                 | Protocol::Reshard
+                | Protocol::Paths
+                | Protocol::Detour
         ) | (CertificateRole::Joiner, Protocol::Join)
     )
 }
@@ -194,7 +212,7 @@ mod tests {
     use super::*;
 
     /// The whole table, written out, so that each new role or protocol needs a decision here.
-    const TABLE: [(CertificateRole, Protocol, bool); 32] = [
+    const TABLE: [(CertificateRole, Protocol, bool); 36] = [
         (CertificateRole::Server, Protocol::Raft, true),
         (CertificateRole::Server, Protocol::Lease, true),
         (CertificateRole::Server, Protocol::Permit, true),
@@ -211,6 +229,8 @@ mod tests {
         (CertificateRole::Server, Protocol::RelayGuilds, true),
         (CertificateRole::Server, Protocol::Rest, true),
         (CertificateRole::Server, Protocol::Reshard, true),
+        (CertificateRole::Server, Protocol::Paths, true),
+        (CertificateRole::Server, Protocol::Detour, true),
         (CertificateRole::Joiner, Protocol::Raft, false),
         (CertificateRole::Joiner, Protocol::Lease, false),
         (CertificateRole::Joiner, Protocol::Permit, false),
@@ -227,6 +247,8 @@ mod tests {
         (CertificateRole::Joiner, Protocol::RelayGuilds, false),
         (CertificateRole::Joiner, Protocol::Rest, false),
         (CertificateRole::Joiner, Protocol::Reshard, false),
+        (CertificateRole::Joiner, Protocol::Paths, false),
+        (CertificateRole::Joiner, Protocol::Detour, false),
     ];
 
     #[test]
@@ -253,6 +275,6 @@ mod tests {
         }
         assert_eq!(Protocol::from_byte(HELLO), None);
         let numbers = Protocol::ALL.map(|protocol| protocol as u8);
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 19, 20]);
     }
 }

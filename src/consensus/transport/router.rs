@@ -70,7 +70,8 @@ where
 /// The registered handlers, by protocol.
 #[derive(Default)]
 pub(super) struct Router {
-    handlers: [ArcSwapOption<Box<dyn ProtocolHandler>>; Protocol::ALL.len()],
+    handlers:
+        [ArcSwapOption<Box<dyn ProtocolHandler>>; Protocol::ALL[Protocol::ALL.len() - 1] as usize],
     bar: ArcSwapOption<StreamFilter>,
 }
 

@@ -15,6 +15,7 @@ mod jobs;
 mod kv;
 mod kv_write;
 mod notes;
+mod paths;
 mod ready;
 mod reshard;
 mod rest;
@@ -38,6 +39,7 @@ pub use kv::{
     Expected, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore,
     KvText, RequestError, ScoreChange,
 };
+pub use paths::{PathProblem, PathProblemKind};
 pub(crate) use ready::gateway_readiness;
 pub use ready::{Readiness, ReadinessCondition, readiness};
 pub use reshard::{

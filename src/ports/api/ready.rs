@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::{DiskSpace, ShardStatus};
 
 use super::{
-    ConsumerGroup, ConsumersView, ShardPhase, ShardRow, StatusView,
+    ConsumerGroup, ConsumersView, PathProblemKind, ShardPhase, ShardRow, StatusView,
     notes::{UNACKNOWLEDGED_FOR, notes},
     view::STALL_TOLD,
 };
@@ -75,6 +75,10 @@ pub fn readiness(view: &StatusView) -> Readiness {
 pub(crate) fn gateway_readiness(view: &StatusView) -> Readiness {
     let mut conditions = of_the_node(view);
     conditions.extend(view.disk.map(disk));
+    // If no node reaches the API, another entry node would do no better.
+    let own = view.paths.iter().filter(|it| it.node == view.node.name && it.others_reach);
+    let no_api = own.filter(|it| it.kind == PathProblemKind::NoApi);
+    conditions.extend(no_api.map(|it| condition("discord", false, || it.to_string())));
     let ready = conditions.iter().all(|condition| condition.holds);
     Readiness { ready, conditions, notes: Vec::new() }
 }

@@ -9,8 +9,8 @@ use crate::model::HealthStatus;
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trouble {
-    /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskStalled`, `diskSlow`, `paused`
-    /// or `starved`. Later versions may have more.
+    /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskStalled`, `diskSlow`, `paused`,
+    /// `starved`, or the kind of a path problem. Later versions may have more.
     pub kind: String,
     /// The name of the node, if it is about one.
     pub node: Option<String>,

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{CommandsView, GatewayView, QueuesView, ReshardView, RestView, Trouble};
+use super::{CommandsView, GatewayView, PathProblem, QueuesView, ReshardView, RestView, Trouble};
 use crate::model::{
     DiskSpace, Format, Sequence, SessionNumber, ShardId, ShardStatus, SystemHealth, UnixMillis,
     WrongClock,
@@ -77,6 +77,9 @@ pub struct StatusView {
     /// The nodes whose clocks differ from those of most nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wrong_clocks: Vec<WrongClock>,
+    /// The network paths of all nodes that are broken or slow.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<PathProblem>,
     /// The time since the node's own loops last ran, in milliseconds. Usually this is at most a second.
     #[serde(default)]
     pub silent_ms: u64,
@@ -521,6 +524,7 @@ pub(super) mod tests {
             write_under_way_ms: Some(3),
             disk: None,
             wrong_clocks: Vec::new(),
+            paths: Vec::new(),
             silent_ms: 900,
             draining: false,
             halted: None,

@@ -30,6 +30,8 @@ mod server;
 mod session;
 mod traffic;
 
+#[cfg(any(test, fuzzing))]
+pub(crate) use rest::fuzz_detour;
 pub use server::Server;
 #[cfg(simulation)]
 pub(crate) use server::SimulatedPort;
@@ -38,5 +40,5 @@ pub(crate) use {
     gateway::GatewayPort,
     last_refusal::LastRefusal,
     per_node::Hub,
-    rest::{PortKind, RestPort},
+    rest::{PortKind, RestPort, serve_rest_detours},
 };

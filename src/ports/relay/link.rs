@@ -5,6 +5,7 @@
 
 use std::{
     collections::HashMap,
+    future::pending,
     sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
@@ -22,6 +23,7 @@ use super::{
 use crate::codec::{self, CodecError};
 use crate::log::debug;
 use crate::model::{NodeId, Unpoisoned as _};
+use crate::paths::Paths;
 use crate::transport::{
     FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,
 };
@@ -37,8 +39,8 @@ const MESSAGE_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Messages are collected up to this size, and larger ones are cut into frames of it.
 const FRAME_BYTES: usize = 64 * 1024;
 
-/// How long opening a stream may take. The session tries again.
-const OPEN_WITHIN: Duration = Duration::from_secs(1);
+/// How long opening a stream may wait for a connection, before it tries a detour. The session tries again.
+const OPEN_WITHIN: Duration = Duration::from_millis(200);
 
 /// How long the other node may take to read a frame. It always reads, so only a frozen node takes long.
 const SEND_WITHIN: Duration = Duration::from_secs(10);
@@ -55,7 +57,7 @@ const RETIRED_FOR: Duration = Duration::from_millis(500);
 pub(super) struct Link {
     outgoing: mpsc::UnboundedSender<Tagged<ToOwner>>,
     routes: Arc<Routes>,
-    /// Cancelled when the stream's connection is replaced. New channels then need a new link.
+    /// Cancelled when the stream's connection is replaced, or its detour is no longer needed. New channels then need a new link.
     retired: Arc<OnceLock<CancellationToken>>,
     tags: u64,
 }
@@ -76,18 +78,37 @@ enum LinkError {
 
 impl Link {
     /// Opens a stream to a node, in the background. If it fails or ends, so do all its channels.
-    pub(super) fn open(transport: Transport, node: NodeId, protocol: Protocol) -> Self {
+    pub(super) fn open(
+        transport: Transport,
+        paths: Paths,
+        node: NodeId,
+        protocol: Protocol,
+    ) -> Self {
         let (outgoing, to_send) = mpsc::unbounded_channel();
         let routes = Arc::new(Routes(Mutex::new(Some(HashMap::new()))));
         let retired = Arc::new(OnceLock::new());
         let (known, opened) = (Arc::clone(&routes), Arc::clone(&retired));
         tokio::spawn(async move {
-            match transport.open(node, protocol, OPEN_WITHIN).await {
-                Ok(stream) => {
-                    opened.get_or_init(|| stream.retired.clone());
-                    run(stream, to_send, |message| known.route(message)).await;
+            let (stream, is_detour) = match transport.open(node, protocol, OPEN_WITHIN).await {
+                Ok(stream) => (Some(stream), false),
+                Err(error) => {
+                    debug!(%node, %error, "could not open the relay to a node");
+                    (paths.detour_to_relay(node).await, true)
                 }
-                Err(error) => debug!(%node, %error, "could not open the relay to a node"),
+            };
+            if let Some(mut stream) = stream {
+                stream.retired = stream.retired.child_token();
+                let retired = opened.get_or_init(|| stream.retired.clone());
+                let end_detour = async {
+                    paths.link_is_steady(node).await;
+                    retired.cancel();
+                    pending().await
+                };
+                tokio::select! {
+                    biased;
+                    () = run(stream, to_send, |message| known.route(message)) => {}
+                    () = end_detour, if is_detour => {}
+                }
             }
             *known.lock() = None;
         });

@@ -2,7 +2,8 @@
 //!
 //! The **entry node** has the process's connection. It gets a claim on the bot shard (`tickets`), and opens a channel to
 //! the **owner** of each shard. A channel to this node needs no stream. Those to another node share two: one for events
-//! and commands, and one of lower priority for guilds and members.
+//! and commands, and one of lower priority for guilds and members. While two nodes have no connection, these streams take
+//! a detour through a third one.
 //!
 //! Promises: the messages of a channel arrive in order, or the channel ends. Streams are always read, so a process that
 //! hangs delays no other. Nothing is repeated here: the session subscribes again, and says what it has.
@@ -46,6 +47,7 @@ use crate::agent::ShardRegistry;
 use crate::backlog::Backlogs;
 use crate::groups::Groups;
 use crate::model::{BootEpoch, NodeId, ShardId, Unpoisoned as _};
+use crate::paths::Paths;
 use crate::raft::RaftHandle;
 use crate::state::{State, claims::Ticket};
 use crate::transport::{Protocol, Transport};
@@ -58,6 +60,7 @@ pub(crate) struct RelayOptions {
     pub(crate) boot: BootEpoch,
     pub(crate) raft: RaftHandle,
     pub(crate) transport: Transport,
+    pub(crate) paths: Paths,
     pub(crate) registry: ShardRegistry,
     pub(crate) groups: Groups,
     /// The most bytes in a shard's backlog.
@@ -77,6 +80,7 @@ struct RelayState {
     raft: RaftHandle,
     states: watch::Receiver<Arc<State>>,
     transport: Transport,
+    paths: Paths,
     groups: Groups,
     owner: Arc<Owner>,
     links: Mutex<BTreeMap<(NodeId, Protocol), Link>>,
@@ -88,7 +92,8 @@ struct RelayState {
 impl Relay {
     /// Starts to serve other nodes, on the runtime of the caller.
     pub(crate) fn new(options: RelayOptions) -> Self {
-        let RelayOptions { boot, raft, transport, registry, groups, backlog_size, stop } = options;
+        let RelayOptions { boot, raft, transport, paths, registry, groups, backlog_size, stop } =
+            options;
         let backlogs = Backlogs::new(backlog_size, raft.states());
         let owner = Arc::new(Owner { backlogs, registry, states: raft.states() });
         for protocol in [Protocol::Relay, Protocol::RelayGuilds] {
@@ -99,12 +104,17 @@ impl Relay {
                 async {}
             });
         }
+        let served = Arc::clone(&owner);
+        paths.serve_relay(move |stream| {
+            drop(tokio::spawn(link::serve(Arc::clone(&served), stream)))
+        });
         Self(Arc::new(RelayState {
             me: raft.id(),
             boot,
             states: raft.states(),
             raft,
             transport,
+            paths,
             groups,
             owner,
             links: Mutex::default(),
@@ -153,7 +163,7 @@ impl Relay {
         };
         let mut links = self.0.links.lock().unpoisoned();
         links.retain(|_, link| !link.has_ended());
-        let open = || Link::open(self.0.transport.clone(), owner, protocol);
+        let open = || Link::open(self.0.transport.clone(), self.0.paths.clone(), owner, protocol);
         let outlet = links.entry((owner, protocol)).or_insert_with(open).channel(replies);
         outlet.send(ToOwner::Open(shard, request));
         outlet

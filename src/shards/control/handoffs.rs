@@ -4,11 +4,15 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::lease::Moment;
 use crate::model::{Epoch, NodeId, ShardId, ShardStatus};
-use crate::placement::{self, LeaderObservations, NodeGroups};
+use crate::placement::{self, GatewayReach, LeaderObservations, NodeGroups};
 use crate::state::{ShardMove, State};
 
 /// How long a node that could not connect one of its shards gets no shards that work elsewhere.
 const AVOID: Duration = Duration::from_mins(5);
+
+/// How long a node must be without Discord while another one reaches it, before its shards move. If Discord fails for
+/// all nodes, they report that within this time of each other.
+const WORSE_OFF_FOR: Duration = Duration::from_secs(3);
 
 /// Observes the shards, in one term.
 #[derive(Debug)]
@@ -19,11 +23,18 @@ pub(super) struct Handoffs {
     disconnected: BTreeMap<ShardId, (Epoch, Moment)>,
     /// When each node last had a shard that it could not connect.
     troubled: BTreeMap<NodeId, Moment>,
+    /// Since when each node has been without Discord while another one reaches it.
+    worse_off: BTreeMap<NodeId, Moment>,
 }
 
 impl Handoffs {
     pub(super) const fn new(now: Moment) -> Self {
-        Self { last: now, disconnected: BTreeMap::new(), troubled: BTreeMap::new() }
+        Self {
+            last: now,
+            disconnected: BTreeMap::new(),
+            troubled: BTreeMap::new(),
+            worse_off: BTreeMap::new(),
+        }
     }
 
     /// The handoffs that are due.
@@ -32,14 +43,18 @@ impl Handoffs {
         now: Moment,
         state: &State,
         groups: BTreeMap<NodeId, NodeGroups>,
+        reach: GatewayReach,
     ) -> Vec<ShardMove> {
         self.observe_shards(now, state);
+        let lost = reach.lost.clone();
+        let reach = self.lasting(now, reach);
         let span = |since: &Moment| now.since(*since);
         let mut seen = LeaderObservations {
             since_handoffs: span(&self.last),
             disconnected: self.disconnected.iter().map(|(id, (_, at))| (*id, span(at))).collect(),
-            avoid: self.troubled.keys().copied().collect(),
+            avoid: self.troubled.keys().copied().chain(lost).collect(),
             groups,
+            reach,
         };
         for node in placement::troubled(state, &seen) {
             self.troubled.insert(node, now);
@@ -50,6 +65,20 @@ impl Handoffs {
             self.last = now;
         }
         moves
+    }
+
+    /// Leaves only the nodes as lost that have been worse off for [`WORSE_OFF_FOR`]. They are avoided afterwards, so
+    /// that a path that comes and goes moves their shards once.
+    fn lasting(&mut self, now: Moment, mut reach: GatewayReach) -> GatewayReach {
+        if reach.confirmed.is_empty() {
+            reach.lost.clear();
+        }
+        self.worse_off.retain(|node, _| reach.lost.contains(node));
+        reach
+            .lost
+            .retain(|node| now.since(*self.worse_off.entry(*node).or_insert(now)) >= WORSE_OFF_FOR);
+        self.troubled.extend(reach.lost.iter().map(|node| (*node, now)));
+        reach
     }
 
     /// Records which shards have lost their connection. Shards that still wait for their first one do not count.
@@ -70,5 +99,30 @@ impl Handoffs {
         }
         self.disconnected.retain(|id, _| state.shards().contains_key(id));
         self.troubled.retain(|_, at| now.since(*at) < AVOID);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, advance};
+
+    use super::*;
+    use crate::lease::Clock;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_is_only_the_first_to_notice_an_outage_keeps_its_shards() {
+        let clock = Clock::Simulated(Instant::now());
+        let mut handoffs = Handoffs::new(clock.now());
+        let mut moves = Vec::new();
+
+        for other_reaches in [true, true, false, false, false, true, true, true, true] {
+            let confirmed = other_reaches.then_some(NodeId(2)).into_iter().collect();
+            let reach = GatewayReach { lost: [NodeId(1)].into(), confirmed };
+            moves.push(handoffs.lasting(clock.now(), reach).lost.len());
+            advance(Duration::from_secs(1)).await;
+        }
+
+        assert_eq!(moves, [0, 0, 0, 0, 0, 0, 0, 0, 1]);
+        assert!(handoffs.troubled.contains_key(&NodeId(1)));
     }
 }

@@ -48,7 +48,7 @@ use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
 use crate::lease::{LeaderTerm, OwnLease};
 use crate::log::{debug, info};
 use crate::model::{BootEpoch, NodeId, whole_millis};
-use crate::placement::{self, NodeGroups};
+use crate::placement::{self, GatewayReach, NodeGroups};
 use crate::raft::{Leadership, Proposer, RaftHandle};
 use crate::state::{Command, NodeLoss, NodePresence, ShardReport, State};
 use crate::transport::Transport;
@@ -87,6 +87,8 @@ pub struct LeaderLoop {
     handoffs: Handoffs,
     /// What the nodes say about their consumer groups.
     groups: watch::Sender<BTreeMap<NodeId, NodeGroups>>,
+    /// What the nodes say about their paths to Discord's gateway.
+    reach: watch::Sender<GatewayReach>,
     /// The nodes as last seen in this term: boot epoch, number of losses, presence.
     nodes: BTreeMap<NodeId, (BootEpoch, u32, NodePresence)>,
 }
@@ -135,6 +137,7 @@ impl LeaderLoop {
             first_shards: FirstShards::default(),
             handoffs: Handoffs::new(lease.clock().now()),
             groups: watch::Sender::default(),
+            reach: watch::Sender::default(),
             lease_server,
             permit_issuer: PermitIssuer::new(asks, options.spawn_delay),
             membership: MembershipChanges::new(raft.clone(), lease.clone(), options.voters),
@@ -151,6 +154,11 @@ impl LeaderLoop {
     /// The channel for what the nodes say about their consumer groups.
     pub(crate) fn groups(&self) -> watch::Sender<BTreeMap<NodeId, NodeGroups>> {
         self.groups.clone()
+    }
+
+    /// The channel for what the nodes say about their paths to Discord's gateway.
+    pub(crate) fn reach(&self) -> watch::Sender<GatewayReach> {
+        self.reach.clone()
     }
 
     /// Runs until `stop`. After that, this node renews no leases.
@@ -248,9 +256,9 @@ impl LeaderLoop {
             return proposer.propose(Command::Assign(moves)).await.map(drop);
         }
 
-        // 5. Move shards from nodes that drain, lack a consumer group, or own too many.
+        // 5. Move shards from nodes that drain, lack Discord or a consumer group, or own too many.
         let groups = self.groups.borrow().clone();
-        let moves = self.handoffs.plan(now, state, groups);
+        let moves = self.handoffs.plan(now, state, groups, self.reach.borrow().clone());
         if !moves.is_empty() {
             info!(shards = moves.len(), "moving shards between nodes");
             return proposer.propose(Command::HandOff(moves)).await.map(drop);

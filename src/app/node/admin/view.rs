@@ -41,6 +41,7 @@ use crate::node::{
     start::member::without_leader,
     stop::leave,
 };
+use crate::paths::Paths;
 use crate::raft::RaftHandle;
 use crate::reshard::Resharder;
 use crate::rest_limit;
@@ -63,6 +64,7 @@ pub(in crate::app::node) struct NodeView {
     pub(in crate::app::node) credentials: Arc<Credentials>,
     pub(in crate::app::node) registry: ShardRegistry,
     pub(in crate::app::node) peer_status: PeerStatus,
+    pub(in crate::app::node) paths: Paths,
     pub(in crate::app::node) metrics: Option<Metrics>,
     pub(in crate::app::node) started: Instant,
     pub(in crate::app::node) health: HealthMonitor,
@@ -155,7 +157,7 @@ impl NodeView {
             jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
             resharding: reshard::view(state),
             shards: self.rows(state),
-            ..self.health.add_to(self.core.pulse())
+            ..self.health.add_to(self.core.pulse()).with_paths(self.paths.problems(state))
         }
     }
 

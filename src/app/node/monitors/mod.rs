@@ -3,12 +3,13 @@
 //! - This node: `ticks` notices threads that hang, `space` a full disk, and `target` too many shards.
 //! - The cluster: `clocks` finds wrong clocks, `cluster_time` agrees on the time of day, `groups` collects the consumer
 //!   groups of all nodes, and `story` records the timeline.
-//! - Both: `health` counts the answered commands, and names the nodes that are slow.
+//! - Both: `health` counts the answered commands, and names the nodes that are slow. `paths` finds broken network paths.
 
 pub(super) mod clocks;
 pub(super) mod cluster_time;
 pub(super) mod groups;
 pub(super) mod health;
+pub(super) mod paths;
 pub(super) mod space;
 pub(super) mod story;
 pub(super) mod target;

@@ -18,7 +18,8 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    discord::DiscordApi, first_intents, local_shards::LocalShards, member::ClusterMember, presence,
+    discord::DiscordApi, first_intents, local_shards::LocalShards, member::ClusterMember, paths,
+    presence,
 };
 use crate::agent::{self, Agent, ShardRegistry, TokenStanding};
 use crate::api;
@@ -60,6 +61,7 @@ use crate::node::{
     stop,
     threads::Threads,
 };
+use crate::paths::Paths;
 use crate::proxy;
 use crate::raft::RaftHandle;
 use crate::relay::{Relay, RelayOptions};
@@ -95,6 +97,7 @@ pub(in crate::app::node) struct Services {
     pub(in crate::app::node) kv: Kv,
     pub(in crate::app::node) jobs: Jobs,
     pub(in crate::app::node) resharder: Resharder,
+    pub(super) paths: Paths,
 }
 
 /// What shards need to connect to Discord.
@@ -140,7 +143,7 @@ impl Parts {
         };
         let (control, handles) =
             LeaderLoop::new(raft.clone(), member.lease.clone(), Some(&member.transport), options);
-        let heard_groups = control.groups();
+        let (heard_groups, heard_reach) = (control.groups(), control.reach());
         let control = self.threads.spawn(control.run(stop.rest.clone()));
         // 2. Wait until shards can connect to Discord.
         let (gateway, bot_token) = match self.wait_for_discord(&member, &mut discord, waiting).await
@@ -153,11 +156,13 @@ impl Parts {
         let here: Arc<dyn gateway::Permits> = Arc::new(handles.permits);
         let permits = ClusterPermits::new(raft.clone(), Some(member.transport.clone()), here);
         let token = discord.token();
+        let gateway_url = gateway.url.clone();
         let access = DiscordAccess { gateway, permits: permits.clone(), token: token.clone() };
         // 3. Start what the shards use, and build their agent.
         let (services, committing) = self.start_services(&member, &discord, &stop.rest);
+        paths::start(&self, &member, &services, &gateway_url, heard_reach, &stop.rest);
         let links = BotLinks {
-            relay: self.start_relay(&member, &services.registry, &stop.rest),
+            relay: self.start_relay(&member, &services, &stop.rest),
             first_intents: first_intents::begin(&self.config, &raft, &stop.rest),
         };
         let agent = self.agent(&member, access, handles.reports, &services, &links);
@@ -226,7 +231,8 @@ impl Parts {
         let ipc = self.ipc(member, &registry);
         let (kv, jobs, committing) = self.open_kv_and_jobs(member, stop);
         let resharder = self.start_resharder(member, &registry, discord.renews_sessions(), stop);
-        (Services { registry, ipc, kv, jobs, resharder }, committing)
+        let paths = Paths::serve(&member.transport);
+        (Services { registry, ipc, kv, jobs, resharder, paths }, committing)
     }
 
     /// Opens the key-value store and the job queue. The returned future must run until `stop`.
@@ -315,7 +321,7 @@ impl Parts {
     fn view(
         &self,
         member: &ClusterMember,
-        Services { registry, kv, jobs, resharder, .. }: &Services,
+        Services { registry, kv, jobs, resharder, paths, .. }: &Services,
         admin: AdminHandles,
         links: &BotLinks,
     ) -> NodeView {
@@ -331,6 +337,7 @@ impl Parts {
             credentials: Arc::clone(&member.credentials),
             registry: registry.clone(),
             peer_status: PeerStatus::new(member.me, member.transport.clone()),
+            paths: paths.clone(),
             metrics: self.metrics.clone(),
             started: Instant::now(),
             health: HealthMonitor::new(
@@ -443,7 +450,7 @@ impl Parts {
     fn start_relay(
         &self,
         member: &ClusterMember,
-        registry: &ShardRegistry,
+        Services { registry, paths, .. }: &Services,
         stop: &CancellationToken,
     ) -> Option<Relay> {
         let relay = Relay::new(RelayOptions {
@@ -452,6 +459,7 @@ impl Parts {
             raft: member.raft.clone(),
             transport: member.transport.clone(),
             registry: registry.clone(),
+            paths: paths.clone(),
             backlog_size: usize::try_from(self.config.backlog_size).unwrap_or(usize::MAX),
             stop: stop.clone(),
         });
@@ -546,7 +554,11 @@ fn connection(
     }
     let hosts = Hosts::of_api(&config.discord_api).with_gateway(&url)?;
     let options = gateway::GatewayOptions::new(ShardId(0), ShardTotal::ONE, profile, url);
-    Ok(gateway::GatewayOptions { hosts, ..options })
+    Ok(gateway::GatewayOptions {
+        hosts,
+        turns: Some(gateway::ReconnectTurns::default()),
+        ..options
+    })
 }
 
 /// Summarises metric samples, so that their memory stays bounded between two scrapes. Also measures the data directory,

@@ -19,6 +19,7 @@ mod first_intents;
 pub(super) mod identity;
 mod local_shards;
 pub(super) mod member;
+mod paths;
 mod presence;
 pub(super) mod preview;
 mod steps;

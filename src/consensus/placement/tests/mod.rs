@@ -4,6 +4,7 @@ mod assign;
 mod groups;
 mod handoffs;
 mod random;
+mod reach;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -12,8 +12,9 @@ use url::Url;
 use super::body::{BodyError, ForwardedBody};
 use crate::gateway::{RefusedUrl, api_origin};
 
-/// How long connecting to Discord may take, including TLS. After this, the bot gets an error and tries again.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long connecting to Discord may take, including TLS. It allows for one lost DNS query, which costs 5 s. After this,
+/// the request takes a detour, or the bot gets an error and tries again.
+pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(7);
 
 /// The time limit between the last byte of a request and the beginning of its answer. Discord's proxy gives up after
 /// 100 s with status 524, which is more useful for the bot than an error of the node.
@@ -136,7 +137,7 @@ impl Forward {
         Url::parse(&url).map_err(|_| ForwardError::Path)
     }
 
-    fn host(&self) -> String {
+    pub(super) fn host(&self) -> String {
         self.origin.host_str().unwrap_or_default().to_owned()
     }
 

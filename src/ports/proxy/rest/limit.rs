@@ -1,6 +1,9 @@
 //! Forwards a request within Discord's rate limits, or answers it as Discord would.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
@@ -11,6 +14,7 @@ use tokio::time::timeout;
 
 use super::{Rest, body::ForwardedBody, forward::ForwardError, is_oauth, reply, route::segments};
 use crate::gateway::Interactions;
+use crate::paths::Paths;
 use crate::rest_limit::{Caller, Refusal, RefusalReason, RestLimiter, UNKNOWN_WEBHOOK};
 
 /// How many bytes of a waiting request are read. Only after the end of a body is it noticed that the client has gone.
@@ -38,6 +42,8 @@ pub(crate) struct RestPort {
     pub(crate) limiter: RestLimiter,
     /// Without permits, requests are only counted.
     pub(crate) needs_permits: bool,
+    /// Set once the node is a member of its cluster.
+    pub(crate) paths: Arc<OnceLock<Paths>>,
 }
 
 impl Rest {
@@ -70,7 +76,7 @@ impl Rest {
             return Ok(answer_to(refusal));
         }
         // 2. Send the request, and report what Discord says about its limits.
-        match self.forward.send(request).await {
+        match self.deliver(request).await {
             Ok(answer) => {
                 let (parts, mut body) = answer.into_parts();
                 if matches!(parts.status, StatusCode::NOT_FOUND | StatusCode::TOO_MANY_REQUESTS) {

@@ -1,11 +1,14 @@
 //! The HTTP part of the endpoint. The node answers requests for the gateway's URL, and forwards all others to Discord.
 
 mod body;
+mod detour;
 mod forward;
+mod lent_body;
 mod limit;
 mod route;
 #[cfg(test)]
 mod tests;
+mod way;
 
 use std::{fmt, time::Duration};
 
@@ -26,6 +29,9 @@ use crate::{
     gateway::{InteractionStage, RefusedUrl},
     model::Token,
 };
+#[cfg(any(test, fuzzing))]
+pub(crate) use detour::fuzz_detour;
+pub(crate) use detour::serve_rest_detours;
 pub(crate) use limit::{PortKind, RestPort};
 use {
     forward::Forward,

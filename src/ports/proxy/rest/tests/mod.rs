@@ -1,5 +1,7 @@
 //! Tests of the REST endpoint, with an HTTP client as the bot and a small server as Discord.
 
+mod detours;
+
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -43,6 +45,7 @@ async fn endpoint(discord: &str) -> Endpoint {
         interactions: Default::default(),
         limiter: RestLimiter::new(None),
         needs_permits: true,
+        paths: Arc::default(),
     };
     let stop = CancellationToken::new();
     let rest = Rest::new(&Url::parse(discord).unwrap(), token, is_member, port, stop).unwrap();
@@ -399,6 +402,7 @@ impl Queue {
             interactions: Default::default(),
             limiter: limiter.clone(),
             needs_permits: true,
+            paths: Arc::default(),
         };
         let token = Token::parse("s3cret").unwrap();
         let server = Server::start(listener, &Url::parse(&url).unwrap(), token, port).unwrap();

@@ -1,0 +1,137 @@
+//! Watches this node's network paths, exchanges reports with the voters, and tells the planner, the log and the metrics.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
+
+use futures_util::future::{join, join_all, join4};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use crate::agent::ShardRegistry;
+use crate::api::{PathProblem, PathProblemKind};
+use crate::gateway::ConnectionPhase;
+use crate::log::{info, warn};
+use crate::model::{NodeId, Profile, Sequence, ShardId};
+use crate::paths::{EXCHANGE_EVERY, LinkWatch, PathReport, Paths, Probe, Reach};
+use crate::placement::GatewayReach;
+use crate::raft::RaftHandle;
+use crate::state::NodePresence;
+use crate::transport::Transport;
+
+/// How often the node looks at its shards and links. This adds little to the seconds that a verdict takes.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// The last sequence of each shard, and its number of acknowledged heartbeats.
+type Received = BTreeMap<ShardId, (Sequence, u64)>;
+
+/// The kind, node and peer of each problem that was logged.
+type Told = BTreeSet<(PathProblemKind, String, String)>;
+
+#[derive(Debug)]
+pub(in crate::app::node) struct PathMonitor {
+    pub(in crate::app::node) paths: Paths,
+    pub(in crate::app::node) raft: RaftHandle,
+    pub(in crate::app::node) transport: Transport,
+    pub(in crate::app::node) registry: ShardRegistry,
+    pub(in crate::app::node) profile: Profile,
+    pub(in crate::app::node) planner: watch::Sender<GatewayReach>,
+}
+
+impl PathMonitor {
+    /// Runs until it is dropped.
+    pub(in crate::app::node) async fn run(self, gateway: Probe, api: Probe) {
+        let gateway = self.paths.gateway.run(|| gateway.is_answered());
+        let api = self.paths.api.run(|| api.is_answered());
+        join4(gateway, api, self.look(), self.exchange()).await;
+    }
+
+    async fn exchange(&self) -> Infallible {
+        loop {
+            let voters = self.raft.members().borrow().voters.clone();
+            let exchanges = join_all(voters.into_iter().map(|voter| self.paths.exchange(voter)));
+            join(exchanges, sleep(EXCHANGE_EVERY)).await;
+        }
+    }
+
+    async fn look(&self) -> Infallible {
+        let mut links = LinkWatch::new(self.profile);
+        let (mut received, mut told) = (Received::new(), Told::new());
+        loop {
+            sleep(LOOK_EVERY).await;
+            // 1. Look at this node's own paths.
+            let round_trips = self.round_trips();
+            received = self.watch_shards(&received, !round_trips.is_empty());
+            self.paths.set_own_links(links.observe(round_trips, Instant::now()));
+            // 2. If any node has lost Discord, find out whether this one is better off.
+            let reports = self.paths.reports();
+            if reports.values().any(PathReport::has_lost_discord) {
+                self.paths.gateway.check();
+                self.paths.api.check();
+            }
+            // 3. Tell the planner and the operator.
+            let with = |reach| {
+                reports.iter().filter(|(_, it)| it.gateway == reach).map(|(id, _)| *id).collect()
+            };
+            let (lost, confirmed) = (with(Reach::Lost), with(Reach::Confirmed));
+            self.planner.send_replace(GatewayReach { lost, confirmed });
+            let problems = self.paths.problems(&self.raft.states().borrow());
+            told = tell(&told, &problems);
+        }
+    }
+
+    /// The round trip to each other running node, or `None` without a connection.
+    fn round_trips(&self) -> Vec<(NodeId, Option<Duration>)> {
+        let connected: BTreeMap<_, _> = self.transport.paths().into_iter().collect();
+        let states = self.raft.states();
+        let state = states.borrow();
+        let others = state
+            .nodes()
+            .iter()
+            .filter(|(id, node)| **id != self.raft.id() && node.presence == NodePresence::Present);
+        others.map(|(id, _)| (*id, connected.get(id).map(|it| it.round_trip))).collect()
+    }
+
+    /// Dropped packets look like a quiet bot, so silence is a reason to probe. A single node could not act on the
+    /// result, and probes only to explain why a shard fails to connect.
+    fn watch_shards(&self, before: &Received, has_peers: bool) -> Received {
+        let (mut now, mut is_wanted) = (Received::new(), false);
+        for (id, shard) in self.registry.running() {
+            let phase = shard.status.borrow().phase;
+            is_wanted |= has_peers || matches!(phase, ConnectionPhase::BackingOff { .. });
+            now.insert(id, (shard.received.sequence(), shard.received.heartbeats()));
+        }
+        if now.iter().any(|(id, now)| before.get(id).is_some_and(|before| now > before)) {
+            self.paths.gateway.note_traffic();
+        } else if is_wanted {
+            self.paths.gateway.check();
+        }
+        now
+    }
+}
+
+/// Logs the problems that have begun or ended, and sets their metric.
+fn tell(before: &Told, problems: &[PathProblem]) -> Told {
+    let mut now = Told::new();
+    for problem in problems {
+        let peer = problem.peer.as_deref().unwrap_or("discord").to_owned();
+        let key = (problem.kind, problem.node.clone(), peer);
+        if !before.contains(&key) {
+            warn!("{problem}");
+        }
+        now.insert(key);
+    }
+    for key @ (kind, from, to) in before.symmetric_difference(&now) {
+        let (kind, lasts) = (kind.as_str(), now.contains(key));
+        metrics::gauge!("apolo_path_problem", "kind" => kind, "from" => from.clone(), "to" => to.clone())
+            .set(f64::from(lasts));
+        if !lasts {
+            info!(kind, %from, %to, "a network problem is no longer reported");
+        }
+    }
+    now
+}

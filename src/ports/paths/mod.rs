@@ -1,0 +1,161 @@
+//! Knows which paths of the cluster are broken, and leads around them.
+//!
+//! Each node watches its links to the others (`links`), and its paths to Discord's gateway and API (`reach`, `probe`).
+//! It sends its report to each voter, which answers with its own and with the problems that it has heard of. Nothing
+//! enters the log, so this needs neither a leader nor a disk.
+//!
+//! | broken path | remedy |
+//! |---|---|
+//! | between an entry node and an owner | the relay takes a **detour** through a third node (`detour`) |
+//! | to Discord's API | REST requests take a detour (`proxy/rest/detour.rs`) |
+//! | to Discord's gateway | the leader moves the node's shards (`placement`) |
+//!
+//! No right depends on a report. A wrong one costs a detour or a handoff.
+
+mod detour;
+mod links;
+mod probe;
+mod reach;
+mod report;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub(crate) use {
+    links::LinkWatch,
+    probe::Probe,
+    reach::{DiscordPath, Reach},
+    report::PathReport,
+};
+
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::api::PathProblem;
+use crate::codec;
+use crate::model::{Format, NodeId, Unpoisoned as _};
+use crate::state::State;
+use crate::transport::{self, Protocol, StreamRefused, Transport};
+use detour::DetourServers;
+use report::{LinkFault, NAMED_MAX, PathNews};
+
+const VERSION: u8 = 1;
+
+/// How often a node sends its report to each voter.
+pub(crate) const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a report is used. One or two exchanges may fail.
+const KEPT_FOR: Duration = Duration::from_secs(4);
+
+/// What this node knows of the cluster's paths. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Paths {
+    pub(crate) gateway: DiscordPath,
+    pub(crate) api: DiscordPath,
+    transport: Transport,
+    known: Arc<Mutex<KnownPaths>>,
+    servers: Arc<DetourServers>,
+}
+
+#[derive(Debug, Default)]
+struct KnownPaths {
+    own_links: Vec<(NodeId, LinkFault)>,
+    /// The reports that came from their own nodes.
+    direct: BTreeMap<NodeId, (Instant, PathReport)>,
+    /// The reports that each voter has passed on.
+    passed_on: BTreeMap<NodeId, (Instant, Vec<(NodeId, PathReport)>)>,
+}
+
+impl Paths {
+    /// Starts to answer other nodes. Their detours run on the runtime of the caller.
+    pub(crate) fn serve(transport: &Transport) -> Self {
+        let paths = Self {
+            gateway: DiscordPath::default(),
+            api: DiscordPath::default(),
+            transport: transport.clone(),
+            known: Arc::default(),
+            servers: Arc::default(),
+        };
+        let serving = paths.clone();
+        let answer = transport::answer(move |peer, request| {
+            let news = codec::decode(VERSION, &request).map_err(|_| StreamRefused::NotServed);
+            ready(news.map(|news| codec::encode(VERSION, &serving.answer(peer.node, news)).into()))
+        });
+        transport.register(Protocol::Paths, answer);
+        paths.serve_detours();
+        paths
+    }
+
+    pub(crate) fn set_own_links(&self, links: Vec<(NodeId, LinkFault)>) {
+        self.known().own_links = links;
+    }
+
+    /// Sends this node's report to a voter, and keeps the answer. Returns `None` if there is none.
+    pub(crate) async fn exchange(&self, voter: NodeId) -> Option<()> {
+        self.can_ask(voter).then_some(())?;
+        let request = codec::encode(VERSION, &PathNews { own: self.own(), others: Vec::new() });
+        let answer = self.transport.request(voter, Protocol::Paths, &request, EXCHANGE_EVERY).await;
+        let PathNews { own, others } = codec::decode(VERSION, &answer.ok()?).ok()?;
+        let (mut known, now) = (self.known(), Instant::now());
+        known.direct.insert(voter, (now, own));
+        known.passed_on.insert(voter, (now, others));
+        Some(())
+    }
+
+    /// The current reports, including this node's.
+    pub(crate) fn reports(&self) -> BTreeMap<NodeId, PathReport> {
+        let own = (self.transport.identity().node, self.own());
+        let known = self.known();
+        let mut reports: BTreeMap<_, _> =
+            known.passed_on.values().flat_map(|(_, reports)| reports.clone()).collect();
+        reports.extend(known.direct.iter().map(|(node, (_, report))| (*node, report.clone())));
+        reports.extend([own]);
+        reports
+    }
+
+    /// The problems of all nodes, with the names that they have in `state`.
+    pub(crate) fn problems(&self, state: &State) -> Vec<PathProblem> {
+        report::problems(&self.reports(), self.transport.identity().node, |node| {
+            state.nodes().get(&node).map_or_else(|| node.to_string(), |it| it.name.clone())
+        })
+    }
+
+    fn answer(&self, from: NodeId, news: PathNews) -> PathNews {
+        let own = self.own();
+        let mut known = self.known();
+        known.direct.insert(from, (Instant::now(), news.own));
+        let others = known.direct.iter().filter(|(_, (_, report))| report.has_problems());
+        let others = others.take(NAMED_MAX).map(|(node, (_, report))| (*node, report.clone()));
+        PathNews { own, others: others.collect() }
+    }
+
+    fn own(&self) -> PathReport {
+        let links = self.known().own_links.clone();
+        PathReport { gateway: self.gateway.reach(), api: self.api.reach(), links }
+    }
+
+    /// Whether a node is connected, and new enough for this module's protocols.
+    fn can_ask(&self, node: NodeId) -> bool {
+        let reads = self.transport.watch(node).and_then(|it| Some(it.borrow().as_ref()?.reads));
+        reads.is_some_and(|format| format >= Format::VOTER_LEASES)
+    }
+
+    fn known(&self) -> MutexGuard<'_, KnownPaths> {
+        let (mut known, now) = (self.known.lock().unpoisoned(), Instant::now());
+        known.direct.retain(|_, (at, _)| now < *at + KEPT_FOR);
+        known.passed_on.retain(|_, (at, _)| now < *at + KEPT_FOR);
+        known
+    }
+}
+
+/// Reads any bytes as each of the messages.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    codec::fuzz::<PathNews>(bytes);
+    codec::fuzz::<detour::Destination>(bytes);
+}

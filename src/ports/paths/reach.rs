@@ -1,0 +1,187 @@
+//! Finds out whether this node reaches one of Discord's hosts. It probes only while there is a doubt.
+
+use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep, sleep_until, timeout_at},
+};
+
+/// The least time between two probes. A probe that has no answer by then counts as missed, but goes on.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+
+/// The time between two probes of a lost host. Shards do not wait for these.
+const PROBE_LOST_EVERY: Duration = Duration::from_secs(5);
+
+/// A host is lost after this many missed probes. They are counted, not timed, so a pause of the process misses one only.
+const MISSED_MAX: u32 = 3;
+
+/// How long a host may be silent before [`DiscordPath::check`] probes it.
+const QUIET_MAX: Duration = Duration::from_secs(3);
+
+/// How long an answer confirms the path: until the probe after [`QUIET_MAX`] has its result.
+const CONFIRMED_FOR: Duration = Duration::from_secs(5);
+
+/// After an outage of Discord, all nodes notice its end within this time. Until then, none counts as better off.
+const RETURNING_FOR: Duration = Duration::from_secs(15);
+
+/// How long traffic outweighs the probes that say that its host is lost: two of Discord's heartbeats.
+const TRAFFIC_COUNTS_FOR: Duration = Duration::from_secs(90);
+
+/// What a node knows of its path to one of Discord's hosts. New variants are added at the end.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) enum Reach {
+    /// Nothing speaks against it.
+    #[default]
+    Assumed,
+    /// The host has just answered, and was not lost recently.
+    Confirmed,
+    /// A probe was missed.
+    Doubted,
+    /// Several were missed.
+    Lost,
+}
+
+impl Reach {
+    pub(crate) const fn is_failing(self) -> bool {
+        matches!(self, Self::Doubted | Self::Lost)
+    }
+}
+
+/// This node's path to one of Discord's hosts. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DiscordPath {
+    evidence: watch::Sender<Evidence>,
+    doubts: Arc<Notify>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Evidence {
+    /// The probes that were missed in a row.
+    missed: u32,
+    /// The last answer or traffic. It is forgotten when the host is lost.
+    heard: Option<Instant>,
+    /// When the host was last found again.
+    returned: Option<Instant>,
+}
+
+impl Evidence {
+    fn reach(&self, now: Instant) -> Reach {
+        let within = |at: Option<Instant>, span| at.is_some_and(|at| now < at + span);
+        match self.missed {
+            0 if within(self.returned, RETURNING_FOR) => Reach::Assumed,
+            0 if within(self.heard, CONFIRMED_FOR) => Reach::Confirmed,
+            0 => Reach::Assumed,
+            MISSED_MAX.. if !within(self.heard, TRAFFIC_COUNTS_FOR) => Reach::Lost,
+            _ => Reach::Doubted,
+        }
+    }
+
+    const fn miss(&mut self) {
+        self.missed = self.missed.saturating_add(1);
+        if self.missed == MISSED_MAX {
+            self.heard = None;
+        }
+    }
+
+    fn answer(&mut self, now: Instant) {
+        if std::mem::take(&mut self.missed) >= MISSED_MAX {
+            self.returned = Some(now);
+        }
+        self.heard = Some(now);
+    }
+}
+
+impl DiscordPath {
+    pub(crate) fn reach(&self) -> Reach {
+        self.evidence.borrow().reach(Instant::now())
+    }
+
+    /// Notes that something has come from the host.
+    pub(crate) fn note_traffic(&self) {
+        self.evidence.send_modify(|it| it.heard = Some(Instant::now()));
+    }
+
+    /// Probes the host.
+    pub(crate) fn doubt(&self) {
+        self.doubts.notify_one();
+    }
+
+    /// Probes the host, unless it was heard recently.
+    pub(crate) fn check(&self) {
+        if self.evidence.borrow().heard.is_none_or(|at| at.elapsed() >= QUIET_MAX) {
+            self.doubt();
+        }
+    }
+
+    /// After each doubt, probes until there is an answer.
+    pub(crate) async fn run<F: Future<Output = bool>>(&self, probe: impl Fn() -> F) -> Infallible {
+        loop {
+            self.doubts.notified().await;
+            let mut probes = FuturesUnordered::new();
+            loop {
+                probes.push(probe());
+                let is_lost = self.evidence.borrow().missed >= MISSED_MAX;
+                let next = Instant::now() + if is_lost { PROBE_LOST_EVERY } else { PROBE_EVERY };
+                if timeout_at(next, probes.by_ref().any(ready)).await == Ok(true) {
+                    break;
+                }
+                sleep_until(next).await;
+                self.evidence.send_modify(Evidence::miss);
+            }
+            self.evidence.send_modify(|it| it.answer(Instant::now()));
+            sleep(PROBE_EVERY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_is_probed_only_in_doubt_and_confirms_nothing_just_after_an_outage() {
+        let (path, probes, is_up) = (DiscordPath::default(), Cell::new(0), Cell::new(false));
+        let probe = || {
+            probes.set(probes.get() + 1);
+            ready(is_up.get())
+        };
+        let after = async |ms| {
+            path.check();
+            sleep(Duration::from_millis(ms)).await;
+            path.reach()
+        };
+        let story = async {
+            path.note_traffic();
+            assert_eq!((after(60_000).await, probes.get()), (Reach::Assumed, 0));
+            assert_eq!([after(1_500).await, after(2_000).await], [Reach::Doubted, Reach::Lost]);
+            assert_eq!((after(60_000).await, probes.get()), (Reach::Lost, 16));
+            is_up.set(true);
+            assert_eq!([after(5_000).await, after(15_000).await], [Reach::Assumed; 2]);
+            assert_eq!(after(1).await, Reach::Confirmed);
+        };
+
+        tokio::select! {
+            never = path.run(probe) => match never {},
+            () = story => {}
+        }
+    }
+
+    #[test]
+    fn a_host_that_ignores_probes_is_not_lost_while_it_sends_traffic() {
+        let now = Instant::now();
+        let mut evidence = Evidence { heard: Some(now), ..Evidence::default() };
+        (0..MISSED_MAX).for_each(|_| evidence.miss());
+        assert_eq!(evidence.reach(now), Reach::Lost);
+
+        evidence.heard = Some(now);
+        evidence.miss();
+
+        assert_eq!(evidence.reach(now + Duration::from_secs(42)), Reach::Doubted);
+        assert_eq!(evidence.reach(now + TRAFFIC_COUNTS_FOR), Reach::Lost);
+    }
+}

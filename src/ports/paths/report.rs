@@ -1,0 +1,87 @@
+//! What a node says about its paths, and the problems that follow from all reports. Pure.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Reach;
+use crate::api::{PathProblem, PathProblemKind};
+use crate::model::NodeId;
+
+/// The most links in a report, reports that a voter passes on, and problems in a status. More would tell nothing new.
+pub(super) const NAMED_MAX: usize = 32;
+
+/// One node's paths.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct PathReport {
+    pub(crate) gateway: Reach,
+    pub(crate) api: Reach,
+    pub(crate) links: Vec<(NodeId, LinkFault)>,
+}
+
+/// What is wrong with a link between two nodes. New variants are added at the end.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) enum LinkFault {
+    Down,
+    Slow { round_trip_ms: u64 },
+}
+
+/// The request and the answer of an exchange.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) struct PathNews {
+    pub(super) own: PathReport,
+    /// In an answer: the reports with problems that the sender has got from their own nodes.
+    pub(super) others: Vec<(NodeId, PathReport)>,
+}
+
+impl PathReport {
+    pub(crate) fn has_lost_discord(&self) -> bool {
+        self.gateway == Reach::Lost || self.api == Reach::Lost
+    }
+
+    pub(super) fn has_problems(&self) -> bool {
+        self.has_lost_discord() || !self.links.is_empty()
+    }
+}
+
+/// The problems in these reports, those of `me` first. A link is named once, even if both of its nodes report it.
+pub(super) fn problems(
+    reports: &BTreeMap<NodeId, PathReport>,
+    me: NodeId,
+    name: impl Fn(NodeId) -> String,
+) -> Vec<PathProblem> {
+    let mut found = BTreeMap::new();
+    let confirms = |reach: fn(&PathReport) -> Reach| {
+        reports.values().any(|report| reach(report) == Reach::Confirmed)
+    };
+    let (has_gateway, has_api) = (confirms(|it| it.gateway), confirms(|it| it.api));
+    let mut add = |is_own: bool, it: PathProblem| {
+        found.insert((!is_own, it.kind, it.node.clone(), it.peer.clone()), it);
+    };
+    for (id, report) in reports {
+        for (kind, reach, others_reach) in [
+            (PathProblemKind::NoGateway, report.gateway, has_gateway),
+            (PathProblemKind::NoApi, report.api, has_api),
+        ] {
+            if reach == Reach::Lost {
+                let (node, peer, round_trip_ms) = (name(*id), None, None);
+                add(*id == me, PathProblem { kind, node, peer, round_trip_ms, others_reach });
+            }
+        }
+        for (other, fault) in &report.links {
+            let (kind, round_trip_ms) = match *fault {
+                LinkFault::Down => (PathProblemKind::LinkDown, None),
+                LinkFault::Slow { round_trip_ms } => {
+                    (PathProblemKind::LinkSlow, Some(round_trip_ms))
+                }
+            };
+            let mut names = [name(*id), name(*other)];
+            names.sort();
+            let [node, peer] = names;
+            let problem =
+                PathProblem { kind, node, peer: Some(peer), round_trip_ms, others_reach: false };
+            add([*id, *other].contains(&me), problem);
+        }
+    }
+    found.into_values().take(NAMED_MAX).collect()
+}
