@@ -99,13 +99,12 @@ fn of_the_node(view: &StatusView) -> Vec<ReadinessCondition> {
                     "has no lease yet, so it may not run shards".to_owned()
                 }
                 (false, None) => "has no lease, so it may not run shards".to_owned(),
-                // This may be a former leader. It is shown until another one is known.
-                (false, Some(leader)) => format!(
-                    "has no lease, so it may not run shards: {leader} does not renew it; {lacks}"
-                ),
+                (false, Some(_)) => format!("has no lease, so it may not run shards: {lacks}"),
             }
         }),
         condition("leader", view.leader.is_some(), || match &view.leader {
+            // A former leader is named until another one is known.
+            Some(name) if view.doubts_leader() => format!("{name} is the last known leader"),
             Some(name) => format!("{name} leads"),
             // The condition `member` already says what the node waits for.
             None if view.waiting.is_some() => "no leader is known".to_owned(),

@@ -21,6 +21,11 @@ pub struct Trouble {
 }
 
 impl StatusView {
+    /// Whether this node is out of touch with the leader that it names.
+    pub(crate) fn doubts_leader(&self) -> bool {
+        self.troubles.iter().any(|trouble| matches!(&*trouble.kind, "noQuorum" | "noLeader"))
+    }
+
     /// The health of the shards, lowered by everything else that the bot's users may notice.
     pub(crate) fn verdict(&self) -> HealthStatus {
         let levels = self.troubles.iter().map(|trouble| trouble.level);

@@ -137,8 +137,9 @@ fn cluster(view: &StatusView, more: ExtraGauges) {
     // Compares ids, because two nodes may have the same name.
     let leads = view.nodes.iter().any(|row| row.id == view.node.id && row.role == RaftRole::Leader);
     gauge!("apolo_raft_leads").set(is(leads));
-    // openraft keeps naming the last leader until there is another one. A valid lease shows that it still leads.
-    gauge!("apolo_raft_has_leader").set(is(view.leader.is_some() && view.lease));
+    // openraft keeps naming the last leader until there is another one.
+    gauge!("apolo_raft_has_leader")
+        .set(is(view.leader.is_some() && view.lease && !view.doubts_leader()));
     gauge!("apolo_raft_term").set(view.term as f64);
     gauge!("apolo_raft_applied_index").set(more.applied as f64);
     gauge!("apolo_lease_holds").set(is(view.lease));

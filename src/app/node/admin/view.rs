@@ -122,6 +122,18 @@ impl NodeView {
         unknown.map(|id| id.to_string()).collect()
     }
 
+    /// Why the node has no lease or no leader.
+    fn lacks(&self) -> Option<String> {
+        let knows_leader = self.core.leader().is_some();
+        if knows_leader && self.lease.holds() {
+            return None;
+        }
+        if knows_leader && self.raft.reaches_quorum() {
+            return Some("it reaches a quorum, but no renewal takes effect in time; look for a slow disk, link or node".to_owned());
+        }
+        Some(without_leader(&self.raft).to_string())
+    }
+
     fn view_of(&self, state: &State) -> StatusView {
         let gateway = self.gateway.view(state, &self.name);
         let is_served = gateway.as_ref().is_some_and(|it| it.serving);
@@ -140,8 +152,7 @@ impl NodeView {
             term: state.lead().map_or(0, |lead| lead.term),
             leader: self.core.leader_name(),
             lease: self.lease.holds(),
-            lacks: (!self.lease.holds() || self.core.leader().is_none())
-                .then(|| without_leader(&self.raft).to_string()),
+            lacks: self.lacks(),
             started: true,
             wrong_clocks: self.clocks.wrong(Some(state)),
             waiting: None,

@@ -88,7 +88,8 @@ impl ObservedCluster {
 
 impl ObservedNode {
     pub(super) fn troubles(&self) -> Vec<Trouble> {
-        let found = [self.of_its_absence(), self.of_its_disk(), self.of_its_process()];
+        let found =
+            [self.of_its_absence(), self.of_its_disk(), self.of_starvation(), self.of_a_pause()];
         let named = |trouble| Trouble { node: Some(self.name.clone()), ..trouble };
         found.into_iter().flatten().map(named).collect()
     }
@@ -117,13 +118,15 @@ impl ObservedNode {
         Some(trouble("diskSlow", Healthy, text))
     }
 
-    fn of_its_process(&self) -> Option<Trouble> {
+    fn of_starvation(&self) -> Option<Trouble> {
+        let (name, percent) = (&self.name, self.signs.starved_percent?);
+        let text =
+            format!("{name} is short of processor time: it waits for {percent} % of the time");
+        Some(trouble("starved", Healthy, text))
+    }
+
+    fn of_a_pause(&self) -> Option<Trouble> {
         let name = &self.name;
-        if let Some(percent) = self.signs.starved_percent {
-            let text =
-                format!("{name} is short of processor time: it waits for {percent} % of the time");
-            return Some(trouble("starved", Healthy, text));
-        }
         let seconds = Duration::from_millis(self.signs.paused_ms?).as_secs_f64();
         let text = format!(
             "{name} was paused for {seconds:.1} s: it was frozen, or got no processor time"
@@ -168,12 +171,12 @@ mod tests {
         cluster.nodes[0].signs.slow_write_ms = Some(120);
         cluster.nodes[0].signs.paused_ms = Some(3_000);
         cluster.nodes[1].signs.write_under_way_ms = Some(2_000);
-        cluster.nodes[1].signs.starved_percent = Some(40);
+        cluster.nodes[0].signs.starved_percent = Some(40);
         cluster.nodes[2].silent_for = SILENT_FROM;
 
         assert_eq!(
             kinds(&cluster),
-            ["diskSlow a", "paused a", "diskStalled b", "starved b", "silent c"]
+            ["diskSlow a", "starved a", "paused a", "diskStalled b", "silent c"]
         );
     }
 
