@@ -7,6 +7,7 @@ mod kubelet;
 mod linear;
 mod outage;
 mod powerloss;
+mod troubles;
 
 use apolo_chaos::durability::{self, Subject, WriterOptions};
 use apolo_chaos::kills::{VictimOptions, victim};
@@ -31,6 +32,11 @@ enum Command {
     /// Breaks of a cluster of real processes under load.
     #[command(subcommand)]
     Cluster(clusters::Break),
+    /// What a bot gets while disks, links and machines are slow or broken. Needs root, nftables and /dev/fuse.
+    Troubles(troubles::Arguments),
+    /// Runs one row in a network namespace: a child of `troubles`.
+    #[command(hide = true)]
+    Trouble { trial: String },
     /// Histories of the key-value store.
     #[command(subcommand)]
     Linear(linear::Linear),
@@ -59,6 +65,8 @@ pub(crate) fn run() -> ExitCode {
         Command::Kills(arguments) => wait_for(kills::run(&arguments)),
         Command::EarlyKills(arguments) => wait_for(kills::run_early(&arguments)),
         Command::Cluster(what) => wait_for(clusters::run(&what)),
+        Command::Troubles(arguments) => wait_for(troubles::run(&arguments)),
+        Command::Trouble { trial } => wait_for(async { ended(troubles::run_one(&trial).await) }),
         Command::Linear(what) => linear::run(&what),
         Command::Victim(options) => wait_for(async { ended(Box::pin(victim(&options)).await) }),
         Command::Powerloss(arguments) => powerloss::run(&arguments),

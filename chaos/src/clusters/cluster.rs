@@ -1,6 +1,6 @@
 //! Starts a cluster with a simulated Discord, and waits for its states.
 
-use std::{collections::BTreeMap, io, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use apolo::{
     ShardTotal,
@@ -83,7 +83,7 @@ const VIEW_EVERY: Duration = Duration::from_millis(50);
 
 pub(super) struct Cluster {
     pub(super) nodes: Nodes,
-    pub(super) simulator: Simulator,
+    pub(super) simulator: Arc<Simulator>,
     pub(super) shards: usize,
     /// Deleted when the nodes are no longer used.
     _directory: TempDir,
@@ -136,6 +136,7 @@ impl Cluster {
     ) -> Result<Self, ClusterError> {
         let directory = TempDir::new()?;
         let nodes = Nodes::new(&options.program, directory.path(), options.nodes, &simulator)?;
+        let simulator = Arc::new(simulator);
         Ok(Self { nodes, simulator, shards: options.shards as usize, _directory: directory })
     }
 

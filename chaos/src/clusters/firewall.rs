@@ -1,4 +1,4 @@
-//! Drops packets between ports of this machine, with nftables.
+//! Drops or diverts packets between ports of this machine, with nftables.
 
 use std::{
     io::{self, Write as _},
@@ -10,23 +10,44 @@ fn table() -> String {
     format!("apolo_chaos_{}", std::process::id())
 }
 
-/// Drops packets while it exists.
+/// Its rules apply while it exists. A process can have one at a time.
 #[derive(Debug)]
 pub(super) struct Firewall;
 
 impl Firewall {
     /// Drops UDP packets from the first port of each pair to the second.
     pub(super) fn drop_between(ports: &[(u16, u16)]) -> io::Result<Self> {
-        let mut rules = format!(
-            "table inet {0} {{}}\ndelete table inet {0}\ntable inet {0} {{\nchain input {{\n\
-             type filter hook input priority 0; policy accept;\n",
+        let rules =
+            ports.iter().map(|(from, to)| format!("udp sport {from} udp dport {to} drop\n"));
+        Self::with_rules("", &rules.collect::<String>())
+    }
+
+    /// Drops all packets of the TCP connections that the processes of a Unix group have to a port.
+    pub(super) fn drop_connections(group: u32, port: u16) -> io::Result<Self> {
+        // The mark also covers the answers, and what the kernel sends after a socket was closed.
+        let mark = format!("meta skgid {group} tcp dport {port} ct mark set 1");
+        Self::with_rules(&mark, "ct mark 1 drop")
+    }
+
+    /// Diverts the UDP packets of each pair of ports to a relay's port. What the relay sends on seems to come from the
+    /// first port.
+    pub(super) fn divert(relays: &[((u16, u16), u16)]) -> io::Result<Self> {
+        let rules = relays.iter().map(|((from, to), relay)| {
+            format!(
+                "udp sport {from} udp dport {to} udp dport set {relay} accept\n\
+                 udp sport {relay} udp sport set {from} accept\n"
+            )
+        });
+        Self::with_rules(&rules.collect::<String>(), "")
+    }
+
+    fn with_rules(output: &str, input: &str) -> io::Result<Self> {
+        apply(&format!(
+            "table inet {0} {{}}\ndelete table inet {0}\ntable inet {0} {{\n\
+             chain output {{\ntype filter hook output priority 0; policy accept;\n{output}\n}}\n\
+             chain input {{\ntype filter hook input priority 0; policy accept;\n{input}\n}}\n}}\n",
             table()
-        );
-        for (from, to) in ports {
-            rules.push_str(&format!("udp sport {from} udp dport {to} drop\n"));
-        }
-        rules.push_str("}\n}\n");
-        apply(&rules)?;
+        ))?;
         Ok(Self)
     }
 }

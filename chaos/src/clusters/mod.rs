@@ -26,6 +26,7 @@ mod rolling;
 mod scale;
 mod spans;
 mod storm;
+pub mod troubles;
 mod upgrade;
 mod writes;
 

@@ -17,6 +17,7 @@ use nix::{
     unistd::Pid,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use serde::de::DeserializeOwned;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -33,6 +34,9 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The token for changes through the nodes' HTTP ports.
 pub(super) const API_TOKEN: &str = "chaos";
+
+/// The bot's token.
+pub(super) const DISCORD_TOKEN: &str = "victim";
 
 const LOG_LINES: usize = 12;
 
@@ -189,44 +193,53 @@ impl Nodes {
             Some(Earlier::Bounded) => (self.program.clone(), Format::MIN),
             Some(Earlier::Program(program)) => (program, Format::MIN),
         };
-        let (peers, expect, count) = (self.peers(), self.expect, self.nodes.len());
-        let node = &mut self.nodes[nth];
-        let life = node.lives.len();
-        let records = self.directory.join(format!("{}-records-{life}", node.name));
-        let log = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(self.directory.join(format!("{}.log", node.name)))?;
-        let child = Command::new(program)
+        let node = &self.nodes[nth];
+        let records = self.directory.join(format!("{}-records-{}", node.name, node.lives.len()));
+        let child = self
+            .command(nth, &program)?
             .arg("victim")
             .arg("--records")
             .arg(&records)
             .arg("--storm")
-            .arg(self.directory.join(format!("{}.storm", node.name)))
+            .arg(self.storm_of(nth))
             .args(self.jobs.iter().flat_map(|file| [Path::new("--jobs"), file]))
-            .env_clear()
-            .env("DISCORD_TOKEN", "victim")
-            .env("DISCORD_API", &self.api)
             // With this intent, the nodes also count members who join and leave.
             .env("DISCORD_INTENTS", "UNPRIVILEGED,GUILD_MEMBERS")
-            .env("POD_NAME", &node.name)
-            .env("APOLO_PEERS", peers)
-            .env("APOLO_EXPECT", expect.to_string())
-            .env("APOLO_VOTERS", count.min(5).to_string())
+            .env("APOLO_VOTERS", self.nodes.len().min(5).to_string())
             .env("APOLO_FORMAT_MAX", format_max.to_string())
+            .envs(self.settings.iter().map(|(name, value)| (*name, value)))
+            .spawn()?;
+        self.nodes[nth].lives.push(records);
+        self.nodes[nth].child = Some(child);
+        Ok(())
+    }
+
+    /// A command with a node's name, addresses, directories and tokens. All other settings have their defaults.
+    pub(super) fn command(&self, nth: usize, program: &Path) -> io::Result<Command> {
+        let node = &self.nodes[nth];
+        let log = std::fs::File::options().create(true).append(true).open(self.log_of(nth))?;
+        let mut command = Command::new(program);
+        command
+            .env_clear()
+            .env("DISCORD_TOKEN", DISCORD_TOKEN)
+            .env("DISCORD_API", &self.api)
+            .env("POD_NAME", &node.name)
+            .env("APOLO_PEERS", self.peers())
+            .env("APOLO_EXPECT", self.expect.to_string())
             .env("APOLO_API_TOKEN", API_TOKEN)
             .env("APOLO_CA_DIR", self.directory.join("ca"))
             .env("APOLO_DATA_DIR", &node.data)
             .env("APOLO_HTTP_ADDR", node.http.to_string())
             .env("APOLO_QUIC_ADDR", node.quic.to_string())
-            .envs(self.settings.iter().map(|(name, value)| (*name, value)))
             .stdout(Stdio::null())
             .stderr(log)
-            .kill_on_drop(true)
-            .spawn()?;
-        node.lives.push(records);
-        node.child = Some(child);
-        Ok(())
+            .kill_on_drop(true);
+        Ok(command)
+    }
+
+    /// The file with the log of all of a node's processes.
+    pub(super) fn log_of(&self, nth: usize) -> PathBuf {
+        self.directory.join(format!("{}.log", self.nodes[nth].name))
     }
 
     /// The status of the cluster, as this node sees it.
@@ -279,8 +292,7 @@ impl Nodes {
 
     /// The last line of a node's log.
     pub(super) fn last_line(&self, nth: usize) -> String {
-        let log = self.directory.join(format!("{}.log", self.nodes[nth].name));
-        let text = std::fs::read_to_string(log).unwrap_or_default();
+        let text = std::fs::read_to_string(self.log_of(nth)).unwrap_or_default();
         text.lines().last().unwrap_or_default().to_owned()
     }
 
@@ -323,8 +335,13 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
 
 /// The status of the cluster, as the node at `address` sees it.
 pub(super) async fn view(address: SocketAddr) -> Option<StatusView> {
+    read_json(address, "/api/v1/status").await
+}
+
+/// The JSON object that a node answers with, whatever the status code.
+pub(super) async fn read_json<T: DeserializeOwned>(address: SocketAddr, path: &str) -> Option<T> {
     let asked = async {
-        let answer = ask(address, "GET", "/api/v1/status").await?;
+        let answer = ask(address, "GET", path).await?;
         let body = answer.windows(4).position(|four| four == b"\r\n\r\n")? + 4;
         let start = body + answer[body..].iter().position(|byte| *byte == b'{')?;
         let end = answer.iter().rposition(|byte| *byte == b'}')?;
@@ -333,7 +350,8 @@ pub(super) async fn view(address: SocketAddr) -> Option<StatusView> {
     timeout(ANSWER_WITHIN, asked).await.ok()?
 }
 
-async fn ask(address: SocketAddr, method: &str, path: &str) -> Option<Vec<u8>> {
+/// Sends a request without a body, with the API's token.
+pub(super) async fn ask(address: SocketAddr, method: &str, path: &str) -> Option<Vec<u8>> {
     let text = format!(
         "{method} {path} HTTP/1.1\r\nHost: apolo\r\nConnection: close\r\nContent-Length: 0\r\n\
          Authorization: Bearer {API_TOKEN}\r\n\r\n"

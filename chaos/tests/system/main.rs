@@ -14,4 +14,5 @@ mod linear;
 mod simulate;
 #[cfg(any(debug_assertions, feature = "simulation"))]
 mod simulation;
+mod troubles;
 mod volume;
