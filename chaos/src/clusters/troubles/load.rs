@@ -64,6 +64,8 @@ impl Load {
                 }
             }
             tick += 1;
+            // Otherwise a load that has fallen behind keeps the simulator and the bots from running.
+            tokio::task::yield_now().await;
         }
         sent
     }

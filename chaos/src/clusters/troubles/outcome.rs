@@ -15,6 +15,9 @@ const AS_DIRECT_BUT_FOR: usize = 2;
 /// More attempts to connect than this, for each shard and minute, are a storm.
 const ATTEMPTS_MAX: f64 = 30.0;
 
+/// If even the direct bot's events take longer, the run says nothing about apolo.
+const DIRECT_MEDIAN_MAX: Duration = Duration::from_millis(500);
+
 /// The result of a trial.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Outcome {
@@ -95,6 +98,7 @@ impl Outcome {
         };
         goals.extend([
             (figure, limit.is_none_or(|limit| value <= limit)),
+            ("machine overloaded", self.direct.delays[0] <= DIRECT_MEDIAN_MAX),
             ("double answer", bot.answered_twice == 0),
             ("a node exited", self.exits == 0),
             ("status", self.named_after.iter().all(|it| it.is_some_and(|it| it <= NAMED_WITHIN))),
