@@ -4,7 +4,6 @@ use std::{future::pending, sync::Arc};
 
 use tokio::time::Instant;
 
-use super::window::WindowSize;
 use crate::backlog::{Arrival, BacklogFeed, BacklogLimits};
 use crate::bot::EventPosition;
 use crate::gateway::EventName;
@@ -57,11 +56,8 @@ impl BacklogLink {
         self.limits().map_or(handled.sequence, |limits| handled.sequence.min(limits.checkpoint))
     }
 
-    pub(super) const fn window_size(&self) -> WindowSize {
-        match self {
-            Self::Absent | Self::Idle(_) => WindowSize::Plain,
-            Self::Serving { .. } => WindowSize::WithBacklog,
-        }
+    pub(super) const fn is_serving(&self) -> bool {
+        matches!(self, Self::Serving { .. })
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -124,7 +120,7 @@ mod tests {
         for mut link in [None, Some(feed)].map(BacklogLink::new) {
             assert_eq!(link.read_limits(START), START.sequence);
             assert_eq!(link.oldest_needed(Sequence(7)), Sequence(7));
-            assert_eq!((link.window_size(), link.is_full()), (WindowSize::Plain, false));
+            assert_eq!((link.is_serving(), link.is_full()), (false, false));
         }
     }
 
@@ -141,6 +137,6 @@ mod tests {
 
         assert_eq!(link.read_limits(Checkpoint { sequence, ..START }), START.sequence);
         assert_eq!(link.oldest_needed(sequence), START.sequence);
-        assert_eq!(link.window_size(), WindowSize::WithBacklog);
+        assert!(link.is_serving());
     }
 }

@@ -56,7 +56,7 @@ use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use crate::gateway::{Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem};
 use crate::guilds::GuildCopy;
 use crate::log::debug;
-use crate::model::{Checkpoint, Sequence, Session, SessionNumber};
+use crate::model::{Checkpoint, Format, Sequence, Session, SessionNumber};
 use crate::state::resharding::CallChanges;
 use crate::state::{State, claims::BacklogNote};
 use backlog::BacklogLink;
@@ -70,7 +70,7 @@ use handlers::{FinishedHandler, HandlerWork, PendingEvent};
 use introductions::Introductions;
 use points::PointRequests;
 use unacknowledged::Acknowledging;
-use window::{BATCH, DeliveryWindow, WindowSize};
+use window::{AHEAD_WITH_BACKLOG_MAX, BATCH, DeliveryWindow, WindowSize};
 
 /// How many handlers of a shard may run at once. A shard has at most 2,500 guilds, most of them idle, and more handlers
 /// than this would only wait for the same database.
@@ -114,6 +114,8 @@ pub(crate) struct Deliverer {
     progress: ProgressPublisher,
     notices: mpsc::Sender<(Context, Notice)>,
     window: DeliveryWindow,
+    /// The format of the state, when the checkpoint was last read.
+    format: Format,
     tracker: Tracker,
     states: watch::Receiver<Arc<State>>,
     report_early: Arc<Notify>,
@@ -121,7 +123,7 @@ pub(crate) struct Deliverer {
     drained: bool,
     lanes: Lanes<PendingEvent>,
     running: JoinSet<FinishedHandler>,
-    /// Events that were not acknowledged yet when their handlers ended. The window bounds their number.
+    /// Events that were not acknowledged yet when their handlers ended. `has_room` bounds their number.
     unacknowledged: FuturesUnordered<Acknowledging>,
     guild_counter: GuildCounter,
     outcomes: Outcomes,
@@ -172,7 +174,8 @@ impl Deliverer {
         } = start;
         let wanted = bot.events();
         let has_backlog = shared.states.borrow().claims().total().is_some();
-        let size = if has_backlog { WindowSize::WithBacklog } else { WindowSize::Plain };
+        let format = shared.states.borrow().format();
+        let size = WindowSize::of(has_backlog, format);
         let checkpoint = Checkpoint { session, sequence: handled };
         let window = if unreported {
             DeliveryWindow::after_stop(checkpoint)
@@ -189,6 +192,7 @@ impl Deliverer {
             progress: ProgressPublisher::new(progress),
             notices,
             window,
+            format,
             tracker: Tracker::new(handled),
             states: shared.states.clone(),
             report_early,
@@ -250,7 +254,7 @@ impl Deliverer {
                 () = self.role.changed() => 0,
                 () = self.guilds.changed(), if self.progress.waits_for_copy() => 0,
                 () = self.introductions.due(), if self.has_room() => 0,
-                changed = self.states.changed(), if self.window.awaits_commit(self.backlog.window_size()) => {
+                changed = self.states.changed(), if self.window.awaits_commit(self.window_size()) => {
                     if changed.is_err() {
                         break;
                     }
@@ -327,10 +331,16 @@ impl Deliverer {
         }
     }
 
+    fn window_size(&self) -> WindowSize {
+        WindowSize::of(self.backlog.is_serving(), self.format)
+    }
+
     fn has_room(&self) -> bool {
         self.lanes.waiting() < WAITING_MAX
             && self.running.len() < RUNNING_MAX
-            && self.window.has_room(self.backlog.window_size())
+// Even an endless window waits for handlers, which bounds the memory for their events.
+&& (self.tracker.open() as u64) < AHEAD_WITH_BACKLOG_MAX
+            && self.window.has_room(self.window_size())
             && !self.role.is_stopped()
             && !self.backlog.is_full()
     }
@@ -343,6 +353,7 @@ impl Deliverer {
     /// Reads from the state how far the shard's checkpoint is committed, and whether the shard is reported as running.
     fn read_committed_checkpoint(&mut self) {
         let state = self.states.borrow_and_update();
+        self.format = state.format();
         let Some(shard) = state.shard(self.shared.shard) else { return };
         if self.window.note_committed(shard.checkpoint()) {
             self.guilds.committed(self.backlog.oldest_needed(self.window.committed()));
@@ -410,6 +421,7 @@ impl Deliverer {
 
     fn publish_progress(&mut self) {
         let handled = self.read_backlog_limits();
+        self.window.note_heartbeats(self.role.received.heartbeats(), self.role.received.sequence());
         if self.window.is_filling() {
             self.read_committed_checkpoint();
         }
@@ -423,7 +435,7 @@ impl Deliverer {
             open: self.tracker.open(),
             outcomes: self.outcomes.totals(),
         });
-        if self.window.needs_early_report(handled, self.backlog.window_size()) {
+        if self.window.needs_early_report(handled, self.window_size()) {
             self.report_early.notify_one();
         }
     }

@@ -2,9 +2,12 @@
 //!
 //! The two questions belong together. An owner takes no event beyond the window that follows its committed checkpoint.
 //! So after a crash, the next owner knows which events it has to mark as redelivered.
+//!
+//! On the cluster's gateway, events do not wait for commits, so the window has no end. There, the next owner marks all
+//! that Discord replays.
 
 use crate::hooks::{PlantedFault, is_planted};
-use crate::model::{Checkpoint, Sequence, SessionNumber};
+use crate::model::{Checkpoint, Format, Sequence, SessionNumber};
 
 /// How many items are taken from the queue at once. This is enough to spread the cost of a wake-up, and few enough that
 /// a finished handler is noticed soon.
@@ -18,7 +21,10 @@ pub(super) const BATCH: usize = 64;
 pub(super) const AHEAD_MAX: u64 = 2_048;
 
 /// The same while the bot uses the cluster's gateway, whose backlog holds the checkpoint back by as many events again.
-const AHEAD_WITH_BACKLOG_MAX: u64 = 2 * AHEAD_MAX;
+pub(super) const AHEAD_WITH_BACKLOG_MAX: u64 = 2 * AHEAD_MAX;
+
+/// At this distance commits have stalled, and early reports would only add to the leader's load.
+const AHEAD_STALLED: u64 = 4 * AHEAD_MAX;
 
 /// At this distance, the deliverer asks for an early report. On a busy node, the commit then still comes before
 /// delivery has to wait.
@@ -39,23 +45,43 @@ pub(super) struct DeliveryWindow {
     inherited: Sequence,
     /// The last event of the first replay, once that has ended. No earlier owner can have delivered a later one.
     replayed: Option<Sequence>,
+    /// Set while an earlier owner may have delivered any event, because its window was endless.
+    open_replay: Option<OpenReplay>,
     /// Whether the cluster does not know yet that the shard runs. Nothing is delivered before that. Otherwise, after a
     /// crash, the next owner would assume that the shard had stopped in an orderly way.
     unreported: bool,
+}
+
+/// What a replay lacks to be over. RESUMED alone does not show that, because the replay may contain an earlier one.
+#[derive(Clone, Copy, Debug)]
+enum OpenReplay {
+    AwaitsResumed,
+    /// With the number of heartbeats that Discord had answered by then.
+    AwaitsHeartbeat(u64),
 }
 
 /// The size of a window, which depends on where the events go.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum WindowSize {
     Plain,
+    /// On the cluster's gateway, while the next owner may have a version that knows no endless window.
     WithBacklog,
+    Endless,
 }
 
 impl WindowSize {
+    pub(super) fn of(has_backlog: bool, format: Format) -> Self {
+        match (has_backlog, format >= Format::VOTER_LEASES) {
+            (false, _) => Self::Plain,
+            (true, false) => Self::WithBacklog,
+            (true, true) => Self::Endless,
+        }
+    }
+
     const fn ahead_max(self) -> u64 {
         match self {
             Self::Plain => AHEAD_MAX,
-            Self::WithBacklog => AHEAD_WITH_BACKLOG_MAX,
+            Self::WithBacklog | Self::Endless => AHEAD_WITH_BACKLOG_MAX,
         }
     }
 
@@ -64,7 +90,7 @@ impl WindowSize {
         match self {
             Self::Plain => 1,
             // A backlog may keep the checkpoint far behind for good, which is no reason to report each step.
-            Self::WithBacklog => AHEAD_REPORT,
+            Self::WithBacklog | Self::Endless => AHEAD_REPORT,
         }
     }
 }
@@ -79,18 +105,22 @@ impl DeliveryWindow {
             delivered: sequence,
             inherited: Sequence(0),
             replayed: None,
+            open_replay: None,
             unreported: true,
         }
     }
 
     /// The window of a shard whose last owner may have used all of a window of this `size`.
     pub(super) fn after_crash(start: Checkpoint, size: WindowSize) -> Self {
-        let inherited = if start.session > SessionNumber::default() {
+        let has_run = start.session > SessionNumber::default();
+        let inherited = if has_run {
             Sequence(start.sequence.0 + size.ahead_max() + BATCH as u64)
         } else {
             Sequence::default()
         };
-        Self { inherited, unreported: false, ..Self::after_stop(start) }
+        let open_replay =
+            (has_run && size == WindowSize::Endless).then_some(OpenReplay::AwaitsResumed);
+        Self { inherited, open_replay, unreported: false, ..Self::after_stop(start) }
     }
 
     /// Goes on in a new session, of which no owner has delivered anything.
@@ -100,6 +130,7 @@ impl DeliveryWindow {
         self.taken = Sequence(0);
         self.delivered = Sequence(0);
         self.inherited = Sequence(0);
+        self.open_replay = None;
     }
 
     /// Notes that the events after this one will come again.
@@ -121,6 +152,19 @@ impl DeliveryWindow {
     /// Notes that all events of a replay have been taken.
     pub(super) fn note_replayed(&mut self) {
         self.replayed.get_or_insert(self.taken);
+    }
+
+    /// Notes how many heartbeats Discord has answered, and the last event that had come from the socket after that.
+    pub(super) fn note_heartbeats(&mut self, answered: u64, received: Sequence) {
+        match self.open_replay {
+            Some(OpenReplay::AwaitsResumed) if self.replayed.is_some() => {
+                self.open_replay = Some(OpenReplay::AwaitsHeartbeat(answered));
+            }
+            Some(OpenReplay::AwaitsHeartbeat(before)) if answered > before => {
+                (self.open_replay, self.inherited) = (None, self.inherited.max(received));
+            }
+            _ => {}
+        }
     }
 
     /// Notes the cluster's checkpoint. Returns whether it is of this session.
@@ -159,18 +203,21 @@ impl DeliveryWindow {
 
     /// Whether the checkpoint `handled` should be reported before its turn.
     pub(super) const fn needs_early_report(&self, handled: Sequence, size: WindowSize) -> bool {
-        self.is_filling() && handled.0 >= self.committed.0 + size.report_step()
+        self.is_filling()
+            && self.ahead() < AHEAD_STALLED
+            && handled.0 >= self.committed.0 + size.report_step()
     }
 
     /// Whether the bot may have had this event before, from any owner.
     pub(super) fn is_redelivery(&self, sequence: Sequence) -> bool {
-        sequence <= self.delivered.max(self.inherited)
+        (sequence <= self.delivered.max(self.inherited) || self.open_replay.is_some())
             && !is_planted(PlantedFault::UnmarkedRedelivery)
     }
 
     /// The highest sequence that an earlier owner may have passed to the bot.
     pub(super) fn inherited(&self) -> Sequence {
-        self.replayed.map_or(self.inherited, |last| last.min(self.inherited))
+        let most = if self.open_replay.is_some() { Sequence(u64::MAX) } else { self.inherited };
+        self.replayed.map_or(most, |last| last.min(most))
     }
 
     pub(super) const fn is_unreported(&self) -> bool {
@@ -209,14 +256,14 @@ impl DeliveryWindow {
     }
 
     const fn is_full(&self, size: WindowSize) -> bool {
-        self.ahead() >= size.ahead_max()
+        !matches!(size, WindowSize::Endless) && self.ahead() >= size.ahead_max()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{
-        WindowSize::{Plain, WithBacklog},
+        WindowSize::{Endless, Plain, WithBacklog},
         *,
     };
 
@@ -342,5 +389,30 @@ mod tests {
             assert!(window.needs_early_report(Sequence(enough), size));
             assert!(!window.needs_early_report(Sequence(enough - 1), size));
         }
+    }
+
+    #[test]
+    fn the_window_on_the_gateway_is_endless_once_every_node_knows_of_that() {
+        let mut window = running();
+
+        window.note_taken(Sequence(1_000_000));
+
+        assert!(window.has_room(WindowSize::of(true, Format::VOTER_LEASES)));
+        assert!(!window.has_room(WindowSize::of(true, Format::RESHARDING)));
+        assert!(!window.has_room(WindowSize::of(false, Format::VOTER_LEASES)));
+    }
+
+    #[test]
+    fn after_an_endless_window_all_is_marked_until_a_heartbeat_follows_the_replay() {
+        let mut window = DeliveryWindow::after_crash(at(1, 10), Endless);
+        window.note_heartbeats(0, Sequence(20));
+        window.note_heartbeats(1, Sequence(30));
+        window.note_replayed();
+        window.note_heartbeats(1, Sequence(40));
+        assert!(window.is_redelivery(Sequence(1_000_000)));
+
+        window.note_heartbeats(2, Sequence(9_000));
+
+        assert!(window.is_redelivery(Sequence(9_000)) && !window.is_redelivery(Sequence(9_001)));
     }
 }

@@ -15,6 +15,9 @@ const REPORT_WEIGHS: usize = 4;
 /// The most guilds in one report.
 const PART_MAX: usize = ENTRY_GUILDS_MAX - REPORT_WEIGHS;
 
+/// How many changes are listed one by one. More wait only while commits stall, and share the last place.
+const SEQUENCES_MAX: usize = 8_192;
+
 /// The changes of one session that are not committed yet.
 ///
 /// The checkpoint must not pass them, because a RESUME after them would never bring them again.
@@ -25,8 +28,8 @@ pub(crate) struct UncommittedGuildCounts {
     whole: Option<Sequence>,
     /// The last change of each guild.
     changes: BTreeMap<GuildId, PendingCount>,
-    /// The sequences of all changes, in order.
-    sequences: VecDeque<Sequence>,
+    /// The sequences of all changes, in order: the first and the last one in each place.
+    sequences: VecDeque<(Sequence, Sequence)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +45,10 @@ impl UncommittedGuildCounts {
         if session != self.session {
             *self = Self { session, ..Self::default() };
         }
-        self.sequences.push_back(at);
+        match self.sequences.get_mut(SEQUENCES_MAX - 1) {
+            Some((_, last)) => *last = at,
+            None => self.sequences.push_back((at, at)),
+        }
         match counted {
             GuildCountChange::All(guilds) => {
                 self.whole = Some(at);
@@ -70,8 +76,11 @@ impl UncommittedGuildCounts {
             *self = Self { session: self.session, ..Self::default() };
         }
         let Some(counted) = self.known(committed_counts) else { return };
-        while self.sequences.front().is_some_and(|at| *at <= counted.sequence) {
+        while self.sequences.front().is_some_and(|(_, last)| *last <= counted.sequence) {
             self.sequences.pop_front();
+        }
+        if let Some((first, _)) = self.sequences.front_mut() {
+            *first = counted.sequence.next().max(*first);
         }
         self.changes.retain(|_, change| change.at > counted.sequence);
         self.whole.take_if(|at| *at <= counted.sequence);
@@ -84,7 +93,7 @@ impl UncommittedGuildCounts {
         handled: Sequence,
     ) -> Sequence {
         match self.sequences.front() {
-            Some(first) if session == self.session => {
+            Some((first, _)) if session == self.session => {
                 handled.min(Sequence(first.0.saturating_sub(1)))
             }
             _ => handled,
@@ -99,7 +108,7 @@ impl UncommittedGuildCounts {
         epoch: Epoch,
         committed_counts: Option<&GuildCounts>,
     ) -> Vec<GuildCountReport> {
-        let Some(last) = self.sequences.back() else { return Vec::new() };
+        let Some((_, last)) = self.sequences.back() else { return Vec::new() };
         let known = self.known(committed_counts);
         let session = self.session;
         let before = known.unwrap_or_else(|| Checkpoint { session, sequence: Sequence::default() });
@@ -107,8 +116,7 @@ impl UncommittedGuildCounts {
         // There is at least one part, because a READY without guilds must be reported too.
         let parts = changes.len().div_ceil(PART_MAX).max(1);
         // A new owner could count the replayed events after the first part twice. After a READY this does no harm,
-        // because all guilds are counted again. Otherwise a shard never gets so far ahead of its checkpoint.
-        assert!(parts == 1 || self.whole.is_some(), "changes behind a READY come in one part");
+        // because all guilds are counted again. Otherwise it takes thousands of joins and leaves without a commit.
         let mut reports: Vec<_> = (0..parts)
             .map(|n| {
                 let part = changes.iter().skip(n * PART_MAX).take(PART_MAX);
@@ -300,7 +308,7 @@ mod tests {
 
         uncommitted.forget_the_settled(known.shard(), known.committed_counts());
 
-        assert_eq!(uncommitted.sequences, [Sequence(1)]);
+        assert_eq!(uncommitted.sequences, [(Sequence(1), Sequence(1))]);
     }
 
     #[test]
@@ -378,5 +386,23 @@ mod tests {
             prop_assert_eq!(known.guilds(), truth.into_values().collect::<Vec<_>>());
             prop_assert!(uncommitted.sequences.is_empty());
         }
+    }
+
+    #[test]
+    fn a_long_stall_takes_bounded_memory_and_lets_no_checkpoint_pass_a_change() {
+        let (mut known, mut uncommitted) = (Known::new(), UncommittedGuildCounts::default());
+        note(&mut uncommitted, 1, GuildCountChange::All(vec![size(1, 10)]));
+        (2..=10_000).for_each(|at| note(&mut uncommitted, at, GuildCountChange::Here(size(1, 11))));
+        let before = known.entries(&uncommitted);
+        (10_001..20_000)
+            .for_each(|at| note(&mut uncommitted, at, GuildCountChange::Here(size(at, 1))));
+        assert_eq!(uncommitted.sequences.len(), SEQUENCES_MAX);
+
+        known.apply(Command::CountGuilds(before[0].clone()));
+        uncommitted.forget_the_settled(known.shard(), known.committed_counts());
+
+        assert_eq!(covered(&uncommitted, 30_000), 10_000);
+        known.take(&mut uncommitted);
+        assert_eq!((covered(&uncommitted, 30_000), known.guilds().len()), (30_000, 10_000));
     }
 }

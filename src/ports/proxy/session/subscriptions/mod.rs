@@ -27,8 +27,12 @@ const WINDOWS_BYTES: usize = 4 * 1024 * 1024;
 /// The smallest part of that for one shard.
 const WINDOW_BYTES_MIN: u32 = 32 * 1024;
 
-/// The largest part. It carries 250 MB a second at a round trip of 1 ms.
-const WINDOW_BYTES_MAX: u32 = 256 * 1024;
+/// The largest part. It holds 2,000 events of 3 KiB a second for a round trip of 200 ms, and for the 100 ms until
+/// they are acknowledged.
+const WINDOW_BYTES_MAX: u32 = 2 * 1024 * 1024;
+
+/// An interaction overtakes the unwritten events if there are this many. A process that keeps up has fewer.
+const OVERTAKEN_FROM: usize = 256;
 
 /// How long a predecessor may take to read its last events, while its successor waits for them.
 const RELIEVED_WITHIN: Duration = Duration::from_secs(5);
@@ -178,7 +182,9 @@ impl Subscriptions {
             ToEntry::Done | ToEntry::Outdated if is_releasing => feed.stage = FeedStage::Released,
             ToEntry::Delivery(Delivery::BeginsAfter(start)) => feed.gone = start,
             _ if is_releasing => {}
-            ToEntry::Delivery(Delivery::Event(event)) => {
+            ToEntry::Delivery(Delivery::Event(mut event)) => {
+                event.is_early |= self.events.len() >= OVERTAKEN_FROM
+                    && event.name.as_str() == "INTERACTION_CREATE";
                 let queue = if event.is_early { &mut self.early_events } else { &mut self.events };
                 queue.push_back(ShardEvent { shard, event });
             }

@@ -175,3 +175,15 @@ fn a_relieved_predecessor_has_a_limited_time_for_its_last_events() {
     assert_eq!(rig.subscriptions.relieved(|_| false, rig.now), [SHARD]);
     assert_eq!(rig.subscriptions.relieved(|_| true, rig.now + RELIEVED_WITHIN), [SHARD]);
 }
+
+#[test]
+fn an_interaction_overtakes_only_a_long_queue_of_unwritten_events() {
+    for (waiting, overtakes) in [(3, false), (300, true)] {
+        let (mut rig, owner) = Rig::new(Needs::Nothing);
+        (1..=waiting).for_each(|nth| rig.deliver(&owner, Delivery::Event(message(nth))));
+
+        rig.deliver(&owner, Delivery::Event(event("INTERACTION_CREATE", waiting + 1)));
+
+        assert_eq!(rig.subscriptions.next_early_event().is_some(), overtakes);
+    }
+}

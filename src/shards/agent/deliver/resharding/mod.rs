@@ -51,7 +51,7 @@ pub(crate) struct ShardRole {
     orders: watch::Receiver<TapOrders>,
     /// The orders that the shard follows.
     current: TapOrders,
-    received: ReceivedSequence,
+    pub(super) received: ReceivedSequence,
     /// The fingerprints that are not published yet.
     tapped: Vec<TappedEvent>,
     last_answer: Option<Instant>,
