@@ -20,8 +20,10 @@ pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
     ("the leader has decided to switch", PausePoint::LeaderBeforeSwitch),
 ];
 
-pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 15] = [
+pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 17] = [
     ("stale-ownership", PlantedFault::StaleOwnership),
+    ("unchecked-return", PlantedFault::UncheckedReturn),
+    ("unleased-resume", PlantedFault::UnleasedResume),
     ("early-vote", PlantedFault::EarlyVote),
     ("early-append", PlantedFault::EarlyAppend),
     ("early-takeover", PlantedFault::EarlyTakeover),

@@ -43,6 +43,10 @@ pub enum PausePoint {
 pub enum PlantedFault {
     /// A shard starts by a state that is older than the lease.
     StaleOwnership,
+    /// A paused shard goes on under a new lease without checking that it is still this node's.
+    UncheckedReturn,
+    /// A paused shard connects and resumes its session.
+    UnleasedResume,
     /// A vote is acknowledged before it is durable.
     EarlyVote,
     /// Log entries are acknowledged before they are durable.

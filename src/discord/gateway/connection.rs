@@ -114,6 +114,8 @@ pub(super) struct GatewayConnection<'a> {
     pub(super) dispatched_at: Instant,
     /// The permit that this connection's IDENTIFY was sent with.
     pub(super) permit: Option<Permit>,
+    /// Whether the next poll sends a RESUME, an IDENTIFY or a command.
+    pub(super) has_unsent: bool,
     identified: Option<Instant>,
 }
 
@@ -167,6 +169,7 @@ impl<'a> GatewayConnection<'a> {
             received_at: now,
             dispatched_at: now,
             permit: None,
+            has_unsent: false,
             identified: None,
         }
     }
@@ -184,6 +187,7 @@ impl<'a> GatewayConnection<'a> {
         around.outbox.set_connected(false);
         if let Some(wait) = close
             && !around.stop.is_fenced()
+            && !around.stop.is_paused()
         {
             let is_last =
                 around.stop.ends_session() && matches!(outcome, ConnectionOutcome::Stopped);
@@ -261,6 +265,7 @@ impl<'a> GatewayConnection<'a> {
                 ConnectionEvent::Leave(leave) => self.granted(around, &mut waiting, leave),
                 ConnectionEvent::Command(json) => {
                     command_at = Instant::now() + around.command_spacing;
+                    self.has_unsent = true;
                     self.link.send(if json == HEARTBEAT { self.core.heartbeat() } else { json });
                 }
                 ConnectionEvent::Room | ConnectionEvent::Pumped(Pumped::Changed) => {}
@@ -279,6 +284,7 @@ impl<'a> GatewayConnection<'a> {
         let now = Instant::now();
         let feed = self.core.feed.intake().clone();
         let behind = self.behind_since.is_some();
+        let awaits_permit = waiting.is_some();
         let command_at = command_at.max(self.link.command_at(now));
         let ready = matches!(self.stage, ConnectionStage::Ready { .. });
         let may_send = ready && command_at <= now;
@@ -295,13 +301,13 @@ impl<'a> GatewayConnection<'a> {
             () = around.stop.fenced() => ConnectionEvent::Fenced,
             () = around.stop.drained() => ConnectionEvent::Drain,
             request = around.control.asked() => ConnectionEvent::Asked(request),
-            leave = granted(waiting) => ConnectionEvent::Leave(leave),
-            () = feed.low(), if behind => ConnectionEvent::CaughtUp,
+            leave = around.stop.outside_pause(granted(waiting)), if awaits_permit => ConnectionEvent::Leave(leave),
+            () = around.stop.outside_pause(feed.low()), if behind => ConnectionEvent::CaughtUp,
             () = feed.low(), if pause.is_some() => ConnectionEvent::Room,
             () = sleep_until(deadline) => ConnectionEvent::Tick,
             pumped = poll_fn(|cx| self.pump(cx, around.stop)), if pause.is_none() => ConnectionEvent::Pumped(pumped),
             // After the pump: it sends the previous command, which then counts against the rate limit.
-            command = around.outbox.next(), if may_send && pause.is_none() => {
+            command = around.stop.outside_pause(around.outbox.next()), if may_send && pause.is_none() => {
                 ConnectionEvent::Command(command)
             }
         };
@@ -331,16 +337,24 @@ impl<'a> GatewayConnection<'a> {
     /// Handles payloads until no more have arrived, the burst is over, or the loop has to act.
     fn burst(&mut self, cx: &mut Context<'_>, stop: &Stop) -> Poll<Pumped> {
         self.now = Instant::now();
+        if stop.is_paused() {
+            self.core.feed.intake().widen();
+        }
         for _ in 0..BURST {
-            // 1. Stop if the node has lost this shard or its lease, or if the queue is full.
+            // 1. Stop if the node has lost this shard, if it needs a lease that it lacks, or if the queue is full.
             if stop.is_fenced() {
                 return Poll::Ready(Pumped::Fenced);
+            }
+            if (self.has_unsent || self.stage == ConnectionStage::Opening) && stop.is_paused() {
+                let end = EndedConnection::new(Cause::Own, "the node has no lease");
+                return Poll::Ready(Pumped::Ended(end));
             }
             if self.pause_left().is_some() {
                 return Poll::Ready(Pumped::Changed);
             }
             // 2. Poll twilight. This also sends what is due, such as a heartbeat or the IDENTIFY.
             let read = self.link.poll_read(cx);
+            self.has_unsent = false;
             if let Some(sent) = self.permit.as_mut().and_then(|permit| permit.sent.take()) {
                 // The receiver is gone if the leader has changed. The permit is spent in any case.
                 let _ = sent.send(());
@@ -379,6 +393,7 @@ impl<'a> GatewayConnection<'a> {
         match leave {
             Ok(permit) if permit.expires > now => {
                 request.open();
+                self.has_unsent = true;
                 self.permit = Some(permit);
                 self.identified = Some(now);
                 self.stage = ConnectionStage::Identifying { since: now };

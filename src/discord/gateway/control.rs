@@ -107,6 +107,8 @@ struct OutboxState {
     is_connected: AtomicBool,
     /// Whether commands are refused, because the shard is about to be replaced.
     is_paused: AtomicBool,
+    /// Whether commands are refused, because the shard may have another owner by now.
+    lacks_lease: AtomicBool,
     last_sent: Mutex<Option<Instant>>,
 }
 
@@ -137,8 +139,11 @@ impl Commands {
         if json.len() > COMMAND_BYTES_MAX {
             return Err(CommandError::TooLong(json.len()));
         }
-        let OutboxState { is_connected, is_paused, .. } = &*self.shared;
-        if !is_connected.load(Ordering::Relaxed) || is_paused.load(Ordering::Relaxed) {
+        let OutboxState { is_connected, is_paused, lacks_lease, .. } = &*self.shared;
+        if !is_connected.load(Ordering::Relaxed)
+            || is_paused.load(Ordering::Relaxed)
+            || lacks_lease.load(Ordering::Relaxed)
+        {
             return Err(CommandError::Disconnected);
         }
         self.sender.try_send(json).map_err(|error| match error {
@@ -155,6 +160,11 @@ impl Commands {
     /// Sets whether new commands are refused. Waiting ones are still sent.
     pub(crate) fn set_paused(&self, is_paused: bool) {
         self.shared.is_paused.store(is_paused, Ordering::Relaxed);
+    }
+
+    /// Sets whether new commands are refused, because the node has no lease.
+    pub(crate) fn set_lacks_lease(&self, lacks_lease: bool) {
+        self.shared.lacks_lease.store(lacks_lease, Ordering::Relaxed);
     }
 
     /// When the last command was sent, or `now` if some are waiting.

@@ -21,6 +21,9 @@ use tokio::{sync::Notify, task::coop};
 use super::port::GatewayItem;
 use crate::model::Unpoisoned as _;
 
+/// How many times as many items the queue of a paused shard holds. With usual events, its limit on bytes then comes first.
+const WIDE_FACTOR: usize = 16;
+
 /// How much a shard's queue may hold.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct FeedLimits {
@@ -62,6 +65,7 @@ pub(crate) fn feed(limits: FeedLimits) -> (Intake, Feed) {
     let shared = Arc::new(FeedState {
         limits,
         bytes_max: AtomicUsize::new(usize::MAX),
+        is_wide: AtomicBool::new(false),
         queue: Mutex::default(),
         unread: AtomicBool::new(false),
         idle: AtomicBool::new(false),
@@ -155,6 +159,12 @@ impl Intake {
         self.0.0.limits()
     }
 
+    /// Raises the limit on items until the receiver has emptied the queue. A RESUME could not bring back all events of a
+    /// long pause.
+    pub(super) fn widen(&self) {
+        self.0.0.is_wide.store(true, Ordering::Relaxed);
+    }
+
     /// How much is in the queue.
     pub(super) fn level(&self) -> Level {
         self.0.0.level()
@@ -236,6 +246,8 @@ struct FeedState {
     limits: FeedLimits,
     /// A lower limit on bytes that the receiver has set.
     bytes_max: AtomicUsize,
+    /// See [`Intake::widen`].
+    is_wide: AtomicBool,
     queue: Mutex<FeedQueue>,
     /// Whether the receiver is gone.
     unread: AtomicBool,
@@ -259,7 +271,8 @@ struct FeedQueue {
 impl FeedState {
     fn limits(&self) -> FeedLimits {
         let bytes = self.limits.bytes.min(self.bytes_max.load(Ordering::Relaxed));
-        FeedLimits { bytes, ..self.limits }
+        let factor = if self.is_wide.load(Ordering::Relaxed) { WIDE_FACTOR } else { 1 };
+        FeedLimits { bytes, items: self.limits.items.saturating_mul(factor) }
     }
 
     fn queue(&self) -> MutexGuard<'_, FeedQueue> {
@@ -271,7 +284,11 @@ impl FeedState {
     }
 
     /// Releases the queue after something was taken from it. Wakes a waiting sender if at least half is free.
-    fn taken(&self, queue: MutexGuard<'_, FeedQueue>) {
+    fn taken(&self, mut queue: MutexGuard<'_, FeedQueue>) {
+        if queue.items.is_empty() && self.is_wide.load(Ordering::Relaxed) {
+            self.is_wide.store(false, Ordering::Relaxed);
+            queue.items.shrink_to_fit();
+        }
         let tell = queue.awaited && self.limits().is_low(queue.level());
         drop(queue);
         if tell {

@@ -86,6 +86,7 @@ impl GatewayConnection<'_> {
             ConnectionAttempt::Resume(_) => ConnectionStage::Resuming,
             ConnectionAttempt::Identify => ConnectionStage::WaitingForPermit,
         };
+        self.has_unsent = self.stage == ConnectionStage::Resuming;
         ControlFlow::Break(Pumped::Changed)
     }
 

@@ -271,9 +271,12 @@ impl RunningSupervisor {
     }
 
     pub(super) fn start_with(options: GatewayOptions, permits: Granted) -> Self {
+        Self::start_under(options, permits, Stop::new())
+    }
+
+    pub(super) fn start_under(options: GatewayOptions, permits: Granted, stop: Stop) -> Self {
         let permits = Arc::new(permits);
         let (supervisor, handles) = Supervisor::new(options, Arc::clone(&permits) as _).unwrap();
-        let stop = Stop::new();
         let task = tokio::spawn(supervisor.run(stop.clone()));
         Self { handles, stop, permits, task }
     }

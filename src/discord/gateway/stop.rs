@@ -1,14 +1,22 @@
-//! How a supervisor is stopped: in an orderly way, or at once.
+//! How a supervisor is stopped: in an orderly way, at once, or for a while.
 
 use std::{
     fmt,
+    future::poll_fn,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    task::Poll,
+    time::Duration,
 };
 
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+
+/// How often a paused supervisor checks whether it may go on. Only commands and new connections wait for this.
+const PAUSE_CHECK_EVERY: Duration = Duration::from_millis(25);
 
 /// Stops a supervisor, in an orderly way ([`Stop::drain`]) or at once ([`Stop::fence`]).
 ///
@@ -21,6 +29,8 @@ pub struct Stop {
     ends_session: Arc<AtomicBool>,
     /// Whether the node has already lost the shard or its lease, even if [`Stop::fence`] has not been called yet.
     ended: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    /// See [`Stop::pausing`].
+    paused: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
 
 impl fmt::Debug for Stop {
@@ -53,6 +63,12 @@ impl Stop {
         Self { ended: Some(Arc::new(ended)), ..Self::default() }
     }
 
+    /// A stop that pauses the supervisor while `paused` returns true. An open connection is still read, and sends its
+    /// heartbeats. No connection is opened, and no IDENTIFY, RESUME, command or close frame is sent.
+    pub(crate) fn pausing(paused: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { paused: Some(Arc::new(paused)), ..Self::default() }
+    }
+
     /// Makes [`Stop::drain`] close with code 1000, which ends the session. For a session that is never resumed.
     #[must_use]
     pub fn ending_session(self) -> Self {
@@ -81,6 +97,7 @@ impl Stop {
             }),
             ends_session: Arc::new(self.ends_session().into()),
             ended: self.ended.clone(),
+            paused: self.paused.clone(),
         }
     }
 
@@ -90,7 +107,7 @@ impl Stop {
     }
 
     /// Stops reading and writing at once, and drops the socket without a close frame. For an owner that has lost the
-    /// shard or its lease: it must not even send a heartbeat.
+    /// shard: it must not even send a heartbeat.
     pub fn fence(&self) {
         self.fenced.here.store(true, Ordering::Release);
         self.fence.cancel();
@@ -100,6 +117,24 @@ impl Stop {
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         self.fenced.is_up() || self.ended.as_ref().is_some_and(|ended| ended())
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused.as_ref().is_some_and(|paused| paused())
+    }
+
+    /// Waits for `work`, which is not polled during a pause.
+    pub(super) async fn outside_pause<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            let polled = poll_fn(|cx| {
+                if self.is_paused() { Poll::Ready(None) } else { work.as_mut().poll(cx).map(Some) }
+            });
+            if let Some(done) = polled.await {
+                return done;
+            }
+            sleep(PAUSE_CHECK_EVERY).await;
+        }
     }
 
     /// Waits for [`Stop::drain`].

@@ -33,6 +33,10 @@ use crate::model::Session;
 /// time between two of them. One a second is half of what Discord's limit allows.
 const SLOWED: (Duration, Duration) = (Duration::from_secs(600), Duration::from_secs(1));
 
+/// How often Discord may refuse the RESUME of an inherited session, although it calls the session resumable. The paused
+/// connection of its last owner may keep it alive for as long as that node is cut off.
+const REFUSALS_MAX: u32 = 3;
+
 /// Keeps one shard connected. See the [module](super).
 #[derive(Debug)]
 pub struct Supervisor {
@@ -44,6 +48,8 @@ pub struct Supervisor {
     core: ShardMemory,
     reconnect: ReconnectPolicy,
     slowed_until: Option<Instant>,
+    /// How often Discord has refused the inherited session. `None` once a connection has been ready.
+    refusals: Option<u32>,
 }
 
 /// The parts of a supervisor that the rest of the node uses.
@@ -101,6 +107,7 @@ impl Supervisor {
             core,
             reconnect,
             slowed_until: None,
+            refusals: Some(0),
         };
         Ok((supervisor, handles))
     }
@@ -109,12 +116,12 @@ impl Supervisor {
     pub async fn run(mut self, stop: Stop) -> Exit {
         let mut attempt = self.reconnect.first(self.core.session.is_some(), Instant::now());
         loop {
-            // 1. Wait until the queue has room.
+            // 1. Wait until the queue has room, and the node has a lease.
             tokio::select! {
                 biased;
                 () = stop.fenced() => return Exit::Stopped,
                 () = stop.drained() => return Exit::Stopped,
-                () = self.room(attempt) => {}
+                () = stop.outside_pause(self.room(attempt)) => {}
             }
             // 2. Go back in the session, if the bot asked for that while there was no connection.
             if let Some(request) = self.control.taken() {
@@ -229,11 +236,23 @@ impl Supervisor {
         self.core.disconnect(&end.reason);
         self.note(&end);
         Some(LostConnection {
-            cause: end.cause,
+            cause: self.count_refusal(end.cause, lived.ready_for.is_some()),
             attempt: *attempt,
             ready_for: lived.ready_for,
             identified: lived.identified,
         })
+    }
+
+    /// Returns the cause for the reconnect policy, in which the last refusal is final.
+    fn count_refusal(&mut self, cause: Cause, was_ready: bool) -> Cause {
+        self.refusals.take_if(|_| was_ready);
+        let (Some(refusals), Cause::InvalidSession { resumable: true }) =
+            (&mut self.refusals, cause)
+        else {
+            return cause;
+        };
+        *refusals += 1;
+        Cause::InvalidSession { resumable: *refusals < REFUSALS_MAX }
     }
 
     fn link(&self, attempt: &mut ConnectionAttempt, gate: IdentifyGate) -> GatewayLink {

@@ -34,7 +34,7 @@ pub(crate) struct CurrentShards {
 /// Returns the actions that bring the running shards in line with the state.
 ///
 /// A shard whose epoch, total or intents have changed is stopped first. A later decision starts it again, once it has
-/// ended. Without a valid lease, no shard is started; running ones are stopped by their fences.
+/// ended. Without a valid lease, no shard is started; running ones are paused by their fences.
 pub(crate) fn decide(state: &State, me: NodeId, doing: &CurrentShards) -> Vec<ShardAction> {
     let CurrentShards { running, releasing, resting, outdated, may_run } = doing;
     let owned: BTreeMap<ShardId, (Epoch, bool)> = state

@@ -7,7 +7,7 @@
 //!
 //! - A shard runs under one epoch at a time.
 //! - A session is committed before its first event is delivered.
-//! - Nothing is delivered once the node's lease has expired (its fence is closed).
+//! - Nothing is delivered while the node has no lease. Its shards pause, and keep their connections (`lapse.rs`).
 //!
 //! ```text
 //! State (watch) ──▶ Agent ── starts and stops ──▶ Supervisor ── Feed ──▶ Deliverer ──▶ bot
@@ -21,6 +21,7 @@
 mod decide;
 mod deliver;
 mod health;
+mod lapse;
 mod lease_renewer;
 mod ownership;
 mod paced_permits;
@@ -259,6 +260,7 @@ impl Agent {
     }
 
     fn act(&mut self, state: &State) {
+        self.running.values_mut().for_each(RunningShard::follow_lease);
         self.note_halt(state);
         self.follow_resharding(state);
         self.final_reports.forget_the_settled(state);

@@ -1,4 +1,4 @@
-//! The last check before a shard starts: the node has a lease, and owns the shard under that lease.
+//! The last check before a shard starts or goes on: the node has a lease, and owns the shard under that lease.
 
 use std::sync::Arc;
 

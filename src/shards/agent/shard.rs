@@ -28,7 +28,7 @@ use crate::bot::{GuildTotals, ShardContext};
 use crate::gateway::{
     ConnectionPhase, ConnectionStatus, Exit, FatalClose, Feed, ReceivedSequence, Stop, Supervisor,
 };
-use crate::lease::Fence;
+use crate::hooks::{PlantedFault, is_planted};
 use crate::log::warn;
 use crate::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _};
 use crate::state::ClusterConfig;
@@ -48,7 +48,9 @@ pub(super) struct RunningShard {
     /// The cluster configuration that the shard was started with.
     pub(super) cluster_config: ClusterConfig,
     pub(super) stop: CancellationToken,
+    /// The latest of `contexts` that the agent has seen.
     pub(super) shared: Arc<ShardContext>,
+    pub(super) contexts: watch::Receiver<Arc<ShardContext>>,
     pub(super) progress: Arc<Mutex<Progress>>,
     /// Guild counts that are not committed yet.
     pub(super) uncommitted: Arc<Mutex<UncommittedGuildCounts>>,
@@ -71,7 +73,7 @@ pub(super) enum ShardEnd {
     Stopped,
     /// Discord closed the connection with a fatal code.
     Halted(FatalClose),
-    /// The node lost the shard or its lease.
+    /// The node lost the shard, or had to stop it without a lease.
     Fenced,
 }
 
@@ -87,7 +89,7 @@ pub(super) struct ShardConnection {
     pub(super) begun: watch::Receiver<Option<Session>>,
 }
 
-/// Runs a shard until `stop`. Nothing is delivered after this returns.
+/// Runs a shard until `stop`, or until it is `fenced` for good. Nothing is delivered after this returns.
 ///
 /// A fatal close code is sent to `fatal` at once. Handlers may still run for a while, and no shard should identify in
 /// the meantime.
@@ -95,13 +97,15 @@ pub(super) async fn run(
     ShardConnection { supervisor, feed, begun }: ShardConnection,
     start: DeliveryStart,
     stop: CancellationToken,
-    fence: Fence,
+    fenced: impl Future<Output = ()>,
     fatal: mpsc::Sender<(ShardId, FatalClose)>,
 ) -> ShardEnd {
     // 1. Poll the connection in a task of its own.
-    let (shown, down) = (fence.clone(), fence);
-    let connection = Stop::guarded(move || shown.is_down());
-    let (shard, stopped) = (start.shared.shard, connection.clone());
+    let (contexts, latest) = (start.contexts.clone(), start.contexts.clone());
+    let connection = Stop::pausing(move || {
+        latest.borrow().fence.is_down() && !is_planted(PlantedFault::UnleasedResume)
+    });
+    let (shard, stopped) = (contexts.borrow().shard, connection.clone());
     let gateway = tokio::spawn(vital("a shard's connection", async move {
         let exit = supervisor.run(stopped).await;
         if let Exit::Halted(code) = exit {
@@ -110,15 +114,16 @@ pub(super) async fn run(
         }
         exit
     }));
-    // 2. Deliver events until the stop, or until the node loses the shard or its lease.
-    let (log, shared) = (Arc::clone(&start.log), Arc::clone(&start.shared));
+    // 2. Deliver events until the stop, or until the node loses the shard.
+    let log = Arc::clone(&start.log);
     let key = start.role.key;
     let delivering = Deliverer::new(start).run(feed, stop, HANDLER_GRACE);
     let delivered = tokio::select! {
         biased;
-        () = down.fallen() => Err(FenceClosed),
+        () = fenced => Err(FenceClosed),
         delivered = delivering => delivered,
     };
+    let shared = Arc::clone(&contexts.borrow());
     shared.cancelled.cancel();
     // 3. Close the connection. If the node has lost the shard or its lease, send nothing more.
     let is_closed = shared.states.borrow().id_of(key).is_none();
@@ -164,6 +169,10 @@ async fn commit_late_session(log: &dyn SessionLog, shared: &ShardContext, begun:
 }
 
 impl RunningShard {
+    pub(super) fn follow_lease(&mut self) {
+        self.shared = Arc::clone(&self.contexts.borrow());
+    }
+
     /// The shard's state at `now`, for reports.
     pub(super) fn seen(
         &mut self,
@@ -192,7 +201,7 @@ impl RunningShard {
     }
 
     fn judge(&mut self, status: &ConnectionStatus, now: Instant, timeout: Duration) -> ShardStatus {
-        if !tries_to_connect(status) {
+        if !tries_to_connect(status) || self.shared.fence.is_down() {
             self.unready_since = None;
             self.told_dead = false;
             return condition(status, Duration::ZERO, timeout);

@@ -2,12 +2,14 @@
 
 use std::sync::{Arc, Mutex};
 
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Agent, Progress,
     deliver::{DeliveryStart, resharding::ShardRole},
     health::flapping::Flapping,
+    lapse::Lapses,
     report::live_guild_counts::LiveGuildCounts,
     session_log::RaftSessionLog,
     shard::{self, RunningShard},
@@ -44,8 +46,8 @@ impl Agent {
         let after = held.session().map(|_| held.checkpoint()).unwrap_or_default();
         let backlog = self.backlog_of(owned, after, &role);
         let guilds = self.copy_of(&role, held, backlog.as_ref());
-        let shared =
-            self.shared(owned, handles.commands, fence.clone(), stop.clone(), guilds.reader());
+        let shared = self.shared(owned, handles.commands, fence, stop.clone(), guilds.reader());
+        let lapses = self.lapses(Arc::clone(&shared));
         let resumed = held.session().map(|_| after.session);
         let live_counts = LiveGuildCounts::inherit(state.guild_counts().get(&shard), resumed);
         let running = RunningShard {
@@ -54,7 +56,8 @@ impl Agent {
             tap: Arc::clone(&role.tap),
             cluster_config: config,
             stop: stop.clone(),
-            shared: Arc::clone(&shared),
+            shared,
+            contexts: lapses.contexts.subscribe(),
             progress: Arc::new(Mutex::new(Progress::at(held.checkpoint(), live_counts.totals()))),
             uncommitted: Arc::default(),
             status: handles.status,
@@ -67,7 +70,7 @@ impl Agent {
         };
         let start = DeliveryStart {
             bot: self.bot_of(shard),
-            shared,
+            contexts: lapses.contexts.subscribe(),
             log: Arc::new(RaftSessionLog { raft: self.raft.clone(), shard, epoch }),
             progress: Arc::clone(&running.progress),
             report_early: Arc::clone(&self.report_early),
@@ -86,7 +89,9 @@ impl Agent {
         let connection =
             shard::ShardConnection { supervisor, feed: handles.feed, begun: handles.begun };
         let fatal = self.fatal_sender.clone();
-        let run = async move { (shard, shard::run(connection, start, stop, fence, fatal).await) };
+        let run = async move {
+            (shard, shard::run(connection, start, stop, lapses.follow(), fatal).await)
+        };
         self.tasks.spawn_on(run, &self.options.bots);
     }
 
@@ -105,6 +110,15 @@ impl Agent {
             resume: held.session().map(|session| ResumePoint { session: session.clone(), after }),
             previous,
             ..template
+        }
+    }
+
+    fn lapses(&self, first: Arc<ShardContext>) -> Lapses {
+        Lapses {
+            lease: self.options.lease.clone(),
+            states: self.raft.states(),
+            contexts: watch::Sender::new(first),
+            backlogs: self.options.backlogs.clone(),
         }
     }
 
@@ -159,7 +173,8 @@ impl Agent {
             fence,
             stopping,
             cancelled: CancellationToken::new(),
-            totals: Mutex::new(None),
+            lapsed: CancellationToken::new(),
+            totals: Arc::default(),
             ipc: self.options.ipc.of_shard(shard),
             kv: self.options.kv.clone(),
             jobs: self.options.jobs.clone(),

@@ -167,6 +167,13 @@ impl Backlogs {
         BacklogFeed::new(self.clone(), shared, start)
     }
 
+    /// Sets whether a shard's backlog sends nothing, because the node has no lease.
+    pub(crate) fn set_paused(&self, shard: ShardId, is_paused: bool) {
+        let Some(shared) = self.shards().get(&shard).cloned() else { return };
+        let mut backlog = shared.lock();
+        if is_paused { backlog.pause() } else { backlog.resume(Instant::now()) }
+    }
+
     /// Subscribes to a shard that runs here. The sink gets events after [`Subscription::start`].
     pub(crate) fn subscribe(
         &self,

@@ -56,6 +56,8 @@ pub(super) struct EventQueue {
     pub(super) is_claimed: bool,
     /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
     pub(super) is_noted: bool,
+    /// Whether nothing is sent, because the node has no lease.
+    pub(super) is_paused: bool,
     /// When the process last made progress, or had nothing to do.
     pub(super) heard: Instant,
     pub(super) suspects: Suspects,
@@ -93,6 +95,7 @@ impl EventQueue {
             gap: None,
             is_claimed: false,
             is_noted: false,
+            is_paused: false,
             heard: now,
             suspects: Suspects::default(),
             dropped: Vec::new(),

@@ -73,6 +73,9 @@ impl Reader {
 impl EventQueue {
     /// Sends as many events as the windows allow.
     pub(super) fn send(&mut self, now: Instant) {
+        if self.is_paused {
+            return;
+        }
         if self.reader.as_ref().is_some_and(|reader| reader.is_started) {
             self.send_in_order(now);
         } else {
@@ -107,7 +110,10 @@ impl EventQueue {
 
     /// Lets the waiting interactions from this index on overtake the other events.
     pub(super) fn send_interactions(&mut self, from: usize, now: Instant) {
-        let Some(reader) = self.reader.as_mut().filter(|it| it.is_started) else { return };
+        let Some(reader) = self.reader.as_mut().filter(|it| it.is_started && !self.is_paused)
+        else {
+            return;
+        };
         for entry in self.entries.range_mut(from..) {
             if reader.credit <= -EARLY_WINDOWS_MAX * reader.window {
                 return;

@@ -51,8 +51,10 @@ pub(crate) enum BacklogFlow {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Run {
     Running,
+    /// The node has no lease. Subscriptions stay, so that their acknowledgements still count.
+    Paused,
     Stopping,
-    /// The shard may start here again, for example after the node's lease has lapsed.
+    /// The shard may start here again, for example after a respawn.
     Stopped,
     /// The events are gone.
     Freed,
@@ -395,6 +397,26 @@ impl ShardBacklog {
         }
     }
 
+    /// Sends nothing until [`Self::resume`].
+    pub(super) fn pause(&mut self) {
+        if self.run == Run::Running {
+            self.run = Run::Paused;
+            self.queues.values_mut().for_each(|queue| queue.is_paused = true);
+        }
+    }
+
+    /// Sends what has waited during a pause.
+    pub(super) fn resume(&mut self, now: Instant) {
+        if self.run == Run::Paused {
+            self.run = Run::Running;
+        }
+        for queue in self.queues.values_mut() {
+            (queue.is_paused, queue.heard) = (false, now);
+            queue.send(now);
+            queue.send_interactions(0, now);
+        }
+    }
+
     /// Asks the processes to acknowledge at once, because the shard stops.
     pub(super) fn stop(&mut self) {
         self.run = Run::Stopping;
@@ -458,7 +480,7 @@ impl ShardBacklog {
         let goes_on = self.is_serving && (self.run, self.epoch) == (Run::Stopped, epoch);
         if goes_on {
             self.run = Run::Running;
-            self.queues.values_mut().for_each(|queue| queue.heard = now);
+            self.resume(now);
         }
         goes_on
     }

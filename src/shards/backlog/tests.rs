@@ -388,3 +388,18 @@ fn a_new_owner_counts_the_events_up_to_the_checkpoint_whether_the_note_is_older_
     assert_eq!(lost(3_400), [(DropReason::Moved, 3_300)]);
     assert_eq!(lost(2_600), [(DropReason::Moved, 2_500)]);
 }
+
+#[test]
+fn a_paused_backlog_sends_nothing_and_keeps_its_subscriptions() {
+    let mut rig = Rig::new();
+    let process = rig.start(0, 5);
+
+    rig.backlog.pause();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    rig.push("INTERACTION_CREATE", GUILDS[0], 1);
+    assert!(process.got().is_empty());
+    assert_eq!(rig.open((1, 6), Needs::Guilds, 0).err(), Some(SubscribeRefusal::NotNow));
+    rig.backlog.resume(rig.now);
+
+    assert_eq!(process.got(), [1, 2]);
+}

@@ -27,8 +27,8 @@ pub struct Context {
     position: EventPosition,
 }
 
-/// The part of the context that all events of a running shard share.
-#[derive(Debug)]
+/// The part of the context that all events of a running shard share. Each lease has its own.
+#[derive(Clone, Debug)]
 pub(crate) struct ShardContext {
     pub(crate) shard: ShardId,
     pub(crate) total: ShardTotal,
@@ -39,8 +39,10 @@ pub(crate) struct ShardContext {
     /// Cancelled when the shard accepts no more events. Handlers then have some seconds to finish.
     pub(crate) stopping: CancellationToken,
     pub(crate) cancelled: CancellationToken,
+    /// Cancelled once the fence has been seen closed. Unlike `cancelled`, it is out of reach of handlers.
+    pub(crate) lapsed: CancellationToken,
     /// The totals that the bot has reported. They replace the node's own.
-    pub(crate) totals: Mutex<Option<GuildTotals>>,
+    pub(crate) totals: Arc<Mutex<Option<GuildTotals>>>,
     pub(crate) ipc: Ipc,
     pub(crate) kv: Kv,
     pub(crate) jobs: Jobs,

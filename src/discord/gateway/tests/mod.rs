@@ -2,6 +2,7 @@
 
 mod commands;
 mod numbering;
+mod pauses;
 mod readings;
 #[cfg(simulation)]
 mod twin;

@@ -13,7 +13,7 @@ use futures_util::future::FutureExt as _;
 use metrics::histogram;
 use tokio::{task::JoinError, time::Instant};
 
-use super::{Deliverer, FenceClosed, unacknowledged::Acknowledging};
+use super::{Deliverer, unacknowledged::Acknowledging};
 use crate::agent::deliver::{lanes::Lane, outcome::HandlerFailure};
 use crate::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
 use crate::gateway::{EventName, EventTypeFlags};
@@ -64,10 +64,7 @@ impl HandlerWork {
 
 impl Deliverer {
     /// Notes that a handler has finished, and starts the next one in its lane.
-    pub(super) fn note_finished_handler(
-        &mut self,
-        done: Result<FinishedHandler, JoinError>,
-    ) -> Result<(), FenceClosed> {
+    pub(super) fn note_finished_handler(&mut self, done: Result<FinishedHandler, JoinError>) {
         let done = done.expect("handlers catch their panics and are aborted only with this task");
         match done.event {
             Some(sequence) => self.record_outcome(sequence, done.generation, done.ended),
@@ -77,28 +74,37 @@ impl Deliverer {
             }
         }
         while let Some(pending) = self.lanes.next(done.lane) {
-            if self.start_handler(pending, Some(done.lane))? == Started::Runs {
+            if self.start_handler(pending, Some(done.lane)) == Started::Runs {
                 break;
             }
         }
-        Ok(())
+    }
+
+    /// Starts an event's handler, or lets it wait for the one that runs in its lane.
+    pub(super) fn start_in_turn(&mut self, pending: PendingEvent) {
+        if self.lanes.is_idle() {
+            self.start_handler(pending, None);
+            return;
+        }
+        let lane = pending.work.lane();
+        if let Some(pending) = self.lanes.wait(lane, pending) {
+            self.start_handler(pending, Some(lane));
+        }
     }
 
     /// Starts a handler by polling it once.
-    pub(super) fn start_handler(
-        &mut self,
-        pending: PendingEvent,
-        lane: Option<Lane>,
-    ) -> Result<Started, FenceClosed> {
+    pub(super) fn start_handler(&mut self, pending: PendingEvent, lane: Option<Lane>) -> Started {
         if self.shared.fence.is_down() {
-            return Err(FenceClosed);
+            self.shared.lapsed.cancel();
+            self.unfinished.keep(pending);
+            return Started::Deferred;
         }
         self.drained = false;
-        let PendingEvent { work, position, generation } = pending;
+        let PendingEvent { position, generation, .. } = pending;
         let sequence = position.sequence;
         let context = Context::new(Arc::clone(&self.shared), position);
         let bot = Arc::clone(&self.bot);
-        let (event, polled) = match &work {
+        let (event, polled) = match &pending.work {
             HandlerWork::Guild { guild, before } => (
                 None,
                 first_poll(|| PendingOutcome::Handler(bot.introduce(context, *guild, *before))),
@@ -107,7 +113,7 @@ impl Deliverer {
                 self.outcomes.count(name, position.redelivered);
                 if !self.wants(name) {
                     self.record_outcome(sequence, generation, Ok(None));
-                    return Ok(Started::Finished);
+                    return Started::Finished;
                 }
                 let event = self.decode(name, raw, sequence);
                 self.window.note_delivered(Checkpoint { session: position.session, sequence });
@@ -117,7 +123,8 @@ impl Deliverer {
         let result = match polled {
             Ok(Ok(result)) => Ok(result),
             Ok(Err(handler)) => {
-                let lane = lane.unwrap_or_else(|| work.lane());
+                let lane = lane.unwrap_or_else(|| pending.work.lane());
+                self.unfinished.keep_started(pending);
                 self.lanes.start(lane);
                 if event.is_none() {
                     self.introductions.started();
@@ -131,15 +138,18 @@ impl Deliverer {
                     }
                     FinishedHandler { lane, event, generation, ended }
                 });
-                return Ok(Started::Runs);
+                return Started::Runs;
             }
             Err(panic) => Err(panic),
         };
+        if matches!(result, Ok(EventOutcome::Later(_) | EventOutcome::LeftToNextOwner)) {
+            self.unfinished.keep_started(pending);
+        }
         match event {
             Some(sequence) => self.record_outcome(sequence, generation, ended(result)),
             None => self.note_introduction(ended(result).unwrap_or_default()),
         }
-        Ok(Started::Finished)
+        Started::Finished
     }
 
     fn wants(&self, name: &EventName) -> bool {
@@ -187,6 +197,7 @@ impl Deliverer {
             }
             return;
         }
+        self.unfinished.finish(generation, sequence);
         if let Some(failure) = failure {
             self.outcomes.failed(&failure);
             // Logged in quotes, because it may contain text from a user. A line break in it must not start a new log
@@ -216,6 +227,8 @@ fn first_poll(
 pub(super) enum Started {
     Finished,
     Runs,
+    /// It waits for the next lease.
+    Deferred,
 }
 
 pub(super) fn ended(result: Result<EventOutcome, Box<dyn Any + Send>>) -> HandlerEnd {

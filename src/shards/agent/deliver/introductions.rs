@@ -9,7 +9,7 @@ use std::future::pending;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Deliverer, FenceClosed, HandlerWork, PendingEvent};
+use super::{Deliverer, HandlerWork, PendingEvent};
 use crate::agent::deliver::outcome::HandlerFailure;
 use crate::bot::EventPosition;
 use crate::guilds::GuildReader;
@@ -49,6 +49,12 @@ impl Introductions {
         }
     }
 
+    /// The same after the running introductions have been aborted.
+    pub(super) fn restart(&mut self) {
+        self.running = 0;
+        self.begin();
+    }
+
     /// Waits until there are guilds to introduce. Cancel safe.
     pub(super) async fn due(&mut self) {
         loop {
@@ -84,7 +90,7 @@ impl Introductions {
 
 impl Deliverer {
     /// Starts as many introductions as there is room for.
-    pub(super) fn start_introductions(&mut self) -> Result<(), FenceClosed> {
+    pub(super) fn start_introductions(&mut self) {
         while self.has_room()
             && self.may_show_guilds()
             && let Some(guild) = self.introductions.next()
@@ -98,10 +104,9 @@ impl Deliverer {
             let work = HandlerWork::Guild { guild, before };
             let pending = PendingEvent { work, position, generation: self.tracker.generation() };
             if let Some(pending) = self.lanes.wait(Some(guild), pending) {
-                self.start_handler(pending, Some(Some(guild)))?;
+                self.start_handler(pending, Some(Some(guild)));
             }
         }
-        Ok(())
     }
 
     /// Notes how an introduction ended. If it failed, the bot still gets the guild's events.

@@ -70,6 +70,11 @@ impl<T> Lanes<T> {
         self.busy.iter().flat_map(|(lane, queue)| queue.iter().map(|event| (*lane, event)))
     }
 
+    /// The waiting events, in order within each lane.
+    pub(crate) fn into_waiting(self) -> impl Iterator<Item = T> {
+        self.busy.into_values().flatten()
+    }
+
     /// Drops the waiting events. Running handlers continue.
     pub(crate) fn clear_waiting(&mut self) {
         self.retain_waiting(|_| false);

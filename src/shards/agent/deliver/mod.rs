@@ -7,6 +7,7 @@
 //! | `window` | how far delivery may be ahead of the committed checkpoint, and which events are repeats |
 //! | `lanes` | which events wait: handlers of one guild run in order, those of different guilds concurrently |
 //! | `tracker` | which events are finished |
+//! | `unfinished` | which events have to start again after a lapse of the lease |
 //! | `backlog` | the limits that the cluster's gateway sets |
 //! | `guild_counter`, `outcome`, `progress` | what the agent reports: the shard's [`Progress`] |
 //! | `introductions`, `points` | what the bot has to be told about its guilds |
@@ -29,6 +30,7 @@ mod sessions;
 mod tests;
 mod tracker;
 mod unacknowledged;
+mod unfinished;
 mod window;
 
 use std::{
@@ -70,6 +72,7 @@ use handlers::{FinishedHandler, HandlerWork, PendingEvent};
 use introductions::Introductions;
 use points::PointRequests;
 use unacknowledged::Acknowledging;
+use unfinished::UnfinishedEvents;
 use window::{AHEAD_WITH_BACKLOG_MAX, BATCH, DeliveryWindow, WindowSize};
 
 /// How many handlers of a shard may run at once. A shard has at most 2,500 guilds, most of them idle, and more handlers
@@ -110,6 +113,7 @@ pub(crate) trait SessionLog: Send + Sync {
 pub(crate) struct Deliverer {
     bot: Arc<dyn DynBot>,
     shared: Arc<ShardContext>,
+    contexts: watch::Receiver<Arc<ShardContext>>,
     log: Arc<dyn SessionLog>,
     progress: ProgressPublisher,
     notices: mpsc::Sender<(Context, Notice)>,
@@ -125,6 +129,7 @@ pub(crate) struct Deliverer {
     running: JoinSet<FinishedHandler>,
     /// Events that were not acknowledged yet when their handlers ended. `has_room` bounds their number.
     unacknowledged: FuturesUnordered<Acknowledging>,
+    unfinished: UnfinishedEvents,
     guild_counter: GuildCounter,
     outcomes: Outcomes,
     wanted: EventTypeFlags,
@@ -136,14 +141,15 @@ pub(crate) struct Deliverer {
     role: ShardRole,
 }
 
-/// Delivery has ended because the node lost the shard or its lease.
+/// Delivery has ended because the node lost the shard.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct FenceClosed;
 
 /// The inputs of a deliverer.
 pub(crate) struct DeliveryStart {
     pub(crate) bot: Arc<dyn DynBot>,
-    pub(crate) shared: Arc<ShardContext>,
+    /// The shard's context, which is replaced with each new lease.
+    pub(crate) contexts: watch::Receiver<Arc<ShardContext>>,
     pub(crate) log: Arc<dyn SessionLog>,
     pub(crate) progress: Arc<Mutex<Progress>>,
     /// Asks for an early report.
@@ -168,10 +174,12 @@ pub(crate) struct DeliveryStart {
 impl Deliverer {
     /// Creates a deliverer, and starts a task that passes notices to the bot.
     pub(crate) fn new(start: DeliveryStart) -> Self {
-        let DeliveryStart { bot, shared, log, progress, report_early, backlog, role, .. } = start;
+        let DeliveryStart { bot, log, progress, report_early, backlog, role, .. } = start;
         let DeliveryStart {
             session, handled, unreported, live_counts, uncommitted, guilds, ..
         } = start;
+        let mut contexts = start.contexts;
+        let shared = Arc::clone(&contexts.borrow_and_update());
         let wanted = bot.events();
         let has_backlog = shared.states.borrow().claims().total().is_some();
         let format = shared.states.borrow().format();
@@ -200,6 +208,7 @@ impl Deliverer {
             lanes: Lanes::default(),
             running: JoinSet::new(),
             unacknowledged: FuturesUnordered::new(),
+            unfinished: UnfinishedEvents::default(),
             guild_counter: GuildCounter::new(live_counts, uncommitted),
             outcomes: Outcomes::default(),
             wanted,
@@ -209,6 +218,7 @@ impl Deliverer {
             backlog: BacklogLink::new(backlog),
             role,
             shared,
+            contexts,
         }
     }
 
@@ -216,7 +226,7 @@ impl Deliverer {
     ///
     /// # Errors
     ///
-    /// [`FenceClosed`] if this node has lost the shard or its lease.
+    /// [`FenceClosed`] if this node has lost the shard.
     pub(crate) async fn run(
         mut self,
         mut feed: Feed,
@@ -232,14 +242,16 @@ impl Deliverer {
         self.tell_resharded().await;
         self.follow_resharding().await?;
         loop {
+            self.wait_for_lease().await?;
             feed.limit_bytes(self.backlog.queue_bytes_max());
             let most = self.window.batch_max();
             // 1. Wait for a finished handler, for new items, or for anything else to do.
             let taken = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
+                () = self.shared.lapsed.cancelled() => continue,
                 Some(done) = self.running.join_next() => {
-                    self.note_finished_handler(done)?;
+                    self.note_finished_handler(done);
                     0
                 }
                 Some(acknowledged) = self.unacknowledged.next() => {
@@ -284,12 +296,13 @@ impl Deliverer {
         items: impl Iterator<Item = GatewayItem>,
     ) -> Result<(), FenceClosed> {
         for item in items {
+            self.wait_for_lease().await?;
             match item {
-                GatewayItem::Dispatch(dispatch) => self.dispatch(dispatch)?,
+                GatewayItem::Dispatch(dispatch) => self.dispatch(dispatch),
                 GatewayItem::Marker(marker) => self.take_marker(marker).await?,
             }
         }
-        self.start_introductions()?;
+        self.start_introductions();
         self.follow_resharding().await?;
         self.publish_progress();
         Ok(())
@@ -373,6 +386,7 @@ impl Deliverer {
                 self.tracker.end_generation();
                 self.tracker.restart(after);
                 self.window.rewind(after);
+                self.unfinished = UnfinishedEvents::default();
                 self.lanes.clear_waiting();
                 // Guilds to introduce may have been among the dropped items.
                 self.introductions.begin();
@@ -391,7 +405,7 @@ impl Deliverer {
         Ok(())
     }
 
-    fn dispatch(&mut self, dispatch: Dispatch) -> Result<(), FenceClosed> {
+    fn dispatch(&mut self, dispatch: Dispatch) {
         let Dispatch { name, json, sequence, .. } = dispatch;
         let raw = Arc::new(json);
         self.window.note_taken(sequence);
@@ -401,22 +415,14 @@ impl Deliverer {
             self.guild_counter.observe(&name, &raw, self.window.position(sequence));
         }
         if !self.record_for_resharding(name.as_str(), &raw, sequence) {
-            return Ok(());
+            return;
         }
         let redelivered = self.window.is_redelivery(sequence);
         let position = EventPosition { session: self.window.session(), sequence, redelivered };
         self.backlog.push(position, &name, &raw);
         let work = HandlerWork::Event { name, raw };
         let pending = PendingEvent { work, position, generation: self.tracker.generation() };
-        if self.lanes.is_idle() {
-            self.start_handler(pending, None)?;
-            return Ok(());
-        }
-        let lane = pending.work.lane();
-        if let Some(pending) = self.lanes.wait(lane, pending) {
-            self.start_handler(pending, Some(lane))?;
-        }
-        Ok(())
+        self.start_in_turn(pending);
     }
 
     fn publish_progress(&mut self) {

@@ -19,11 +19,16 @@ impl Deliverer {
     /// Lets the running handlers finish, so that their events count as handled.
     pub(super) async fn wait_for_handlers(&mut self) -> Result<(), FenceClosed> {
         loop {
+            self.wait_for_lease().await?;
+            if self.is_drained() {
+                return Ok(());
+            }
             tokio::select! {
-                Some(done) = self.running.join_next() => self.note_finished_handler(done)?,
+                biased;
+                () = self.shared.lapsed.cancelled() => {}
+                Some(done) = self.running.join_next() => self.note_finished_handler(done),
                 Some(acknowledged) = self.unacknowledged.next() => self.note_acknowledgements(acknowledged),
-                () = self.points.asked(), if !self.is_drained() => self.tell_point(),
-                else => return Ok(()),
+                () = self.points.asked() => self.tell_point(),
             }
         }
     }

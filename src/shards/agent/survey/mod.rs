@@ -153,7 +153,7 @@ impl RunningShard {
             let status = self.status.borrow();
             status.phase == ConnectionPhase::Connected && status.session.is_some()
         };
-        if is_connected && self.shared.guilds.is_lacking() {
+        if is_connected && !self.shared.fence.is_down() && self.shared.guilds.is_lacking() {
             surveyed.lacking_since.get_or_insert(now);
         } else {
             surveyed.lacking_since = None;

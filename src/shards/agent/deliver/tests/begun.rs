@@ -27,7 +27,7 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
         backlog: None,
         role: Default::default(),
         bot: Arc::new(ClosureBot::default()),
-        shared: shared(states, &fence, &stop),
+        contexts: watch::channel(shared(states, &fence, &stop)).1,
         log: Arc::clone(&log) as Arc<dyn SessionLog>,
         progress: Arc::default(),
         report_early: Arc::default(),
@@ -39,7 +39,9 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
         guilds: GuildCopy::none(),
     };
     let (fatal, _told) = mpsc::channel(1);
-    let running = tokio::spawn(shard::run(connection, start, stop.clone(), fence.clone(), fatal));
+    let down = fence.clone();
+    let fenced = async move { down.fallen().await };
+    let running = tokio::spawn(shard::run(connection, start, stop.clone(), fenced, fatal));
     let _peer = gateway.ready("new").await;
     let mut status = handles.status;
     let ready = status.wait_for(|status| status.session.is_some());

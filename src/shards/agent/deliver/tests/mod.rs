@@ -4,6 +4,7 @@ mod begun;
 mod cost;
 mod fake_log;
 mod known;
+mod lapses;
 mod leaving;
 mod stopping;
 
@@ -64,7 +65,8 @@ fn shared(
         fence: fence.clone(),
         stopping: stop.clone(),
         cancelled: CancellationToken::new(),
-        totals: Mutex::new(None),
+        lapsed: CancellationToken::new(),
+        totals: Arc::default(),
         guilds: GuildCopy::none().reader(),
     })
 }
@@ -174,7 +176,7 @@ impl Rig {
             backlog: None,
             role: Default::default(),
             bot: wrap(bot),
-            shared,
+            contexts: watch::channel(shared).1,
             log: Arc::clone(&log) as Arc<dyn SessionLog>,
             progress: Arc::clone(&progress),
             report_early: Arc::clone(&report_early),

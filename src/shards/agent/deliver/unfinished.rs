@@ -1,0 +1,50 @@
+//! Keeps the events that a lapse of the lease interrupts, and delivers them under the next lease.
+
+use std::{collections::BTreeMap, mem, sync::Arc};
+
+use super::{Deliverer, FenceClosed, HandlerWork, PendingEvent};
+use crate::model::Sequence;
+
+/// The events that have left their lanes and are not handled yet, by generation and sequence. No RESUME brings them again.
+#[derive(Default)]
+pub(super) struct UnfinishedEvents(BTreeMap<(u64, Sequence), PendingEvent>);
+
+impl UnfinishedEvents {
+    /// Keeps an event that the bot has not got. Guilds are left out, because all are introduced again.
+    pub(super) fn keep(&mut self, pending: PendingEvent) {
+        if matches!(pending.work, HandlerWork::Event { .. }) {
+            self.0.insert((pending.generation, pending.position.sequence), pending);
+        }
+    }
+
+    /// Keeps an event that the bot has got.
+    pub(super) fn keep_started(&mut self, mut pending: PendingEvent) {
+        pending.position.redelivered = true;
+        self.keep(pending);
+    }
+
+    pub(super) fn finish(&mut self, generation: u64, sequence: Sequence) {
+        self.0.remove(&(generation, sequence));
+    }
+}
+
+impl Deliverer {
+    /// If the lease has lapsed: ends the running handlers, waits for the next lease, and starts them again. Cancel safe.
+    pub(super) async fn wait_for_lease(&mut self) -> Result<(), FenceClosed> {
+        while self.shared.fence.is_down() || self.shared.lapsed.is_cancelled() {
+            // A handler that was told to stop may have left its work undone, so no outcome counts any more.
+            self.shared.lapsed.cancel();
+            self.unacknowledged.clear();
+            self.running.shutdown().await;
+            mem::take(&mut self.lanes).into_waiting().for_each(|it| self.unfinished.keep(it));
+
+            self.contexts.changed().await.map_err(|_| FenceClosed)?;
+            self.shared = Arc::clone(&self.contexts.borrow_and_update());
+
+            self.introductions.restart();
+            mem::take(&mut self.unfinished.0).into_values().for_each(|it| self.start_in_turn(it));
+            self.publish_progress();
+        }
+        Ok(())
+    }
+}
