@@ -113,6 +113,7 @@ impl State {
         match self.nodes.get_mut(&back.node) {
             Some(node) if (node.boot, node.losses) == (back.boot, back.losses) => {
                 node.presence = NodePresence::Present;
+                self.return_connections(back.node);
                 Outcome::Applied
             }
             Some(_) => Outcome::Stale,

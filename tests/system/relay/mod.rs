@@ -5,6 +5,7 @@ pub(crate) mod damage;
 mod deploys;
 mod handshake;
 mod health;
+mod lapses;
 mod long_absence;
 mod moves;
 mod reshard;

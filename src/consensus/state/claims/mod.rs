@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommandRefusal, NodePresence, Outcome, State};
 use crate::model::{
-    BOT_SHARDS_MAX, BootEpoch, BotShard, Checkpoint, Epoch, LogIndex, NodeId, SessionId, ShardId,
-    ShardTotal,
+    BOT_SHARDS_MAX, BootEpoch, BotShard, Checkpoint, Epoch, Format, LogIndex, NodeId, SessionId,
+    ShardId, ShardTotal,
 };
 
 /// How many processes may wait: a successor and a spare for each bot shard.
@@ -309,6 +309,22 @@ impl State {
             Arc::make_mut(claim).status = ClaimStatus::Lost;
         }
         claims.grant(epoch, None);
+    }
+
+    /// A lost node is back, and has the claims again that no process has taken since. It knows exactly what it has
+    /// written to their processes, and ends the claims whose connections it no longer has.
+    pub(super) fn return_connections(&mut self, node: NodeId) {
+        let returns = |it: &Claim| it.node == node && it.status == ClaimStatus::Lost;
+        if self.returns_claims() && self.claims.held().any(|it| returns(it)) {
+            for claim in self.claims_mut().held.values_mut().filter(|it| returns(it)) {
+                Arc::make_mut(claim).status = ClaimStatus::Connected;
+            }
+        }
+    }
+
+    /// Whether a lost node gets its claims back when it returns.
+    pub(crate) fn returns_claims(&self) -> bool {
+        self.format >= Format::VOTER_LEASES
     }
 
     fn claims_mut(&mut self) -> &mut Claims {

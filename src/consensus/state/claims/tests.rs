@@ -279,3 +279,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_node_that_returns_has_the_claims_that_no_process_has_taken() {
+    for (format, status) in
+        [(Format::RESHARDING, ClaimStatus::Lost), (Format::VOTER_LEASES, ClaimStatus::Connected)]
+    {
+        let mut cluster = Cluster::new();
+        cluster.identify(1, (0, 2), ClaimRequest::Takeover);
+        cluster.identify(2, (1, 2), ClaimRequest::Takeover);
+        cluster.change(2, ClaimChange::Resumable);
+        cluster.lose_first_node();
+        cluster.resume(3, 2);
+        cluster.apply(Command::RaiseFormat(format));
+
+        cluster.apply(Command::ReturnNode(NodeLoss { node: NodeId(1), boot: BOOT, losses: 1 }));
+
+        assert_eq!((cluster.holders(), cluster.claim(1).status), (vec![1, 3], status));
+    }
+}

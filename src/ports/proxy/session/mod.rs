@@ -60,7 +60,7 @@ use crate::lease::Fence;
 use crate::log::info;
 use crate::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild};
 use crate::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
-use crate::state::claims::{Claim, ClaimChange, ClaimOrigin, Demand};
+use crate::state::claims::{Claim, ClaimChange, ClaimOrigin, ClaimStatus, Demand};
 use calls::{Calls, is_voice_command};
 use commands::{CommandQueues, MemberAnswers, ShownPresence};
 use intents::IntentFilter;
@@ -73,7 +73,8 @@ use subscriptions::Subscriptions;
 use switch::OldCallServers;
 
 /// How long a node without a lease keeps its connections. After that, their processes are better off at another node.
-pub(super) const LEASE_MISSED_MAX: Duration = Duration::from_secs(5);
+/// With the lease before it and the close after it, a node that is cut off holds a process for about 7 s.
+pub(super) const LEASE_MISSED_MAX: Duration = Duration::from_secs(4);
 
 /// How long READY waits for an owner's list of guilds.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
@@ -105,7 +106,7 @@ enum Interruption {
     Takeover,
     /// The process has missed something that only a new READY can mend.
     Invalid,
-    /// The cluster has counted this node as lost.
+    /// The cluster has counted this node as lost, and the claim will not return.
     ClaimLost,
 }
 
@@ -140,8 +141,10 @@ pub(super) struct BotSession<'a, 'c> {
     check_interval: Interval,
     /// Falls when the node loses its lease.
     fence: Fence,
-    /// When the fence was last seen standing.
-    had_lease_at: Instant,
+    /// Whether the cluster counts this node as lost. The claim returns with the node, unless a process takes it first.
+    awaits_return: bool,
+    /// When the session noticed that it may not write. Time in which the node was frozen does not count.
+    paused_at: Option<Instant>,
     reports: ClaimReports,
     /// Since when a process with the same address waits.
     shared_since: Option<Instant>,
@@ -194,7 +197,8 @@ impl<'a, 'c> BotSession<'a, 'c> {
             began: now,
             check_interval,
             fence: gateway.lease.fence(),
-            had_lease_at: now,
+            awaits_return: false,
+            paused_at: None,
             reports: ClaimReports::default(),
             shared_since: None,
             inbox,
@@ -283,6 +287,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
             self.follow_claim()?;
             self.fence = fence;
         }
+        if self.awaits_return {
+            return Ok(());
+        }
         self.advance_phase()?;
         self.write_waiting();
         // This notices at once if the process had no guilds to read.
@@ -297,12 +304,20 @@ impl<'a, 'c> BotSession<'a, 'c> {
         Ok(())
     }
 
-    /// The demand of other processes on the claim. Fails if the claim is no longer at this node.
-    fn demand(&self) -> Result<Option<Demand>, Interruption> {
-        let claims = self.gateway.relay.claims();
-        let own = claims.of(self.claim.process.bot_shard);
-        let own = own.filter(|own| own.epoch == self.claim.epoch && own.is_at_its_node());
-        own.map(|own| claims.demand(own)).ok_or(Interruption::ClaimLost)
+    /// The demand of other processes on the claim. Fails if the claim has left this node for good.
+    fn demand(&mut self) -> Result<Option<Demand>, Interruption> {
+        let state = self.gateway.relay.state();
+        let own = state.claims().of(self.claim.process.bot_shard);
+        let own = own.filter(|own| own.epoch == self.claim.epoch).ok_or(Interruption::ClaimLost)?;
+        let awaits_return = own.status == ClaimStatus::Lost && state.returns_claims();
+        if std::mem::replace(&mut self.awaits_return, awaits_return) && !awaits_return {
+            // Interactions wait at the owners.
+            self.check_interval.reset_immediately();
+        }
+        if awaits_return {
+            return Ok(None);
+        }
+        own.is_at_its_node().then(|| state.claims().demand(own)).ok_or(Interruption::ClaimLost)
     }
 
     fn follow_claim(&mut self) -> Result<(), Interruption> {
@@ -323,10 +338,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
 
     fn check_periodically(&mut self) -> Result<(), Interruption> {
         let (now, state) = (Instant::now(), self.gateway.relay.state());
-        if !self.fence.is_down() {
-            self.had_lease_at = now;
-        }
-        if now >= self.had_lease_at + LEASE_MISSED_MAX {
+        if !self.fence.is_down() && !self.awaits_return {
+            self.paused_at = None;
+        } else if now >= *self.paused_at.get_or_insert(now) + LEASE_MISSED_MAX {
             return Err(Interruption::Disconnected(BotDisconnect::Stopping));
         }
         if self.progress.journal().is_silent(now) {
@@ -334,6 +348,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
                 4000,
                 "the bot has read nothing for a minute",
             )));
+        }
+        if self.awaits_return {
+            return Ok(());
         }
         self.follow_switch(&state);
         // Only `--new-sessions` changes the total without a switch.
