@@ -51,6 +51,8 @@ pub struct Account {
     pub overlaps: usize,
     /// The connections of the first of these pairs.
     first_overlap: Vec<ConnectionTruth>,
+    /// Whether owners were cut off. They keep their connections until the RESUME of the next owner replaces them.
+    pub(super) has_paused_owners: bool,
     /// The rules of Discord that were broken.
     pub broken: Vec<String>,
     /// The cluster's counts of guilds and members. `None` if no node is left to ask.
@@ -68,6 +70,7 @@ impl Account {
             identifies: truth.identifies_accepted + truth.identifies_refused,
             resumes: (truth.resumes_accepted, truth.resumes_refused),
             overlaps: overlaps.len(),
+            has_paused_owners: false,
             first_overlap: truth.connections.iter().filter(|it| is_first(it.id)).cloned().collect(),
             totals,
             broken: broken
@@ -81,7 +84,7 @@ impl Account {
     /// and all guilds and members were counted.
     #[must_use]
     pub fn holds(&self) -> bool {
-        self.overlaps == 0 && self.holds_but_for_overlaps()
+        (self.overlaps == 0 || self.has_paused_owners) && self.holds_but_for_overlaps()
     }
 
     /// Like [`Self::holds`], but for frozen processes. Their connections stay open, so two connections with the same

@@ -20,6 +20,9 @@ use crate::kills::Record;
 /// and the handler, and then finishes this event. There is one such event for each of tokio's worker threads.
 const UNDER_WAY_MAX: u64 = 2;
 
+/// The size of a heartbeat and the answer to a close frame, which a paused shard may send. A RESUME or a command is larger.
+const HEARTBEAT_BYTES_MAX: u64 = 48;
+
 /// The result of the freezes.
 #[derive(Clone, Debug)]
 pub struct FreezeReport {
@@ -27,7 +30,7 @@ pub struct FreezeReport {
     pub account: Account,
     /// The number of events that existed before the process woke, and that it delivered after that.
     pub late_events: u64,
-    /// The number of bytes that the process sent on its old connections after it woke.
+    /// The number of bytes that the process sent on its old connections after it woke, besides a heartbeat.
     pub late_bytes: u64,
     /// The times from a freeze until the last of the frozen process's shards resumed on another node.
     pub taken_over: Spans,
@@ -109,7 +112,10 @@ fn sent_since(asleep: &Truth, now: &Truth) -> u64 {
     let before: BTreeMap<_, _> =
         asleep.connections.iter().filter(taken).map(|it| (it.id, it.received_bytes)).collect();
     let grown = now.connections.iter();
-    grown.filter_map(|it| Some(it.received_bytes - before.get(&it.id)?)).sum()
+    grown
+        .filter_map(|it| Some(it.received_bytes - before.get(&it.id)?))
+        .filter(|sent| *sent > HEARTBEAT_BYTES_MAX)
+        .sum()
 }
 
 /// The time from `from` to the last RESUME in `to`.

@@ -112,7 +112,9 @@ pub async fn partition(
         cuts.push(cut(&mut cluster, *shape, cut_for).await?);
         told(cuts.len());
     }
-    Ok(PartitionReport { account: cluster.account().await, cuts, cut_for })
+    let mut account = cluster.account().await;
+    account.has_paused_owners = true;
+    Ok(PartitionReport { account, cuts, cut_for })
 }
 
 async fn cut(cluster: &mut Cluster, shape: Shape, cut_for: Duration) -> Result<Cut, ClusterError> {
