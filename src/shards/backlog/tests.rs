@@ -403,3 +403,15 @@ fn a_paused_backlog_sends_nothing_and_keeps_its_subscriptions() {
 
     assert_eq!(process.got(), [1, 2]);
 }
+
+#[test]
+fn a_claim_that_returns_gets_exactly_the_interactions_that_it_has_not_written() {
+    let mut rig = Rig::new();
+    let lost = rig.start(0, 5);
+    rig.push("INTERACTION_CREATE", GUILDS[0], 3);
+    rig.backlog.queue(lost.bot_shard).unwrap().lose_reader(Delivery::Ended);
+
+    let back = rig.subscribe((0, 5), Needs::Nothing, 1).unwrap();
+
+    assert_eq!((lost.got(), back.got(), rig.dropped()), (vec![1, 2, 3], vec![2, 3], vec![]));
+}

@@ -21,14 +21,13 @@ async fn a_process_keeps_its_connection_and_its_commands_through_a_false_loss_of
     let process = Process::start(nodes.gateway(entry), [0, 1]).await;
     let chat = Chat::start(&nodes);
     chat.goes_on(50).await;
-    let resumes = nodes.discord.truth().resumes_accepted;
 
     nodes.signal(entry, "STOP");
-    // The owners still send these commands to the entry node. They must be younger than 3 s when it is back.
-    chat.goes_on(160).await;
+    let is_lost =
+        async || nodes.view(leader).await.is_some_and(|it| it.nodes.iter().any(|node| node.lost));
+    until("the entry node is lost", is_lost).await;
     let guilds = nodes.guilds();
     guilds.iter().for_each(|it| drop(happen(&nodes.discord, *it, EventKind::InteractionCreate)));
-    until("its shards move", async || nodes.discord.truth().resumes_accepted > resumes).await;
     nodes.signal(entry, "CONT");
     chat.goes_on(100).await;
 
