@@ -14,7 +14,7 @@ use crate::raft::Proposer;
 use crate::state::{Command, CommandRefusal, IdentifyPurpose, Outcome, State};
 
 use super::{
-    limiter::{IdentifyRateLimiter, IdentifySteps, PERMIT_LIFETIME, WaitingShard},
+    limiter::{GRANTED_WITHIN, IdentifyRateLimiter, IdentifySteps, PERMIT_LIFETIME, WaitingShard},
     local::QueuedPermit,
 };
 
@@ -144,10 +144,11 @@ impl PermitIssuer {
 
     /// Gives out a permit whose grant is committed. If the shard no longer waits, the grant is spent anyway.
     fn hand_over(&mut self, asked: Instant, bucket: u32, shard: ShardId) {
-        self.limiter.granted(asked, bucket, shard);
+        let begins = Instant::now().min(asked + GRANTED_WITHIN);
+        self.limiter.granted(begins, bucket, shard);
         let (sent, was_sent) = oneshot::channel();
         let (answered, was_answered) = oneshot::channel();
-        let expires = asked + PERMIT_LIFETIME;
+        let expires = begins + PERMIT_LIFETIME;
         let permit = Permit { expires, sent: Some(sent), answered: Some(answered) };
         if let Some(at) = self.waiting.iter().position(|(waiting, _)| *waiting == shard) {
             let (_, reply) = self.waiting.swap_remove(at);
@@ -198,6 +199,7 @@ const fn is_over(outcome: &Outcome) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::identify::limiter::{BUCKET_PERIOD, TAKEOVER_WAIT};
     use crate::model::{Epoch, UnixMillis};
     use crate::raft::{Leadership, tests::cluster::Cluster};
 
@@ -235,5 +237,21 @@ mod tests {
             assert!(!is_over(&Outcome::Refused(refusal.clone())), "{refusal}");
         }
         assert!(is_over(&Outcome::Stale) && is_over(&Outcome::Refused(CommandRefusal::Unknown)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_permit_outlasts_a_slow_commit_but_never_the_wait_of_the_next_leader() {
+        for (commit_ms, is_usable) in [(2_200, true), (4_000, false)] {
+            let mut issuer = PermitIssuer::new(mpsc::channel(1).1, std::time::Duration::ZERO);
+            let (asked, (reply, permit)) = (Instant::now(), oneshot::channel());
+            issuer.waiting.push((ShardId(0), reply));
+            tokio::time::advance(std::time::Duration::from_millis(commit_ms)).await;
+
+            issuer.hand_over(asked, 0, ShardId(0));
+
+            let expires = permit.await.unwrap().expires;
+            assert_eq!(expires > Instant::now(), is_usable);
+            assert!(expires + BUCKET_PERIOD <= asked + TAKEOVER_WAIT);
+        }
     }
 }

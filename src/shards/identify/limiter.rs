@@ -15,6 +15,10 @@ use crate::state::{IdentifyLedger, IdentifyPurpose};
 /// How long a permit is valid.
 pub const PERMIT_LIFETIME: Duration = Duration::from_millis(500);
 
+/// How long after the proposal of its grant a permit may begin. With syncs of 500 ms, a commit takes 1 s, and may wait
+/// as long for the one before it. A later permit is shorter or void, because another node may lead by then.
+pub const GRANTED_WITHIN: Duration = Duration::from_millis(2_500);
+
 /// The time from the receipt of READY to the next IDENTIFY in the same bucket. Discord received the first IDENTIFY
 /// before it sent READY, so at least 5 seconds have passed for Discord, however long the messages took. The rest is for
 /// a clock that runs 2 % fast, as while a time service corrects it.
@@ -25,9 +29,9 @@ pub const ANSWERED_PERIOD: Duration = Duration::from_millis(5_110);
 /// 0.23 s after it was sent, so a margin of 0.2 s was too short.
 pub const BUCKET_PERIOD: Duration = Duration::from_secs(7);
 
-/// How long a new leader keeps a bucket closed that its predecessor granted: the lifetime of a permit, and then
-/// [`BUCKET_PERIOD`].
-pub const TAKEOVER_WAIT: Duration = Duration::from_millis(7_500);
+/// How long a new leader keeps a bucket closed that its predecessor granted: [`GRANTED_WITHIN`], the lifetime of a
+/// permit, and then [`BUCKET_PERIOD`].
+pub const TAKEOVER_WAIT: Duration = Duration::from_secs(10);
 
 /// A shard that waits for permission to identify.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
