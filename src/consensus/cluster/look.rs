@@ -22,9 +22,11 @@ use crate::{
 
 use super::{AskingNode, Candidates, PeerAnswer, PeerQuestion};
 
-/// How long one address may take in all. A handshake and an answer take some milliseconds; a promise also has to be
-/// written to the disk.
+/// How long one address may take in all. A handshake and an answer take three round trips.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// The same for a promise, which also takes four syncs of up to 500 ms each.
+pub(super) const PROMISE_WITHIN: Duration = Duration::from_secs(5);
 
 /// How many addresses are asked at the same time. Each costs a handshake.
 const ASKED_MAX: usize = 32;
@@ -53,7 +55,11 @@ pub(super) async fn ask_all(
     let question = question.encode();
     let mut asked = Vec::with_capacity(addresses.len());
     for address in addresses {
-        asked.push(ask(transport, address, &question).map(move |reply| (address, reply)).boxed());
+        asked.push(
+            ask(transport, address, &question, ANSWER_WITHIN)
+                .map(move |reply| (address, reply))
+                .boxed(),
+        );
     }
     iter(asked).buffer_unordered(ASKED_MAX).collect().await
 }
@@ -85,13 +91,14 @@ pub(super) async fn ask(
     transport: &Transport,
     address: SocketAddr,
     question: &[u8],
+    within: Duration,
 ) -> QuestionOutcome {
     let asked = async {
         let meeting = match transport.meet(address, ANSWER_WITHIN).await {
             Ok(meeting) => meeting,
             Err(ended) => return unmet(&ended),
         };
-        match meeting.ask(question, ANSWER_WITHIN).await {
+        match meeting.ask(question, within).await {
             Ok(bytes) => match PeerAnswer::decode(&bytes) {
                 Ok(answer) => check(&meeting, answer),
                 Err(error) => QuestionOutcome::Unclear(error.to_string()),
@@ -102,7 +109,7 @@ pub(super) async fn ask(
             Err(_) => QuestionOutcome::Silent,
         }
     };
-    timeout(ANSWER_WITHIN, asked).await.unwrap_or(QuestionOutcome::Silent)
+    timeout(within, asked).await.unwrap_or(QuestionOutcome::Silent)
 }
 
 fn unmet(ended: &ConnectionEnded) -> QuestionOutcome {

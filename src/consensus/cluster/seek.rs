@@ -26,7 +26,7 @@ use crate::{
 use super::{
     Candidates, Decision, FormationStanding, HeardPeer, PeerAnswer, PeerQuestion, Waiting,
     formation::{FormationServer, PeerSurvey},
-    look::{QuestionOutcome, ask, ask_all},
+    look::{PROMISE_WITHIN, QuestionOutcome, ask, ask_all},
 };
 
 /// The wait between two searches. A cluster forms, or a node joins one, two or three searches after the last node was
@@ -245,7 +245,7 @@ impl Seeker {
             let place = places.get(node).copied();
             let asking = async move {
                 let reply = match place {
-                    Some(address) => ask(transport, address, question).await,
+                    Some(address) => ask(transport, address, question, PROMISE_WITHIN).await,
                     None => QuestionOutcome::Silent,
                 };
                 (*node, name.clone(), reply)
