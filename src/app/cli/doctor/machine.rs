@@ -18,9 +18,14 @@ use crate::transport::UdpBuffers;
 /// How many writes are timed.
 const WRITES: usize = 30;
 
-/// An election starts after at least 250 ms, and every log entry waits for the disk. A write that takes half of this
-/// time is too slow.
-const BARRIER_MAX: Duration = Duration::from_millis(125);
+/// A commit syncs the log, and then the identity file.
+const SYNCS_PER_COMMIT: u32 = 2;
+
+/// From here on, a commit takes so long that users of a bot notice each of its writes.
+const SYNC_SLOW: Duration = Duration::from_millis(50);
+
+/// The longest sync that the default time-outs allow for.
+const SYNC_MAX: Duration = Duration::from_millis(500);
 
 /// Enough for a day's log and its snapshots.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -46,23 +51,13 @@ pub(super) async fn disk(config: &Config) -> Vec<Finding> {
             format!("can't write in {at}: {error}"),
             "let the node's user write there, or choose another --data-dir",
         ),
-        Ok((middle, worst)) => {
-            let detail = format!(
-                "{at}: a synced write takes {middle:.1?}, at most {worst:.1?} in {WRITES} tries"
-            );
-            if worst > BARRIER_MAX {
-                let fix = "use a local SSD: writes slower than 125 ms can cause elections";
-                Finding::warning("disk", detail, fix)
-            } else {
-                Finding::ok("disk", detail)
-            }
-        }
+        Ok((middle, worst)) => judge_syncs(&at.to_string(), middle, worst),
     };
     let free = match free {
         Ok(bytes) if bytes < FREE_BYTES_MIN => Finding::warning(
             "free space",
             format!("{} MiB", bytes >> 20),
-            "free at least 1 GiB: a full disk stops the node",
+            "free at least 1 GiB: with a full disk, the node stores nothing",
         ),
         Ok(bytes) => Finding::ok("free space", format!("{} GiB", bytes >> 30)),
         Err(error) => Finding::skipped("free space", error.to_string()),
@@ -70,6 +65,23 @@ pub(super) async fn disk(config: &Config) -> Vec<Finding> {
     let mut findings = vec![barrier, free];
     findings.extend(quarantined(&config.data_dir));
     findings
+}
+
+/// Says what syncs with this median and this maximum cost.
+fn judge_syncs(at: &str, middle: Duration, worst: Duration) -> Finding {
+    let commit = middle * SYNCS_PER_COMMIT;
+    let detail =
+        format!("{at}: a synced write takes {middle:.1?}, at most {worst:.1?} in {WRITES} tries");
+    let cost = if worst > SYNC_MAX {
+        format!("with syncs above {SYNC_MAX:?}, elections, identifies and writes can time out")
+    } else if middle >= SYNC_SLOW {
+        format!(
+            "events do not wait for this disk, but each write of a key or job takes {commit:.0?} or more, and a failover or a start of the bot needs several such writes"
+        )
+    } else {
+        return Finding::ok("disk", detail);
+    };
+    Finding::warning("disk", detail, format!("use a local SSD: {cost}"))
 }
 
 /// Data that earlier starts have quarantined.
@@ -173,5 +185,15 @@ mod tests {
 
         assert!(found.detail.contains("2 times") && found.detail.contains("6 MiB"), "{found:?}");
         assert!(found.fix.unwrap().contains("quarantine-100"));
+    }
+
+    #[test]
+    fn slow_syncs_are_told_with_their_cost() {
+        let ms = Duration::from_millis;
+        let fix = |middle, worst| judge_syncs("data", ms(middle), ms(worst)).fix;
+
+        assert_eq!(fix(2, 150), None);
+        assert!(fix(100, 101).unwrap().contains("takes 200ms or more"));
+        assert!(fix(2, 600).unwrap().contains("can time out"));
     }
 }
