@@ -11,6 +11,10 @@ use super::{
 };
 use crate::model::{Sequence, SessionId, ShardId};
 
+/// How many events a stalled disk may hold the checkpoint back: half of what a shard may deliver beyond it. Up to here
+/// the wait delays nothing, and saves a survey if the shard moves.
+const UNWRITTEN_MAX: u64 = 1_024;
+
 /// The copy of one shard's guilds. It takes every event in the order in which they arrive. Dropping it closes the file.
 ///
 /// No method waits for the disk, except [`GuildCopy::flush`].
@@ -29,6 +33,10 @@ struct OpenSession {
     /// How many sessions have started since the copy was opened.
     sessions: u64,
     committed: Sequence,
+    /// The last event that was taken.
+    taken: Sequence,
+    /// The checkpoint need not wait for the events up to here, because the disk has stalled.
+    excused: Sequence,
     written: watch::Receiver<WriteProgress>,
     standing: watch::Receiver<CopyCondition>,
     /// Whether the writer's thread has ended, and [`GuildCopy::changed`] has reported that.
@@ -71,7 +79,18 @@ impl GuildCopy {
             },
         );
         let (sessions, committed, is_over) = (0, checkpoint, false);
-        let open = OpenSession { writer, id, sessions, committed, written, standing, is_over };
+        let (taken, excused) = (checkpoint, Sequence::default());
+        let open = OpenSession {
+            writer,
+            id,
+            sessions,
+            committed,
+            taken,
+            excused,
+            written,
+            standing,
+            is_over,
+        };
         Self { open: Some(open), is_wanted: true }
     }
 
@@ -79,14 +98,15 @@ impl GuildCopy {
     pub fn begin_session(&mut self, session: &SessionId) {
         let Some(open) = &mut self.open else { return };
         open.sessions += 1;
-        open.committed = Sequence::default();
+        [open.committed, open.taken, open.excused] = [Sequence::default(); 3];
         open.push(CopyWork::Begin(session.clone()));
     }
 
     /// Takes an event: its name, and the whole payload, `{"t":…,"s":…,"op":0,"d":…}`. An event that was taken before
     /// changes nothing.
     pub fn take(&mut self, name: &str, sequence: Sequence, payload: &Arc<String>) {
-        let Some(open) = &self.open else { return };
+        let Some(open) = &mut self.open else { return };
+        open.taken = open.taken.max(sequence);
         let effect = effect(name);
         match effect {
             DispatchEffect::Nothing => {
@@ -135,7 +155,8 @@ impl GuildCopy {
     }
 
     /// Returns how far the copy is written. Every event of the current session up to here has been passed to the
-    /// kernel, so it survives the end of this process. This lags behind [`GuildCopy::take`] by about 50 ms.
+    /// kernel, so it survives the end of this process. This lags behind [`GuildCopy::take`] by about 50 ms. While the disk
+    /// stalls, [`GuildCopy::changed`] lets it go on without the disk, so that events do not wait.
     ///
     /// Returns `None` if the node keeps no copies or has suspended them. The checkpoint then need not wait.
     #[must_use]
@@ -144,22 +165,26 @@ impl GuildCopy {
         open.written.has_changed().ok()?;
         match *open.written.borrow() {
             WriteProgress::UpTo { sessions, sequence } if sessions == open.sessions => {
-                Some(sequence)
+                Some(sequence.max(open.excused))
             }
-            WriteProgress::UpTo { .. } => Some(Sequence::default()),
+            WriteProgress::UpTo { .. } => Some(open.excused),
             WriteProgress::GivenUp => None,
         }
     }
 
     /// Waits until [`GuildCopy::written`] may have changed. Cancel safe.
     pub async fn changed(&mut self) {
-        if let Some(open) = &mut self.open
-            && !open.is_over
-        {
-            open.is_over = open.written.changed().await.is_err();
-            return;
+        let written = self.written();
+        let Some(open) = self.open.as_mut().filter(|open| !open.is_over) else {
+            return pending().await;
+        };
+        let is_far_behind =
+            written.is_some_and(|it| open.taken.0.saturating_sub(it.0) >= UNWRITTEN_MAX);
+        tokio::select! {
+            biased;
+            changed = open.written.changed() => open.is_over = changed.is_err(),
+            () = open.writer.queue.steps.stalled(), if is_far_behind => open.excused = open.taken,
         }
-        pending().await
     }
 
     /// Waits until everything that was taken is written. If the disk hangs, so does this.

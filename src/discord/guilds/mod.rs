@@ -30,7 +30,8 @@
 //! - **Repeated events change nothing**, and missing sequence numbers do not matter.
 //! - **Unknown fields survive.** JSON is only parsed where something changes. The rest stays as it came.
 //! - **No async task waits for the disk**, and no shard waits for a broken copy. If the disk is nearly full or can't be
-//!   written, the node suspends its copies until there is room.
+//!   written, the node suspends its copies until there is room. If it stalls, changes wait in memory, and the checkpoint
+//!   may pass them (`stall`). A process that is killed then leaves an incomplete copy.
 //!
 //! Of the members, a guild contains the bot and those in voice channels. Discord sends the same to a bot without the
 //! intent for presences. With that intent, a small guild comes with all members, and keeps them. Once a bot has
@@ -61,6 +62,7 @@ mod open_copy;
 mod queue;
 mod reader;
 mod shard;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod threads;

@@ -1,6 +1,7 @@
 //! The queue of work for the writer's thread.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{Arc, Condvar, Mutex, MutexGuard, atomic::AtomicBool},
     time::Duration,
@@ -16,6 +17,7 @@ use super::{
     change::table::{DispatchEffect, VolatileChange},
     lend::{GuildRecords, StandbyRequest},
     members::MemberWork,
+    stall::StepTimer,
 };
 use crate::model::{GuildId, Sequence, SessionId, ShardId, Unpoisoned as _};
 
@@ -41,6 +43,9 @@ const WAITING_MAX: usize = 512 * 1024 * 1024;
 /// The most bytes of waiting messages and presences, which is a second of the busiest node. Beyond it they are not
 /// noted, because the guilds need the thread more.
 const NOTED_WAITING_MAX: usize = 16 * 1024 * 1024;
+
+/// With this many waiting items, those without a payload are merged. So the limits on payloads bound the whole queue.
+const UNMERGED_ITEMS_MAX: usize = 4_096;
 
 /// Distinguishes successive copies of the same shard.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -157,18 +162,59 @@ pub(super) struct WorkQueue {
     pub(super) behind_since: watch::Sender<Option<Instant>>,
     /// Whether the shards' sessions have the intent for presences.
     pub(super) has_presences: AtomicBool,
+    pub(super) steps: StepTimer,
 }
 
 #[derive(Default)]
 struct QueuedWork {
     work: Vec<(CopyId, CopyWork)>,
+    /// For each copy, what follows its last item in `work`.
+    merged: BTreeMap<CopyId, MergedWork>,
     /// The size of the waiting payloads.
     bytes: usize,
-    /// The same for [`CopyWork::Note`].
+    /// The same for [`CopyWork::Note`] and [`CopyWork::Unknown`].
     noted_bytes: usize,
     is_urgent: bool,
     is_closed: bool,
     copies: u64,
+}
+
+/// Successive items of one copy that have no payload.
+#[derive(Default)]
+struct MergedWork {
+    missed: Option<Sequence>,
+    passed: Option<Sequence>,
+    committed: Option<Sequence>,
+}
+
+impl QueuedWork {
+    fn add(&mut self, copy: CopyId, work: CopyWork) {
+        if self.work.len() >= UNMERGED_ITEMS_MAX {
+            let merged = self.merged.entry(copy).or_default();
+            match work {
+                CopyWork::Miss(sequence) => {
+                    return merged.missed = merged.missed.max(Some(sequence));
+                }
+                CopyWork::Pass(sequence) => {
+                    return merged.passed = merged.passed.max(Some(sequence));
+                }
+                CopyWork::Commit(sequence) => return merged.committed = Some(sequence),
+                _ => self.unmerge(copy),
+            }
+        }
+        self.work.push((copy, work));
+    }
+
+    fn unmerge(&mut self, copy: CopyId) {
+        let MergedWork { missed, passed, committed } =
+            self.merged.remove(&copy).unwrap_or_default();
+        let items = [
+            missed.map(CopyWork::Miss),
+            passed.map(CopyWork::Pass),
+            committed.map(CopyWork::Commit),
+        ];
+        self.work.extend(items.into_iter().flatten().map(|work| (copy, work)));
+    }
 }
 
 impl fmt::Debug for WorkQueue {
@@ -232,6 +278,12 @@ impl WorkQueue {
             }
             waiting.noted_bytes += payload.len();
         }
+        if let CopyWork::Unknown { payload, .. } = &work {
+            if waiting.noted_bytes + payload.len() > NOTED_WAITING_MAX {
+                return;
+            }
+            waiting.noted_bytes += payload.len();
+        }
         if let CopyWork::Fill(Fill::Ready(payload) | Fill::Guild(payload)) = &work {
             if waiting.bytes + payload.len() > WAITING_MAX {
                 work = CopyWork::Fill(Fill::Stop);
@@ -247,7 +299,7 @@ impl WorkQueue {
             || waiting.work.len() >= GATHERED_ITEMS_MAX;
         let rings = waiting.work.is_empty() || is_urgent && !waiting.is_urgent;
         waiting.is_urgent |= is_urgent;
-        waiting.work.push((copy, work));
+        waiting.add(copy, work);
         drop(waiting);
         if rings {
             self.bell.notify_one();
@@ -257,7 +309,8 @@ impl WorkQueue {
     /// Notes an event that changes nothing. This must be cheap, because many events are like that.
     pub(super) fn pass(&self, copy: CopyId, sequence: Sequence) {
         let mut waiting = self.lock();
-        if let Some((last, CopyWork::Pass(passed))) = waiting.work.last_mut()
+        if waiting.merged.is_empty()
+            && let Some((last, CopyWork::Pass(passed))) = waiting.work.last_mut()
             && *last == copy
         {
             *passed = sequence;
@@ -283,6 +336,9 @@ impl WorkQueue {
         }
         if waiting.is_closed && waiting.work.is_empty() {
             return None;
+        }
+        while let Some(copy) = waiting.merged.keys().next().copied() {
+            waiting.unmerge(copy);
         }
         waiting.is_urgent = false;
         (waiting.bytes, waiting.noted_bytes) = (0, 0);
@@ -363,5 +419,28 @@ mod tests {
         assert!(is_behind(), "the work is only taken");
         queue.next(Duration::ZERO);
         assert!(!is_behind());
+    }
+
+    #[test]
+    fn items_without_a_payload_do_not_pile_up_and_stay_in_their_session() {
+        let queue = WorkQueue::default();
+        let copies = [queue.new_copy(), queue.new_copy()];
+
+        for sequence in (1..=10_000).map(Sequence) {
+            queue.pass(copies[0], sequence);
+            queue.push(copies[1], CopyWork::Miss(sequence));
+        }
+        queue.push(copies[0], CopyWork::Begin(SessionId("next".to_owned())));
+        queue.pass(copies[0], Sequence(1));
+
+        assert!(matches!(
+            queue.next(Duration::ZERO).unwrap()[UNMERGED_ITEMS_MAX..],
+            [
+                (_, CopyWork::Pass(Sequence(10_000))),
+                (_, CopyWork::Begin(_)),
+                (_, CopyWork::Pass(Sequence(1))),
+                (_, CopyWork::Miss(Sequence(10_000))),
+            ]
+        ));
     }
 }

@@ -91,6 +91,11 @@ impl GuildReader {
         self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == CopyCondition::Lacking)
     }
 
+    /// Whether the file has not been read yet, so that the copy may still turn out to be incomplete.
+    pub(crate) fn is_opening(&self) -> bool {
+        self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == CopyCondition::Opening)
+    }
+
     /// Like [`Self::is_lacking`], but after the copy has taken all events that wait for it.
     pub(crate) async fn is_still_lacking(&self) -> bool {
         self.holds(READY).await;
@@ -159,6 +164,12 @@ impl GuildReader {
     #[must_use]
     pub fn filler(&self) -> Option<GuildFiller> {
         self.copy.as_ref().map(|copy| GuildFiller::new(Arc::clone(&copy.queue), copy.id))
+    }
+
+    /// Waits until the disk stalls. Calls get no answer meanwhile. Cancel safe.
+    pub(super) async fn stalled(&self) {
+        let Some(copy) = &self.copy else { return pending().await };
+        copy.queue.steps.stalled().await;
     }
 
     pub(super) async fn ask<T>(

@@ -82,6 +82,11 @@ impl GuildReader {
         nonce: Option<Box<str>>,
     ) -> Option<MemberList> {
         let ask = |answer| CopyWork::Members(MemberWork::Ask { guild, before, nonce, answer });
-        self.ask(ask).await?
+        tokio::select! {
+            biased;
+            // A handler may be waiting for the members, and Discord has them too.
+            () = self.stalled() => None,
+            list = self.ask(ask) => list?,
+        }
     }
 }

@@ -216,3 +216,30 @@ async fn a_reader_outlives_its_copy_without_guilds() {
 
     assert_eq!(reader.guild(GuildId(5), NEWEST).await, None);
 }
+
+#[tokio::test]
+async fn a_stalled_disk_holds_up_neither_the_checkpoint_nor_a_request_for_members() {
+    let data_dir = data_dir();
+    let (stall, disk) = std::sync::mpsc::channel::<()>();
+    let (reached, mut hangs) = tokio::sync::mpsc::unbounded_channel();
+    let hang = move |_: &Path| {
+        let _ = (reached.send(()), disk.recv());
+        Ok(u64::MAX)
+    };
+    let mut copy =
+        Guilds::open_with(data_dir.path(), Box::new(hang)).shard(SHARD, None, Sequence(0));
+    hangs.recv().await;
+
+    begin(&mut copy, "a");
+    take(&mut copy, "GUILD_UPDATE", 2_000, &json!({"id": "5", "name": "b"}));
+    let waited = timeout(Duration::from_secs(20), async {
+        copy.changed().await;
+        (copy.written(), copy.reader().members(GuildId(5), NEWEST).await.is_some())
+    })
+    .await;
+    drop(stall);
+
+    assert_eq!(waited, Ok((Some(Sequence(2_000)), false)));
+    assert_eq!(name(&copy, 5, NEWEST).await.as_deref(), Some("b"));
+    assert!(copy.reader().is_whole());
+}

@@ -29,6 +29,7 @@ use super::{
     open_copy::OpenCopy,
     queue::{CopyId, CopyWork, GATHERED_FOR, GATHERED_ITEMS_MAX, WorkQueue},
     shard::ShardCopy,
+    stall::StepTimer,
     volatile,
 };
 use crate::log::{info, warn};
@@ -75,6 +76,7 @@ pub(super) struct CopyWriter {
     /// When everything that was collected was last written, and whether work has come since.
     tidied: Instant,
     is_tidy: bool,
+    steps: StepTimer,
 }
 
 pub(super) fn free_bytes(folder: &Path) -> io::Result<u64> {
@@ -99,11 +101,13 @@ impl CopyWriter {
             cleanup: CleanupSchedule::new(Instant::now()),
             tidied: Instant::now(),
             is_tidy: true,
+            steps: StepTimer::default(),
         }
     }
 
     /// Works until the queue is closed.
     pub(super) fn run(mut self, queue: &WorkQueue) {
+        self.steps = queue.steps.clone();
         self.begin();
         loop {
             let patience = self.patience();
@@ -131,17 +135,20 @@ impl CopyWriter {
         let is_over = work.is_none();
         let is_much = work.as_ref().is_some_and(|work| work.len() >= GATHERED_ITEMS_MAX);
         for (id, work) in work.into_iter().flatten() {
+            self.steps.begin_step();
             self.work(id, work);
         }
         // Not after every item, because then each request would cost a write of every file.
         self.is_tidy =
             patience.is_zero() || is_over || is_much || self.tidied.elapsed() >= GATHERED_FOR;
         if self.is_tidy {
+            self.steps.begin_step();
             self.check_files(Instant::now());
             self.look_at_disk();
             self.tidy();
             self.tidied = Instant::now();
         }
+        self.steps.rest();
         !is_over
     }
 
