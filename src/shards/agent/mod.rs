@@ -240,7 +240,8 @@ impl Agent {
             }
         }
         let jobs = self.options.jobs.clone();
-        tokio::join!(self.stop(), jobs.close(JOBS_WITHIN));
+        let lingering = self.linger();
+        tokio::join!(self.stop(), jobs.close(JOBS_WITHIN), lingering);
         // The lease is renewed up to here, because handlers may only finish while the node may run shards.
         kept.cancel();
         let _ = lease_renewer.await;
@@ -344,9 +345,7 @@ impl Agent {
             shards = self.running.len(),
             "stopping: no more events are delivered, and running handlers finish"
         );
-        for held in self.running.values() {
-            held.stop.cancel();
-        }
+        self.stop_shards_with_their_guilds().await;
         let ended = timeout(HANDLER_GRACE + STOP_MARGIN, async {
             while self.tasks.join_next().await.is_some() {}
         });

@@ -14,12 +14,14 @@
 //!
 //! Order of calls: [`Copies::new`] starts to serve other nodes. [`Copies::arrange`] is called with every report, and
 //! chooses the standbys. [`Copies::fetch`] is called when a shard has come here and its copy is incomplete.
+//! [`Copies::linger`] is called when the node stops.
 
 mod choose;
 mod fetch;
 mod give;
 mod intake;
 mod keep;
+mod linger;
 mod message;
 mod sending;
 
@@ -59,6 +61,7 @@ pub(crate) struct Copies {
     me: NodeId,
     guilds: Guilds,
     transport: Transport,
+    states: watch::Receiver<Arc<State>>,
     bots: runtime::Handle,
     standbys: BTreeMap<NodeId, Standby>,
     fetches: Arc<Semaphore>,
@@ -82,9 +85,9 @@ impl Copies {
         states: watch::Receiver<Arc<State>>,
         bots: runtime::Handle,
     ) -> Self {
-        keep::serve(&transport, me, guilds.clone(), states);
+        keep::serve(&transport, me, guilds.clone(), states.clone());
         let fetches = Arc::new(Semaphore::new(FETCHES_MAX));
-        Self { me, guilds, transport, bots, standbys: BTreeMap::new(), fetches }
+        Self { me, guilds, transport, states, bots, standbys: BTreeMap::new(), fetches }
     }
 
     /// Chooses a standby for each shard that runs here.
@@ -138,14 +141,13 @@ impl Copies {
     /// Fetches the guilds of a shard that has moved here. The task returns whether the copy is complete.
     pub(crate) fn fetch(
         &self,
-        state: &State,
         shard: ShardId,
         session: SessionId,
         guilds: GuildReader,
     ) -> AbortOnDropHandle<bool> {
-        let (transport, nodes) = (self.transport.clone(), self.others(state));
+        let (me, transport, states) = (self.me, self.transport.clone(), self.states.clone());
         let turns = Arc::clone(&self.fetches);
-        let fetcher = CopyFetcher { transport, nodes, shard, session, guilds, turns };
+        let fetcher = CopyFetcher { me, transport, states, shard, session, guilds, turns };
         AbortOnDropHandle::new(self.bots.spawn(fetcher.fetch()))
     }
 

@@ -133,6 +133,11 @@ impl Nodes {
     /// Stops a node with SIGTERM, and waits until it has ended.
     pub async fn stop(&mut self, nth: usize) {
         self.signal(nth, "TERM");
+        self.ended(nth).await;
+    }
+
+    /// Waits until a node has ended.
+    pub async fn ended(&mut self, nth: usize) {
         self.processes[nth].take().expect("it runs").ended().await;
     }
 

@@ -12,23 +12,29 @@ mod when;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures_util::future::FutureExt as _;
+use futures_util::future::{FutureExt as _, OptionFuture};
 use metrics::{counter, gauge};
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{Agent, shard::RunningShard};
+use super::{Agent, Progress, shard::RunningShard};
 use crate::gateway::{ConnectionPhase, Supervisor};
 use crate::log::{info, warn};
-use crate::model::{Session, ShardId};
+use crate::model::{Session, SessionNumber, ShardId, Unpoisoned as _};
 use crate::standby::Copies;
 use crate::state::State;
 
 use session::{Permit, Survey, SurveyEnd};
 use when::{ShardObservation, Stage, Step, SurveyBudget, decide, waits_after};
 
-/// How long a handoff waits for the shard's guilds to arrive here. A fetch usually takes a fraction of a second.
+/// How long a handoff or a stop waits for the shard's guilds to arrive here. A fetch usually takes a fraction of a second.
 const HANDOFF_WAITS_MAX: Duration = Duration::from_secs(2);
+
+/// How often a stopping node checks whether the guilds have arrived.
+const STOP_LOOKS_EVERY: Duration = Duration::from_millis(20);
 
 /// The state of a shard's surveys.
 #[derive(Debug, Default)]
@@ -60,8 +66,30 @@ impl Agent {
         let Some(copies) = &self.copies else { return };
         for (shard, held) in &mut self.running {
             let session = state.shard(*shard).and_then(|it| it.session());
-            held.fetch(copies, state, session);
+            held.fetch(copies, session);
         }
+    }
+
+    /// Tells all shards to stop. Those whose guilds are on their way wait for them, as before a handoff.
+    pub(super) async fn stop_shards_with_their_guilds(&mut self) {
+        loop {
+            let state = Arc::clone(&self.raft.cluster_states().borrow());
+            self.fetch_missing_copies(&state);
+            for held in self.running.values_mut() {
+                if state.nodes().len() == 1 || !held.delays_handoff(Instant::now()) {
+                    held.stop.cancel();
+                }
+            }
+            if self.running.values().all(|held| held.stop.is_cancelled()) {
+                return;
+            }
+            sleep(STOP_LOOKS_EVERY).await;
+        }
+    }
+
+    /// Waits until no other node needs guilds from this one.
+    pub(super) fn linger(&self) -> impl Future<Output = ()> + use<> {
+        OptionFuture::from(self.copies.as_ref().map(Copies::linger)).map(drop)
     }
 
     /// Starts the surveys that are due, and handles those that have ended.
@@ -122,12 +150,14 @@ impl RunningShard {
     /// pass them on without the guilds. The next owner would need a survey.
     pub(super) fn delays_handoff(&mut self, now: Instant) -> bool {
         let Surveyed { was_lacking, fetching, handoff_waits_since, .. } = &mut self.surveyed;
-        let is_fetching = self.shared.guilds.is_lacking() && (!*was_lacking || fetching.is_some());
+        let guilds = &self.shared.guilds;
+        let is_fetching =
+            guilds.is_opening() || guilds.is_lacking() && (!*was_lacking || fetching.is_some());
         is_fetching && now < *handoff_waits_since.get_or_insert(now) + HANDOFF_WAITS_MAX
     }
 
     /// Asks the other nodes for the guilds as soon as the copy becomes incomplete.
-    fn fetch(&mut self, copies: &Copies, state: &State, session: Option<&Session>) {
+    fn fetch(&mut self, copies: &Copies, session: Option<&Session>) {
         let (surveyed, guilds) = (&mut self.surveyed, &self.shared.guilds);
         if surveyed.fetching.as_ref().is_some_and(AbortOnDropHandle::is_finished) {
             surveyed.fetching = None;
@@ -138,7 +168,7 @@ impl RunningShard {
             && !was_lacking
             && let Some(session) = session
         {
-            let fetching = copies.fetch(state, self.key, session.id.clone(), guilds.clone());
+            let fetching = copies.fetch(self.key, session.id.clone(), guilds.clone());
             surveyed.fetching = Some(fetching);
         }
     }
@@ -151,7 +181,8 @@ impl RunningShard {
         }
         let is_connected = {
             let status = self.status.borrow();
-            status.phase == ConnectionPhase::Connected && status.session.is_some()
+            let taken = taken_session(&self.progress.lock().unpoisoned());
+            status.phase == ConnectionPhase::Connected && taken.is_some() && status.session == taken
         };
         if is_connected && !self.shared.fence.is_down() && self.shared.guilds.is_lacking() {
             surveyed.lacking_since.get_or_insert(now);
@@ -169,6 +200,13 @@ impl RunningShard {
             },
         }
     }
+}
+
+/// The session whose events the deliverer passes to the copy. A new session's READY first waits for a commit, and the
+/// copy looks incomplete for as long as that takes.
+fn taken_session(progress: &Progress) -> Option<SessionNumber> {
+    let has_begun = progress.handled.max(progress.delivered).0 > 0 || progress.open > 0;
+    has_begun.then_some(progress.session)
 }
 
 impl Surveyed {

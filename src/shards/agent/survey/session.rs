@@ -126,6 +126,7 @@ impl Survey {
             }
             () = stop.cancelled() => Some(SurveyEnd::Withdrawn),
             () = lost(own) => Some(SurveyEnd::Withdrawn),
+            () = guilds.up_to_date() => Some(SurveyEnd::Withdrawn),
             () = permit.over.cancelled() => Some(SurveyEnd::Failed("its session did not last")),
             _ = &mut gateway => Some(SurveyEnd::Failed("Discord refused it")),
             end = fill(&mut feed, &mut filler, &permit) => end,

@@ -1,6 +1,6 @@
 //! Tests that a shard's guilds move with it to another node.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use apolo::GuildId;
 use harness::{
@@ -63,6 +63,23 @@ async fn the_guilds_of_a_node_that_stops_in_order_are_on_the_new_owners() {
     let (mut nodes, busiest) = start().await;
 
     nodes.stop(busiest).await;
+
+    have_every_guild(&nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_stop_almost_together_start_again_with_their_guilds() {
+    let (mut nodes, _) = start().await;
+
+    let mut signals = tokio::time::interval(Duration::from_millis(100));
+    for nth in 0..3 {
+        signals.tick().await;
+        nodes.signal(nth, "TERM");
+    }
+    for nth in 0..3 {
+        nodes.ended(nth).await;
+    }
+    (0..3).for_each(|nth| nodes.run(nth));
 
     have_every_guild(&nodes).await;
 }

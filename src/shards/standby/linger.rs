@@ -1,0 +1,65 @@
+//! Keeps a stopping node's copies available until the new owners of its shards have fetched them.
+//!
+//! A new owner resumes at once, so its checkpoint soon passes every other copy. If it stopped too before it had the
+//! guilds, no copy would fit any more, and the shard would need a survey.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use super::{Copies, fetch::ask_reaches};
+use crate::guilds::{CopyPosition, Guilds};
+use crate::model::{NodeId, ShardId};
+use crate::state::State;
+use crate::transport::Transport;
+
+/// How long a stop waits. A fetch usually takes a fraction of a second.
+const LINGER_MAX: Duration = Duration::from_secs(3);
+
+/// How often an owner is asked whether it has its copies.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+impl Copies {
+    /// Waits until no other node needs a copy from this one.
+    pub(crate) fn linger(&self) -> impl Future<Output = ()> + use<> {
+        let state = Arc::clone(&self.states.borrow());
+        let owners = self.others(&state).into_iter().map(|owner| {
+            wait_for_owner(self.guilds.clone(), self.transport.clone(), owner, needs(&state, owner))
+        });
+        let owners = join_all(owners.collect::<Vec<_>>());
+        async move { drop(timeout(LINGER_MAX, owners).await) }
+    }
+}
+
+/// How far the copies of a node's shards have to reach.
+fn needs(state: &State, owner: NodeId) -> Vec<(ShardId, CopyPosition)> {
+    let needs = state.all_owned_by(owner).filter_map(|(id, shard)| {
+        let (session, position) = (shard.session()?.id.clone(), shard.checkpoint().sequence);
+        Some((state.key_of(id), CopyPosition { session, position }))
+    });
+    needs.collect()
+}
+
+async fn wait_for_owner(
+    guilds: Guilds,
+    transport: Transport,
+    owner: NodeId,
+    mut needs: Vec<(ShardId, CopyPosition)>,
+) {
+    while !needs.is_empty() && transport.connected().iter().any(|peer| peer.node == owner) {
+        let shards = needs.iter().map(|(shard, _)| *shard).collect();
+        let Some(reaches) = ask_reaches(&transport, owner, shards).await else { return };
+        for (shard, need) in std::mem::take(&mut needs) {
+            let has_it = reaches.iter().any(|(id, reach)| {
+                *id == shard && reach.session == need.session && reach.position >= need.position
+            });
+            if !has_it && guilds.held(shard).await.is_some_and(|own| own.session == need.session) {
+                needs.push((shard, need));
+            }
+        }
+        if !needs.is_empty() {
+            sleep(ASK_EVERY).await;
+        }
+    }
+}
