@@ -90,7 +90,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
-          # Ready means a member with a leader, a lease and a working disk. Plain /ready also needs a connected bot, and
+          # Ready means a member with a leader and a lease. Plain /ready also needs a connected bot, and
           # the Service leads the bot only to ready nodes, so the two would wait for each other.
           # The answer is true within 2 s, so asking more often tells nothing new. Two in a row, as one may be a slow answer.
           readinessProbe:
@@ -98,8 +98,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # Red only when the disk or the node's loops stand still for 15 s, never for Discord or a lost quorum. 30 s more, as storage
-          # that comes back is better than a restart.
+          # Red only when the node's loops stand still for 15 s, or the disk of a node without a lease; never for Discord.
+          # 30 s more, as storage that comes back is better than a restart.
           livenessProbe:
             httpGet: { path: /health, port: http }
             periodSeconds: 5

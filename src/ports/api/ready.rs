@@ -79,6 +79,14 @@ pub(crate) fn gateway_readiness(view: &StatusView) -> Readiness {
     let own = view.paths.iter().filter(|it| it.node == view.node.name && it.others_reach);
     let no_api = own.filter(|it| it.kind == PathProblemKind::NoApi);
     conditions.extend(no_api.map(|it| condition("discord", false, || it.to_string())));
+    // The bot's REST requests take the same route, and need no disk.
+    for condition in &mut conditions {
+        condition.holds |= match condition.name.as_str() {
+            "disk" => view.lease,
+            "store" | "leader" => view.delivers_without_disk(),
+            _ => false,
+        };
+    }
     let ready = conditions.iter().all(|condition| condition.holds);
     Readiness { ready, conditions, notes: Vec::new() }
 }
@@ -126,18 +134,18 @@ fn of_the_node(view: &StatusView) -> Vec<ReadinessCondition> {
     ]
 }
 
-/// Whether the disk has free space. The node ends at the first write that finds none.
+/// Whether the disk has free space. Without any, writes wait.
 fn disk(space: DiskSpace) -> ReadinessCondition {
     condition("disk", !space.is_full(), || {
         let mib = space.free_bytes >> 20;
         if space.reserve_in_use {
             return format!(
-                "the disk is full: the node uses its reserved space, and {mib} MiB are left; make room, or it will end"
+                "the disk is full: the node uses its reserved space, and {mib} MiB are left; make room, or it can store nothing more"
             );
         }
         if space.is_full() {
             return format!(
-                "the disk is full: {mib} MiB are left; make room, or the node will end"
+                "the disk is full: {mib} MiB are left; make room, or the node can store nothing more"
             );
         }
         format!("{mib} MiB are free")
@@ -566,7 +574,10 @@ mod tests {
         assert!(!is_ready(StatusView { lease: false, ..view.clone() }));
         assert!(!is_ready(StatusView { leader: None, ..view.clone() }));
         assert!(!is_ready(StatusView { draining: true, ..view.clone() }));
-        assert!(!is_ready(StatusView { disk, ..view }));
+        assert!(is_ready(StatusView { disk, ..view.clone() }));
+        let stalled = StatusView { write_under_way_ms: Some(200_000), leader: None, ..view };
+        assert!(is_ready(stalled.clone()));
+        assert!(!is_ready(StatusView { lease: false, ..stalled }));
     }
 
     #[test]

@@ -190,6 +190,13 @@ pub struct ExcessShards {
 }
 
 impl StatusView {
+    /// Whether events flow although the disk stalls. A probe that restarted or unrouted the node would stop them. Raft's
+    /// loop may wait for the disk too, so the lease is the proof that the node's threads run.
+    pub(super) fn delivers_without_disk(&self) -> bool {
+        let under_way = self.write_under_way_ms.map(Duration::from_millis);
+        self.lease && self.store_failure.is_none() && under_way >= Some(STALL_TOLD)
+    }
+
     /// Describes a write or a loop that has been hanging for at least `span`.
     pub(super) fn stall(&self, span: Duration) -> Option<String> {
         let lasts = |ms: u64| Some(Duration::from_millis(ms)).filter(|taken| *taken >= span);
@@ -469,7 +476,8 @@ pub struct HealthBody {
 
 impl From<StatusView> for HealthBody {
     fn from(view: StatusView) -> Self {
-        let stall = view.store_failure.clone().or_else(|| view.stall(STALL_MAX));
+        let hang = || view.stall(STALL_MAX).filter(|_| !view.delivers_without_disk());
+        let stall = view.store_failure.clone().or_else(hang);
         let StatusView { health, node, draining, halted, .. } = view;
         Self { health, node, draining, halted, stall }
     }

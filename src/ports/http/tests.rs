@@ -112,17 +112,20 @@ async fn health_answers_while_the_process_lives_even_if_it_is_not_ready() {
 }
 
 #[tokio::test]
-async fn health_turns_red_where_the_disk_does_not_answer() {
+async fn health_turns_red_where_the_disk_does_not_answer_and_the_lease_has_ended() {
     let running = start(None).await;
     let health_after = async |span_ms| {
         running.source.view.lock().unwrap().write_under_way_ms = span_ms;
         running.json("/health").await
     };
 
+    let (delivering, _) = health_after(Some(200_000)).await;
+    running.source.view.lock().unwrap().lease = false;
     let (busy, body) = health_after(Some(14_999)).await;
     let (hung, why) = health_after(Some(15_000)).await;
     let (back, _) = health_after(None).await;
 
+    assert_eq!(delivering, StatusCode::OK);
     assert_eq!((busy, &body["stall"]), (StatusCode::OK, &Value::Null));
     assert_eq!(hung, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(why["stall"], "the disk has not answered a write for 15 s");
