@@ -62,7 +62,8 @@ where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
     let filter = EnvFilter::builder().parse_lossy(directives(&config.log_level));
-    let lines = tracing_subscriber::fmt().with_env_filter(filter);
+    // A line that can't be written would be reported with `eprintln!`, which panics if the log's disk is full.
+    let lines = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
     match config.log_format {
         LogFormat::Text => Box::new(lines.with_ansi(false).with_writer(OneLine(writer)).finish()),
         LogFormat::Json => Box::new(lines.json().flatten_event(true).with_writer(writer).finish()),

@@ -6,7 +6,7 @@ use apolo::store::{
     Backend as _, LogPosition, OpenError, OpenStore, Record, StoreOptions, StoreWrite, WriteError,
     open,
 };
-use harness::DEADLINE;
+use harness::{DEADLINE, until};
 
 /// A tmpfs of a few megabytes, which is unmounted when this is dropped. `None` if this process may not mount.
 pub(crate) struct SmallDisk(pub(crate) tempfile::TempDir);
@@ -23,7 +23,7 @@ impl SmallDisk {
         mounted.then_some(Self(top))
     }
 
-    fn remount(&self, options: &str) {
+    pub(crate) fn remount(&self, options: &str) {
         let mut mount = Command::new("mount");
         mount.args(["-o", &format!("remount,{options}")]).arg(self.0.path());
         assert!(mount.status().expect("it starts").success());
@@ -54,27 +54,33 @@ fn append(opened: &OpenStore, records: Vec<Record>) -> Result<(), WriteError> {
     answered.recv_timeout(DEADLINE).expect("every write is answered")
 }
 
-#[test]
-fn a_full_disk_is_an_error_and_nothing_acknowledged_is_lost() {
+#[tokio::test]
+async fn a_write_to_a_full_disk_waits_and_nothing_acknowledged_is_lost() {
     let Some(disk) = SmallDisk::mount("size=24m,mode=0700") else { return };
     let path = disk.0.path().join("data");
     let first = start(&path);
     let mut acknowledged = Vec::new();
-    let failed = (0..100_000).find_map(|index| {
-        let record = record(index, 100_000);
-        let written = append(&first, vec![record.clone()]);
-        acknowledged.extend(written.is_ok().then_some(record));
-        written.err()
-    });
-    assert!(failed.as_ref().is_some_and(WriteError::is_disk_full), "{failed:?}");
-    assert!(first.store.failure().borrow().is_some());
+    let (answer, answered) = mpsc::channel();
+    for index in 0..300 {
+        let (answer, write) = (answer.clone(), StoreWrite::Append(vec![record(index, 100_000)]));
+        first.store.submit(write, Box::new(move |result| drop(answer.send((index, result)))));
+    }
+    until("the disk is full", async || first.store.pulse().is_full()).await;
+    for (index, written) in answered.try_iter() {
+        written.unwrap();
+        acknowledged.push(record(index, 100_000));
+    }
+    assert!(first.store.failure().borrow().is_none());
     drop(first);
+    let refused =
+        answered.try_iter().filter(|(_, it)| it.as_ref().is_err_and(WriteError::is_disk_full));
+    assert_eq!(acknowledged.len() + refused.count(), 300);
 
     let second = start(&path);
     let found = second.recovered.records.clone();
     drop(second);
     fs::write(disk.0.path().join("fill"), vec![1; 32 << 20]).unwrap_err();
-    let full = open(&path, &StoreOptions::default());
+    let full = open(&path, &StoreOptions::default()).map(drop);
     disk.remount("size=64m");
     let third = start(&path);
 

@@ -293,7 +293,10 @@ impl Node {
             _ = &mut self.control => NodeError::Ended("the leader's loop"),
             Ok(Some(error)) = &mut self.discord => NodeError::Facts(error),
         };
-        NodeEvent::Failed(failure)
+        // The loops end when the store fails, and may be noticed first.
+        let cause =
+            self.member.store.borrow().clone().filter(|_| matches!(failure, NodeError::Ended(_)));
+        NodeEvent::Failed(cause.map_or(failure, |cause| NodeError::Failed(cause.into())))
     }
 }
 

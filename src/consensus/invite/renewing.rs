@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
+use crate::hooks::spawn_blocking;
 use crate::log::{info, warn};
 use crate::model::{NodeId, UnixMillis};
 use crate::transport::{
@@ -101,7 +102,7 @@ impl CertificateRenewer {
         if self.credentials.is_due(now) || self.kept.issuer() != Some(&signer) {
             self.renew(peer).await
         } else {
-            self.trust(authorities)
+            self.trust(authorities).await
         }
     }
 
@@ -118,12 +119,15 @@ impl CertificateRenewer {
     }
 
     /// Stores the new CAs before it uses them, so that they are still trusted after a restart.
-    fn trust(&mut self, authorities: Vec<CertificateDer<'static>>) -> Result<(), AuthorityError> {
+    async fn trust(
+        &mut self,
+        authorities: Vec<CertificateDer<'static>>,
+    ) -> Result<(), AuthorityError> {
         if authorities == self.kept.authorities() {
             return Ok(());
         }
         let kept = self.kept.trusting(authorities)?;
-        kept.save(&self.directory)?;
+        let kept = self.save(kept).await?;
         kept.trust(&self.credentials)?;
         info!(
             authorities = kept.authorities().len(),
@@ -137,7 +141,7 @@ impl CertificateRenewer {
         let request = SigningRequest::new(self.credentials.identity())?;
         let ask = RenewalRequest::Certificate { request: request.der().to_vec() };
         match self.ask(peer, &ask).await {
-            Some(RenewalReply::Certificate(signed)) => self.accept(request, signed),
+            Some(RenewalReply::Certificate(signed)) => self.accept(request, signed).await,
             Some(RenewalReply::Refused { reason }) => {
                 warn!(node = %peer, reason, "the node certificate was not renewed");
                 Ok(())
@@ -146,7 +150,7 @@ impl CertificateRenewer {
         }
     }
 
-    fn accept(
+    async fn accept(
         &mut self,
         request: SigningRequest,
         signed: SignedCertificate,
@@ -162,11 +166,18 @@ impl CertificateRenewer {
         // Check that the key matches the certificate, and then store both before they are used. After a restart, peers
         // then see the same certificate.
         kept.credentials()?;
-        kept.save(&self.directory)?;
+        let kept = self.save(kept).await?;
         kept.install(&self.credentials)?;
         metrics::counter!("apolo_transport_renewals_total").increment(1);
         info!(identity = %kept.identity(), "a member renewed this node's certificate");
         self.kept = kept;
         Ok(())
+    }
+
+    /// Uses another thread, because this one must not wait for the disk.
+    async fn save(&self, kept: StoredCertificate) -> Result<StoredCertificate, AuthorityError> {
+        let directory = self.directory.clone();
+        let saving = spawn_blocking(move || kept.save(&directory).map(|()| kept));
+        saving.await.expect("saving a certificate does not panic")
     }
 }

@@ -20,6 +20,7 @@
 
 mod codec;
 mod config;
+mod disk;
 mod durable;
 mod error;
 mod forwarding;

@@ -7,29 +7,44 @@ use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::mpsc::{SyncSender, sync_channel},
+    sync::{
+        Arc,
+        mpsc::{Sender, channel},
+    },
     thread::{self, JoinHandle},
+    time::Duration,
 };
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use super::{
     Backend, DirectoryIdentity, LogPosition, Pulse, SnapshotWriter, StoreWrite, StoredSnapshot,
     WriteDone, WriteError,
     database::{Database, Purged},
     identity::IdentityFile,
+    room::{Room, is_lack_of_room},
     snapshot,
-    writer::{StoreWriter, WriteJob},
+    writer::{StoreWriter, WriteJob, note_failure},
 };
-use crate::log::error;
+use crate::log::{error, warn};
 
-/// The most writes that may be queued. Raft limits what is in flight to far less. If the queue is full, callers block.
-const QUEUE_MAX: usize = 4096;
+/// The most bytes of queued writes. Raft's log holds as much again. Checkpoints alone take hours to fill this. Beyond it
+/// the store fails, so the node ends with the cause instead of running out of memory.
+pub(super) const QUEUED_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// About how much memory a queued write needs besides its content.
+const JOB_BYTES: usize = 256;
+
+/// The wait before a snapshot that did not fit is tried again. Each attempt encodes the whole state.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
 
 /// An open and locked data directory. Dropping it writes everything that is still queued, and unlocks the directory.
 pub struct DiskStore {
     directory: PathBuf,
-    queue: Option<SyncSender<WriteJob>>,
+    queue: Option<Sender<WriteJob>>,
+    /// Has a permit for each byte that may still be queued.
+    memory: Arc<Semaphore>,
+    room: Room,
     thread: Option<JoinHandle<()>>,
     pulse: Pulse,
     /// Never read. The directory stays locked until this file is dropped.
@@ -55,13 +70,15 @@ impl DiskStore {
         purged: Option<Purged>,
     ) -> io::Result<Self> {
         let failure = watch::Sender::new(None);
-        let (queue, jobs) = sync_channel(QUEUE_MAX);
+        let (queue, jobs) = channel();
         let chains: BTreeMap<_, _> = chains
             .into_iter()
             .map(|(position, chain)| (position.index, (position.term, chain)))
             .collect();
         let (panicked, failed, pulse) = (failure.clone(), failure.clone(), Pulse::default());
+        let room = Room::new(directory, pulse.clone());
         let writer = StoreWriter {
+            room: room.clone(),
             directory: directory.to_owned(),
             log,
             file,
@@ -77,16 +94,14 @@ impl DiskStore {
             // closed.
             if catch_unwind(AssertUnwindSafe(|| writer.run(&jobs))).is_err() {
                 let error = io::Error::other("the writer panicked");
-                panicked.send_if_modified(|failure| {
-                    let first = failure.is_none();
-                    failure.get_or_insert_with(|| WriteError::io("write", error));
-                    first
-                });
+                note_failure(&panicked, WriteError::io("write", error));
             }
         })?;
         Ok(Self {
             directory: directory.to_owned(),
             queue: Some(queue),
+            memory: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
+            room,
             thread: Some(thread),
             failure,
             pulse,
@@ -94,19 +109,26 @@ impl DiskStore {
         })
     }
 
-    fn keep_snapshot(&self, save: impl FnOnce(&Path) -> io::Result<()>) -> Result<(), WriteError> {
-        if let Some(error) = self.failure.borrow().clone() {
-            return Err(error);
+    /// Repeats `save` while the disk has no room. That is safe, because each attempt writes a new file.
+    fn keep_snapshot(&self, save: impl Fn(&Path) -> io::Result<()>) -> Result<(), WriteError> {
+        let mut has_warned = false;
+        while self.failure.borrow().is_none() {
+            match save(&self.directory) {
+                Ok(()) => return Ok(()),
+                Err(error) if is_lack_of_room(&error) => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        warn!("the disk has no room for a snapshot, so the log grows until it has");
+                    }
+                    // If this fails, the next attempt overwrites the file.
+                    let _ = snapshot::remove_unfinished(&self.directory);
+                    thread::sleep(SNAPSHOT_RETRY);
+                }
+                Err(error) => {
+                    note_failure(&self.failure, WriteError::io("save the snapshot", error))
+                }
+            }
         }
-        save(&self.directory).map_err(|source| {
-            let error = WriteError::io("save the snapshot", source);
-            self.failure.send_if_modified(|failure| {
-                let first = failure.is_none();
-                failure.get_or_insert_with(|| error.clone());
-                first
-            });
-            error
-        })
+        Err(self.error())
     }
 
     fn error(&self) -> WriteError {
@@ -117,8 +139,15 @@ impl DiskStore {
 impl Backend for DiskStore {
     fn submit(&self, write: StoreWrite, done: WriteDone) {
         let Some(queue) = &self.queue else { return done(Err(self.error())) };
+        let bytes = u32::try_from(write.len() + JOB_BYTES).unwrap_or(u32::MAX);
+        let Ok(memory) = Arc::clone(&self.memory).try_acquire_many_owned(bytes) else {
+            let mib = QUEUED_BYTES_MAX >> 20;
+            let why = format!("{mib} MiB of writes are waiting for a disk that is full or stalled");
+            note_failure(&self.failure, WriteError::io("queue a write", io::Error::other(why)));
+            return done(Err(self.error()));
+        };
         let (waits, now) = if write.is_durable() { (Some(done), None) } else { (None, Some(done)) };
-        let refused = queue.send(WriteJob { write, done: waits }).err();
+        let refused = queue.send(WriteJob { write, done: waits, _memory: memory }).err();
         match (refused, now) {
             (None, Some(done)) => done(Ok(())),
             (None, None) => {}
@@ -167,6 +196,7 @@ impl Backend for DiskStore {
 impl Drop for DiskStore {
     fn drop(&mut self) {
         self.queue = None;
+        self.room.close();
         if let Some(thread) = self.thread.take() {
             // The panic has already been reported as a failure.
             let _panicked = thread.join();

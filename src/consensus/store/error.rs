@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::model::ClusterId;
 
-use super::{DepartureMarker, LogPosition, Tombstone};
+use super::{DepartureMarker, LogPosition, Tombstone, room::is_lack_of_room};
 
 /// Why a data directory was not opened. The attempt has not destroyed any data.
 #[derive(Debug, Error)]
@@ -263,7 +263,7 @@ impl WriteError {
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         match self {
-            Self::Io { source, .. } => source.kind() == io::ErrorKind::StorageFull,
+            Self::Io { source, .. } => is_lack_of_room(source),
             Self::OtherCluster(_) | Self::Closed => false,
         }
     }

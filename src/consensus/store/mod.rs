@@ -14,6 +14,7 @@
 //! - A directory that fails this check is moved to quarantine, so a node that has lost its memory can't vote with it.
 //! - After the first disk error, every later write fails. A second fsync would not recover what the failed one has
 //!   lost.
+//! - Submitting a write never blocks. While the disk stalls or is full (`room.rs`), writes wait in memory.
 //!
 //! It knows nothing about Raft's rules, entries or states. It compares log positions and treats everything else as
 //! bytes. It can't detect a directory that was restored from an old copy.
@@ -42,6 +43,7 @@ mod quarantine;
 mod real_sync;
 mod reinstate;
 mod reserved_space;
+mod room;
 mod sealed;
 mod snapshot;
 mod startup_check;
@@ -66,6 +68,7 @@ pub(crate) use preview::preview;
 pub use promise::Promise;
 pub use pulse::Pulse;
 pub use quarantine::{Quarantine, Tombstone, quarantines};
+pub(crate) use reserved_space::release as release_reserved_space;
 pub use reserved_space::space;
 #[cfg(test)]
 pub(crate) use tests::hold::Hold;

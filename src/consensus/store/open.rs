@@ -24,7 +24,7 @@ use super::{
     promise,
     quarantine::{self, quarantine},
     reinstate::reinstate,
-    reserved_space,
+    reserved_space, room,
     startup_check::StartupVerdict,
     sync,
 };
@@ -124,7 +124,11 @@ pub fn open(path: &Path, options: &StoreOptions) -> Result<OpenStore, OpenError>
     }
     // 3. Reserve disk space. Then open the database, and check that nothing acknowledged is missing.
     let told = |source| refused(path, "reserve disk space", source);
-    reserved_space::load(path).map_err(told)?;
+    if reserved_space::load(path).map_err(told)? && !room::has_free(path, 2 * room::NEEDED_BYTES) {
+        // Otherwise the first writes would wait for room, and no shard could start.
+        reserved_space::release(path).map_err(told)?;
+        repairs.push(Repair::ReservedSpaceReleased);
+    }
     let checked = check(path, options, &identity, &mut repairs)?;
     let (log, scan, snapshot, verdict) = match checked {
         Ok(checked) => checked,

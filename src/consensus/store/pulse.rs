@@ -29,6 +29,7 @@ pub struct Pulse(Arc<Mutex<WriteTimes>>);
 #[derive(Debug, Default)]
 struct WriteTimes {
     began: Option<Instant>,
+    is_full: bool,
     /// When each slow write ended, and how long it took.
     slow: VecDeque<(Instant, Duration)>,
 }
@@ -48,6 +49,16 @@ impl Pulse {
         let (count, sum) =
             recent.fold((0, Duration::ZERO), |(count, sum), (_, took)| (count + 1, sum + *took));
         (count >= SLOW_WRITES_MIN).then(|| sum / count)
+    }
+
+    /// Whether the current group waits for room on the disk.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.0.lock().unpoisoned().is_full
+    }
+
+    pub(super) fn note_full(&self, is_full: bool) {
+        self.0.lock().unpoisoned().is_full = is_full;
     }
 
     pub(super) fn begin(&self) {

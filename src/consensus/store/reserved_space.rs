@@ -1,4 +1,4 @@
-//! Reserves some disk space, so that a node can start once more when the disk is full.
+//! Reserves some disk space, so that a node can stop in order and start once more when the disk is full.
 
 use std::{
     fs::OpenOptions,
@@ -59,7 +59,7 @@ fn space_by(directory: &Path, free: impl Fn() -> io::Result<u64>) -> io::Result<
 }
 
 /// Releases the reserved space. Returns `false` if there was none.
-pub(super) fn release(directory: &Path) -> io::Result<bool> {
+pub(crate) fn release(directory: &Path) -> io::Result<bool> {
     let path = directory.join(data_dir::RESERVED_SPACE);
     let held = path.exists();
     sync::remove(&path)?;

@@ -11,7 +11,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{LogPosition, SnapshotWriter, StoredSnapshot, sync};
+use super::{LogPosition, SnapshotWriter, StoredSnapshot, room, sync};
 use crate::data_dir;
 
 const MAGIC: [u8; 8] = *b"apolo-sn";
@@ -44,6 +44,7 @@ pub(super) enum FoundSnapshot {
 
 /// Replaces the snapshot, and returns once the new one is durable.
 pub(super) fn save(directory: &Path, snapshot: &StoredSnapshot) -> io::Result<()> {
+    check_room(directory, snapshot.state.len() as u64)?;
     sync::replace(&directory.join(data_dir::SNAPSHOT), &[&head(snapshot)?, &snapshot.state])
 }
 
@@ -58,6 +59,7 @@ pub(super) fn save_written(
     let mut sums = Sums::default();
     state(&mut sums)?;
     let length = sums.length;
+    check_room(directory, length)?;
     let head =
         encode_head(&SnapshotHeader { last, meta: meta.to_vec(), length, sums: sums.finish() })?;
     sync::replace_with(&directory.join(data_dir::SNAPSHOT), |file| {
@@ -70,6 +72,17 @@ pub(super) fn save_written(
         assert_eq!(noted.written, length, "a state is written the same each time");
         Ok(())
     })
+}
+
+/// Fails if a state of this many bytes would take the room that the log needs.
+fn check_room(directory: &Path, bytes: u64) -> io::Result<()> {
+    let fits = room::has_free(directory, bytes + room::NEEDED_BYTES);
+    if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
+}
+
+/// Deletes what an attempt to save a snapshot has left.
+pub(super) fn remove_unfinished(directory: &Path) -> io::Result<()> {
+    sync::remove(&directory.join(data_dir::SNAPSHOT).with_extension("new"))
 }
 
 /// Computes the checksums of everything that is written to it.

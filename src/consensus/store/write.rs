@@ -149,8 +149,7 @@ pub type WriteDone = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 /// ([`MemoryStore`](super::MemoryStore)).
 pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Queues a write. Writes take effect in the order of these calls. If the write [must be
-    /// durable](StoreWrite::is_durable), `done` is called once it is; otherwise as soon as it is queued. Blocks while
-    /// the queue is full.
+    /// durable](StoreWrite::is_durable), `done` is called once it is; otherwise as soon as it is queued. Never blocks.
     fn submit(&self, write: StoreWrite, done: WriteDone);
 
     /// Replaces the snapshot, and returns once the new one is durable. Blocks for as long as the disk takes.

@@ -6,7 +6,10 @@ use std::{
     sync::mpsc::{Receiver, TryRecvError},
 };
 
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{OwnedSemaphorePermit, watch},
+    time::Instant,
+};
 
 use crate::log::error;
 use crate::model::ClusterId;
@@ -19,6 +22,7 @@ use super::{
     identity::IdentityFile,
     open::owner,
     promise,
+    room::Room,
 };
 
 /// The most writes that share one barrier. Without a limit, the first of them could wait forever while the queue keeps
@@ -32,6 +36,8 @@ const GROUP_BYTES_MAX: usize = 256 * 1024;
 pub(super) struct WriteJob {
     pub(super) write: StoreWrite,
     pub(super) done: Option<WriteDone>,
+    /// Its share of the queue's memory.
+    pub(super) _memory: OwnedSemaphorePermit,
 }
 
 #[derive(Debug)]
@@ -47,6 +53,7 @@ pub(super) struct StoreWriter {
     pub(super) deleting: Option<u64>,
     pub(super) failure: watch::Sender<Option<WriteError>>,
     pub(super) pulse: Pulse,
+    pub(super) room: Room,
 }
 
 impl StoreWriter {
@@ -61,6 +68,10 @@ impl StoreWriter {
                 Some(first)
             };
             self.pulse.begin();
+            let has_failed = self.failure.borrow().is_some();
+            if !has_failed && let Err(error) = self.room.wait() {
+                note_failure(&self.failure, error);
+            }
             if let Some(first) = first {
                 self.commit(gather(first, queue));
             }
@@ -74,7 +85,7 @@ impl StoreWriter {
     /// Writes a group, makes it durable, and reports the result of each write.
     fn commit(&mut self, group: Vec<WriteJob>) {
         let mut staged = Vec::new();
-        for WriteJob { write, done } in group {
+        for WriteJob { write, done, .. } in group {
             let result = self.stage(write, &mut staged);
             match (result, done) {
                 (Ok(()), done) => staged.extend(done),
@@ -266,15 +277,25 @@ impl StoreWriter {
     }
 
     fn fail(&self, error: WriteError) {
-        self.failure.send_if_modified(|failure| {
-            if failure.is_some() {
-                return false;
-            }
-            error!(%error, "the store failed; nothing more is written");
-            *failure = Some(error);
-            true
-        });
+        let is_first = self.failure.borrow().is_none();
+        if is_first && error.is_disk_full() {
+            // Only a restart helps sled now, and that needs room. Until then the node is more useful as it is.
+            let _closed = self.room.wait_by_trying();
+        }
+        note_failure(&self.failure, error);
     }
+}
+
+/// Publishes the store's first error. No write is acknowledged after it.
+pub(super) fn note_failure(failure: &watch::Sender<Option<WriteError>>, error: WriteError) {
+    failure.send_if_modified(|failure| {
+        if failure.is_some() {
+            return false;
+        }
+        error!(%error, "the store failed; nothing more is written");
+        *failure = Some(error);
+        true
+    });
 }
 
 fn gather(first: WriteJob, queue: &Receiver<WriteJob>) -> Vec<WriteJob> {

@@ -67,7 +67,7 @@ pub(crate) enum SubmitError {
     Unavailable,
     /// The change was proposed, and may or may not take effect.
     InDoubt,
-    /// Too many changes are waiting. Nothing was changed.
+    /// Too many changes are waiting, or the disk of a single node takes none. Nothing was changed.
     Busy,
     /// The node is stopping, or was removed.
     Stopped,
@@ -214,6 +214,11 @@ impl<C: BatchedChange> Batcher<C> {
         let changes: Vec<_> = batch.iter().map(|queued| queued.change.clone()).collect();
         let mut doubtful = false;
         let error = loop {
+            if self.raft.blocking_disk().is_some() {
+                // The pause slows down callers that try again at once.
+                sleep(RETRY).await;
+                break if doubtful { SubmitError::InDoubt } else { SubmitError::Busy };
+            }
             match self.raft.propose(C::command(sent, changes.clone())).await {
                 Ok(outcome) => {
                     if let Some(outcomes) = C::outcomes(outcome) {

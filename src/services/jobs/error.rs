@@ -28,9 +28,9 @@ pub enum JobsError {
         "the outcome is in doubt: the change may have been made, or may still be; a key (`once`) keeps a job from being added twice until it has ended"
     )]
     InDoubt,
-    /// Too many operations are waiting on this node. Nothing was changed.
+    /// Too many operations are waiting on this node, or its disk is full or stalled. Nothing was changed.
     #[error(
-        "too many changes of jobs are waiting on this node, so nothing was changed; try again later"
+        "too many changes of jobs are waiting on this node, or its disk is full or stalled, so nothing was changed; try again later"
     )]
     Busy,
     /// A member runs a version without a job queue.

@@ -20,9 +20,9 @@ pub enum KvError {
         "the outcome of the write is unknown: it may have been applied, or may still be; read the key before you write it again"
     )]
     InDoubt,
-    /// Too many operations are waiting on this node. Nothing was changed.
+    /// Too many operations are waiting on this node, or its disk is full or stalled. Nothing was changed.
     #[error(
-        "too many writes are waiting on this node, so nothing was changed; write less, or try again later"
+        "too many writes are waiting on this node, or its disk is full or stalled, so nothing was changed; write less, or try again later"
     )]
     Busy,
     /// The changes that a watch asked for are no longer stored.

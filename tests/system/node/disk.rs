@@ -5,11 +5,11 @@ use std::{
     io::Write as _,
     net::SocketAddr,
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{Output, Stdio},
 };
 
 use apolo::simulator::Simulator;
-use harness::{NodeProcess, apolo, free_address, said, until};
+use harness::{NodeProcess, apolo, free_address, process::Process, said, until};
 
 use super::discord;
 use crate::store::SmallDisk;
@@ -48,20 +48,21 @@ struct Running {
     process: NodeProcess,
     data_dir: PathBuf,
     http: SocketAddr,
+    gateway: SocketAddr,
 }
 
 impl Running {
     fn start(discord: &Simulator, disk: &Path) -> Self {
-        let (data_dir, http) = (disk.join("data"), free_address());
+        let (data_dir, http, gateway) = (disk.join("data"), free_address(), free_address());
         let mut node = apolo();
         node.args(["run", "--quic-addr=127.0.0.1:0", "--bot-addr=none"])
-            .args(["--http-addr", &http.to_string()])
+            .args(["--http-addr", &http.to_string(), "--gateway-addr", &gateway.to_string()])
             .env("APOLO_DATA_DIR", &data_dir)
             .env("DISCORD_API", discord.api_url())
             .env("DISCORD_TOKEN", "any")
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        Self { process: NodeProcess::start(&mut node), data_dir, http }
+        Self { process: NodeProcess::start(&mut node), data_dir, http, gateway }
     }
 
     async fn says(&self, text: &str) {
@@ -71,6 +72,17 @@ impl Running {
             said(&status.output().expect("the binary was built")).contains(text)
         })
         .await;
+    }
+
+    fn put(&self, key: &str) -> Output {
+        let mut put = apolo();
+        put.args(["kv", "put", key, "value"]).env("APOLO_DATA_DIR", &self.data_dir);
+        put.output().expect("the binary was built")
+    }
+
+    async fn refuses_writes(&self) {
+        let refusal = "the node's disk is full, so nothing was changed";
+        until(refusal, async || said(&self.put("refused")).contains(refusal)).await;
     }
 
     /// Whether `/metrics` reports that the disk has room.
@@ -101,7 +113,7 @@ async fn a_disk_that_fills_up_is_told_until_there_is_room_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_a_full_disk_has_ended_starts_on_its_reserved_space_and_gets_it_back() {
+async fn a_node_with_a_full_disk_restarts_on_its_reserved_space_and_gets_it_back() {
     let Some(disk) = SmallDisk::for_a_node() else { return };
     let discord = discord(1).await;
     let node = Running::start(&discord, disk.0.path());
@@ -110,7 +122,8 @@ async fn a_node_that_a_full_disk_has_ended_starts_on_its_reserved_space_and_gets
     assert!(reserved.exists());
 
     disk.leave(0);
-    assert!(!node.process.ended().await.success());
+    node.refuses_writes().await;
+    drop(node.process);
 
     let node = Running::start(&discord, disk.0.path());
     node.says("NO disk the disk is full: the node uses its reserved space").await;
@@ -118,4 +131,25 @@ async fn a_node_that_a_full_disk_has_ended_starts_on_its_reserved_space_and_gets
     fs::remove_file(disk.filler()).expect("removed");
     node.says("ok disk").await;
     assert!(reserved.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_with_a_full_disk_delivers_and_refuses_writes_until_there_is_room() {
+    // The copy of the guilds needs this much.
+    let Some(disk) = SmallDisk::mount("size=512m,mode=0700") else { return };
+    let discord = discord(1).await;
+    let node = Running::start(&discord, disk.0.path());
+    node.says("ok shards").await;
+    let bot = Process::start(node.gateway, [0, 1]).await;
+    bot.until("a message", |got| !got.messages.is_empty()).await;
+
+    disk.remount(&format!("size={SIZE_MIB}m"));
+    disk.leave(0);
+    node.refuses_writes().await;
+
+    let before = bot.got().messages.len();
+    bot.until("more messages", |got| got.messages.len() > before + 10).await;
+    fs::remove_file(disk.filler()).expect("removed");
+    until("a write", async || node.put("accepted").status.success()).await;
+    assert_eq!((bot.got().closed, discord.truth().identifies_accepted), (None, 1));
 }

@@ -12,6 +12,7 @@ use crate::api::{
 use crate::kv::{self, Change, Consistency, KeyChange, Kv, KvError, Namespace};
 use crate::lease::Clock;
 use crate::node::start::member::ClusterMember;
+use crate::raft::RaftHandle;
 use crate::state::{
     State,
     kv::{KeyEntry, KeyPath, KvOperation, KvOutcome, Value},
@@ -194,6 +195,22 @@ fn row(state: &State, path: &KeyPath, entry: &KeyEntry) -> KvRow {
         modified: entry.modified,
         ttl_ms: entry.expires_at.map(|at| at.saturating_sub(state.kv().now_ms())),
     }
+}
+
+/// Names the disk in an error, if it is the cause.
+pub(super) fn naming_disk<T>(
+    answer: Result<T, RequestError>,
+    raft: &RaftHandle,
+) -> Result<T, RequestError> {
+    answer.map_err(|error| match (error, raft.blocking_disk()) {
+        (RequestError::Unavailable(_), Some(cause)) => {
+            RequestError::Unavailable(format!("{cause}, so nothing was changed"))
+        }
+        (RequestError::InDoubt(why), Some(cause)) => {
+            RequestError::InDoubt(format!("{cause}, so {why}"))
+        }
+        (error, _) => error,
+    })
 }
 
 /// The problem with a read. Unlike a write, a read never has an unknown result.

@@ -265,11 +265,11 @@ impl Operations for NodeView {
     }
 
     fn kv(&self, request: KvRequest) -> BoxFuture<'_, Result<KvAnswer, RequestError>> {
-        kv::kv(&self.kv, request).boxed()
+        kv::kv(&self.kv, request).map(|answer| kv::naming_disk(answer, &self.raft)).boxed()
     }
 
     fn jobs(&self, request: JobsRequest) -> BoxFuture<'_, Result<JobsAnswer, RequestError>> {
-        self.jobs.answer(request).boxed()
+        self.jobs.answer(request).map(|answer| kv::naming_disk(answer, &self.raft)).boxed()
     }
 
     fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {

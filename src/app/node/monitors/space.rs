@@ -43,7 +43,10 @@ fn log_change(space: DiskSpace, told: &mut bool) {
     let free_mib = space.free_bytes >> 20;
     if space.is_full() && !*told {
         let reserve_in_use = space.reserve_in_use;
-        warn!(free_mib, reserve_in_use, "the disk is full: make room, or the node will end");
+        warn!(
+            free_mib,
+            reserve_in_use, "the disk is full: make room, or the node can store nothing more"
+        );
     } else if *told && !space.is_full() {
         info!(free_mib, "the disk has room again");
     }

@@ -567,11 +567,13 @@ async fn upkeep(metrics: Option<Metrics>, directory: PathBuf, stop: Cancellation
     let Some(metrics) = metrics else {
         return;
     };
+    let mut measuring: Option<JoinHandle<()>> = None;
     while timeout(METRICS_FOLD_EVERY, stop.cancelled()).await.is_err() {
         metrics.fold();
-        let directory = directory.clone();
-        if let Ok(bytes) = spawn_blocking(move || bytes_in(&directory)).await {
-            metrics::gauge!("apolo_store_bytes").set(bytes as f64);
+        // Not awaited, because the disk may hang.
+        if measuring.as_ref().is_none_or(JoinHandle::is_finished) {
+            let (directory, size) = (directory.clone(), metrics::gauge!("apolo_store_bytes"));
+            measuring = Some(spawn_blocking(move || size.set(bytes_in(&directory) as f64)));
         }
     }
 }

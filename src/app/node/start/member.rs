@@ -153,10 +153,21 @@ impl ClusterMember {
         }
     }
 
+    /// Lets the last checkpoints use the reserved space of a full disk. Without them, the next start would repeat all
+    /// events since the disk became full, or lose its sessions.
+    pub(in crate::app::node) fn make_room_for_the_stop(&self) {
+        if self.raft.is_disk_full()
+            && let Err(error) = store::release_reserved_space(&self.data_dir)
+        {
+            warn!(%error, "could not release the reserved space");
+        }
+    }
+
     /// Stops Raft, and releases the data directory.
     pub(in crate::app::node) async fn leave(self) {
         let Self { raft, mut store, transport, stop, tasks, .. } = self;
-        raft.shutdown().await;
+        // Raft's core may be waiting for the disk.
+        let _ = timeout(RELEASE_WITHIN, raft.shutdown()).await;
         stop.cancel();
         transport.stop().await;
         for task in tasks {

@@ -140,6 +140,7 @@ impl Node {
     async fn end(self) {
         // 1. Stop the shards and the jobs.
         self.draining.cancel();
+        self.member.make_room_for_the_stop();
         self.stop.agent.cancel();
         if timeout(STOP_WITHIN, self.agent).await.is_err() {
             warn!("the shards did not stop in time");

@@ -3,7 +3,7 @@
 use std::{sync::mpsc::RecvTimeoutError, thread, time::Duration};
 
 use super::{PATIENCE, hold::Hold, records, start, vote, waiting};
-use crate::store::{Backend as _, Barrier, StoreOptions, StoreWrite, open};
+use crate::store::{Backend as _, Barrier, StoreOptions, StoreWrite, disk::QUEUED_BYTES_MAX, open};
 
 /// How long the barrier is blocked.
 const STALL: Duration = Duration::from_secs(5);
@@ -46,4 +46,30 @@ fn a_barrier_that_takes_long_delays_acknowledgements_and_loses_nothing() {
     assert!(during.is_some_and(|during| during >= STALL), "{during:?}");
     assert_eq!(recovered.records, [records(1, 0..3), records(2, 3..6)].concat());
     assert_eq!(recovered.vote, Some(vote(2)));
+}
+
+#[test]
+fn writes_to_a_stalled_disk_never_block_and_their_memory_is_bounded() {
+    let (top, hold) = (tempfile::tempdir().unwrap(), Hold::leak());
+    let options = StoreOptions { barrier: Barrier::Held(hold), ..StoreOptions::default() };
+    let store = open(top.path(), &options).unwrap().store;
+    let submit = |records| {
+        let (done, answered) = waiting();
+        store.submit(StoreWrite::Append(records), done);
+        answered
+    };
+    hold.hold();
+    let _first = submit(records(1, 0..1));
+    hold.until_reached();
+
+    let many: Vec<_> = (1..5_000).map(|index| submit(records(1, index..index + 1))).collect();
+    let has_failed_early = store.failure().borrow().is_some();
+    let mut huge = records(1, 5_000..5_001);
+    huge[0].bytes = vec![0; QUEUED_BYTES_MAX - 100_000];
+    let refused = submit(huge).try_recv();
+    hold.release();
+
+    assert!(!has_failed_early);
+    assert!(refused.unwrap().unwrap_err().to_string().contains("full or stalled"));
+    assert!(many.iter().all(|answered| answered.recv_timeout(PATIENCE).unwrap().is_err()));
 }
