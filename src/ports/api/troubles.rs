@@ -9,7 +9,7 @@ use crate::model::HealthStatus;
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trouble {
-    /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskStalled`, `diskSlow`, `paused`,
+    /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskFull`, `diskStalled`, `diskSlow`, `paused`,
     /// `starved`, or the kind of a path problem. Later versions may have more.
     pub kind: String,
     /// The name of the node, if it is about one.

@@ -147,6 +147,7 @@ async fn a_single_node_with_a_full_disk_delivers_and_refuses_writes_until_there_
     disk.leave(0);
     node.refuses_writes().await;
 
+    node.says("is full, so it stores nothing").await;
     let before = bot.got().messages.len();
     bot.until("more messages", |got| got.messages.len() > before + 10).await;
     fs::remove_file(disk.filler()).expect("removed");

@@ -75,7 +75,7 @@ impl ObservedCluster {
             node.is_voter && node.stalled_ms().is_some() && !self.unreached.contains(&node.name)
         });
         if reached.saturating_sub(stalled.count()) < needed {
-            let text = format!("nothing can be committed until a stalled disk recovers: {effect}");
+            let text = format!("nothing can be committed until a disk takes writes: {effect}");
             return Some(trouble("noCommits", Degraded, text));
         }
         (self.leaderless_for >= ABSENT_FROM).then(|| {
@@ -108,6 +108,10 @@ impl ObservedNode {
 
     fn of_its_disk(&self) -> Option<Trouble> {
         let name = &self.name;
+        if self.signs.is_disk_full {
+            let text = format!("the disk of {name} is full, so it stores nothing: make room");
+            return Some(trouble("diskFull", Degraded, text));
+        }
         if let Some(ms) = self.stalled_ms() {
             let text =
                 format!("the disk of {name} is stalled: a write has waited for {} s", ms / 1_000);

@@ -31,6 +31,8 @@ pub(in crate::app::node) struct HealthReport {
 pub(super) struct NodeSigns {
     pub(super) write_under_way_ms: Option<u64>,
     pub(super) slow_write_ms: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_disk_full: bool,
     pub(super) paused_ms: Option<u64>,
     pub(super) starved_percent: Option<u64>,
     /// Whether the bot runs in this node or beside it. Processes on the cluster's gateway are in the state.
@@ -44,6 +46,7 @@ impl NodeSigns {
         Self {
             write_under_way_ms: pulse.under_way().map(whole_millis),
             slow_write_ms: pulse.slow_writes().map(whole_millis),
+            is_disk_full: pulse.is_full(),
             ..Self::default()
         }
     }
