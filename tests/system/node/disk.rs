@@ -9,7 +9,7 @@ use std::{
 };
 
 use apolo::simulator::Simulator;
-use harness::{NodeProcess, apolo, free_address, process::Process, said, until};
+use harness::{NodeProcess, apolo, free_address, nodes::TOKEN, process::Process, said, until};
 
 use super::discord;
 use crate::store::SmallDisk;
@@ -59,7 +59,7 @@ impl Running {
             .args(["--http-addr", &http.to_string(), "--gateway-addr", &gateway.to_string()])
             .env("APOLO_DATA_DIR", &data_dir)
             .env("DISCORD_API", discord.api_url())
-            .env("DISCORD_TOKEN", "any")
+            .env("DISCORD_TOKEN", TOKEN)
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         Self { process: NodeProcess::start(&mut node), data_dir, http, gateway }
