@@ -81,5 +81,6 @@ async fn nodes_that_stop_almost_together_start_again_with_their_guilds() {
     }
     (0..3).for_each(|nth| nodes.run(nth));
 
-    have_every_guild(&nodes).await;
+    nodes.are_whole().await;
+    assert_eq!(nodes.identifies_spent(), 0);
 }
