@@ -21,7 +21,7 @@ mod handoffs;
 mod load;
 mod reach;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use groups::{ABSENT_MAX, NodeGroups};
 pub use handoffs::{COOL_DOWN, HANDOFFS_MAX, LeaderObservations, STUCK_AFTER, handoffs, troubled};

@@ -83,6 +83,10 @@ impl Handoffs {
 
     /// Records which shards have lost their connection. Shards that still wait for their first one do not count.
     fn observe_shards(&mut self, now: Moment, state: &State) {
+        // An outage for all is no node's fault. Otherwise the first shard to return would make the others look stuck.
+        if state.shards().values().all(|shard| shard.health().status != ShardStatus::Ready) {
+            self.disconnected.clear();
+        }
         for (id, shard) in state.shards() {
             let lacks = match shard.health().status {
                 ShardStatus::Disconnected | ShardStatus::Dead => shard.epoch(),
@@ -108,6 +112,26 @@ mod tests {
 
     use super::*;
     use crate::lease::Clock;
+    use crate::placement::{STUCK_AFTER, tests::World};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_shard_to_return_after_an_outage_is_not_stuck_yet() {
+        let (clock, mut world) = (Clock::Simulated(Instant::now()), World::spread(3, 3));
+        let mut handoffs = Handoffs::new(clock.now());
+        let mut moves = |state: &State| {
+            handoffs.plan(clock.now(), state, BTreeMap::new(), GatewayReach::default()).len()
+        };
+        (0..3).for_each(|shard| world.report(shard, ShardStatus::Disconnected, 1));
+        moves(&world.state);
+        advance(2 * STUCK_AFTER).await;
+        moves(&world.state);
+
+        (0..2).for_each(|shard| world.report(shard, ShardStatus::Ready, 1));
+
+        assert_eq!(moves(&world.state), 0);
+        advance(STUCK_AFTER).await;
+        assert_eq!(moves(&world.state), 1);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_is_only_the_first_to_notice_an_outage_keeps_its_shards() {

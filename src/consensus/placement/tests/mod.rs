@@ -23,8 +23,8 @@ use crate::state::{
 };
 
 /// A cluster's state, and the index of its last log entry.
-struct World {
-    state: State,
+pub(crate) struct World {
+    pub(crate) state: State,
     index: u64,
 }
 
@@ -47,7 +47,7 @@ impl World {
     }
 
     /// Creates a cluster whose shards are evenly distributed.
-    fn spread(nodes: u64, shards: u32) -> Self {
+    pub(crate) fn spread(nodes: u64, shards: u32) -> Self {
         let mut world = Self::new(nodes, shards);
         world.assign();
         world
@@ -103,7 +103,7 @@ impl World {
         self.ok(Command::Assign(moves.collect()));
     }
 
-    fn report(&mut self, shard: u32, status: ShardStatus, guild_count: u32) {
+    pub(crate) fn report(&mut self, shard: u32, status: ShardStatus, guild_count: u32) {
         let shard = ShardId(shard);
         let Some(epoch) = self.state.shards()[&shard].epoch() else { return };
         let ready_at = Some(UnixMillis(1));
