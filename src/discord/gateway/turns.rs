@@ -12,10 +12,10 @@ use tokio::{
 
 /// The time between two turns. It is also the least time between two calls to all waiting shards, in case Discord
 /// accepts only some connections.
-const TURN_EVERY: Duration = Duration::from_secs(3);
+const TURN_EVERY: Duration = Duration::from_millis(3_500);
 
-/// The shards that follow are spread over this time.
-const FOLLOW_WITHIN: Duration = Duration::from_secs(1);
+/// The shards that follow are spread over this time. So all are back within 5 s, handshakes included.
+const FOLLOW_WITHIN: Duration = Duration::from_millis(750);
 
 /// The turns of one node. Its shards have clones.
 #[derive(Clone, Debug, Default)]
@@ -102,7 +102,7 @@ mod tests {
 
         let refused: u32 = join_all((0..100).map(shard)).await.into_iter().sum();
 
-        assert_eq!(refused, 20);
+        assert_eq!(refused, 17);
         assert!(back.elapsed() <= TURN_EVERY + FOLLOW_WITHIN);
     }
 

@@ -15,6 +15,9 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// The time between two probes of a lost host. Shards do not wait for these.
 const PROBE_LOST_EVERY: Duration = Duration::from_secs(5);
 
+/// The same while no node reaches the host, which then needs no more load. The shards find the end.
+const PROBE_IN_OUTAGE_EVERY: Duration = Duration::from_secs(60);
+
 /// A host is lost after this many missed probes. They are counted, not timed, so a pause of the process misses one only.
 const MISSED_MAX: u32 = 3;
 
@@ -59,12 +62,14 @@ pub(crate) struct DiscordPath {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Evidence {
-    /// The probes that were missed in a row.
+    /// How many times in a row [`PROBE_EVERY`] has passed without an answer.
     missed: u32,
     /// The last answer or traffic. It is forgotten when the host is lost.
     heard: Option<Instant>,
     /// When the host was last found again.
     returned: Option<Instant>,
+    /// Whether the host is lost for all nodes.
+    is_outage: bool,
 }
 
 impl Evidence {
@@ -76,6 +81,14 @@ impl Evidence {
             0 => Reach::Assumed,
             MISSED_MAX.. if !within(self.heard, TRAFFIC_COUNTS_FOR) => Reach::Lost,
             _ => Reach::Doubted,
+        }
+    }
+
+    const fn pause(&self) -> Duration {
+        match self.missed {
+            ..MISSED_MAX => PROBE_EVERY,
+            _ if self.is_outage => PROBE_IN_OUTAGE_EVERY,
+            _ => PROBE_LOST_EVERY,
         }
     }
 
@@ -104,6 +117,11 @@ impl DiscordPath {
         self.evidence.send_modify(|it| it.heard = Some(Instant::now()));
     }
 
+    /// Sets whether the host is lost for all nodes.
+    pub(crate) fn set_outage(&self, is_outage: bool) {
+        self.evidence.send_modify(|it| it.is_outage = is_outage);
+    }
+
     /// Probes the host.
     pub(crate) fn doubt(&self) {
         self.doubts.notify_one();
@@ -121,10 +139,14 @@ impl DiscordPath {
         loop {
             self.doubts.notified().await;
             let mut probes = FuturesUnordered::new();
+            let mut last: Option<Instant> = None;
             loop {
-                probes.push(probe());
-                let is_lost = self.evidence.borrow().missed >= MISSED_MAX;
-                let next = Instant::now() + if is_lost { PROBE_LOST_EVERY } else { PROBE_EVERY };
+                let (now, pause) = (Instant::now(), self.evidence.borrow().pause());
+                if last.is_none_or(|last| now >= last + pause) {
+                    probes.push(probe());
+                    last = Some(now);
+                }
+                let next = now + PROBE_EVERY;
                 if timeout_at(next, probes.by_ref().any(ready)).await == Ok(true) {
                     break;
                 }
@@ -159,7 +181,10 @@ mod tests {
             path.note_traffic();
             assert_eq!((after(60_000).await, probes.get()), (Reach::Assumed, 0));
             assert_eq!([after(1_500).await, after(2_000).await], [Reach::Doubted, Reach::Lost]);
+            assert_eq!((after(60_000).await, probes.get()), (Reach::Lost, 15));
+            path.set_outage(true);
             assert_eq!((after(60_000).await, probes.get()), (Reach::Lost, 16));
+            path.set_outage(false);
             is_up.set(true);
             assert_eq!([after(5_000).await, after(15_000).await], [Reach::Assumed; 2]);
             assert_eq!(after(1).await, Reach::Confirmed);

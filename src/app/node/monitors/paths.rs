@@ -73,6 +73,12 @@ impl PathMonitor {
                 self.paths.gateway.check();
                 self.paths.api.check();
             }
+            let is_outage = reports.values().all(|it| it.gateway == Reach::Lost);
+            self.paths.gateway.set_outage(is_outage);
+            // Shards notice the end of an outage only at the gateway.
+            self.paths
+                .api
+                .set_outage(is_outage && reports.values().all(|it| it.api == Reach::Lost));
             // 3. Tell the planner and the operator.
             let with = |reach| {
                 reports.iter().filter(|(_, it)| it.gateway == reach).map(|(id, _)| *id).collect()
