@@ -149,9 +149,13 @@ impl Routes {
 pub(super) async fn serve(owner: Arc<Owner>, stream: Stream) {
     let (replies, to_send) = mpsc::unbounded_channel();
     let mut channels: HashMap<u64, Outlet<ToOwner>> = HashMap::new();
+    let retired = stream.retired.clone();
     let take = |(tag, message)| match message {
         Some(ToOwner::Open(shard, request)) => {
-            channels.insert(tag, owner.serve(shard, request, Outlet::new(&replies, tag)));
+            channels.insert(
+                tag,
+                owner.serve(shard, request, Outlet::new(&replies, tag), retired.clone()),
+            );
         }
         Some(message) => {
             if let Some(channel) = channels.get(&tag) {

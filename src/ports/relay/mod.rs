@@ -153,7 +153,7 @@ impl Relay {
         replies: Outlet<ToEntry>,
     ) -> Outlet<ToOwner> {
         if owner == self.0.me {
-            return self.0.owner.serve(shard, request, replies);
+            return self.0.owner.serve(shard, request, replies, CancellationToken::new());
         }
         let protocol = match request {
             Request::Subscribe(_) | Request::Command(_) | Request::VoiceServers(_) => {

@@ -7,6 +7,7 @@ use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     channel::{Inbox, Outlet, next},
@@ -39,12 +40,13 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// Serves a request in a task of its own, which ends with the channel.
+    /// Serves a request in a task of its own, which ends with the channel. `retired` says that its stream is about to end.
     pub(super) fn serve(
         self: &Arc<Self>,
         key: ShardId,
         request: Request,
         replies: Outlet<ToEntry>,
+        retired: CancellationToken,
     ) -> Outlet<ToOwner> {
         let (outlet, inbox) = Outlet::alone();
         let owner = Arc::clone(self);
@@ -58,7 +60,9 @@ impl Owner {
                 }
                 _ if shard.is_side() => None,
                 Request::Subscribe(subscribe) => {
-                    owner.subscription(shard, reader, subscribe, inbox, Arc::new(replies)).await
+                    owner
+                        .subscription(shard, reader, subscribe, inbox, Arc::new(replies), retired)
+                        .await
                 }
                 Request::Guilds { guilds, with_members } => {
                     read_guilds(&reader, guilds, with_members, &replies).await
@@ -79,6 +83,7 @@ impl Owner {
         subscribe: Subscribe,
         mut inbox: Inbox<ToOwner>,
         replies: Arc<Outlet<ToEntry>>,
+        retired: CancellationToken,
     ) -> Option<()> {
         // 1. Wait for the copy, if the process needs it.
         let ready = match subscribe.needs {
@@ -117,9 +122,16 @@ impl Owner {
             subscription.start();
         }
         // 3. Pass on what the entry node says.
+        let mut is_assisting = false;
         loop {
             let message = tokio::select! {
                 message = next(&mut inbox) => message?,
+                // A predecessor can't subscribe again, so events that it has not acknowledged would come twice.
+                () = retired.cancelled(), if is_assisting => {
+                    is_assisting = false;
+                    subscription.relieve();
+                    continue;
+                }
                 () = reader.up_to_date(), if !is_whole => {
                     is_whole = true;
                     replies.send(ToEntry::Outdated);
@@ -142,6 +154,7 @@ impl Owner {
                     // Lent events must come after this.
                     replies.send(ToEntry::Done);
                     subscription.assist();
+                    is_assisting = true;
                 }
                 ToOwner::Open(..) | ToOwner::Next => return None,
             }

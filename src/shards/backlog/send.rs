@@ -165,14 +165,20 @@ impl EventQueue {
         let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return };
         (reader.is_started, self.gap, self.heard) = (true, None, now);
         self.missed = VecDeque::new();
-        if let Some(Predecessor { reader, .. }) =
-            self.predecessor.as_mut().filter(|it| it.reader.is_started)
-        {
-            reader.is_started = false;
-            (reader.sink)(Delivery::Relieved);
+        if let Some(predecessor) = &self.predecessor {
+            self.relieve(predecessor.reader.id);
         }
         self.send_interactions(0, now);
         self.send(now);
+    }
+
+    /// Lends this predecessor no more events, and asks it to acknowledge those that it has.
+    pub(super) fn relieve(&mut self, id: ReaderId) {
+        let reader = self.predecessor.as_mut().map(|it| &mut it.reader);
+        if let Some(reader) = reader.filter(|it| it.id == id && it.is_started) {
+            reader.is_started = false;
+            (reader.sink)(Delivery::Relieved);
+        }
     }
 
     /// Takes an acknowledgement. That of a subscription that was replaced still counts.

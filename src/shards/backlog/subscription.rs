@@ -40,6 +40,11 @@ impl Subscription {
         });
     }
 
+    /// The process that has handed over gets no more events.
+    pub(crate) fn relieve(&self) {
+        self.change(|queue, _| queue.relieve(self.id));
+    }
+
     fn change(&self, change: impl FnOnce(&mut EventQueue, Instant)) {
         if let Some(queue) = self.shared.lock().queue(self.bot_shard) {
             change(queue, Instant::now());

@@ -415,3 +415,19 @@ fn a_claim_that_returns_gets_exactly_the_interactions_that_it_has_not_written() 
 
     assert_eq!((lost.got(), back.got(), rig.dropped()), (vec![1, 2, 3], vec![2, 3], vec![]));
 }
+
+#[test]
+fn a_predecessor_that_is_relieved_early_leaves_later_events_to_its_successor() {
+    let mut rig = Rig::new();
+    let old = rig.start(0, 5);
+    let queue = rig.backlog.queue(old.bot_shard).unwrap();
+    let reader = queue.release(old.id, ShardId(0), false).unwrap();
+    queue.assist(reader, rig.now);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+
+    rig.backlog.queue(old.bot_shard).unwrap().relieve(old.id);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    rig.acknowledge(&old, 1, 1);
+
+    assert_eq!((old.got(), rig.start(0, 6).got()), (vec![1], vec![2]));
+}
