@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     CloseCode, ConnectionEnded, greet, guard,
     hello::{ConnectionPurpose, Mismatch},
-    limits::{ADDRESSES_MAX, RESOLVE, SETTLED},
+    limits::{ADDRESSES_MAX, CONNECT_PATIENT_FACTOR, RESOLVE, SETTLED},
     link::PeerLink,
     network::{Connected, DialTarget, IncomingHandshake, NetworkConnection},
     peer::PeerSlot,
@@ -27,7 +27,7 @@ pub(super) async fn keep(shared: Arc<Shared>, slot: Arc<PeerSlot>) {
             slot.wait_for(|link| link.is_none()).await;
             failures = if up.elapsed() >= SETTLED { 0 } else { failures + 1 };
             continue_after(&shared, failures, &slot).await;
-        } else if let Err(ended) = attempt(&shared, &slot).await {
+        } else if let Err(ended) = attempt(&shared, &slot, failures).await {
             shared.note_refusal(&ended);
             slot.note_failure(ended.to_string());
             failures += 1;
@@ -53,17 +53,21 @@ async fn continue_after(shared: &Shared, failures: u32, slot: &PeerSlot) {
 
 /// Makes a new connection beside the present one. The new one takes over once its hello is complete.
 pub(super) async fn refresh(shared: &Arc<Shared>, slot: &Arc<PeerSlot>) {
-    if let Err(ended) = attempt(shared, slot).await {
+    if let Err(ended) = attempt(shared, slot, 0).await {
         debug!(node = %slot.node, reason = %ended, "the connection was not replaced; trying again soon");
     }
 }
 
-async fn attempt(shared: &Arc<Shared>, slot: &Arc<PeerSlot>) -> Result<(), ConnectionEnded> {
+async fn attempt(
+    shared: &Arc<Shared>,
+    slot: &Arc<PeerSlot>,
+    failures: u32,
+) -> Result<(), ConnectionEnded> {
+    let within = shared.timings.connect * CONNECT_PATIENT_FACTOR.pow(failures % 2);
     let certificate_number = shared.certificate_number();
     let addresses = addresses(slot).await;
     shared.counters.dial();
-    let connection =
-        race(shared, addresses, DialTarget::Node(slot.node), shared.timings.connect).await?;
+    let connection = race(shared, addresses, DialTarget::Node(slot.node), within).await?;
     let serial = slot.next_serial();
     let hello = greet::dialled(
         shared,

@@ -17,6 +17,9 @@ pub(super) const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(10);
 /// probably dead, or has a new address, which the next attempt looks up.
 pub const CONNECT: Duration = Duration::from_millis(300);
 
+/// Every second attempt may take this many times as long, for a far peer whose packets get lost.
+pub(super) const CONNECT_PATIENT_FACTOR: u32 = 3;
+
 /// The first wait after a failed attempt.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
@@ -82,6 +85,10 @@ pub(super) const READ_CHUNK_MIN: usize = 512;
 /// How many streams of the control protocols one side may have open at once on a connection.
 pub const CONTROL_STREAMS_MAX: usize = 32;
 
+/// How many streams of log entries and promises one side may have open at once on a connection: twice the renewals of
+/// one lease. They have places of their own, because control streams may all be waiting for a disk.
+pub const VITAL_STREAMS_MAX: usize = 24;
+
 /// How many streams of messages one side may have open at once on a connection. Each keeps its place while its handler
 /// runs. They have places of their own, so they can't block control streams or snapshots.
 pub const MESSAGE_STREAMS_MAX: usize = 96;
@@ -97,19 +104,22 @@ pub const RELAY_STREAMS_MAX: usize = 4;
 /// sender regards a stream as closed slightly before QUIC does, and the next message must not take a control stream's
 /// room.
 #[expect(clippy::cast_possible_truncation, reason = "a small constant")]
-pub(super) const STREAMS_MAX: u32 =
-    (CONTROL_STREAMS_MAX + 2 * MESSAGE_STREAMS_MAX + BULK_STREAMS_MAX + RELAY_STREAMS_MAX) as u32
-        + 1;
+pub(super) const STREAMS_MAX: u32 = (CONTROL_STREAMS_MAX
+    + VITAL_STREAMS_MAX
+    + 2 * MESSAGE_STREAMS_MAX
+    + BULK_STREAMS_MAX
+    + RELAY_STREAMS_MAX) as u32
+    + 1;
 
-/// How many bytes a peer may send on one stream before they are read: a quarter of a frame. That allows 250 MB/s at a
-/// round trip of 1 ms.
-pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
+/// How many bytes a peer may send on one stream before they are read: half a frame. That allows 2.5 MB/s at a
+/// round trip of 200 ms.
+pub(super) const STREAM_WINDOW: u32 = 512 * 1024;
 
 /// How many bytes a peer may send on one connection before they are read. This bounds the memory that it can take.
-pub(super) const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
+pub(super) const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 
 /// How many sent bytes may wait for an acknowledgement on one connection.
-pub(super) const SEND_WINDOW: u64 = 4 * 1024 * 1024;
+pub(super) const SEND_WINDOW: u64 = 8 * 1024 * 1024;
 
 /// The size of the UDP socket's buffers. With the usual 208 KiB, a burst on loopback lost 14,000 packets.
 pub(super) const SOCKET_BUFFER: usize = 4 * 1024 * 1024;

@@ -9,7 +9,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     Protocol,
-    limits::{BULK_STREAMS_MAX, CONTROL_STREAMS_MAX, MESSAGE_STREAMS_MAX, RELAY_STREAMS_MAX},
+    limits::{
+        BULK_STREAMS_MAX, CONTROL_STREAMS_MAX, MESSAGE_STREAMS_MAX, RELAY_STREAMS_MAX,
+        VITAL_STREAMS_MAX,
+    },
     protocol::Class,
 };
 
@@ -17,6 +20,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct StreamPlaces {
     control: Arc<Semaphore>,
+    vital: Arc<Semaphore>,
     messages: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
     relay: Arc<Semaphore>,
@@ -26,6 +30,7 @@ impl StreamPlaces {
     pub(super) fn new() -> Self {
         Self {
             control: Arc::new(Semaphore::new(CONTROL_STREAMS_MAX)),
+            vital: Arc::new(Semaphore::new(VITAL_STREAMS_MAX)),
             messages: Arc::new(Semaphore::new(MESSAGE_STREAMS_MAX)),
             bulk: Arc::new(Semaphore::new(BULK_STREAMS_MAX)),
             relay: Arc::new(Semaphore::new(RELAY_STREAMS_MAX)),
@@ -35,6 +40,7 @@ impl StreamPlaces {
     pub(super) fn of(&self, protocol: Protocol) -> Arc<Semaphore> {
         match protocol.class() {
             Class::Control => self.control.clone(),
+            Class::Vital => self.vital.clone(),
             Class::Messages => self.messages.clone(),
             Class::Bulk => self.bulk.clone(),
             Class::Relay => self.relay.clone(),

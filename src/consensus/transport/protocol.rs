@@ -43,6 +43,10 @@ pub enum Protocol {
     Rest = 15,
     /// What the leader of a resharding asks about the shards.
     Reshard = 16,
+    /// Raft's log entries, many requests on one stream.
+    Appends = 17,
+    /// The voters' promises, of which leases are made.
+    Promise = 18,
     /// Reports of broken network paths.
     Paths = 19,
     /// A stream of the relay or a REST request, on its way around a broken path.
@@ -53,6 +57,7 @@ pub enum Protocol {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Class {
     Control,
+    Vital,
     Messages,
     Bulk,
     Relay,
@@ -60,7 +65,7 @@ pub(super) enum Class {
 
 impl Protocol {
     /// Every protocol, in the order of its number.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::Raft,
         Self::Lease,
         Self::Permit,
@@ -77,6 +82,8 @@ impl Protocol {
         Self::RelayGuilds,
         Self::Rest,
         Self::Reshard,
+        Self::Appends,
+        Self::Promise,
         Self::Paths,
         Self::Detour,
     ];
@@ -101,6 +108,8 @@ impl Protocol {
             Self::RelayGuilds => "relay_guilds",
             Self::Rest => "rest",
             Self::Reshard => "reshard",
+            Self::Appends => "appends",
+            Self::Promise => "promise",
             Self::Paths => "paths",
             Self::Detour => "detour",
         }
@@ -126,6 +135,8 @@ impl Protocol {
             | Self::RelayGuilds
             | Self::Rest
             | Self::Reshard
+            | Self::Appends
+            | Self::Promise
             | Self::Paths
             | Self::Detour => limits::FRAME_MAX,
         }
@@ -134,8 +145,9 @@ impl Protocol {
     /// Data of streams with a higher priority is sent first.
     pub(super) const fn priority(self) -> i32 {
         match self {
-            Self::Raft => 10,
+            Self::Raft | Self::Promise => 10,
             Self::Lease | Self::Permit | Self::Propose => 9,
+            Self::Appends => 8,
             Self::Join
             | Self::AdminRequest
             | Self::Sign
@@ -162,6 +174,7 @@ impl Protocol {
             | Self::Reshard
             | Self::Paths => Class::Control,
             Self::Ipc | Self::IpcShared | Self::Detour => Class::Messages,
+            Self::Appends | Self::Promise => Class::Vital,
             Self::Snapshot | Self::Neighbour | Self::Guilds => Class::Bulk,
             Self::Relay | Self::RelayGuilds => Class::Relay,
         }
@@ -201,6 +214,8 @@ pub const fn allowed(role: CertificateRole, protocol: Protocol) -> bool {
                 | Protocol::RelayGuilds
                 | Protocol::Rest
                 | Protocol::Reshard
+                | Protocol::Appends
+                | Protocol::Promise
                 | Protocol::Paths
                 | Protocol::Detour
         ) | (CertificateRole::Joiner, Protocol::Join)
@@ -212,7 +227,7 @@ mod tests {
     use super::*;
 
     /// The whole table, written out, so that each new role or protocol needs a decision here.
-    const TABLE: [(CertificateRole, Protocol, bool); 36] = [
+    const TABLE: [(CertificateRole, Protocol, bool); 40] = [
         (CertificateRole::Server, Protocol::Raft, true),
         (CertificateRole::Server, Protocol::Lease, true),
         (CertificateRole::Server, Protocol::Permit, true),
@@ -229,6 +244,8 @@ mod tests {
         (CertificateRole::Server, Protocol::RelayGuilds, true),
         (CertificateRole::Server, Protocol::Rest, true),
         (CertificateRole::Server, Protocol::Reshard, true),
+        (CertificateRole::Server, Protocol::Appends, true),
+        (CertificateRole::Server, Protocol::Promise, true),
         (CertificateRole::Server, Protocol::Paths, true),
         (CertificateRole::Server, Protocol::Detour, true),
         (CertificateRole::Joiner, Protocol::Raft, false),
@@ -247,6 +264,8 @@ mod tests {
         (CertificateRole::Joiner, Protocol::RelayGuilds, false),
         (CertificateRole::Joiner, Protocol::Rest, false),
         (CertificateRole::Joiner, Protocol::Reshard, false),
+        (CertificateRole::Joiner, Protocol::Appends, false),
+        (CertificateRole::Joiner, Protocol::Promise, false),
         (CertificateRole::Joiner, Protocol::Paths, false),
         (CertificateRole::Joiner, Protocol::Detour, false),
     ];
@@ -275,6 +294,9 @@ mod tests {
         }
         assert_eq!(Protocol::from_byte(HELLO), None);
         let numbers = Protocol::ALL.map(|protocol| protocol as u8);
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 19, 20]);
+        assert_eq!(
+            numbers,
+            [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20]
+        );
     }
 }
