@@ -4,7 +4,9 @@
 mod simulation;
 
 #[cfg(any(debug_assertions, feature = "simulation"))]
-use simulation::main;
+fn main() -> impl std::process::Termination {
+    simulation::main()
+}
 
 #[cfg(not(any(debug_assertions, feature = "simulation")))]
 fn main() -> Result<(), &'static str> {

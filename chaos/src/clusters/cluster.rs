@@ -233,17 +233,30 @@ impl Cluster {
         Err(self.late("a node stops with status 0", STOPPED_WITHIN, status.to_string()))
     }
 
-    /// Watches the shards for `span`. Returns the time from now to the last moment at which a shard was not connected.
-    pub(super) async fn watch(&self, span: Duration) -> Duration {
-        let began = Instant::now();
-        let mut down = Duration::ZERO;
-        while began.elapsed() < span {
-            if self.established() < self.shards {
+    /// Watches the shards for `span`, and then until all run. Returns the time from now to the last moment at which one
+    /// did not.
+    pub(super) async fn watch(&self, what: &str, span: Duration) -> Result<Duration, ClusterError> {
+        let (began, mut down) = (Instant::now(), Duration::ZERO);
+        while began.elapsed() < span + WELL_WITHIN {
+            if !self.runs_all_shards().await {
                 down = began.elapsed();
+            } else if began.elapsed() >= span {
+                return Ok(down);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(VIEW_EVERY).await;
         }
-        down
+        Err(self.late(what, WELL_WITHIN, format!("{} shards up", self.established())))
+    }
+
+    /// A connection alone proves nothing, because a node without a lease keeps it.
+    async fn runs_all_shards(&self) -> bool {
+        let mut leased = 0;
+        for nth in self.nodes.living() {
+            let view = self.nodes.view_of(nth).await.filter(|view| view.lease);
+            let owners = view.into_iter().flat_map(|view| view.shards).filter_map(|it| it.node);
+            leased += owners.filter(|owner| *owner == self.nodes.nodes[nth].name).count();
+        }
+        leased >= self.shards && self.established() >= self.shards
     }
 
     pub(super) fn late(&self, what: &str, within: Duration, seen: String) -> ClusterError {

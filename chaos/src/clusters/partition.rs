@@ -120,8 +120,7 @@ pub async fn partition(
 async fn cut(cluster: &mut Cluster, shape: Shape, cut_for: Duration) -> Result<Cut, ClusterError> {
     let before = cluster.whole("all is well", WELL_WITHIN).await?;
     let firewall = drop_in(cluster, &before, shape)?;
-    let down = cluster.watch(cut_for).await;
-    cluster.connected(&format!("{shape:?}: every shard runs somewhere"), WELL_WITHIN).await?;
+    let down = cluster.watch(&format!("{shape:?}: every shard runs somewhere"), cut_for).await?;
     drop(firewall);
     let healed = Instant::now();
     let after = cluster.whole(&format!("{shape:?}: all is well again"), WELL_WITHIN).await?;
