@@ -69,6 +69,7 @@ pub use shards::bot;
 pub use app::kubernetes;
 #[doc(hidden)]
 pub use base::{codec, hooks};
+pub(crate) use consensus::promises;
 #[doc(hidden)]
 pub use consensus::{cluster, invite, lease, placement, raft, state, store, transport};
 #[doc(hidden)]

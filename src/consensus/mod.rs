@@ -6,6 +6,7 @@
 //! | `placement` | the planner; pure |
 //! | `raft` | openraft on top of `store`, `state` and `transport` |
 //! | `lease` | leases and fences |
+//! | `promises` | leases from a majority of the voters, and when a node is lost |
 //! | `store` | the disk: log, vote, snapshot, identity, startup check |
 //! | `transport` | QUIC with mutual TLS, certificates, peers, and a simulated twin for tests |
 //! | `cluster` | finding peers, forming and joining a cluster |
@@ -19,6 +20,7 @@ pub mod invite;
 pub mod lease;
 #[doc(hidden)]
 pub mod placement;
+pub(crate) mod promises;
 #[doc(hidden)]
 pub mod raft;
 #[doc(hidden)]

@@ -20,13 +20,16 @@ pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
     ("the leader has decided to switch", PausePoint::LeaderBeforeSwitch),
 ];
 
-pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 17] = [
+pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 20] = [
     ("stale-ownership", PlantedFault::StaleOwnership),
     ("unchecked-return", PlantedFault::UncheckedReturn),
     ("unleased-resume", PlantedFault::UnleasedResume),
     ("early-vote", PlantedFault::EarlyVote),
     ("early-append", PlantedFault::EarlyAppend),
     ("early-takeover", PlantedFault::EarlyTakeover),
+    ("minority-lease", PlantedFault::MinorityLease),
+    ("unconfirmed-loss", PlantedFault::UnconfirmedLoss),
+    ("promise-during-loss", PlantedFault::PromiseDuringLoss),
     ("forgotten-loss", PlantedFault::ForgottenLoss),
     ("early-checkpoint", PlantedFault::EarlyCheckpoint),
     ("unmarked-redelivery", PlantedFault::UnmarkedRedelivery),

@@ -26,3 +26,12 @@ fn a_planted_fault_is_found_and_the_printed_command_repeats_it() {
     assert!(again.contains(failure), "{again}");
     assert!(u64::from_str_radix(again.lines().last().unwrap(), 16).is_ok(), "{again}");
 }
+
+#[test]
+fn events_flow_while_one_disk_or_all_disks_stall() {
+    for trouble in ["stalled-follower", "stalled-disks"] {
+        let (status, said) = simulate(&["--seed", "1", "--trouble", trouble]);
+
+        assert_eq!(status, Some(0), "{said}");
+    }
+}

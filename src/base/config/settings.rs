@@ -242,7 +242,7 @@ pub const SETTINGS: &[Setting] = &[
         env: &["APOLO_PROFILE"],
         placeholder: "PROFILE",
         help: "How quickly a silent node counts as lost; must be the same on all nodes",
-        expected: "lan, fast (one data centre, where nothing ever stalls for 30 ms) or wan (several regions, with round trips below 200 ms)",
+        expected: "lan, fast (one data centre, where nothing ever stalls for 30 ms) or wan (machines that pause for seconds)",
         default: Some("lan"),
         scope: Scope::Node,
         set: |config, text| value::profile(text).map(|profile| config.profile = profile),

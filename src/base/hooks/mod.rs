@@ -53,6 +53,12 @@ pub enum PlantedFault {
     EarlyAppend,
     /// A node's shards are taken before its lease has ended.
     EarlyTakeover,
+    /// A node counts a lease from a minority of the voters.
+    MinorityLease,
+    /// A leader completes a loss by its own last promise, without those of a quorum.
+    UnconfirmedLoss,
+    /// A voter goes on promising after it has confirmed a loss.
+    PromiseDuringLoss,
     /// The loss of a node is proposed only once, even if that fails.
     ForgottenLoss,
     /// A checkpoint passes a running handler.

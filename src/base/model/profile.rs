@@ -13,12 +13,12 @@ use thiserror::Error;
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]
 pub enum Profile {
-    /// For nodes in one region. Their disks may stall for some tenths of a second.
+    /// For rented machines: syncs of up to 500 ms, and round trips of up to 200 ms.
     #[default]
     Lan,
     /// For nodes in one data centre whose disks and processors always answer within 30 ms.
     Fast,
-    /// For nodes in several regions, with round trips below 200 ms.
+    /// For machines that pause for seconds.
     Wan,
 }
 
@@ -41,8 +41,7 @@ impl Profile {
         }
     }
 
-    /// Raft's longest election timeout. After it has heard from the leader, a follower gives no vote for this long.
-    /// Leases depend on this.
+    /// After it has heard from the leader, a follower gives no vote for this long. It campaigns within twice this time.
     #[must_use]
     pub const fn election(self) -> Duration {
         Duration::from_millis(match self {

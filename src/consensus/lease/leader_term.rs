@@ -105,6 +105,8 @@ impl LeaderTerm {
             return Err(NoGrant::Transferring);
         }
         if !quorum.within(timing.renews_others, now) {
+            // The node is not silent, so it must not be lost as soon as the quorum returns.
+            self.met(now, node);
             return Err(NoGrant::NoQuorum);
         }
         let known = known.filter(|known| known.boot == boot).ok_or(NoGrant::OtherBoot)?;

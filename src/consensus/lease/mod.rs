@@ -1,5 +1,7 @@
 //! Leases: a node's time-limited right to run shards.
 //!
+//! From data format 10 on, the voters grant them: see `promises`. In older formats the leader does:
+//!
 //! ```text
 //!  node: LeaseRenewal, 4 a second ──QUIC──▶ leader: LeaderTerm::grant ──▶ LeaseAnswer::Granted { term, index }
 //!        OwnLease::grant, once that index is applied ◀──────────────────────┘

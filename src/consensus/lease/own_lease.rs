@@ -48,6 +48,8 @@ struct SharedLease {
 struct PromisedTerms {
     /// The highest term it has voted in.
     promised: u64,
+    /// Whether the lease comes from the voters. Then it does not depend on elections.
+    is_from_voters: bool,
 }
 
 impl OwnLease {
@@ -100,6 +102,13 @@ impl OwnLease {
         }
     }
 
+    /// Extends the lease: a quorum of the voters has promised it in answer to requests that were sent at `sent` or later.
+    pub fn grant_by_voters(&self, sent: Moment) {
+        let mut terms = self.terms();
+        terms.is_from_voters = true;
+        self.0.extend(sent + self.0.timing.ttl);
+    }
+
     /// Extends the lease of a node that leads `term`: a quorum has acknowledged the heartbeats that it sent at `acked`.
     pub fn lead(&self, term: u64, acked: Moment) {
         let terms = self.terms();
@@ -128,7 +137,7 @@ impl OwnLease {
     pub fn promise(&self, term: u64, for_itself: bool) {
         let mut terms = self.terms();
         terms.promised = terms.promised.max(term);
-        if for_itself && self.0.until() != Moment::FOREVER {
+        if for_itself && !terms.is_from_voters && self.0.until() != Moment::FOREVER {
             self.0.shorten(self.0.clock.now() + self.0.timing.leader_owns);
         }
     }

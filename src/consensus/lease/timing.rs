@@ -19,8 +19,7 @@ pub struct Timing {
     pub renews_others: Duration,
     /// How long after these heartbeats a leader may run shards itself.
     pub leader_owns: Duration,
-    /// How long a follower votes for no other node after it has heard from the leader: openraft's
-    /// `election_timeout_max`.
+    /// How long a follower votes for no other node after it has heard from the leader.
     pub election: Duration,
     /// How long a new leader waits before it takes the shards of a leader that was lost.
     pub dead_leader: Duration,
@@ -29,7 +28,7 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// The default: nodes in one region.
+    /// The default.
     pub const LAN: Self = Self {
         ttl: Duration::from_secs(2),
         renew_every: Duration::from_millis(250),
@@ -53,7 +52,7 @@ impl Timing {
         margin: Duration::from_millis(100),
     };
 
-    /// Nodes in several regions.
+    /// For machines that pause for seconds.
     pub const WAN: Self = Self {
         ttl: Duration::from_secs(6),
         renew_every: Duration::from_millis(500),

@@ -4,30 +4,31 @@ use openraft::{Config, SnapshotPolicy};
 
 use crate::model::Profile;
 
-/// The heartbeat interval and the shortest election timeout, both in milliseconds. An append to a follower may also
-/// take one heartbeat interval.
-const fn spans(profile: Profile) -> (u64, u64) {
+/// How long openraft waits for a vote, in milliseconds. That is a round trip and two commits of a slow disk.
+pub(super) const VOTE_MS: u64 = 3_000;
+
+/// How long a leader accepts writes after it sent the last request that a quorum has acknowledged, in milliseconds. An
+/// acknowledgement may be two slow commits old when it arrives, and the next one takes a third.
+const WRITES_MS: u64 = 4_000;
+
+/// The time between two heartbeats, in milliseconds. openraft waits only this long for an answer.
+const fn heartbeat_ms(profile: Profile) -> u64 {
     match profile {
-        Profile::Lan => (100, 250),
-        Profile::Fast => (50, 150),
-        Profile::Wan => (300, 1_000),
+        Profile::Lan => 300,
+        Profile::Fast => 150,
+        Profile::Wan => 600,
     }
 }
 
-/// The configuration for `profile`. A follower starts an election after it has not heard from the leader for the
-/// leader's lease (the longest election timeout) plus one election timeout.
+/// The configuration for `profile`. Its time-outs fit slow machines; `elections` notices a dead leader much sooner.
 pub(super) fn config(profile: Profile) -> Result<Config, openraft::ConfigError> {
-    let (heartbeat_interval, election_timeout_min) = spans(profile);
-    let election_timeout_max = profile.election().as_millis() as u64;
     Config {
         cluster_name: "apolo".to_owned(),
-        heartbeat_interval,
-        election_timeout_min,
-        election_timeout_max,
+        heartbeat_interval: heartbeat_ms(profile),
+        election_timeout_min: VOTE_MS,
+        election_timeout_max: WRITES_MS,
         enable_pre_vote: Some(true),
-        // A leader that has lost its quorum stops sending for this long, so that another node can be elected
-        // (openraft#2080).
-        quorum_loss_probe_interval: Some(2 * election_timeout_max + 200),
+        enable_elect: false,
         // A restarted leader must not continue without an election, because its state may lack committed entries.
         enable_leader_restore: Some(false),
         // Snapshots and purges depend on the number of bytes, and are triggered in `start`.
@@ -35,7 +36,8 @@ pub(super) fn config(profile: Profile) -> Result<Config, openraft::ConfigError> 
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: 6000,
         install_snapshot_timeout: 5000,
-        backoff: "50ms 100ms 200ms ...500ms".to_owned(),
+        // Short, because a request itself waits for an absent peer, and one that returns needs the log at once.
+        backoff: "10ms 20ms ...50ms".to_owned(),
         ..Config::default()
     }
     .validate()

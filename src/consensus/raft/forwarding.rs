@@ -1,6 +1,6 @@
 //! Forwards commands from a follower to the leader.
 
-use std::{future::pending, time::Duration};
+use std::future::pending;
 
 use tokio::{
     sync::watch,
@@ -58,7 +58,7 @@ impl RaftHandle {
         leader: NodeId,
         leadership: &mut watch::Receiver<Leadership>,
     ) {
-        let yields_within = Duration::from_millis(self.raft().config().election_timeout_min);
+        let yields_within = self.elections.silence / 2;
         loop {
             if leadership.changed().await.is_err() {
                 // The node is stopping. The callers have their own deadlines.

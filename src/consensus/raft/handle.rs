@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -11,16 +11,18 @@ use openraft::{Instant as _, Raft, async_runtime::watch::WatchReceiver as _};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    model::{Format, NodeId},
+    model::{Format, NodeId, Unpoisoned as _},
     state::State,
     store::Pulse,
 };
 
 use super::{
     durable::Appends,
+    elections::Elections,
     error::ProposeError,
     leader_clock::LeaderClock,
     leadership::{Leadership, RaftFailure},
+    log::Tail,
     machine::Machine,
     members::ClusterMembers,
     network::PeerNetwork,
@@ -44,6 +46,8 @@ pub struct RaftHandle {
     pub(super) failure: watch::Receiver<Option<RaftFailure>>,
     pub(super) pulse: Pulse,
     pub(super) appends: Appends,
+    pub(super) log: Weak<Mutex<Tail>>,
+    pub(super) elections: Arc<Elections>,
     /// Nodes that a recovery has removed, including those of a recovery that is in the log but not applied yet.
     pub(super) forgotten: Arc<BTreeSet<NodeId>>,
 }
@@ -72,7 +76,15 @@ impl RaftHandle {
         self.network.reads(node)
     }
 
+    /// Reads the log in memory. `None` if Raft has stopped.
+    pub(super) fn with_log<T>(&self, read: impl FnOnce(&Tail) -> Option<T>) -> Option<T> {
+        read(&self.log.upgrade()?.lock().unpoisoned())
+    }
+
     /// When this leader sent the last heartbeat round that a quorum acknowledged, and whether it is the only voter.
+    ///
+    /// The leader's leases rest on this. There is no round once the log says that the voters grant them. So they all
+    /// end within a lease of the moment at which any node applies that entry.
     #[must_use]
     pub fn quorum(&self) -> AcknowledgedRound {
         let metrics = self.raft.metrics();
@@ -81,7 +93,11 @@ impl RaftHandle {
         let now = Instant::now();
         // `elapsed` reads the clock after `now`, so the result is never later than the real time of the round.
         let at = metrics.last_quorum_acked.map(|acked| now - acked.into_inner().elapsed());
-        AcknowledgedRound { term: metrics.current_term, alone, at }
+        let term = metrics.current_term;
+        drop(metrics);
+        let grants = self.with_log(|log| log.voter_leases).is_none()
+            && self.states.borrow().format() < Format::VOTER_LEASES;
+        AcknowledgedRound { term, alone: alone && grants, at: at.filter(|_| grants) }
     }
 
     /// The voters and learners of the cluster.

@@ -12,7 +12,7 @@ use std::{
 };
 
 use openraft::{
-    LogState, OptionalSend, RaftLogReader,
+    EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
 };
 use tokio::sync::{oneshot, watch};
@@ -20,7 +20,8 @@ use tokio::sync::{oneshot, watch};
 use crate::hooks::{PlantedFault, is_planted};
 use crate::{
     codec::CodecError,
-    model::NodeId,
+    model::{Format, NodeId},
+    state::Command,
     store::{Backend, LogPosition, Recovered, StoreWrite},
 };
 
@@ -28,7 +29,7 @@ use super::{
     codec::{decode_entry, decode_vote, encode_entry, encode_vote},
     durable::Appends,
     start::OnVote,
-    types::{Entry, LogId, Types, Vote, log_id, position},
+    types::{Entry, LogId, Proposal, Types, Vote, log_id, position},
 };
 use crate::model::Unpoisoned as _;
 
@@ -72,9 +73,36 @@ pub(super) struct Tail {
     purged: Option<LogId>,
     committed: Option<LogId>,
     vote: Option<Vote>,
+    /// The last of the entries that is a membership.
+    pub(super) membership: Option<LogId>,
+    /// The last of the entries that lets the voters grant the leases.
+    pub(super) voter_leases: Option<LogId>,
 }
 
 impl Tail {
+    fn push(&mut self, held: HeldEntry) {
+        let id = held.entry.log_id;
+        match &held.entry.payload {
+            EntryPayload::Membership(_) => self.membership = Some(id),
+            EntryPayload::Normal(Proposal(Command::RaiseFormat(format)))
+                if *format >= Format::VOTER_LEASES =>
+            {
+                self.voter_leases = Some(id);
+            }
+            _ => {}
+        }
+        self.entries.insert(id.index, held);
+    }
+
+    fn keep(&mut self, indexes: impl RangeBounds<u64>) {
+        (self.membership, self.voter_leases) = (None, None);
+        for (index, held) in std::mem::take(&mut self.entries) {
+            if indexes.contains(&index) {
+                self.push(held);
+            }
+        }
+    }
+
     pub(super) const fn vote(&self) -> Option<&Vote> {
         self.vote.as_ref()
     }
@@ -119,12 +147,14 @@ impl RaftLog {
                 Ok((index, HeldEntry { entry: decode_entry(&record)?, bytes }))
             })
             .collect::<Result<_, CodecError>>()?;
-        let tail = Tail {
+        let mut tail = Tail {
             entries,
             purged: recovered.purged.map(log_id),
             committed: recovered.committed.map(log_id),
             vote: recovered.vote.as_ref().map(decode_vote).transpose()?,
+            ..Tail::default()
         };
+        tail.keep(..);
         let appended = watch::Sender::new(behind);
         let tail = Arc::new(Mutex::new(tail));
         Ok(Self { node, on_vote, store, tail, appended, appends: Appends::default() })
@@ -249,8 +279,7 @@ impl RaftLogStorage<Types> for RaftLog {
             let mut tail = self.tail();
             for entry in entries {
                 let record = encode_entry(&entry);
-                let held = HeldEntry { entry, bytes: record.bytes.len() };
-                tail.entries.insert(record.position.index, held);
+                tail.push(HeldEntry { entry, bytes: record.bytes.len() });
                 records.push(record);
             }
         }
@@ -277,14 +306,14 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        self.tail().entries.split_off(&last.map_or(0, |last| last.index + 1));
+        self.tail().keep(..last.map_or(0, |last| last.index + 1));
         self.durably(StoreWrite::Truncate(last.as_ref().map(position))).await
     }
 
     async fn purge(&mut self, to: LogId) -> Result<(), io::Error> {
         {
             let mut tail = self.tail();
-            tail.entries = tail.entries.split_off(&(to.index + 1));
+            tail.keep(to.index + 1..);
             tail.purged = tail.purged.max(Some(to));
         }
         self.eventually(StoreWrite::Purge(position(&to)));

@@ -22,6 +22,8 @@ mod codec;
 mod config;
 mod disk;
 mod durable;
+mod elections;
+mod electorate;
 mod error;
 mod forwarding;
 mod handle;
@@ -46,6 +48,7 @@ mod types;
 #[cfg(any(test, fuzzing))]
 pub(crate) use network::fuzz;
 
+pub(crate) use electorate::{Electorate, MembershipId};
 pub use error::{FormError, ProposeError, RaftStartError};
 pub use handle::{AcknowledgedRound, RaftHandle};
 pub use leadership::{Leadership, RaftFailure};

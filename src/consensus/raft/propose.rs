@@ -127,6 +127,9 @@ impl RaftHandle {
         command: Command,
         term: Option<u64>,
     ) -> Result<(LogIndex, Outcome), ProposeError> {
+        if self.elections.is_cut_off() {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
         let (command, term) = self.timed(command, term)?;
         let place = self.places.of(&command).map(|places| places.try_acquire());
         let _place = place.transpose().map_err(|_| ProposeError::Overloaded)?;

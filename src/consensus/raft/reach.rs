@@ -86,7 +86,10 @@ impl RaftHandle {
         let mut reached: BTreeSet<_> = self.network().connected();
         reached.insert(self.id());
         let members = self.members().borrow().clone();
-        let voters = members.voters.iter().filter(|voter| reached.contains(voter)).count();
-        voters > members.voters.len() / 2
+        let has_majority = |set: &BTreeSet<_>| set.intersection(&reached).count() > set.len() / 2;
+        match &members.changing {
+            Some(sets) => sets.iter().all(has_majority),
+            None => has_majority(&members.voters),
+        }
     }
 }

@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     fmt, io,
     sync::{Arc, Mutex, Weak},
-    time::Duration,
 };
 
 use openraft::{
@@ -12,10 +11,11 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{InitializeError, RaftError},
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 use super::{
     config::config,
+    elections::Elections,
     error::{FormError, RaftStartError},
     handle::RaftHandle,
     leadership::{Leadership, RaftFailure, observe},
@@ -76,7 +76,7 @@ impl RaftHandle {
     /// Starts Raft on the content of the store, and serves the other nodes.
     ///
     /// A sole voter starts an election immediately, because it can't disturb anyone. Another voter that has voted
-    /// before waits for the longest election timeout before it votes or starts an election. Before the restart it may
+    /// before waits for [`Profile::election`] before it votes or starts an election. Before the restart it may
     /// have acknowledged a leader, which relies on its silence for that long.
     ///
     /// # Errors
@@ -118,6 +118,8 @@ impl RaftHandle {
             failure: failure.subscribe(),
             pulse: store.pulse(),
             appends,
+            log: kept.clone(),
+            elections: Arc::new(Elections::new(profile, has_voted)),
             forgotten,
             raft,
         };
@@ -133,30 +135,18 @@ impl RaftHandle {
             tokio::spawn(vital("the check of this node's membership", ask_on(handle.clone())));
         }
         // 4. Serve the peers, and take part in elections.
-        let silent_for = if has_voted { profile.election() } else { Duration::ZERO };
-        handle.take_part(transport, silent_for).await?;
+        handle.take_part(transport).await?;
         Ok(handle)
     }
 
-    async fn take_part(
-        &self,
-        transport: Option<Transport>,
-        silent_for: Duration,
-    ) -> Result<(), RaftStartError> {
+    async fn take_part(&self, transport: Option<Transport>) -> Result<(), RaftStartError> {
         let alone = self.is_sole_voter().await?;
-        let silent_for = if alone { Duration::ZERO } else { silent_for };
-        let votes_from = Instant::now() + silent_for;
         if let Some(transport) = transport {
-            let (raft, handle) = (self.raft.clone(), self.clone());
-            serve(&transport, RaftServer { raft, handle, votes_from });
-        }
-        if !silent_for.is_zero() {
-            self.raft.runtime_config().elect(false);
-            let raft = self.raft.clone();
-            tokio::spawn(async move {
-                tokio::time::sleep_until(votes_from).await;
-                raft.runtime_config().elect(true);
-            });
+            serve(&transport, RaftServer { raft: self.raft.clone(), handle: self.clone() });
+            tokio::spawn(vital(
+                "the task that starts elections",
+                self.clone().take_part_in_elections(),
+            ));
         }
         if alone {
             let campaigned = self.raft.trigger().elect(false).await;

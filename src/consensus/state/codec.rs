@@ -133,14 +133,16 @@ fn writable(state: State) -> Result<State, CodecError> {
 /// The bytes that a state of an older version lacks at its end. Each field is empty (a byte 0), except the format.
 const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     /// The nodes that are gone, the tokens, the guild counts, the key-value data with a restore under way, the format,
-    /// the jobs, the session numbers that may have been used, the claims, the notes about backlogs, and resharding.
-    const END: [u8; 33] = {
-        let mut end = [0; 33];
+    /// the jobs, the session numbers that may have been used, the claims, the notes about backlogs, resharding, and
+    /// the losses that have begun.
+    const END: [u8; 34] = {
+        let mut end = [0; 34];
         end[11] = Format::MIN.0;
         end
     };
     let has = match version {
-        9 | 10 => END.len(),
+        10 => END.len(),
+        9 => 33,
         8 => 27,
         7 => 21,
         6 => 12,

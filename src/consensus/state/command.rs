@@ -172,10 +172,13 @@ pub enum Command {
     Claims(ClaimCommand),
     /// A step of a resharding while the bot runs. Not read before [`Format::RESHARDING`].
     Resharding(ReshardCommand),
+    /// The voters promise this node nothing more, so that it can be declared lost once their last promises have ended.
+    /// Not read before [`Format::VOTER_LEASES`].
+    BeginLoss(NodeLoss),
 }
 
 /// Identifies a period in a node's life, which ends when the node is lost or restarts.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct NodeLoss {
     /// The node.
     pub node: NodeId,
@@ -378,6 +381,7 @@ impl Command {
             Self::Jobs(_) => Format::JOBS,
             Self::Claims(_) => Format::CLAIMS,
             Self::Resharding(_) => Format::RESHARDING,
+            Self::BeginLoss(_) => Format::VOTER_LEASES,
             _ => Format::MIN,
         }
     }
@@ -434,6 +438,7 @@ impl Command {
             Self::Jobs(_) => "jobs",
             Self::Claims(_) => "claims",
             Self::Resharding(_) => "resharding",
+            Self::BeginLoss(_) => "begin_loss",
         }
     }
 }

@@ -102,6 +102,8 @@ pub struct State {
     backlog_notes: CopyOnWrite<BTreeMap<ShardId, BacklogNote>>,
     /// Not part of version 8.
     resharding: CopyOnWrite<resharding::Resharding>,
+    /// The nodes whose loss has begun. Not part of version 9.
+    losing: BTreeSet<NodeId>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -236,6 +238,7 @@ impl State {
             claims: Arc::clone(&self.claims),
             backlog_notes: self.backlog_notes.clone(),
             resharding: self.resharding.clone(),
+            losing: self.losing.clone(),
         }
     }
 
@@ -331,6 +334,7 @@ impl State {
             Command::LoseNode { loss, reports, moves } => {
                 self.lose_node(index, loss, &reports, &moves)
             }
+            Command::BeginLoss(life) => self.begin_loss(life),
             Command::ReturnNode(back) => self.return_node(back),
             Command::DrainNode { node, wanted } => self.drain_node(node, wanted),
             Command::StopNode { node, boot } => self.stop_node(node, boot),

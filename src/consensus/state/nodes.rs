@@ -12,6 +12,35 @@ use crate::model::{BootEpoch, Epoch, Format, LogIndex, NodeId};
 const SESSIONS_LEAP: u64 = 1 << 20;
 
 impl State {
+    /// The present period in a node's life.
+    #[must_use]
+    pub fn life(&self, node: NodeId) -> Option<NodeLoss> {
+        self.nodes.get(&node).map(|it| NodeLoss { node, boot: it.boot, losses: it.losses })
+    }
+
+    /// Whether the node is present, and its loss has not begun.
+    #[must_use]
+    pub fn may_have_lease(&self, node: NodeId) -> bool {
+        let is_present =
+            self.nodes.get(&node).is_some_and(|it| it.presence == NodePresence::Present);
+        is_present && !self.is_losing(node)
+    }
+
+    /// Whether the node's loss has begun. It keeps its shards until the loss is complete.
+    #[must_use]
+    pub fn is_losing(&self, node: NodeId) -> bool {
+        self.losing.contains(&node)
+    }
+
+    pub(super) fn begin_loss(&mut self, life: NodeLoss) -> Outcome {
+        let fits = self.life(life.node) == Some(life) && self.may_have_lease(life.node);
+        if !fits || self.format < Format::VOTER_LEASES {
+            return Outcome::Stale;
+        }
+        self.losing.insert(life.node);
+        Outcome::Applied
+    }
+
     /// Records a new leader, and which node led before it. By now, the new leader has applied everything that was
     /// committed before its term.
     pub(super) fn begin_lead(&mut self, node: NodeId, term: u64) -> Outcome {
@@ -55,6 +84,7 @@ impl State {
             None => NodeRecord::new(name, boot, self.losses_before),
         };
         self.nodes.insert(id, node);
+        self.losing.remove(&id);
         let epoch = Epoch { generation: self.generation, index };
         for (_, shard) in self.all_shards_mut().filter(|(_, shard)| shard.is_owned_by(id)) {
             shard.assign(Assignment { node: id, epoch });
@@ -80,6 +110,10 @@ impl State {
         let Some(node) = self.nodes.get_mut(&loss.node).filter(fits) else {
             return Outcome::Stale;
         };
+        // A loss that was decided before the format was raised knows nothing of the voters' promises.
+        if !self.losing.remove(&loss.node) && self.format >= Format::VOTER_LEASES {
+            return Outcome::Stale;
+        }
         node.presence = NodePresence::Lost;
         node.losses += 1;
         // A stale report is ignored. The loss takes effect anyway.
@@ -189,6 +223,7 @@ impl State {
     fn note_gone(&mut self, id: NodeId) {
         self.gone.retain(|gone| *gone != id);
         self.gone.push(id);
+        self.losing.remove(&id);
         self.kv.forget(id);
         self.jobs.forget(id);
         self.lose_connections(id);

@@ -58,7 +58,9 @@ impl Narrator {
         let mut facts = diff::of_the_cluster(&before, state);
         let leader = |state: &State| state.lead().map(|lead| lead.node);
         if let Some(former) = leader(&before).filter(|node| Some(*node) != leader(state)) {
-            self.former_leader = Some((former, now));
+            // With leases from the voters, a leader is lost like any other node.
+            self.former_leader =
+                (state.format() < crate::model::Format::VOTER_LEASES).then_some((former, now));
         }
         for id in newly_lost(&before, state) {
             let silence = self.silence(&before, id, now);

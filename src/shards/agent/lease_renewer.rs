@@ -1,19 +1,22 @@
-//! Keeps the node's lease valid. A follower renews its lease with the leader, and a leader relies on the heartbeats
-//! that its quorum has confirmed. The shards' reports travel with the renewals.
+//! Keeps the node's lease valid, and sends the shards' reports to the leader.
+//!
+//! The voters grant the lease (`promises`). In older formats, a follower renews it with the leader, and a leader relies on
+//! the heartbeats that its quorum has confirmed. The reports travel in the renewals of those formats.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, FutureExt as _, pending};
 use tokio::{
     sync::{Notify, mpsc, watch},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::hooks::{PausePoint, pause};
 use crate::lease::{self, LeaseAnswer, LeaseRefusal, LeaseRenewal, Moment, OwnLease, Translation};
 use crate::log::{debug, warn};
-use crate::model::{BootEpoch, LogIndex, NodeId};
+use crate::model::{BootEpoch, Format, LogIndex, NodeId};
+use crate::promises::Voter;
 use crate::raft::{Leadership, RaftHandle};
 use crate::state::{ShardReport, State};
 use crate::transport::{Protocol, Transport};
@@ -37,6 +40,7 @@ pub(super) struct LeaseRenewer {
     pub(super) boot: BootEpoch,
     pub(super) raft: RaftHandle,
     pub(super) lease: OwnLease,
+    pub(super) voter: Voter,
     pub(super) transport: Option<Transport>,
     /// Reports of progress that is not committed yet.
     pub(super) reports: watch::Receiver<Arc<Vec<ShardReport>>>,
@@ -65,6 +69,34 @@ type RenewalFuture = BoxFuture<'static, RenewalOutcome>;
 impl LeaseRenewer {
     /// Runs until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
+        let renewing = async {
+            self.renew_with_leader().await;
+            tokio::join!(self.voter.renew(), self.report());
+        };
+        stop.run_until_cancelled(renewing).await;
+    }
+
+    /// Sends the reports, while the voters grant the lease.
+    async fn report(&self) {
+        let (timing, mut leadership) = (self.lease.timing(), self.raft.leadership());
+        loop {
+            let seen = *leadership.borrow_and_update();
+            let has_reports = !self.reports.borrow().is_empty();
+            let sent = async {
+                if has_reports && let Some(sending) = self.renew(seen, timing.ttl) {
+                    sending.await;
+                }
+                let _ = timeout(timing.renew_every, self.renew_early.notified()).await;
+            };
+            tokio::select! {
+                () = sent => {}
+                Ok(()) = leadership.changed() => {}
+            }
+        }
+    }
+
+    /// Renews the lease with the leader, until the format lets the voters grant it.
+    async fn renew_with_leader(&self) {
         let (mut states, mut changes) = (self.raft.states(), self.raft.cluster_states());
         let mut translation = Translation::new(self.lease.clock());
         let mut renewing: Option<RenewalFuture> = None;
@@ -73,6 +105,9 @@ impl LeaseRenewer {
         loop {
             changes.mark_unchanged();
             let state = Arc::clone(&states.borrow_and_update());
+            if state.format() >= Format::VOTER_LEASES {
+                return;
+            }
             pause(PausePoint::RenewerAfterState).await;
             // 1. Extend the lease: as a follower by a grant, as the leader by the quorum.
             self.take_effect(&mut granted, &state);
@@ -84,15 +119,14 @@ impl LeaseRenewer {
             let now = Instant::now();
             if now >= due && renewing.is_none() {
                 due = now + self.lease.timing().renew_every;
-                renewing = self.renew(leadership);
+                renewing = self.renew(leadership, self.lease.timing().renew_within);
             }
             let wake = (now + LOOK_EVERY).min(due.max(now + EARLY_EVERY));
             // 3. Wait for the answer, or for the next renewal.
             tokio::select! {
-                () = stop.cancelled() => return,
                 () = sleep_until(wake) => {}
-                changed = changes.changed() => if changed.is_err() { return },
-                changed = states.changed(), if granted.is_some() => if changed.is_err() { return },
+                Ok(()) = changes.changed() => {}
+                Ok(()) = states.changed(), if granted.is_some() => {}
                 () = self.renew_early.notified() => due = due.min(Instant::now()),
                 answered = answer_to(&mut renewing) => {
                     renewing = None;
@@ -141,7 +175,7 @@ impl LeaseRenewer {
     }
 
     /// Sends a lease renewal with the reports to the leader, or only the reports if this node leads.
-    fn renew(&self, leadership: Leadership) -> Option<RenewalFuture> {
+    fn renew(&self, leadership: Leadership, within: Duration) -> Option<RenewalFuture> {
         let reports = Arc::clone(&self.reports.borrow());
         let leader = match leadership {
             Leadership::Following { leader } => leader?,
@@ -156,7 +190,6 @@ impl LeaseRenewer {
         let transport = self.transport.clone()?;
         let reports = reports.iter().take(REPORTS_MAX).copied().collect();
         let request = lease::encode(&LeaseRenewal { boot: self.boot, reports });
-        let within = self.lease.timing().renew_within;
         let sent = self.lease.clock().now();
         let asked = async move {
             let asked = transport.request(leader, Protocol::Lease, &request, within);

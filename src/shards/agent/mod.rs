@@ -65,6 +65,7 @@ use crate::kv::Kv;
 use crate::lease::OwnLease;
 use crate::log::{info, warn};
 use crate::model::{BootEpoch, NodeId, ShardId, UnixMillis};
+use crate::promises::Voter;
 use crate::raft::RaftHandle;
 use crate::state::{ShardReport, State};
 use crate::transport::Transport;
@@ -113,6 +114,8 @@ pub struct AgentOptions {
     pub boot: BootEpoch,
     /// The node's lease. The agent renews it.
     pub lease: OwnLease,
+    /// Asks the voters for the lease.
+    pub(crate) voter: Voter,
     /// The connections to other nodes, such as the leader.
     pub transport: Option<Transport>,
     /// Passes reports to the leader's loop if this node leads.
@@ -253,6 +256,7 @@ impl Agent {
             boot: self.options.boot,
             raft: self.raft.clone(),
             lease: self.options.lease.clone(),
+            voter: self.options.voter.clone(),
             transport: self.options.transport.clone(),
             reports: self.reports.subscribe(),
             local: self.options.local.clone(),

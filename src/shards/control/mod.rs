@@ -13,7 +13,7 @@
 //!  admin requests ─▶ AdminServer ────────────────────────────────────────────┘
 //! ```
 //!
-//! The calls in a failover: `lose_the_silent` commits the loss of a node whose lease has expired. The same entry gives
+//! The calls in a failover: `follow_leases` commits the loss of a node whose lease has expired. The same entry gives
 //! its shards to others.
 
 mod admin_request;
@@ -22,6 +22,7 @@ mod autopilot;
 mod first_shards;
 mod handoffs;
 mod lease_server;
+mod losses;
 mod membership;
 mod removal;
 mod reports;
@@ -43,15 +44,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::hooks::{PlantedFault, is_planted};
 use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
 use crate::lease::{LeaderTerm, OwnLease};
 use crate::log::{debug, info};
-use crate::model::{BootEpoch, NodeId, whole_millis};
+use crate::model::{BootEpoch, NodeId};
 use crate::placement::{self, GatewayReach, NodeGroups};
+use crate::promises::{Verdicts, Voter};
 use crate::raft::{Leadership, Proposer, RaftHandle};
-use crate::state::{Command, NodeLoss, NodePresence, ShardReport, State};
-use crate::transport::Transport;
+use crate::state::{Command, NodePresence, ShardReport, State};
 
 use admin_request::AdminResult;
 use admin_server::PendingRequest;
@@ -77,6 +77,10 @@ pub struct LeaderLoop {
     me: NodeId,
     raft: RaftHandle,
     lease: OwnLease,
+    voter: Voter,
+    verdicts: watch::Sender<Verdicts>,
+    /// When this node last gave the leadership away because of a broken link.
+    yielded: Option<Instant>,
     lease_server: LeaseServer,
     permit_issuer: PermitIssuer,
     inbox: mpsc::Receiver<Vec<ShardReport>>,
@@ -117,12 +121,9 @@ impl LeaderLoop {
     /// Creates the loop, which does not run yet, and the channels to it. With a transport, it also serves the other
     /// nodes.
     #[must_use]
-    pub fn new(
-        raft: RaftHandle,
-        lease: OwnLease,
-        transport: Option<&Transport>,
-        options: ControlOptions,
-    ) -> (Self, LoopHandles) {
+    pub(crate) fn new(voter: &Voter, options: ControlOptions) -> (Self, LoopHandles) {
+        let (raft, lease, transport) =
+            (voter.raft.clone(), voter.lease.clone(), voter.transport.as_ref());
         let (permits, asks) = LocalPermits::new();
         let (lease_server, inbox) = LeaseServer::new(raft.clone(), lease.clone());
         let (admin, asked) = AdminServer::new(raft.clone(), transport.cloned());
@@ -138,6 +139,9 @@ impl LeaderLoop {
             handoffs: Handoffs::new(lease.clock().now()),
             groups: watch::Sender::default(),
             reach: watch::Sender::default(),
+            voter: voter.clone(),
+            verdicts: watch::Sender::default(),
+            yielded: None,
             lease_server,
             permit_issuer: PermitIssuer::new(asks, options.spawn_delay),
             membership: MembershipChanges::new(raft.clone(), lease.clone(), options.voters),
@@ -163,7 +167,13 @@ impl LeaderLoop {
 
     /// Runs until `stop`. After that, this node renews no leases.
     pub async fn run(mut self, stop: CancellationToken) {
-        stop.run_until_cancelled(self.run_rounds()).await;
+        let (voter, verdicts) = (self.voter.clone(), self.verdicts.clone());
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = voter.watch_losses(&verdicts) => {}
+            () = self.run_rounds() => {}
+        }
         self.lease_server.begin(None);
     }
 
@@ -171,6 +181,7 @@ impl LeaderLoop {
         let states = self.raft.states();
         let mut changes = self.raft.cluster_states();
         let mut leadership = self.raft.leadership();
+        let mut verdicts = self.verdicts.subscribe();
         let mut leading = None;
         loop {
             // 1. Look at the state, and at whether this node leads.
@@ -206,6 +217,7 @@ impl LeaderLoop {
                 Some(reports) = self.inbox.recv() => self.reports.add(reports),
                 Some(asked) = self.admin.recv() => self.handle_admin_request(asked, leads).await,
                 () = self.lease_server.back() => {}
+                _ = verdicts.changed() => {}
                 news = self.permit_issuer.news() => match news {
                     PermitNews::Asked(ask) => self.permit_issuer.ask(ask, &states.borrow()),
                     PermitNews::Used(used) => self.permit_issuer.note(used),
@@ -240,9 +252,7 @@ impl LeaderLoop {
         }
 
         // 3. Take the shards of lost nodes, and take back nodes that renew again.
-        self.note_changed_nodes(state);
-        self.lose_the_silent(&proposer, state).await?;
-        self.take_back(&proposer, state).await?;
+        self.follow_leases(&proposer, state).await?;
 
         // 4. Assign shards that have no owner.
         let now = self.lease.clock().now();
@@ -306,81 +316,6 @@ impl LeaderLoop {
             Err(refusal) => AdminResult::Refused(refusal),
         });
     }
-
-    /// Notices nodes that are new, have restarted, are lost or are back. Each gets time for its first renewal, and if
-    /// its loss was proposed, the proposal is settled.
-    fn note_changed_nodes(&mut self, state: &State) {
-        let now = self.lease.clock().now();
-        let mut term = self.lease_server.term();
-        let Some(term) = term.as_mut() else { return };
-        let first = self.nodes.is_empty();
-        for (id, node) in state.nodes() {
-            let seen = (node.boot, node.losses, node.presence);
-            if self.nodes.insert(*id, seen) == Some(seen) {
-                continue;
-            }
-            term.leader_term.settled(*id);
-            // In a term's first round, the silence of every node counts from the beginning of the term.
-            if !first {
-                term.leader_term.met(now, *id);
-            }
-        }
-        self.nodes.retain(|id, _| state.nodes().contains_key(id));
-    }
-
-    /// Finds a node whose lease must have expired. Commits its loss and gives its shards to other nodes, in one entry.
-    async fn lose_the_silent(&mut self, proposer: &Proposer, state: &State) -> Result<(), ()> {
-        let now = self.lease.clock().now();
-        let timing = *self.lease.timing();
-        let silent = {
-            let mut term = self.lease_server.term();
-            let Some(term) = term.as_mut() else { return Err(()) };
-            let present = state
-                .nodes()
-                .iter()
-                .filter(|(id, node)| **id != self.me && node.presence == NodePresence::Present);
-            let mut silent =
-                present.filter(|(id, _)| term.leader_term.is_silent(&timing, now, **id));
-            let found = silent.next().map(|(id, node)| (*id, node.clone()));
-            let leases = &mut term.leader_term;
-            found.map(|(id, node)| (id, node, leases.silence(now, id), leases.begin_loss(id)))
-        };
-        let Some((id, node, silence, is_new)) = silent else { return Ok(()) };
-        if !is_new && is_planted(PlantedFault::ForgottenLoss) {
-            return Ok(());
-        }
-        let moves = placement::on_loss(state, id);
-        let reports = self.reports.of(state, id);
-        let shards = state.owned_by(id).count();
-        let silent_ms = whole_millis(silence);
-        if is_new {
-            info!(node = %node.name, shards, silent_ms, "the node is lost: its lease has expired");
-        }
-        let loss = NodeLoss { node: id, boot: node.boot, losses: node.losses };
-        // A leader without a quorum can't propose, but may keep its term. The next round then finds the node again.
-        if proposer.insist(Command::LoseNode { loss, reports, moves }).await {
-            debug!(node = %node.name, shards, "the loss is committed");
-            Ok(())
-        } else {
-            Err(())
-        }
-    }
-
-    /// Lets lost nodes own shards again once they renew their leases. A lost node can also win an election, and then
-    /// renews no lease.
-    async fn take_back(&mut self, proposer: &Proposer, state: &State) -> Result<(), ()> {
-        let back = self.lease_server.term().as_mut().map(|term| std::mem::take(&mut term.back));
-        for id in back.into_iter().flatten().chain([self.me]) {
-            let Some(node) = state.nodes().get(&id).filter(|it| it.presence == NodePresence::Lost)
-            else {
-                continue;
-            };
-            debug!(node = %node.name, "the node is back");
-            let life = NodeLoss { node: id, boot: node.boot, losses: node.losses };
-            proposer.propose(Command::ReturnNode(life)).await?;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
@@ -390,6 +325,7 @@ mod tests {
     use super::*;
     use crate::lease::{Clock, Timing};
     use crate::raft::tests::cluster::Cluster;
+    use crate::state::NodeLoss;
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_was_lost_is_present_again_once_it_leads() {
@@ -406,7 +342,7 @@ mod tests {
 
         let lease = OwnLease::new(Clock::Simulated(Instant::now()), Timing::LAN);
         let options = ControlOptions { spawn_delay: Duration::ZERO, voters: 1 };
-        let (control, _handles) = LeaderLoop::new(raft, lease, None, options);
+        let (control, _handles) = LeaderLoop::new(&Voter::start(raft, boot, lease, None), options);
         tokio::spawn(control.run(CancellationToken::new()));
 
         let present = states.wait_for(|it| it.nodes()[&node].presence == NodePresence::Present);

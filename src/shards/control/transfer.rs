@@ -23,12 +23,15 @@ use super::{
 const LAG_MAX: u64 = 100;
 
 /// How long the chosen node may take to catch up with the last entries.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// How long to wait until the node has become the leader. After that, the request may have been lost.
 const TAKEN_WITHIN: Duration = Duration::from_millis(300);
+
+/// The same after the last request. An election takes four commits, which may be slow.
+const ELECTED_WITHIN: Duration = Duration::from_secs(3);
 
 /// How often the same voter is asked before another one may be chosen. Going back is not possible, because this node
 /// proposes nothing more.
@@ -148,7 +151,8 @@ async fn hand_over(
         }
         let taken =
             leadership.wait_for(|seen| matches!(seen, Leadership::Following { leader: Some(_) }));
-        if let Ok(Ok(seen)) = timeout(TAKEN_WITHIN, taken).await
+        let within = if asked == TRANSFERS_MAX { ELECTED_WITHIN } else { TAKEN_WITHIN };
+        if let Ok(Ok(seen)) = timeout(within, taken).await
             && let Leadership::Following { leader: Some(leader) } = *seen
         {
             info!(%leader, "transferred the leadership");

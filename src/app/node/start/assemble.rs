@@ -62,6 +62,7 @@ use crate::node::{
     threads::Threads,
 };
 use crate::paths::Paths;
+use crate::promises::Voter;
 use crate::proxy;
 use crate::raft::RaftHandle;
 use crate::relay::{Relay, RelayOptions};
@@ -141,8 +142,9 @@ impl Parts {
             spawn_delay: self.config.shard_spawn_delay,
             voters: self.config.voters,
         };
-        let (control, handles) =
-            LeaderLoop::new(raft.clone(), member.lease.clone(), Some(&member.transport), options);
+        let transport = Some(member.transport.clone());
+        let voter = Voter::start(raft.clone(), member.boot, member.lease.clone(), transport);
+        let (control, handles) = LeaderLoop::new(&voter, options);
         let (heard_groups, heard_reach) = (control.groups(), control.reach());
         let control = self.threads.spawn(control.run(stop.rest.clone()));
         // 2. Wait until shards can connect to Discord.
@@ -165,7 +167,7 @@ impl Parts {
             relay: self.start_relay(&member, &services, &stop.rest),
             first_intents: first_intents::begin(&self.config, &raft, &stop.rest),
         };
-        let agent = self.agent(&member, access, handles.reports, &services, &links);
+        let agent = self.agent(&member, access, voter, handles.reports, &services, &links);
         // 4. Open the node to operators and bots.
         let admin = AdminHandles {
             server: handles.admin,
@@ -513,6 +515,7 @@ impl Parts {
         &self,
         member: &ClusterMember,
         DiscordAccess { gateway, permits, token }: DiscordAccess,
+        voter: Voter,
         local: agent::LocalReports,
         services: &Services,
         links: &BotLinks,
@@ -525,6 +528,7 @@ impl Parts {
             permits: Arc::new(permits),
             lease: member.lease.clone(),
             transport: Some(member.transport.clone()),
+            voter,
             local,
             registry: services.registry.clone(),
             ipc: services.ipc.clone(),

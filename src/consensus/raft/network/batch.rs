@@ -2,7 +2,13 @@
 
 use std::time::Duration;
 
-use super::super::{codec::encode_entry, log::READ_BYTES_MAX, types::Entry};
+use openraft::raft::AppendEntriesRequest;
+
+use super::super::{
+    codec::encode_entry,
+    log::READ_BYTES_MAX,
+    types::{Entry, Types},
+};
 
 /// The least value of the limit. It is smaller than most large values, so that a slow peer gets those one at a time.
 const BYTES_MIN: usize = 16 * 1024;
@@ -13,6 +19,12 @@ const BYTES_PER_SECOND: u64 = 500_000;
 /// How many bytes the limit grows by after each answer. It grows slowly, because an append that is too large costs a
 /// timeout.
 const STEP: usize = 16 * 1024;
+
+/// How long a heartbeat may take: the longest interval between two.
+const HEARTBEAT_WITHIN: Duration = Duration::from_millis(600);
+
+/// How long a peer may take to store entries: two commits of a slow disk.
+const STORED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The limit for the entries in one append to a peer, in bytes. After a timeout it shrinks, because a slow network
 /// would never finish an append that is too large for it.
@@ -48,6 +60,11 @@ impl BatchSize {
             Self((self.0 / 4).max(BYTES_MIN))
         }
     }
+}
+
+/// How long an append on a stream of its own may take, without the time for its bytes.
+pub(super) const fn append_within(request: &AppendEntriesRequest<Types>) -> Duration {
+    if request.entries.is_empty() { HEARTBEAT_WITHIN } else { STORED_WITHIN }
 }
 
 /// How much longer than a short request a request of this length may take. openraft sends heartbeats separately, so a

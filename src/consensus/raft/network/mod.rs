@@ -1,8 +1,10 @@
-//! openraft's network on top of the transport. Each request has a stream of its own, and so does each snapshot.
+//! openraft's network on top of the transport. Log entries share a stream (`pipeline`). Every other
+//! request has a stream of its own, and so does each snapshot.
 
 mod batch;
 #[cfg(test)]
 mod golden;
+mod pipeline;
 mod server;
 mod wire;
 
@@ -15,10 +17,11 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{FutureExt as _, Stream, future::BoxFuture};
 use openraft::{
     EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::RPCOption,
+    network::{RPCOption, stream_append_sequential},
     raft::{
         AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -35,7 +38,7 @@ use super::{
     types::{Proposal, Snapshot, Types, Vote},
 };
 
-use batch::{BatchSize, time_for};
+use batch::{BatchSize, append_within, time_for};
 pub(super) use server::{RaftServer, serve};
 use wire::{Forwarded, RaftReply, RaftRequest, SnapshotHead, SnapshotReply};
 
@@ -133,11 +136,11 @@ impl PeerNetwork {
 }
 
 /// How long a peer may take to answer whether this node is a member. The answer needs no disk.
-const STANDING_WITHIN: Duration = Duration::from_millis(300);
+const STANDING_WITHIN: Duration = Duration::from_millis(800);
 
-/// How long a leader may take to confirm its leadership with a quorum. This is enough for several rounds; after that
-/// there may be another leader.
-pub(super) const READ_INDEX_WITHIN: Duration = Duration::from_secs(1);
+/// How long a leader may take to confirm its leadership with a quorum. The followers answer after the writes that they
+/// have begun, which may take two slow commits.
+pub(super) const READ_INDEX_WITHIN: Duration = Duration::from_secs(3);
 
 /// How long a peer may take to admit this node. It has to change the members for that.
 const ADMIT_WITHIN: Duration = Duration::from_secs(6);
@@ -225,11 +228,15 @@ impl RaftPeer {
             return Err(self.unreachable("no transport").into());
         };
         let request = wire::encode(ask);
-        let within = option.soft_ttl() + time_for(request.len());
+        let within = match ask {
+            RaftRequest::Append(append) => append_within(append),
+            _ => option.hard_ttl(),
+        };
+        let within = within + time_for(request.len());
         let asked = transport.request(self.node, Protocol::Raft, &request, within);
         let answer = asked.await.map_err(|error| self.unreachable(error))?;
         match wire::decode(&answer).map_err(|error| self.unreachable(error))? {
-            RaftReply::NotYet => Err(self.unreachable("it is still starting").into()),
+            RaftReply::NotYet => Err(self.unreachable("it gives no vote now").into()),
             RaftReply::NotMember(index) => {
                 self.network.removed.send_replace(Some(index));
                 Err(self.unreachable("it does not know this node as a member").into())
@@ -278,6 +285,22 @@ impl RaftPeer {
 
 impl RaftNetworkV2<Types> for RaftPeer {
     type SnapshotData = SnapshotState;
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<pipeline::Answers<'s>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+    {
+        let is_heartbeat = requests.size_hint().1 == Some(1);
+        let is_old = |reads| reads < Format::VOTER_LEASES;
+        if is_heartbeat || self.network.reads(self.node).is_some_and(is_old) {
+            return stream_append_sequential(self, requests, option);
+        }
+        pipeline::send(self, Box::pin(requests)).boxed()
+    }
 
     /// Sends as many entries as the peer can receive in time. openraft sends the rest in its next request.
     async fn append_entries(

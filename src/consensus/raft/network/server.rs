@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use openraft::{Raft, raft::VoteResponse};
-use tokio::time::Instant;
+use openraft::{Raft, raft::VoteRequest};
+use tokio::time::timeout;
 
 use crate::log::{debug, info, warn};
 use crate::model::NodeId;
@@ -12,6 +12,7 @@ use crate::state::decode_state;
 use crate::transport::{self, Peer, Protocol, Stream, StreamError, StreamRefused, Transport};
 
 use super::super::{
+    config::VOTE_MS,
     error::ProposeError,
     handle::RaftHandle,
     leadership::Leadership,
@@ -19,6 +20,7 @@ use super::super::{
     types::{Proposal, Types},
 };
 use super::wire::{self, Forwarded, RaftReply, RaftRequest, SnapshotHead};
+use super::{batch::append_within, pipeline};
 
 /// The longest snapshot that is accepted, in bytes. This is about a hundred times the state of the largest bot.
 const SNAPSHOT_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -31,9 +33,6 @@ const CHUNK_WITHIN: Duration = Duration::from_secs(10);
 pub(in super::super) struct RaftServer {
     pub(in super::super) raft: Raft<Types, Machine>,
     pub(in super::super) handle: RaftHandle,
-    /// From when on this node grants votes. After a restart, openraft has forgotten when it last heard from a leader.
-    /// Until that leader's lease has certainly ended, the node must not help to elect another one.
-    pub(in super::super) votes_from: Instant,
 }
 
 /// Serves Raft's protocols on `transport`.
@@ -47,6 +46,10 @@ pub(in super::super) fn serve(transport: &Transport, server: RaftServer) {
             async move { server.ask(peer.node, &request).await.map(|reply| wire::encode(&reply).into()) }
         }),
     );
+    let appending = handle.clone();
+    transport.register(Protocol::Appends, move |peer: Peer, _: Protocol, stream: Stream| {
+        pipeline::serve(appending.clone(), peer.node, stream)
+    });
     let server = Arc::new(server);
     transport.register(Protocol::Snapshot, move |peer: Peer, _: Protocol, stream: Stream| {
         let server = Arc::clone(&server);
@@ -82,19 +85,22 @@ impl RaftServer {
         }
         match ask {
             RaftRequest::Append(request) => {
-                let done = self.raft.append_entries(request).await;
+                let within = append_within(&request);
+                let appended = async {
+                    self.handle.hear_leader(&request.vote).await;
+                    self.raft.append_entries(request).await
+                };
+                // Requests that the leader has given up must not use up the streams while the disk stalls.
+                let done = timeout(within, appended).await.map_err(|error| failed(&error))?;
                 done.map(RaftReply::Append).map_err(|error| failed(&error))
-            }
-            RaftRequest::Vote(_) | RaftRequest::PreVote(_) if Instant::now() < self.votes_from => {
-                Ok(RaftReply::NotYet)
             }
             RaftRequest::Vote(_) | RaftRequest::PreVote(_)
                 if let Some(index) = self.stranger(node) =>
             {
                 Ok(RaftReply::NotMember(index))
             }
-            RaftRequest::Vote(request) => answered(self.raft.vote(request).await, failed),
-            RaftRequest::PreVote(request) => answered(self.raft.pre_vote(request).await, failed),
+            RaftRequest::Vote(request) => self.vote(request, false).await,
+            RaftRequest::PreVote(request) => self.vote(request, true).await,
             RaftRequest::Standing(_) => {
                 Ok(self.stranger(node).map_or(RaftReply::Member, RaftReply::NotMember))
             }
@@ -107,6 +113,18 @@ impl RaftServer {
                 let done = self.raft.handle_transfer_leader(request).await;
                 done.map(RaftReply::Transfer).map_err(|error| failed(&error))
             }
+        }
+    }
+
+    async fn vote(
+        &self,
+        request: VoteRequest<Types>,
+        is_pre_vote: bool,
+    ) -> Result<RaftReply, StreamRefused> {
+        match timeout(Duration::from_millis(VOTE_MS), self.handle.vote(request, is_pre_vote)).await
+        {
+            Ok(Ok(answer)) => Ok(answer.map_or(RaftReply::NotYet, RaftReply::Vote)),
+            Ok(Err(_)) | Err(_) => Err(StreamRefused::Failed),
         }
     }
 
@@ -188,6 +206,7 @@ impl RaftServer {
             return Err(StreamRefused::Failed);
         };
         // 4. Let openraft install it.
+        self.handle.hear_leader(&head.vote).await;
         let snapshot = SnapshotState::Received(bytes, state.into());
         let installed = self.handle.install_snapshot(head.vote, head.meta, snapshot).await;
         installed.map(|reply| wire::encode(&reply)).map_err(|error| {
@@ -204,14 +223,7 @@ async fn frame(node: NodeId, stream: &mut Stream) -> Result<Option<Bytes>, Strea
     })
 }
 
-fn answered<E: std::fmt::Display>(
-    done: Result<VoteResponse<Types>, E>,
-    failed: impl Fn(&dyn std::fmt::Display) -> StreamRefused,
-) -> Result<RaftReply, StreamRefused> {
-    done.map(RaftReply::Vote).map_err(|error| failed(&error))
-}
-
-fn malformed(node: NodeId, error: &dyn std::fmt::Display) -> StreamRefused {
+pub(super) fn malformed(node: NodeId, error: &dyn std::fmt::Display) -> StreamRefused {
     warn!(%node, %error, "received a malformed raft request");
     StreamRefused::Failed
 }
@@ -260,7 +272,7 @@ mod tests {
         handle.form([NodeId(1)]).await.unwrap();
         let mut leadership = handle.leadership();
         leadership.wait_for(|seen| matches!(seen, Leadership::Leading { .. })).await.unwrap();
-        RaftServer { raft: handle.raft().clone(), handle, votes_from: Instant::now() }
+        RaftServer { raft: handle.raft().clone(), handle }
     }
 
     fn leads(node: NodeId) -> RaftRequest {
@@ -279,8 +291,7 @@ mod tests {
         let server = leader().await;
         let before = server.handle.states().borrow().applied();
         let vote = Vote::new(99, NodeId(3));
-        let votes =
-            || openraft::raft::VoteRequest { vote, last_log_id: None, leadership_transfer: false };
+        let votes = || VoteRequest { vote, last_log_id: None, leadership_transfer: false };
 
         for ask in [
             leads(NodeId(3)),

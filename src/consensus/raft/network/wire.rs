@@ -48,7 +48,7 @@ pub(super) enum RaftReply {
     Append(AppendEntriesResponse<Types>),
     Vote(VoteResponse<Types>),
     Transfer(TransferLeaderResponse<Types>),
-    /// The node has restarted recently, and does not take part in elections yet.
+    /// The node gives no vote now: it has restarted or heard a leader recently, or is the better candidate.
     NotYet,
     /// The sender is not a member, according to the membership at this index.
     NotMember(u64),

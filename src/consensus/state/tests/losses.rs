@@ -163,3 +163,43 @@ fn a_lost_node_that_starts_again_is_present() {
     let node = &log.state.nodes()[&NODE];
     assert_eq!((node.presence, node.losses), (NodePresence::Present, 1));
 }
+
+#[test]
+fn with_leases_from_the_voters_only_a_loss_that_has_begun_takes_shards() {
+    let mut log = Log::formed(4);
+    log.ok(Command::RaiseFormat(Format::VOTER_LEASES));
+    let life = log.life(NODE);
+    assert_eq!(log.apply(losing(life, vec![])), Outcome::Stale);
+
+    log.ok(Command::BeginLoss(life));
+    assert_eq!(log.owner(SHARD), Some(NODE));
+    log.ok(losing(life, vec![]));
+
+    assert_eq!((log.owner(SHARD), log.state.is_losing(NODE)), (None, false));
+    assert_eq!(log.apply(Command::BeginLoss(life)), Outcome::Stale);
+}
+
+#[test]
+fn a_restart_ends_a_loss_that_has_begun() {
+    let mut log = Log::formed(4);
+    log.ok(Command::RaiseFormat(Format::VOTER_LEASES));
+    log.ok(Command::BeginLoss(log.life(NODE)));
+
+    log.start(NODE, 2);
+
+    assert!(log.state.may_have_lease(NODE));
+}
+
+#[test]
+fn a_state_written_by_version_10_is_still_read_and_written_the_same() {
+    let mut log = Log::formed(1);
+    log.ok(Command::RaiseFormat(Format(10)));
+    let begin = Command::BeginLoss(log.life(NODE));
+    log.ok(begin.clone());
+
+    let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let written = [encode_command(&begin), encode_state(&log.state)].map(hex).join("\n");
+
+    assert_eq!(written, include_str!("../../../../tests/data/state/state-v10.txt").trim());
+    assert_eq!(decode_state(&encode_state(&log.state)), Ok(log.state));
+}

@@ -127,7 +127,7 @@ fn aim(command: &mut Command, state: &State) {
             aim_reports(reports);
             aim_moves(moves);
         }
-        Command::ReturnNode(loss) => aim_loss(loss),
+        Command::ReturnNode(loss) | Command::BeginLoss(loss) => aim_loss(loss),
         Command::StopNode { node, boot } => {
             if let Some(node) = state.nodes().get(node).filter(|_| boot.0 == CURRENT) {
                 *boot = node.boot;

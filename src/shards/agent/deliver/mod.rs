@@ -351,8 +351,8 @@ impl Deliverer {
     fn has_room(&self) -> bool {
         self.lanes.waiting() < WAITING_MAX
             && self.running.len() < RUNNING_MAX
-// Even an endless window waits for handlers, which bounds the memory for their events.
-&& (self.tracker.open() as u64) < AHEAD_WITH_BACKLOG_MAX
+            // Even an endless window waits for handlers, which bounds the memory for their events.
+            && (self.tracker.open() as u64) < AHEAD_WITH_BACKLOG_MAX
             && self.window.has_room(self.window_size())
             && !self.role.is_stopped()
             && !self.backlog.is_full()

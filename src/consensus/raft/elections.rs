@@ -1,0 +1,185 @@
+//! Decides when this node campaigns, and when it votes.
+//!
+//! openraft has one time-out for noticing a dead leader, for waiting for a vote, and for a leader's writes. The first
+//! must be short, and the others long. So openraft starts no election here, and this file measures the leader's silence.
+//! A request counts when it arrives, so a slow disk does not look like a dead leader.
+//!
+//! It promises that, outside a transfer, a node neither votes nor campaigns within [`Profile::election`] of a leader's
+//! request or of its own restart. The leader's leases of older formats depend on that.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use openraft::{
+    ServerState,
+    errors::Fatal,
+    raft::{TransferLeaderRequest, VoteRequest, VoteResponse},
+};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
+
+use super::{
+    handle::RaftHandle,
+    types::{Types, Vote, position},
+};
+use crate::model::{Format, NodeId, Profile};
+
+/// How often a leader looks at its connections within [`Profile::election`]. Older formats need a heartbeat each time.
+const LOOKS_PER_ELECTION: u32 = 5;
+
+/// How often the pause between campaigns doubles while terms pass without a leader.
+const DOUBLINGS_MAX: u32 = 2;
+
+/// What this node has heard from leaders and candidates.
+#[derive(Debug)]
+pub(super) struct Elections {
+    /// See [`Profile::election`].
+    pub(super) silence: Duration,
+    /// Locked from a check until openraft has the vote, so that no leader's request passes in between.
+    contact: Mutex<Contact>,
+    /// Whether this node leads, but is not connected to a quorum.
+    is_cut_off: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Contact {
+    /// From when on this node may vote.
+    votes_from: Instant,
+    /// When an election last made a step here.
+    last_step: Instant,
+    /// When this node last asked for pre-votes.
+    campaigned: Option<Instant>,
+    /// How many votes it has saved since it heard a leader.
+    votes: u32,
+}
+
+impl Elections {
+    pub(super) fn new(profile: Profile, has_voted: bool) -> Self {
+        let (now, silence) = (Instant::now(), profile.election());
+        let votes_from = if has_voted { now + silence } else { now };
+        let contact = Contact { votes_from, last_step: now, campaigned: None, votes: 0 };
+        Self { silence, contact: Mutex::new(contact), is_cut_off: AtomicBool::new(false) }
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Relaxed)
+    }
+}
+
+impl Contact {
+    fn campaigns_at(&self, pause: Duration) -> Instant {
+        self.votes_from.max(self.last_step) + pause * (1 << self.votes.min(DOUBLINGS_MAX))
+    }
+}
+
+impl RaftHandle {
+    /// Notes a request of a leader. Call this before openraft gets it.
+    pub(super) async fn hear_leader(&self, vote: &Vote) {
+        let mut contact = self.elections.contact.lock().await;
+        if self.saved_vote().is_none_or(|own| own.leader_id.term <= vote.leader_id.term) {
+            (contact.votes_from, contact.votes) = (Instant::now() + self.elections.silence, 0);
+        }
+    }
+
+    /// Answers a request for a vote, or returns `None` if this node does not vote now.
+    pub(super) async fn vote(
+        &self,
+        request: VoteRequest<Types>,
+        is_pre_vote: bool,
+    ) -> Result<Option<VoteResponse<Types>>, Fatal<Types>> {
+        let mut contact = self.elections.contact.lock().await;
+        let has_leader = Instant::now() < contact.votes_from && !request.leadership_transfer;
+        let competes =
+            contact.campaigned.is_some_and(|at| at.elapsed() < self.elections.silence / 2);
+        if has_leader || is_pre_vote && competes && self.outranks(&request) {
+            return Ok(None);
+        }
+        self.give_up_leader().await?;
+        let answer = if is_pre_vote {
+            self.raft.pre_vote(request).await
+        } else {
+            self.raft.vote(request).await
+        };
+        let answer = answer.map_err(|_| Fatal::Stopped)?;
+        if answer.vote_granted {
+            contact.last_step = Instant::now();
+        }
+        Ok(Some(answer))
+    }
+
+    /// Of two nodes whose campaigns cross, only one goes on. Otherwise both would vote for themselves.
+    fn outranks(&self, other: &VoteRequest<Types>) -> bool {
+        let theirs = (other.last_log_id.as_ref().map(position), other.vote.leader_id.voted_for);
+        (self.with_log(|log| log.last()), self.node) > theirs
+    }
+
+    fn saved_vote(&self) -> Option<Vote> {
+        self.with_log(|log| log.vote().copied())
+    }
+
+    /// Ends openraft's own, longer wait for the leader, as a transfer to another node does.
+    async fn give_up_leader(&self) -> Result<(), Fatal<Types>> {
+        if let Some(vote) = self.saved_vote() {
+            let another = NodeId(!self.node.0);
+            let transfer = TransferLeaderRequest::new(vote, another, None);
+            // Only the receiver of a transfer can refuse it.
+            let _ = self.raft.handle_transfer_leader(transfer).await?;
+        }
+        Ok(())
+    }
+
+    /// Campaigns whenever the leader is silent, until Raft stops.
+    pub(super) async fn take_part_in_elections(self) {
+        tokio::select! {
+            _ = self.campaign_when_due() => {}
+            _ = self.fatal() => {}
+        }
+    }
+
+    async fn campaign_when_due(&self) -> Result<(), Fatal<Types>> {
+        let silence = self.elections.silence;
+        let random_pause = || silence.mul_f64(rand::random_range(0.5..1.0));
+        let (mut pause, mut vote) = (random_pause(), self.saved_vote());
+        loop {
+            // This waits while a vote is being saved, so the pauses begin after the disk's time.
+            let leads =
+                self.raft.with_raft_state(|it| it.server_state == ServerState::Leader).await?;
+            self.send_heartbeats(leads).await?;
+            let mut contact = self.elections.contact.lock().await;
+            let (now, saved) = (Instant::now(), self.saved_vote());
+            if std::mem::replace(&mut vote, saved) != saved {
+                contact.last_step = now;
+                contact.votes += u32::from(saved.is_some_and(|it| !it.committed));
+            }
+            if leads {
+                (contact.last_step, contact.votes) = (now + silence, 0);
+            } else if now >= contact.campaigns_at(pause) {
+                self.give_up_leader().await?;
+                self.raft.trigger().elect(true).await?;
+                (contact.last_step, contact.campaigned, pause) = (now, Some(now), random_pause());
+            }
+            // A node that has voted for itself may lead at any moment.
+            let may_lead = saved.is_some_and(|it| it.leader_id.voted_for == self.node);
+            let look = if may_lead { silence / LOOKS_PER_ELECTION } else { silence / 2 };
+            let wait = look.min(contact.campaigns_at(pause) - now);
+            drop(contact);
+            sleep(wait).await;
+        }
+    }
+
+    /// A leader that is cut off from its quorum falls silent, so that the nodes which still hear it may elect another.
+    async fn send_heartbeats(&self, leads: bool) -> Result<(), Fatal<Types>> {
+        let is_cut_off = leads && !self.reaches_quorum();
+        self.elections.is_cut_off.store(is_cut_off, Relaxed);
+        self.raft.runtime_config().heartbeat(!is_cut_off);
+        let grants_leases = self.states.borrow().format() < Format::VOTER_LEASES;
+        if leads && grants_leases && !is_cut_off {
+            self.raft.trigger().heartbeat().await?;
+        }
+        Ok(())
+    }
+}
