@@ -1,9 +1,12 @@
 use super::{entry::Mark, protocol::Found, subject::Journal};
 use apolo::store::{
-    self, Backend, DiskStore, LogPosition, OpenError, OpenStore, Record, Recovered, StoreOptions,
-    StoreWrite, StoredSnapshot, StoredVote,
+    self, Backend, DiskStore, LogPosition, OpenError, OpenStore, Pulse, Record, Recovered,
+    StoreOptions, StoreWrite, StoredSnapshot, StoredVote,
 };
-use std::{path::Path, sync::mpsc};
+use std::{path::Path, process, sync::mpsc, thread, time::Duration};
+
+/// How often the writer looks whether the store waits for room.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// A node's store, used in the same way as Raft uses it.
 pub(super) struct Store {
@@ -22,6 +25,8 @@ impl Store {
                     .into_iter()
                     .chain(recovered.records.iter().map(|record| record.position));
                 let terms = positions.map(mark).map(|mark| (mark.serial, mark.term)).collect();
+                let pulse = store.pulse();
+                thread::spawn(move || exit_when_full(&pulse));
                 Ok(Box::new(Self { disk: store, recovered, terms }))
             }
             Err(error @ (OpenError::Quarantined { .. } | OpenError::Lost { .. })) => {
@@ -50,6 +55,15 @@ impl Store {
         let at = self.terms.binary_search_by_key(&serial, |(serial, _)| *serial).ok()?;
         Some(position(Mark { term: self.terms[at].1, serial }))
     }
+}
+
+/// The store would wait for room for ever. This ends its process in the middle of that, as an operator might.
+fn exit_when_full(pulse: &Pulse) {
+    while !pulse.is_full() {
+        thread::sleep(LOOK_EVERY);
+    }
+    eprintln!("the store's writes wait, because there is no storage space");
+    process::exit(1);
 }
 
 impl Journal for Store {

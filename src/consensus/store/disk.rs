@@ -121,6 +121,7 @@ impl DiskStore {
                     }
                     // If this fails, the next attempt overwrites the file.
                     let _ = snapshot::remove_unfinished(&self.directory);
+                    self.room.wait()?;
                     thread::sleep(SNAPSHOT_RETRY);
                 }
                 Err(error) => {
