@@ -76,6 +76,14 @@ fn shown(data: &Path, guild: GuildId) -> Value {
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
+/// Whether the node at this HTTP address has committed every event that it has received.
+async fn has_handled_all(address: std::net::SocketAddr) -> bool {
+    let answer = reqwest::get(format!("http://{address}/api/v1/status")).await.expect("it answers");
+    let status: Value = serde_json::from_str(&answer.text().await.expect("a body")).expect("JSON");
+    let shards = status["shards"].as_array().expect("it lists them");
+    shards.iter().all(|shard| shard["sequence"] == shard["checkpoint"])
+}
+
 /// Every guild as the simulator has it.
 fn truth(discord: &Simulator) -> BTreeMap<GuildId, Value> {
     let total = ShardTotal::new(SHARDS).expect("a valid total");
@@ -140,7 +148,8 @@ async fn a_new_process_of_the_bot_gets_every_guild_as_it_is_now_after_node_and_b
             while let Some(frame) = first.hear_soon().await {
                 told.hear(&mut first, &frame).await;
             }
-            if truth.iter().all(is_whole) {
+            // A guild is sent as it was before its first unhandled event.
+            if truth.iter().all(is_whole) && has_handled_all(places[1]).await {
                 break;
             }
         }
