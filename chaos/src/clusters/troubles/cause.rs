@@ -74,7 +74,8 @@ impl Stage {
             }
             Trouble::DiscordRefuses => observed = self.refuse().await?,
             Trouble::DiskFull => {
-                self.volumes[entry].set_capacity_bytes(0);
+                // Less than is in use. A size of 0 would mean that the file system does not know its free space.
+                self.volumes[entry].set_capacity_bytes(1 << 20);
                 sleep(lasts).await;
                 self.volumes[entry].set_capacity_bytes(VOLUME_BYTES);
             }
