@@ -256,6 +256,7 @@ const HOMES: &[(&str, &[&str])] = &[
     // Outside of `codec`, only for sequences of values without a version, and for files with their own header.
     ("postcard", &["codec", "state", "store", "transport", "backup"]),
     ("quinn", &["transport"]),
+    ("quinn_proto", &["transport"]),
     ("hickory_resolver", &["cluster"]),
     ("croner", &["jobs"]),
     ("rcgen", &["transport"]),

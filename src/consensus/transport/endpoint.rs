@@ -18,6 +18,7 @@ use crate::model::canonical;
 use super::{
     CloseCode, ConnectionEnded, Credentials, JoinHandler, PeerRefusal, Timings,
     TransportStartError,
+    congestion::FlooredCubicFactory,
     counters::TransportCounters,
     driver::DriverRuntime,
     join::JoinEndpoint,
@@ -127,6 +128,7 @@ fn transport(
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(timings.keep_alive))
         .initial_rtt(INITIAL_ROUND_TRIP)
+        .congestion_controller_factory(Arc::new(FlooredCubicFactory))
         .max_concurrent_bidi_streams(STREAMS_MAX.into())
         // apolo does not use unidirectional streams or datagrams, so peers can't either.
         .max_concurrent_uni_streams(VarInt::from_u32(0))

@@ -173,3 +173,7 @@ pub(super) const RESOLVE: Duration = Duration::from_secs(2);
 
 /// How long stopping the transport waits for its tasks to end.
 pub(super) const STOP: Duration = Duration::from_secs(5);
+
+/// How many bytes may be under way however many packets are lost. That allows 1.3 MB/s at a round trip of 200 ms. On
+/// a full link of 10 Mbit/s it adds 0.2 s of waiting, a tenth of a lease.
+pub(super) const CONGESTION_WINDOW_MIN: u64 = 256 * 1024;

@@ -23,6 +23,7 @@
 //! other node. After that, [`Transport::request`] and [`Transport::open`] send data, until [`Transport::stop`].
 
 mod clocks;
+mod congestion;
 mod counters;
 mod debug_text;
 mod dial;
