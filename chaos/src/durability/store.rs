@@ -58,6 +58,7 @@ impl Store {
 }
 
 /// The store would wait for room for ever. This ends its process in the middle of that, as an operator might.
+#[expect(clippy::print_stderr, reason = "the parent process reads why this one has ended")]
 fn exit_when_full(pulse: &Pulse) {
     while !pulse.is_full() {
         thread::sleep(LOOK_EVERY);
