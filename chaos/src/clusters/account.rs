@@ -106,7 +106,8 @@ impl fmt::Display for Account {
         writeln!(f, "handled            {handled}, {twice} of them twice")?;
         writeln!(f, "lost               {lost}, of {told} the bot was told")?;
         writeln!(f, "twice, not marked  {unmarked}")?;
-        writeln!(f, "two owners at once {}", self.overlaps)?;
+        let label = if self.has_paused_owners { "two open sockets" } else { "two owners at once" };
+        writeln!(f, "{label:<18} {}", self.overlaps)?;
         for ConnectionTruth { shard, established_ms, closed_ms, end, .. } in &self.first_overlap {
             writeln!(f, "  shard {shard:?} from {established_ms:?} to {closed_ms:?} ms: {end:?}")?;
         }
