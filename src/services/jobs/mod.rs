@@ -45,6 +45,7 @@ pub use worker::{Worker, Workers};
 
 pub(crate) use {running::nonce, worker::FinishedRun};
 
+#[doc(no_inline)]
 pub use crate::model::{JobId, RunToken};
 pub use crate::state::jobs::{
     AddedJob, JobPriority, JobRate, JobRecord, JobRefusal, JobSpec, JobStart, JobStatus, NewJob,
