@@ -29,6 +29,7 @@ fn a_planted_fault_is_found_and_the_printed_command_repeats_it() {
 
 #[test]
 fn events_flow_while_one_disk_or_all_disks_stall() {
+    let _machine = MACHINE.blocking_lock();
     for trouble in ["stalled-follower", "stalled-disks"] {
         let (status, said) = simulate(&["--seed", "1", "--trouble", trouble]);
 
