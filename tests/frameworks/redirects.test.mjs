@@ -96,6 +96,7 @@ async function arrange(test) {
     APOLO_GATEWAY_URL: `http://${node.host}`,
     NODE_OPTIONS: `--require "${join(folder, 'preload.cjs')}"`,
     PYTHONPATH: folder,
+    APOLO_REPORTS: folder,
   };
   const run = ([program, ...args], variables) =>
     promisify(execFile)(program, args, { env: { ...env, ...variables }, timeout: PROBE_MS_MAX });

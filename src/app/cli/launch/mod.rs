@@ -114,6 +114,7 @@ fn variables(folder: &Path, gateway: &str, own: &Environment) -> Vec<(&'static s
         (GATEWAY_URL_VARIABLE, gateway.into()),
         before_own("NODE_OPTIONS", require.into(), " "),
         before_own("PYTHONPATH", folder.into(), ":"),
+        ("APOLO_REPORTS", folder.into()),
     ]
 }
 

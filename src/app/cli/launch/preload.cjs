@@ -1,10 +1,13 @@
-// `apolo exec` has Node.js load this file before the bot, in every process and worker thread. It sends requests for
-// Discord's REST API and gateway to the node at APOLO_GATEWAY_URL, and changes no other request.
+// apolo has Node.js, Bun and Deno load this file before the bot, in every process and worker thread. It is one file,
+// because Deno may have no permission to read a second one.
 //
-// Libraries use one of two HTTP clients: `node:http`, as the package `ws` does, or undici, which is also behind `fetch`
-// and `WebSocket`. Both get the node's address before they connect, so the `Host` header names the node.
+// - It sends requests for Discord's REST API and gateway to the node at APOLO_GATEWAY_URL, and changes no other request.
+//   Clients get the node's address before they connect, so the `Host` header names the node.
+// - It gives discord.js the shard in APOLO_BOT_SHARD.
+// - It tells the node when the bot ends on purpose, so that its last events do not come again.
 'use strict';
 
+const { Buffer } = require('node:buffer');
 const EventEmitter = require('node:events');
 const { writeFileSync } = require('node:fs');
 const { syncBuiltinESMExports } = require('node:module');
@@ -16,12 +19,26 @@ const REST_HOST = /^((canary|ptb)\.)?discord(app)?\.com$/;
 const GATEWAY_HOST = /^gateway(-[a-z0-9-]+)?\.discord\.gg$/;
 const GATEWAY_PATH = /^\/\?(.*&)?v=\d/;
 
+/** The beginning of an event from a node, which is readable even with compression, and the most bytes that it has. */
+const EVENT_HEAD = /\{"t":"\w+","s":(\d+),"op":0,/;
+const HEAD_BYTES = 128;
+
+/** An exit this soon after an uncaught error is part of the crash. Error reporters take up to two seconds. */
+const CRASH_MS = 3000;
+
 const node = process.env.APOLO_GATEWAY_URL && new URL(process.env.APOLO_GATEWAY_URL);
 const reported = new Set();
+/** For each open gateway connection, the sequence numbers of the last event `received` and the last one `dispatched`. */
+const connections = new Map();
+let crashedAt = -Infinity;
 
 if (node) {
   redirectHttp();
-  redirectUndici();
+  if (globalThis.Bun || globalThis.Deno) redirectGlobals();
+  adaptEmitters();
+  announceExit();
+  passOnToChildren();
+  report(`loaded/${process.pid}`);
 }
 
 function redirectHttp() {
@@ -62,25 +79,134 @@ function optionsAtNode(protocol, [first, second]) {
   return { ...options, protocol: node.protocol, hostname, port };
 }
 
-// A process can have many copies of undici: the one in Node.js, packages, and copies inside bundles. Each sends all its
-// requests through dispatchers, and each dispatcher is an `EventEmitter`, whose constructor calls `init`.
-function redirectUndici() {
+/** In Bun and Deno, `fetch` and `WebSocket` are not made of undici. */
+function redirectGlobals() {
+  const atNode = (address, isWebSocket) => {
+    const url = parse(address);
+    const path = url && url.pathname + url.search;
+    return url && goesToNode(url.origin.replace(/^ws/, 'http'), path, isWebSocket) && node.origin + path;
+  };
+  globalThis.fetch = new Proxy(fetch, {
+    apply(original, self, [input, ...rest]) {
+      const isRequest = input instanceof Request;
+      const url = atNode(isRequest ? input.url : input, false);
+      return original.call(self, url && isRequest ? new Request(url, input) : url || input, ...rest);
+    },
+  });
+  globalThis.WebSocket = new Proxy(WebSocket, {
+    construct(original, [address, ...rest], target) {
+      const url = atNode(address, true);
+      const socket = Reflect.construct(original, [url ? url.replace(/^http/, 'ws') : address, ...rest], target);
+      if (url) followEvents(socket);
+      return socket;
+    },
+  });
+}
+
+// A process can have many copies of a library: the one in Node.js, packages, and copies inside bundles, where classes
+// have other names. But each class of interest is an `EventEmitter`, whose constructor calls `init`.
+function adaptEmitters() {
+  const adapters = [
+    [['dispatch', 'close', 'closed', 'destroy', 'destroyed'], redirectUndici],
+    [['setSocket', 'pong', 'terminate', 'addEventListener'], adaptWs],
+    [['handlePacket', 'checkShardsReady', 'connect'], adaptDiscordJs],
+    [['createShard', 'respawnAll', 'spawn'], adaptShardingManager],
+  ];
   const { init } = EventEmitter;
   EventEmitter.init = function (...args) {
-    const prototype = Object.getPrototypeOf(this);
-    if (isDispatcher(prototype)) {
-      this.dispatch = function (options, ...rest) {
-        const isForNode = goesToNode(options?.origin, options?.path, Boolean(options?.upgrade));
-        return prototype.dispatch.call(this, isForNode ? { ...options, origin: node.origin } : options, ...rest);
-      };
-    }
-    return init.apply(this, args);
+    const result = init.apply(this, args);
+    const prototype = Object.getPrototypeOf(this) ?? {};
+    adapters.find(([shape]) => shape.every((name) => name in prototype))?.[1](this, prototype);
+    return result;
   };
 }
 
-/** Whether this has the shape of undici's `DispatcherBase`. A bundler may have changed the names of classes. */
-function isDispatcher(prototype) {
-  return prototype !== null && ['dispatch', 'close', 'closed', 'destroy', 'destroyed'].every((it) => it in prototype);
+/** undici, which is also behind `fetch` and `WebSocket`, sends all requests through its `DispatcherBase`. */
+function redirectUndici(dispatcher, prototype) {
+  dispatcher.dispatch = function (options, ...rest) {
+    const isForNode = goesToNode(options?.origin, options?.path, Boolean(options?.upgrade));
+    return prototype.dispatch.call(this, isForNode ? { ...options, origin: node.origin } : options, ...rest);
+  };
+}
+
+/** A `WebSocket` of the package `ws` leads to a node if its HELLO says so. */
+function adaptWs(socket) {
+  socket.once('message', (data) => headOf(data).includes('"_trace":["apolo"]') && followEvents(socket));
+}
+
+/** The `WebSocketManager` of a discord.js client. */
+function adaptDiscordJs(manager) {
+  const shard = ownShard();
+  if (shard) {
+    before(manager, 'connect', () => Object.assign(manager.client.options, { shards: [shard.id], shardCount: shard.count }));
+  }
+  // discord.js receives a burst of events before it dispatches the first, and holds them back until its status is 0.
+  before(manager, 'handlePacket', (packet, from) => {
+    const progress = connections.get(manager._ws?.strategy?.shards?.get(from?.id)?.connection);
+    if (progress) progress.dispatched = Math.max(progress.dispatched ?? 0, manager.status === 0 ? packet.s : 0);
+  });
+}
+
+/** Without this, the manager of each copy would start all shards. */
+function adaptShardingManager(manager, prototype) {
+  const shard = ownShard();
+  if (!shard) return;
+  manager.spawn = function (options) {
+    Object.assign(this, { shardList: [shard.id], totalShards: shard.count });
+    return prototype.spawn.call(this, { ...options, amount: shard.count });
+  };
+}
+
+/** The shard of this copy, under `--bot-shards`. */
+function ownShard() {
+  const [, id, count] = /^(\d+)\/(\d+)$/.exec(variable('APOLO_BOT_SHARD')) ?? [];
+  return count && { id: Number(id), count: Number(count) };
+}
+
+/** Notes how far a gateway connection has come, and announces the end of its session. */
+function followEvents(socket) {
+  const progress = {};
+  connections.set(socket, progress);
+  const note = (data) => (progress.received = Number(EVENT_HEAD.exec(headOf(data))?.[1] ?? progress.received));
+  if (socket.prependListener) socket.prependListener('message', note);
+  else socket.addEventListener('message', ({ data }) => note(data));
+  socket.addEventListener('close', () => connections.delete(socket));
+  // With another code, the library means to resume.
+  before(socket, 'close', (code) => (code === 1000 || code === 1001) && announceEnd(socket, progress.received));
+}
+
+function headOf(data) {
+  if (typeof data === 'string') return data.slice(0, HEAD_BYTES);
+  const bytes = data instanceof ArrayBuffer ? Buffer.from(data) : data;
+  return Buffer.isBuffer(bytes) ? bytes.toString('latin1', 0, HEAD_BYTES) : '';
+}
+
+function announceExit() {
+  const noteCrash = () => (crashedAt = performance.now());
+  process.on('uncaughtExceptionMonitor', noteCrash);
+  // A listener for this event would prevent the crash.
+  before(process, 'emit', (name) => name === 'unhandledRejection' && noteCrash());
+  const announce = () => connections.forEach((it, socket) => announceEnd(socket, it.dispatched ?? it.received));
+  for (const name of ['exit', 'execve']) if (process[name]) before(process, name, announce);
+  syncBuiltinESMExports();
+}
+
+/** Says that the events up to `sequence` are handled. Older nodes see only a heartbeat. */
+function announceEnd(socket, sequence) {
+  if (socket.readyState !== socket.OPEN || !(sequence >= 0) || performance.now() < crashedAt + CRASH_MS) return;
+  socket.send(JSON.stringify({ op: 1, d: sequence, ends: true }));
+}
+
+/** Has child processes load this file even if they get other NODE_OPTIONS. See `shim.sh`. */
+function passOnToChildren() {
+  const [option, path, shims] = [variable('APOLO_NODE_OPTION'), variable('PATH'), join(__dirname, 'bin')];
+  if (!option) return;
+  if (path && !path.split(':').includes(shims)) process.env.PATH = `${shims}:${path}`;
+  // `fork` does not search the PATH.
+  before(require('node:child_process').ChildProcess.prototype, 'spawn', ({ envPairs } = {}) => {
+    const at = envPairs?.findIndex((pair) => pair.startsWith('NODE_OPTIONS=') && !pair.includes(option));
+    if (at >= 0) envPairs[at] = envPairs[at].replace('=', () => `=${option} `);
+  });
 }
 
 /** Whether a request belongs to the node. If so, `apolo exec` is told of it. */
@@ -98,15 +224,35 @@ function goesToNode(origin, path, isWebSocket) {
   return goes;
 }
 
-/** Creates an empty file beside this one. From these files, `apolo exec` explains why a bot has not connected. */
+/** Creates an empty file. From these files, apolo explains why a bot has not connected. */
 function report(name) {
   if (reported.has(name)) return;
   reported.add(name);
+  const path = variable('APOLO_REPORTS');
   try {
-    writeFileSync(join(__dirname, name), '');
+    if (path && isPermitted({ name: 'write', path })) writeFileSync(join(path, name), '');
   } catch {
     // The bot works without the file.
   }
+}
+
+function variable(name) {
+  return isPermitted({ name: 'env', variable: name }) ? process.env[name] : undefined;
+}
+
+/** Without a permission, Deno would ask the user or throw. */
+function isPermitted(permission) {
+  return !globalThis.Deno || globalThis.Deno.permissions.querySync(permission).state === 'granted';
+}
+
+/** Calls `hook` with the arguments of each call of a method, ahead of the method. */
+function before(object, name, hook) {
+  const own = Object.getOwnPropertyDescriptor(object, name) && object[name];
+  function value(...args) {
+    hook(...args);
+    return (own ?? Object.getPrototypeOf(object)[name]).apply(this, args);
+  }
+  Object.defineProperty(object, name, { value, writable: true, configurable: true });
 }
 
 function parse(url) {

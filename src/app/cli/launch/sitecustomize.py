@@ -1,8 +1,10 @@
-"""`apolo exec` has Python load this file before the bot, in every process.
+"""apolo has Python load this file before the bot, in every process.
 
-It sends requests for Discord's REST API and gateway to the node at APOLO_GATEWAY_URL, and changes no other request.
-discord.py, its forks and hikari all use aiohttp. A request gets the node's address before aiohttp connects, so the
-`Host` header names the node.
+- It sends requests for Discord's REST API and gateway to the node at APOLO_GATEWAY_URL, and changes no other request.
+  discord.py, its forks and hikari all use aiohttp. A request gets the node's address before aiohttp connects, so the
+  `Host` header names the node.
+- It gives discord.py and its forks the shard in APOLO_BOT_SHARD.
+- It tells the node when the bot ends on purpose, so that its last events do not come again.
 """
 
 from __future__ import annotations
@@ -15,38 +17,46 @@ from importlib.util import module_from_spec
 # Every Python process loads this file, and importing `typing` would slow their start.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from types import ModuleType
     from typing import Any
 
 FOLDER = os.path.dirname(os.path.abspath(__file__))
 NODE_URL = os.environ.get("APOLO_GATEWAY_URL")
+BOT_SHARD = os.environ.get("APOLO_BOT_SHARD")
 REST_HOST = r"((canary|ptb)\.)?discord(app)?\.com"
 GATEWAY_HOST = r"gateway(-[a-z0-9-]+)?\.discord\.gg"
-REQUEST_MODULE = "aiohttp.client_reqrep"
+# The beginning of an event from a node, which is readable even with compression, and the most bytes that it has.
+EVENT_HEAD = r'\{"t":"\w+","s":(\d+),"op":0,'
+HEAD_BYTES = 128
 
 reported: set[str] = set()
+exit_hooks: list[Callable[[], None]] = []
 
 
-class RedirectOnImport:
-    """An import hook that calls `redirect` once the program has imported aiohttp. Most processes never do."""
+class AdaptOnImport:
+    """An import hook that changes some modules once the program has imported them. Most processes never do."""
+
+    def __init__(self, adapters: dict[str, Callable[[ModuleType], None]]) -> None:
+        self.adapters = adapters
 
     def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
-        if name != REQUEST_MODULE:
+        if name not in self.adapters:
             return None
         later = sys.meta_path[sys.meta_path.index(self) + 1 :]
         specs = (finder.find_spec(name, path, target) for finder in later if hasattr(finder, "find_spec"))
         spec: Any = next(filter(None, specs), None)
-        if spec is None:
+        if spec is None or not hasattr(spec.loader, "exec_module"):
             return None
         execute = spec.loader.exec_module
 
-        def execute_and_redirect(module: ModuleType) -> None:
+        def execute_and_adapt(module: ModuleType) -> None:
             execute(module)
             # The loader of a zip file serves all its modules.
-            if module.__name__ == REQUEST_MODULE:
-                redirect(module)
+            if module.__name__ == name:
+                self.adapters[name](module)
 
-        spec.loader.exec_module = execute_and_redirect
+        spec.loader.exec_module = execute_and_adapt
         return spec  # type: ignore[no-any-return]
 
 
@@ -84,13 +94,162 @@ def goes_to_node(node: Any, url: Any, is_websocket: bool) -> bool:
     return goes
 
 
+def assign_shard(library: ModuleType) -> None:
+    """Gives each client the shard of this copy, under `--bot-shards`. All copies have the same code, so this wins."""
+    if not BOT_SHARD or not hasattr(library, "AutoShardedClient"):
+        return
+    shard, count = map(int, BOT_SHARD.split("/"))
+
+    def assign(client: Any, *_: Any, **options: Any) -> None:
+        client.shard_count = client._connection.shard_count = count
+        if isinstance(client, library.AutoShardedClient):
+            client.shard_ids = [shard]
+        else:
+            client.shard_id = shard
+
+    before(library.Client, "login", assign)
+
+
+class Connection:
+    """How far the bot has come on a gateway connection."""
+
+    def __init__(self, transport: Any) -> None:
+        self.transport = transport
+        self.process = os.getpid()
+        # The sequence numbers of the last event that the library has got, and of the last whose handlers have started.
+        self.received = self.started = 0
+        # False while the library works on a message, and after it has failed on one.
+        self.is_reading = False
+
+    def start(self, sequence: int) -> None:
+        if not is_exiting():
+            self.started = sequence
+
+    def announce_end(self, sequence: int) -> None:
+        """Says that the events up to `sequence` are handled. Older nodes see only a heartbeat."""
+        if not self.is_reading or is_crashing() or self.process != os.getpid() or self.transport.is_closing():
+            return
+        text = b'{"op":1,"d":%d,"ends":true}' % sequence
+        try:
+            # A text frame with a mask of zeros. aiohttp would need the event loop, which may never run again.
+            self.transport.write(bytes([0x81, 0x80 | len(text), 0, 0, 0, 0]) + text)
+        except (OSError, RuntimeError):
+            pass  # The last events come again.
+
+
+def is_exiting() -> bool:
+    """Whether asyncio is cancelling all tasks, so that no further handler starts."""
+    return isinstance(sys.exc_info()[1], (SystemExit, KeyboardInterrupt))
+
+
+def is_crashing() -> bool:
+    """Whether the caller runs because of an error, as in `except Exception: sys.exit(1)`."""
+    error = sys.exc_info()[1] or getattr(sys, "last_value", None)
+    while error is not None and not isinstance(error, Exception):
+        error = error.__context__
+    return error is not None
+
+
+def announce_ends(module: ModuleType) -> None:
+    """Follows aiohttp's WebSockets that lead to a node, and announces the end of a session or of the process."""
+    import atexit
+    import re
+    from asyncio import get_running_loop
+    from weakref import WeakKeyDictionary
+
+    connections: WeakKeyDictionary[Any, Connection] = WeakKeyDictionary()
+    receive, event_head = module.ClientWebSocketResponse.receive, re.compile(EVENT_HEAD)
+
+    async def receive_and_note(socket: Any, *args: Any, **options: Any) -> Any:
+        connection = connections.get(socket)
+        if connection:
+            connection.is_reading = True
+        message = await receive(socket, *args, **options)
+        head = str(message.data[:HEAD_BYTES]) if isinstance(message.data, (str, bytes)) else ""
+        if connection:
+            connection.is_reading = False
+            event = event_head.search(head)
+            if event:
+                connection.received = int(event[1])
+                # This runs just ahead of the tasks that the library now creates for the event.
+                get_running_loop().call_soon(connection.start, connection.received)
+        elif '"_trace":["apolo"]' in head:
+            connections[socket] = Connection(socket._writer.transport)
+        return message
+
+    def on_close(socket: Any, code: int = 1000, **_: Any) -> None:
+        connection = connections.pop(socket, None)
+        # With another code, the library means to resume.
+        if connection and code in (1000, 1001):
+            connection.announce_end(connection.started if is_exiting() else connection.received)
+
+    def on_exit() -> None:
+        for connection in list(connections.values()):
+            connection.announce_end(connection.started)
+
+    module.ClientWebSocketResponse.receive = receive_and_note
+    before(module.ClientWebSocketResponse, "close", on_close)
+    atexit.register(on_exit)
+    exit_hooks.append(on_exit)
+
+
+def run_exit_hooks(*args: Any, **options: Any) -> None:
+    for hook in exit_hooks:
+        hook()
+
+
+def pass_on_to_children() -> None:
+    """Has child processes load this file even if the program sets PYTHONPATH. See `shim.sh`."""
+    if "PATH" in os.environ:
+        os.environ["PATH"] = with_entry(os.path.join(FOLDER, "bin"), os.environ["PATH"])
+    put = os.putenv
+
+    def put_with_folder(name: Any, value: Any) -> None:
+        put(name, with_entry(FOLDER, value) if os.fsdecode(name) == "PYTHONPATH" else value)
+
+    os.putenv = put_with_folder
+
+
+def adapt_subprocess(module: ModuleType) -> None:
+    """The same for a child that gets a changed copy of the environment."""
+    from functools import wraps
+
+    initialize = module.Popen.__init__
+
+    @wraps(initialize)
+    def initialize_with_folder(*args: Any, **options: Any) -> None:
+        variables = dict(options.get("env") or {})
+        if "APOLO_GATEWAY_URL" in variables and "PYTHONPATH" in variables:
+            options["env"] = {**variables, "PYTHONPATH": with_entry(FOLDER, variables["PYTHONPATH"])}
+        initialize(*args, **options)
+
+    module.Popen.__init__ = initialize_with_folder
+
+
+def with_entry(entry: str, search_path: str | bytes) -> str:
+    text = os.fsdecode(search_path)
+    return text if entry in text.split(":") else ":".join(filter(None, [entry, text]))
+
+
+def before(owner: Any, name: str, hook: Callable[..., None]) -> None:
+    """Calls `hook` with the arguments of each call of a function, ahead of the function."""
+    function = getattr(owner, name)
+
+    def hooked(*args: Any, **options: Any) -> Any:
+        hook(*args, **options)
+        return function(*args, **options)
+
+    setattr(owner, name, hooked)
+
+
 def report(name: str) -> None:
-    """Creates an empty file beside this one. From these files, `apolo exec` explains why a bot has not connected."""
-    if name in reported:
+    """Creates an empty file. From these files, apolo explains why a bot has not connected."""
+    folder = os.environ.get("APOLO_REPORTS")
+    if not folder or name in reported:
         return
     reported.add(name)
     try:
-        open(os.path.join(FOLDER, name), "w").close()
+        open(os.path.join(folder, name), "w").close()
     except OSError:
         pass  # The bot works without the file.
 
@@ -104,8 +263,23 @@ def run_hidden_sitecustomize() -> None:
         spec.loader.exec_module(module)
 
 
-if NODE_URL and REQUEST_MODULE in sys.modules:
-    redirect(sys.modules[REQUEST_MODULE])
-elif NODE_URL:
-    sys.meta_path.insert(0, RedirectOnImport())
+def adapt() -> None:
+    adapters: dict[str, Callable[[ModuleType], None]] = {
+        "aiohttp.client_reqrep": redirect,
+        "aiohttp.client_ws": announce_ends,
+        "subprocess": adapt_subprocess,
+        **dict.fromkeys(["discord", "disnake", "nextcord"], assign_shard),
+    }
+    for name in adapters.keys() & sys.modules.keys():
+        adapters[name](sys.modules[name])
+    sys.meta_path.insert(0, AdaptOnImport(adapters))
+    # These end the process without `atexit`. The other forms of `exec` call them.
+    for name in ("execv", "execve", "_exit"):
+        before(os, name, run_exit_hooks)
+    pass_on_to_children()
+    report(f"loaded/{os.getpid()}")
+
+
+if NODE_URL:
+    adapt()
 run_hidden_sitecustomize()
