@@ -273,5 +273,6 @@ async fn run(options: Options) -> Result<(), NodeError> {
     };
     let ran = Box::pin(node.run(stop)).await;
     signals.abort();
+    crate::telemetry::flush_logs();
     ran
 }

@@ -38,5 +38,6 @@ pub async fn shutdown_requested(stop: CancellationToken) {
     stop.cancel();
     while next().await < first + SAME_SIGNAL_WITHIN {}
     warn!("received a second signal: ending at once");
+    crate::telemetry::flush_logs();
     std::process::exit(EXIT_INTERRUPTED);
 }

@@ -71,7 +71,8 @@ impl HealthMonitor {
     /// Adds the findings of the last round to a view.
     pub(in crate::app::node) fn add_to(&self, view: StatusView) -> StatusView {
         let known = self.known();
-        let (bot_name, troubles) = (known.bot_name.clone(), known.troubles.clone());
+        let (bot_name, mut troubles) = (known.bot_name.clone(), known.troubles.clone());
+        troubles.extend(troubles::of_the_log(crate::telemetry::dropped_log_lines()));
         StatusView { bot_name, commands: known.commands, troubles, ..view }
     }
 
@@ -158,7 +159,7 @@ pub(in crate::app::node) fn troubles_at_start(name: &str, pulse: &Pulse) -> Vec<
 }
 
 /// The bot's name in the READY of one of this node's shards.
-async fn bot_name(registry: &ShardRegistry) -> Option<String> {
+pub(in crate::app::node) async fn bot_name(registry: &ShardRegistry) -> Option<String> {
     let guilds = registry.shards().into_iter().find_map(|it| registry.guilds(it.shard))?;
     let ready: Value = serde_json::from_str(&guilds.ready().await?).ok()?;
     ready["user"]["username"].as_str().map(str::to_owned)

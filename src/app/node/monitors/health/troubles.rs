@@ -143,6 +143,14 @@ impl ObservedNode {
     }
 }
 
+/// The trouble of a node that has dropped this many lines since its log last worked.
+pub(super) fn of_the_log(dropped: u64) -> Option<Trouble> {
+    (dropped > 0).then(|| {
+        let text = format!("this node's log is blocked or fails: {dropped} lines were dropped");
+        trouble("log", Healthy, text)
+    })
+}
+
 fn trouble(kind: &str, level: HealthStatus, text: String) -> Trouble {
     Trouble { kind: kind.to_owned(), node: None, level, text }
 }

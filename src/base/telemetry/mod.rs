@@ -2,11 +2,16 @@
 //!
 //! This module sets up the `tracing` subscriber and the `metrics` recorder. Other modules write to them.
 
+mod queue;
+
 use std::{
     backtrace::Backtrace,
     fmt,
     io::{self, Write},
-    panic, thread,
+    panic,
+    sync::OnceLock,
+    thread,
+    time::Duration,
 };
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
@@ -17,12 +22,21 @@ use tracing_subscriber::{EnvFilter, fmt::MakeWriter};
 use crate::config::{Config, LogFormat};
 use crate::log::error;
 use crate::model::{escaped, panic_text};
+use queue::LogQueue;
+
+/// How long an ending process waits for its last log lines.
+const FLUSHED_WITHIN: Duration = Duration::from_secs(2);
+
+/// The lines of this process's log, once it has started.
+static QUEUE: OnceLock<LogQueue> = OnceLock::new();
 
 /// Crates whose INFO tells of their own insides: one level less, unless the operator names them.
 const QUIET: &[(&str, &str)] = &[
     ("openraft", "warn"),
     // Ten lines a second for each member that is not there; `transport` says once that it is not.
     ("openraft::core::heartbeat", "off"),
+    // It warns of late messages from an earlier term, even when a single node starts.
+    ("openraft::core::raft_core", "error"),
     // Errors that the caller gets too. In a clean stop peers still ask while Raft has ended, which is no error.
     ("openraft::raft", "off"),
     ("openraft::replication", "error"),
@@ -41,7 +55,7 @@ const SECONDS: &[f64] = &[
 #[error("{0} were already started in this process")]
 pub struct AlreadyStarted(&'static str);
 
-/// Sends this process's log lines and panic messages to `writer`.
+/// Sends this process's log lines and panic messages to `writer`. If it fails or blocks, lines are dropped and counted.
 ///
 /// # Errors
 ///
@@ -50,10 +64,32 @@ pub fn start_logs<W>(config: &Config, writer: W) -> Result<(), AlreadyStarted>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    tracing::subscriber::set_global_default(subscriber(config, writer))
+    let queue = LogQueue::default();
+    tracing::subscriber::set_global_default(subscriber(config, queue.clone()))
         .map_err(|_| AlreadyStarted("logs"))?;
+    let queue = QUEUE.get_or_init(|| queue);
+    // Without its thread, the log counts as blocked.
+    let _ = thread::Builder::new().name("apolo-log".into()).spawn(move || queue.write_to(&writer));
     log_panics();
     Ok(())
+}
+
+/// Waits for the last log lines before the process ends. Returns `false` if the log is blocked.
+pub(crate) fn flush_logs() -> bool {
+    QUEUE.get().is_none_or(|queue| queue.flush(FLUSHED_WITHIN))
+}
+
+/// How many lines were dropped since the log last worked.
+pub(crate) fn dropped_log_lines() -> u64 {
+    QUEUE.get().map_or(0, LogQueue::dropped)
+}
+
+/// Writes text to the log as it is.
+#[cfg(feature = "cli")]
+pub(crate) fn log_plainly(text: &str) {
+    if let Some(queue) = QUEUE.get() {
+        queue.push(None, text.as_bytes());
+    }
 }
 
 /// Builds the subscriber that writes log lines with the level and format of `config`.
@@ -123,6 +159,9 @@ fn log_panics() {
             "panicked: {}",
             panic_text(panic.payload()),
         );
+        if thread.name() == Some("main") {
+            flush_logs();
+        }
     }));
 }
 
@@ -158,6 +197,7 @@ impl Metrics {
         metrics::counter!("apolo_nodes_lost_total").increment(0);
         metrics::counter!("apolo_shards_silent_total").increment(0);
         metrics::counter!("apolo_shards_dead_total").increment(0);
+        metrics::counter!("apolo_log_lines_dropped_total").increment(0);
         for reason in ["size", "age", "moved", "superseded", "crashes", "interaction"] {
             metrics::counter!("apolo_backlog_events_dropped_total", "reason" => reason)
                 .increment(0);
@@ -309,7 +349,10 @@ mod tests {
         assert!(caught.is_err());
         let line: serde_json::Value = serde_json::from_str(text.trim_end()).unwrap();
         assert_eq!(line["message"], "panicked: the log is on");
-        assert!(line["place"].as_str().is_some_and(|at| at.contains("telemetry.rs:")), "{line}");
+        assert!(
+            line["place"].as_str().is_some_and(|at| at.contains("telemetry/mod.rs:")),
+            "{line}"
+        );
         assert_eq!(*unheard.lock().unwrap(), ["the log is off"]);
     }
 }
