@@ -92,7 +92,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("timeline", &["model", "state"]),
     ("api", &["model", "state", "jobs", "timeline"]),
     ("paths", &["model", "codec", "state", "transport", "api"]),
-    ("listener", &["model"]),
+    ("listener", &["model", "system"]),
     ("http", &["model", "system", "vital", "state", "timeline", "api", "listener"]),
     ("groups", &["model", "gateway", "guilds", "lease", "bot", "api"]),
     (
@@ -171,6 +171,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "api",
             "http",
             "consumer",
+            "listener",
             "proxy",
             "groups",
             "backlog",

@@ -23,4 +23,5 @@ mod relay;
 mod secrets;
 mod simulator;
 mod store;
+mod supervised;
 mod transport;

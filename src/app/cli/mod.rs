@@ -25,6 +25,7 @@ mod distribution;
 mod doctor;
 mod events;
 mod failure;
+mod greeting;
 mod guild;
 mod health;
 mod jobs;
@@ -187,16 +188,25 @@ pub fn run() -> ExitCode {
             return if asked { ExitCode::SUCCESS } else { ExitCode::from(USAGE) };
         }
     };
-    match dispatch(cli.command) {
+    let result = dispatch(cli.command);
+    // A blocked log must not keep the process from ending.
+    let can_write = crate::telemetry::flush_logs();
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            let _ = write!(std::io::stderr().lock(), "{failure}");
+            if can_write {
+                let _ = write!(std::io::stderr().lock(), "{failure}");
+            }
             failure.exit_code()
         }
     }
 }
 
 fn dispatch(command: Command) -> Result<(), CommandFailure> {
+    let runs_bot = matches!(command, Command::Exec(_)) || std::env::args_os().any(|it| it == "--");
+    if runs_bot && std::process::id() == 1 {
+        return wait_for(launch::init::run());
+    }
     match command {
         Command::Run(arguments) => wait_for(run::run(arguments)),
         Command::Join(arguments) => wait_for(join::run(arguments)),

@@ -7,9 +7,10 @@ use tokio_util::sync::CancellationToken;
 use super::{
     CommandFailure,
     configure::configure,
-    launch::{BotCommand, Supervisor, beside},
+    greeting,
+    launch::{BotCommand, BotSignals, Supervisor, bot_then_node},
 };
-use crate::config::{Config, NodeFlags, Origin};
+use crate::config::{Config, DeployOrder, NodeFlags, Origin};
 use crate::consumer::{Consumers, Group};
 use crate::log::info;
 use crate::node::{Node, NodeError, Options, shutdown_requested};
@@ -43,8 +44,8 @@ Without --new-sessions, a changed number of shards or changed intents are
 refused, and the error says what the change costs. `apolo reshard` changes
 them while the bot runs.
 
-SIGTERM and SIGINT stop the node within 30 s. The next start resumes every
-session. A bot is restarted after a crash, and deployed anew on SIGHUP.";
+SIGTERM and SIGINT stop the bot, then the node within 30 s. The next start resumes
+every session. A bot is restarted after a crash, and deployed anew on SIGHUP.";
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let mut config = configure(arguments.flags)?;
@@ -57,11 +58,13 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
 /// Runs a node that passes its events to consumers, until it is told to stop. `bot` is a command to run beside it, or
 /// empty.
 pub(super) async fn node(
-    config: Config,
+    mut config: Config,
     new_sessions: bool,
     bot: Vec<OsString>,
 ) -> Result<(), CommandFailure> {
     config.require_token()?;
+    config.runs_bot = !bot.is_empty();
+    let (greets, order) = (greeting::shorten_log(&mut config), config.deploy);
     telemetry::start_logs(&config, io::stderr)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;
     let metrics =
@@ -74,26 +77,49 @@ pub(super) async fn node(
         ..Options::new(config, Arc::new(consumers))
     };
     let stop = CancellationToken::new();
-    tokio::spawn(shutdown_requested(stop.clone()));
+    let signals = (!bot.is_empty()).then(|| BotSignals::catch(&stop)).transpose()?;
+    // The bot's stop must not begin before its signal is known. A second signal still ends the process.
+    tokio::spawn(shutdown_requested(if bot.is_empty() {
+        stop.clone()
+    } else {
+        stop.child_token()
+    }));
     let node = tokio::select! {
         node = Node::start(options) => node?,
         () = stop.cancelled() => return Ok(()),
     };
-    info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
-    let supervisor = (!bot.is_empty()).then(|| {
-        Supervisor::new(BotCommand::local(bot, node.gateway_addr())?).with_deploys(node.states())
-    });
-    let supervisor = match supervisor.transpose() {
-        Ok(supervisor) => supervisor,
+    if greets {
+        let gateway = node.gateway_addr().filter(|_| bot.is_empty());
+        let greeting = greeting::greet(node.own_bot_link(), gateway);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(greeting));
+    } else {
+        info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
+    }
+    match signals {
+        Some(signals) => Box::pin(with_bot(node, bot, order, &signals, &stop)).await?,
+        None => Box::pin(node.run(stop)).await?,
+    }
+    info!("every session can be resumed");
+    Ok(())
+}
+
+/// Runs a node, and the bot's command beside it.
+async fn with_bot(
+    node: Node,
+    command: Vec<OsString>,
+    order: DeployOrder,
+    signals: &BotSignals,
+    stop: &CancellationToken,
+) -> Result<(), CommandFailure> {
+    let supervisor = match BotCommand::local(command, node.gateway_addr()) {
+        Ok(command) => Supervisor::new(command).at(&node, order).with_signals(signals),
         Err(failure) => {
             Box::pin(node.shutdown()).await;
             return Err(failure);
         }
     };
-    let running = async { Ok(node.run(stop.clone()).await?) };
-    beside(supervisor, &stop, Box::pin(running)).await?;
-    info!("every session can be resumed");
-    Ok(())
+    let bot = supervisor.run_one(signals, stop);
+    Box::pin(bot_then_node(bot, node, stop)).await
 }
 
 /// The consumers of a node, and the groups that it waits for.

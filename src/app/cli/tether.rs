@@ -1,6 +1,9 @@
-//! Ends this process when its parent ends.
+//! Ends processes when their parent ends.
+
+use std::process::Stdio;
 
 use rustix::process::{Pid, getppid};
+use tokio::process::{Child, Command};
 
 use super::CommandFailure;
 use crate::system;
@@ -13,4 +16,28 @@ pub(super) fn end_with(parent: i32) -> Result<(), CommandFailure> {
     system::end_with_parent().map_err(|error| failed(error.to_string()))?;
     // The parent may have ended before the call.
     if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(failed("it has ended".to_owned())) }
+}
+
+/// Kills a process group when this process ends without dropping it, even by SIGKILL.
+///
+/// It is a shell that waits for the end of a pipe. `pkill apolo` does not hit it. Only container images have no shell,
+/// and their processes all end with the first.
+#[derive(Debug)]
+pub(super) struct GroupTether(Option<Child>);
+
+impl GroupTether {
+    pub(super) fn of(group: Pid) -> Self {
+        const WATCH: &str = r#"trap '' HUP INT TERM; read -r line; kill -9 "-$1""#;
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", WATCH, "sh", &group.as_raw_pid().to_string()]).env_clear();
+        shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        Self(shell.spawn().ok())
+    }
+}
+
+impl Drop for GroupTether {
+    /// Kills the shell before its pipe is closed.
+    fn drop(&mut self) {
+        let _ = self.0.as_mut().map(Child::start_kill);
+    }
 }

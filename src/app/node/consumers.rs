@@ -1,23 +1,22 @@
 //! The port for consumers, which are bots in any language.
 
-use std::net::SocketAddr;
-
 use tokio::net::TcpListener;
 
-use super::NodeError;
+use super::{NodeError, default_ports};
 use crate::api;
 use crate::config::Config;
 use crate::consumer::{
     self, ConsumerHub, ConsumerServer, Consumers, GROUP_DEFAULT, PATH, TOKEN_FILE,
 };
-use crate::http::{self, Port};
+use crate::http::Port;
+use crate::listener::PortAddress;
 use crate::log::info;
 use crate::model::Token;
 
 /// The open port, with its server and consumers.
 #[derive(Debug)]
 pub(super) struct BotPort {
-    pub(super) address: SocketAddr,
+    pub(super) address: PortAddress,
     pub(super) server: ConsumerServer,
     pub(super) consumers: Consumers,
 }
@@ -25,7 +24,7 @@ pub(super) struct BotPort {
 /// The part that the API shows.
 #[derive(Clone, Debug)]
 pub(super) struct ShownPort {
-    address: SocketAddr,
+    address: PortAddress,
     consumers: Consumers,
 }
 
@@ -46,12 +45,12 @@ impl BotPort {
         config: &Config,
     ) -> Result<Option<Self>, NodeError> {
         let Some(address) = config.bot_addr else { return Ok(None) };
-        let listener = match bound {
-            Some(listener) => listener,
-            None => http::bind(Port::Bot, address).await?,
-        };
-        let address = listener.local_addr().map_err(NodeError::Socket)?;
-        Ok(Some(Self { address, server: ConsumerServer::start(listener), consumers }))
+        let port = default_ports::open(Port::Bot, address, bound, config).await?;
+        Ok(Some(Self {
+            address: port.address(),
+            server: ConsumerServer::start_on(port),
+            consumers,
+        }))
     }
 
     /// Starts to accept consumers.
@@ -71,13 +70,13 @@ impl BotPort {
     }
 
     pub(super) fn shown(&self) -> ShownPort {
-        ShownPort { address: self.address, consumers: self.consumers.clone() }
+        ShownPort { address: self.address.clone(), consumers: self.consumers.clone() }
     }
 }
 
 impl ShownPort {
-    fn url(&self) -> String {
-        format!("ws://{}{PATH}", self.address)
+    pub(super) fn url(&self) -> String {
+        format!("ws://{}{PATH}", self.address.now())
     }
 
     /// Updates the gauges. While the gateway serves the group `bot`, the group has no number of consumers.

@@ -6,12 +6,13 @@ use std::{io, net::SocketAddr};
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
 
-use super::{NodeError, consumers::BotPort, rest::RestService};
+use super::{LastCall, NodeError, consumers::BotPort, default_ports, rest::RestService};
 use crate::config::{Config, Origin};
 use crate::consumer::Consumers;
-use crate::http::{self, Port};
+use crate::http::Port;
+use crate::listener::OpenPort;
 use crate::log::{info, warn};
-use crate::proxy::{GatewayPort, Hub, PortKind, Server};
+use crate::proxy::{EndingSessions, GatewayPort, Hub, PortKind, Server};
 
 /// The ports, as far as they are open, and the rate limit of their REST requests.
 #[derive(Debug)]
@@ -22,6 +23,8 @@ pub(super) struct Endpoints {
     pub(super) rest_only: Option<Endpoint>,
     pub(super) bot_port: Option<BotPort>,
     pub(super) rest: RestService,
+    pub(super) ending: EndingSessions,
+    pub(super) last_call: LastCall,
 }
 
 /// An open port.
@@ -39,27 +42,26 @@ impl Endpoints {
         [bound, for_consumers]: [Option<TcpListener>; 2],
         config: &Config,
     ) -> Result<Self, NodeError> {
-        let per_node = match bound.filter(|_| config.discord_addr.is_some()) {
-            Some(listener) => Some(listener),
-            None => bind(Port::Discord, "discord-addr", config.discord_addr, config).await?,
-        };
-        let gateway = bind(Port::Gateway, "gateway-addr", gateway_address(config), config).await?;
+        let per_node =
+            bind(Port::Discord, "discord-addr", config.discord_addr, bound, config).await?;
+        let gateway =
+            bind(Port::Gateway, "gateway-addr", gateway_address(config), None, config).await?;
         let endpoints = Self::serve([gateway, per_node, None], config)?;
         Ok(Self { bot_port: BotPort::listen(consumers, for_consumers, config).await?, ..endpoints })
     }
 
     /// For a node that handles its events itself. If there is a port, it forwards REST requests.
     pub(super) fn for_rest(bound: Option<TcpListener>, config: &Config) -> Result<Self, NodeError> {
-        Self::serve([None, None, bound], config)
+        Self::serve([None, None, bound.map(OpenPort::from)], config)
     }
 
     fn serve(
-        [gateway, per_node, rest_only]: [Option<TcpListener>; 3],
+        [gateway, per_node, rest_only]: [Option<OpenPort>; 3],
         config: &Config,
     ) -> Result<Self, NodeError> {
         let rest = RestService::start(config);
-        let serve = |listener: TcpListener, kind| {
-            let address = listener.local_addr().map_err(NodeError::Socket)?;
+        let serve = |listener: OpenPort, kind| {
+            let address = listener.address().now();
             let token = config.require_token()?.clone();
             let server = Server::start(listener, &config.discord_api, token, rest.port(kind))?;
             Ok::<_, NodeError>(Endpoint { address, server })
@@ -70,6 +72,8 @@ impl Endpoints {
             rest_only: rest_only.map(|it| serve(it, PortKind::RestOnly)).transpose()?,
             bot_port: None,
             rest,
+            ending: EndingSessions::default(),
+            last_call: LastCall::default(),
         })
     }
 
@@ -113,11 +117,12 @@ async fn bind(
     port: Port,
     key: &'static str,
     address: Option<SocketAddr>,
+    bound: Option<TcpListener>,
     config: &Config,
-) -> Result<Option<TcpListener>, NodeError> {
+) -> Result<Option<OpenPort>, NodeError> {
     let Some(address) = address else { return Ok(None) };
     let is_default = matches!(config.origin(key), Origin::Default);
-    match http::bind(port, address).await {
+    match default_ports::open(port, address, bound, config).await {
         Ok(listener) => Ok(Some(listener)),
         Err(error) if is_default && error.reason.kind() == io::ErrorKind::AddrInUse => {
             warn!(%address, "another process uses this port, so bots can't reach this node there; choose another port with --{key}, or none");

@@ -3,17 +3,19 @@
 //! - `start` has the steps of [`Node::start`], and `stop` those of [`Node::shutdown`].
 //! - `admin` answers the API, and `monitors` watch the running node.
 //! - `endpoint` and `consumers` open the ports for bots, and `rest` limits their requests. `threads` are the node's
-//!   own runtime.
+//!   own runtime. `default_ports` decides which ports may move, and `own_bot` serves a bot's supervisor.
 //! - `host` is the machine below a node. `simulated` lets the deterministic simulation replace it.
 //! - `recover` works offline, on the directory of a node that does not run.
 
 mod admin;
 mod consumers;
+mod default_ports;
 mod endpoint;
 mod error;
 #[doc(hidden)]
 pub mod host;
 mod monitors;
+mod own_bot;
 mod recover;
 mod rest;
 #[cfg(simulation)]
@@ -29,14 +31,18 @@ mod threads;
 pub(crate) use admin::peer_status::fuzz;
 
 pub use crate::identify::limiter::identify_time;
+pub(crate) use crate::listener::free_port;
+pub(crate) use crate::proxy::HeldEvents;
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
+pub(crate) use own_bot::OwnBotLink;
 pub use recover::{RecoverFailure, RecoveryReport, recover};
 #[doc(hidden)]
 pub use start::cluster_config::ClusterConfigError as FactsError;
 pub use start::cluster_config::ClusterConfigError;
 pub use start::identity::has_proof;
 pub(crate) use start::preview::refusal;
+pub(crate) use stop::last_call::LastCall;
 pub(crate) use stop::signals::SAME_SIGNAL_WITHIN;
 pub use stop::signals::shutdown_requested;
 
@@ -180,7 +186,7 @@ impl Node {
     /// The address for consumers, if they may connect.
     #[must_use]
     pub fn bot_addr(&self) -> Option<SocketAddr> {
-        self.endpoints.bot_port.as_ref().map(|port| port.address)
+        self.endpoints.bot_port.as_ref().map(|port| port.address.now())
     }
 
     /// The address of the cluster's gateway at this node, if it is open.

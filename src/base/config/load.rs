@@ -30,6 +30,9 @@ const FILE_VARIABLE: &str = "APOLO_CONFIG";
 /// The environment variable that names the node for `apolo exec`, and for the scripts that it loads into a bot.
 pub(crate) const GATEWAY_URL_VARIABLE: &str = "APOLO_GATEWAY_URL";
 
+/// The environment variable that names the WebSocket API for apolo-client.
+pub(crate) const BOT_URL_VARIABLE: &str = "APOLO_BOT_URL";
+
 /// Reads and checks the whole configuration.
 ///
 /// # Errors
@@ -202,7 +205,7 @@ fn misspelt(environment: &Environment) -> Vec<String> {
         .iter()
         .flat_map(|setting| setting.env.iter().copied())
         .chain(secrets)
-        .chain([FILE_VARIABLE, GATEWAY_URL_VARIABLE])
+        .chain([FILE_VARIABLE, BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE])
         // Only `build.rs` reads it, but it resembles a setting.
         .chain(["APOLO_COMMIT"])
         .collect();

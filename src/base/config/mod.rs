@@ -12,6 +12,7 @@
 //!      └──────────┴──────────┴───────┴──▶ text + Origin ──▶ SETTINGS[key].set ──▶ Config
 //! ```
 
+mod deploy_order;
 mod error;
 mod file;
 mod flags;
@@ -28,10 +29,11 @@ mod sources;
 mod tests;
 mod value;
 
+pub(crate) use deploy_order::DeployOrder;
 pub use error::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Invalid};
 pub use flags::{ClientFlags, Flags, NodeFlags};
 pub use intents::{INTENTS, Intents, NamedIntent};
-pub(crate) use load::{GATEWAY_URL_VARIABLE, host_name};
+pub(crate) use load::{BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE, host_name};
 pub use load::{Loaded, SECRETS, load};
 pub use presence::{Activity, ActivityKind, OnlineStatus, Presence};
 pub(crate) use rest_limit::RestLimit;
@@ -64,6 +66,10 @@ pub struct Config {
     pub gateway_addr: Option<SocketAddr>,
     /// Whether a new process of the bot waits until the one that has its shard ends, instead of taking over.
     pub spares: bool,
+    /// How a deploy replaces a process of the bot.
+    pub(crate) deploy: DeployOrder,
+    /// Whether the node starts the bot itself. It can then tell the bot where its ports are.
+    pub(crate) runs_bot: bool,
     /// How many bytes of events a shard keeps for processes that are slow or away.
     pub backlog_size: u64,
     /// Consumer groups that every event waits for.
@@ -189,6 +195,8 @@ impl Default for Config {
             discord_addr: None,
             gateway_addr: None,
             spares: false,
+            deploy: DeployOrder::StartFirst,
+            runs_bot: false,
             backlog_size: 0,
             wait_for: Vec::new(),
             bot_token: None,

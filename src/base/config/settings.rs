@@ -4,7 +4,7 @@ use url::Url;
 
 use crate::model::ShardTotal;
 
-use super::{Config, Intents, Invalid, Presence, RestLimit, value};
+use super::{Config, DeployOrder, Intents, Invalid, Presence, RestLimit, value};
 
 /// A setting: its names, its help, its default, and how its value is read and shown.
 #[derive(Debug)]
@@ -131,6 +131,17 @@ pub const SETTINGS: &[Setting] = &[
         scope: Scope::Node,
         set: |config, text| value::switch(text).map(|on| config.spares = on),
         show: |config| Some(if config.spares { "on" } else { "off" }.to_owned()),
+    },
+    Setting {
+        key: "deploy",
+        env: &["APOLO_DEPLOY"],
+        placeholder: "ORDER",
+        help: "start-first, or stop-first for a bot's command that can't run twice",
+        expected: "start-first or stop-first",
+        default: Some("start-first"),
+        scope: Scope::Node,
+        set: |config, text| DeployOrder::parse(text).map(|order| config.deploy = order),
+        show: |config| Some(config.deploy.as_str().to_owned()),
     },
     Setting {
         key: "backlog-size",

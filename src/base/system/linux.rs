@@ -41,6 +41,21 @@ pub(crate) fn end_with_parent() -> io::Result<()> {
     Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
+/// Whether this process ignores SIGHUP, as under `nohup`.
+#[cfg(feature = "cli")]
+pub(crate) fn ignores_hangups() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).is_some_and(|it| it & 1 == 1)
+}
+
+/// The address of a Unix socket that all processes with the same network find by its name. It needs no file.
+pub(crate) fn named_socket(name: &str) -> io::Result<std::os::unix::net::SocketAddr> {
+    use std::os::{linux::net::SocketAddrExt as _, unix::net::SocketAddr};
+
+    SocketAddr::from_abstract_name(name)
+}
+
 /// Whether a TCP connection has ended. The kernel knows this before the stream is read to its end.
 #[cfg(any(test, feature = "simulator"))]
 pub(crate) fn has_ended(stream: &impl std::os::fd::AsFd) -> bool {

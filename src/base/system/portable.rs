@@ -61,6 +61,19 @@ pub(super) fn kill_after(
     shell.status().map(drop)
 }
 
+/// Whether this process ignores SIGHUP, as under `nohup`. A child process inherits that.
+#[cfg(all(feature = "cli", not(target_os = "linux")))]
+pub(crate) fn ignores_hangups() -> bool {
+    let shell = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status();
+    shell.is_ok_and(|status| status.success())
+}
+
+/// The address of a Unix socket that all processes of the machine find by its name.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn named_socket(name: &str) -> io::Result<std::os::unix::net::SocketAddr> {
+    std::os::unix::net::SocketAddr::from_pathname(Path::new("/tmp").join(name))
+}
+
 /// Whether a TCP connection has ended. The kernel knows this before the stream is read to its end.
 #[cfg(any(test, feature = "simulator"))]
 pub(crate) fn has_ended(stream: &impl std::os::fd::AsFd) -> bool {

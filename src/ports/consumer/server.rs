@@ -28,7 +28,7 @@ use crate::agent::ShardRegistry;
 use crate::api::Source;
 use crate::ipc::{Handlers, Ipc};
 use crate::jobs::Jobs;
-use crate::listener::{ConnectionPlaces, accept_each, switch_to_websocket};
+use crate::listener::{ConnectionPlaces, OpenPort, accept_each, switch_to_websocket};
 use crate::model::Token;
 use crate::state::State;
 use crate::vital::vital;
@@ -96,6 +96,10 @@ impl ConsumerServer {
     /// Starts to listen. All consumers are refused until `open` is called.
     #[must_use]
     pub fn start(listener: TcpListener) -> Self {
+        Self::start_on(listener.into())
+    }
+
+    pub(crate) fn start_on(listener: OpenPort) -> Self {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let shared = Arc::new(SharedServer {
             services: OnceLock::new(),

@@ -25,7 +25,7 @@ use crate::model::{Token, canonical};
 
 use super::{access::ConnectionKind, audit::ApiCaller, routes, socket::ApiSocket};
 use crate::api::Source;
-use crate::listener::{Busy, ConnectionPlaces};
+use crate::listener::{Busy, ConnectionPlaces, OpenPort, PortAddress};
 use crate::vital::vital;
 
 /// The maximum number of connections on the port, and also on the socket. A new connection then replaces an old one.
@@ -68,6 +68,7 @@ pub struct HttpOptions<'a> {
 #[derive(Debug)]
 pub struct HttpServer {
     routes: Router,
+    address: PortAddress,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -79,14 +80,23 @@ impl HttpServer {
     ///
     /// If the socket can't be created in the data directory.
     pub fn start(options: HttpOptions<'_>, source: Arc<dyn Source>) -> io::Result<Self> {
-        let stop = CancellationToken::new();
-        let routes = routes::router(source, options.token, stop.clone());
-        let server = Self { routes, stop, tasks: TaskTracker::new() };
-        server.listen(ConnectionKind::Tcp, Listener::Tcp(options.listener));
+        let server = Self::start_on(options.listener.into(), options.token, source);
         if let Some(directory) = options.data_dir {
             server.serve_socket(directory)?;
         }
         Ok(server)
+    }
+
+    pub(crate) fn start_on(port: OpenPort, token: Option<Token>, source: Arc<dyn Source>) -> Self {
+        let stop = CancellationToken::new();
+        let routes = routes::router(source, token, stop.clone());
+        let server = Self { routes, address: port.address(), stop, tasks: TaskTracker::new() };
+        server.listen(ConnectionKind::Tcp, Listener::Tcp(port));
+        server
+    }
+
+    pub(crate) fn address(&self) -> PortAddress {
+        self.address.clone()
     }
 
     /// Also listens on the socket in the data directory. The caller holds the directory's lock.
@@ -106,7 +116,7 @@ impl HttpServer {
         self.tasks.wait().await;
     }
 
-    fn listen(&self, kind: ConnectionKind, listener: Listener) {
+    fn listen(&self, kind: ConnectionKind, mut listener: Listener) {
         let routes = self.routes.clone();
         let (stop, tasks) = (self.stop.clone(), self.tasks.clone());
         self.tasks.spawn(vital("the HTTP port", async move {
@@ -143,12 +153,12 @@ impl Drop for HttpServer {
 }
 
 enum Listener {
-    Tcp(TcpListener),
+    Tcp(OpenPort),
     Socket(ApiSocket),
 }
 
 impl Listener {
-    async fn accept(&self) -> io::Result<(Either<TcpStream, UnixStream>, ApiCaller)> {
+    async fn accept(&mut self) -> io::Result<(Either<TcpStream, UnixStream>, ApiCaller)> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, address) = listener.accept().await?;

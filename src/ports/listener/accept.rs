@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use tokio::{
-    net::{TcpListener, TcpStream},
-    time::sleep,
-};
+use tokio::{net::TcpStream, time::sleep};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{Busy, ConnectionPlaces};
+use super::{Busy, ConnectionPlaces, OpenPort};
 use crate::log::warn;
 
 /// The pause after a failed attempt to accept a connection. The usual reason is a lack of file descriptors.
@@ -16,7 +13,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts connections forever. Each is served until it ends, has to make room for another one, or `stop` is cancelled.
 pub(crate) async fn accept_each<S>(
-    listener: TcpListener,
+    mut listener: OpenPort,
     places: ConnectionPlaces,
     stop: CancellationToken,
     tasks: TaskTracker,

@@ -15,6 +15,7 @@ use crate::relay::Relay;
 pub(crate) struct GatewayPort {
     pub(crate) relay: Relay,
     pub(crate) interactions: Interactions,
+    pub(crate) ending: super::EndingSessions,
     /// Events are sent only while the node has a lease, because its claims may move without one.
     pub(crate) lease: OwnLease,
     /// The bot's token. Bots use the same one here as at Discord.

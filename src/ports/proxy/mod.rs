@@ -41,4 +41,5 @@ pub(crate) use {
     last_refusal::LastRefusal,
     per_node::Hub,
     rest::{PortKind, RestPort, serve_rest_detours},
+    session::ending::{EndingSessions, HeldEvents},
 };

@@ -14,7 +14,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use reqwest::Body;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     sync::watch,
     time::{sleep, timeout},
 };
@@ -33,7 +33,9 @@ use super::{
     traffic,
 };
 use crate::gateway::RefusedUrl;
-use crate::listener::{Busy, ConnectionPlaces, accept_each, accept_upgrade, switch_to_websocket};
+use crate::listener::{
+    Busy, ConnectionPlaces, OpenPort, accept_each, accept_upgrade, switch_to_websocket,
+};
 use crate::log::warn;
 use crate::model::{BOT_SHARDS_MAX, PortProcess, Token};
 use crate::vital::vital;
@@ -103,7 +105,7 @@ impl Server {
     ///
     /// If the token must not be sent to `api`.
     pub(crate) fn start(
-        listener: TcpListener,
+        listener: impl Into<OpenPort>,
         api: &Url,
         token: Token,
         port: RestPort,
@@ -134,7 +136,7 @@ impl Server {
         let places = ConnectionPlaces::new(CONNECTIONS_MAX, || traffic::refused("silent"));
         // These connections watch `stop` themselves, so that they can finish their requests.
         let requests = TaskTracker::new();
-        let connections = requests.clone();
+        let (listener, connections) = (listener.into(), requests.clone());
         tasks.spawn(async move {
             let serve = |stream, busy| serve(stream, Arc::clone(&serving), busy);
             let listening =

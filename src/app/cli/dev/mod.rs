@@ -228,6 +228,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let node = Node::start(options).await?;
     let run = DevRun { simulator, node, bot, started: Instant::now() };
     let own_bot = arguments.bot(run.node.gateway_addr())?;
+    let own_bot = own_bot.map(|bot| bot.at(&run.node, config.deploy));
     introduce(&run, &config, log)?;
     let limit = arguments.run_for.map(|span| run.started + span);
     let watched = async {
@@ -244,7 +245,7 @@ fn single_config(
     temporary: &TempDir,
 ) -> Result<Config, CommandFailure> {
     let flags = &arguments.flags;
-    let mut config = configure(flags.clone().or("log-level", "warn"))?;
+    let mut config = configure(flags.clone().or("log-level", "warn,apolo::listener=info"))?;
     if !flags.has("data-dir") {
         config.data_dir = temporary.path().join("data");
     }
@@ -377,7 +378,8 @@ async fn finish(run: DevRun, mut config: Config) -> Result<(), CommandFailure> {
     while Instant::now() < settled && is_missing(seen()) {
         sleep(SETTLE_EVERY).await;
     }
-    config.endpoint = format!("http://{}", reached(run.node.http_addr())).parse().ok();
+    config.endpoint =
+        format!("http://{}", reached(run.node.own_bot_link().http_addr())).parse().ok();
     let view = ApiClient::new(&config)?.view().await.ok();
     let backlog = view.and_then(|view| view.gateway).unwrap_or_default().backlog;
     let draining = Instant::now();

@@ -7,14 +7,14 @@ use std::{
     os::unix::process::CommandExt as _,
 };
 
-use futures_util::{StreamExt as _, stream};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::signal::unix::{SignalKind, signal};
+use futures_util::StreamExt as _;
+use rustix::process::{Pid, Signal, getpgrp, getpid, kill_process, setsid};
 use url::Url;
 
-use super::{BotCommand, not_started, shell_status, silence};
-use crate::cli::{CommandFailure, configure::warn, tether};
+use super::{BotCommand, caught, not_started, shell_status, silence};
+use crate::cli::{CommandFailure, configure::warn, output::say, tether};
 use crate::config::GATEWAY_URL_VARIABLE;
+use crate::node::free_port;
 
 /// The exit statuses of shells for a command that can't be run, and for one that does not exist.
 pub(super) const NOT_RUNNABLE: u8 = 126;
@@ -35,6 +35,12 @@ pub(in crate::app::cli) struct Arguments {
     /// Become the command, and end as soon as this process does, which must be the parent
     #[arg(long, hide = true, value_name = "PID")]
     end_with: Option<i32>,
+    /// Begin a new session before becoming the command
+    #[arg(long, hide = true)]
+    own_session: bool,
+    /// Only ask a node to leave this default port, and print its new port
+    #[arg(long, hide = true, value_name = "PORT", conflicts_with = "command")]
+    free_port: Option<u16>,
     /// The bot's command, after --
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     command: Vec<OsString>,
@@ -69,7 +75,13 @@ fn gateway(text: &str) -> Result<String, String> {
 }
 
 pub(in crate::app::cli) fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let Arguments { gateway, end_with, command } = arguments;
+    let Arguments { gateway, end_with, own_session, free_port: wanted, command } = arguments;
+    if let Some(port) = wanted {
+        return say(free_port(port).map_err(|_| CommandFailure::silent(1))?);
+    }
+    if own_session {
+        setsid().map_err(|error| not_started(&error.into()))?;
+    }
     match end_with {
         Some(parent) => tether::end_with(parent).and_then(|()| Err(replace_process(&command))),
         None => crate::cli::wait_for(watch(BotCommand::new(command, gateway)?)),
@@ -87,14 +99,11 @@ fn replace_process(command: &[OsString]) -> CommandFailure {
 /// Runs the bot to its end, and passes signals on to it.
 async fn watch(bot: BotCommand) -> Result<(), CommandFailure> {
     let of_terminal = if io::stdin().is_terminal() { &OF_TERMINAL[..] } else { &[] };
-    let mut streams = Vec::new();
-    for kind in PASSED_ON.into_iter().chain(OF_TERMINAL) {
-        let mut caught =
-            signal(SignalKind::from_raw(kind.as_raw())).map_err(|error| not_started(&error))?;
-        streams.push(stream::poll_fn(move |it| caught.poll_recv(it)).map(move |()| kind));
-    }
-    let mut signals = stream::select_all(streams);
-    let mut process = bot.process().spawn().map_err(|error| not_started(&error))?;
+    let kinds = [&PASSED_ON[..], &OF_TERMINAL].concat();
+    let mut signals = caught(&kinds).map_err(|error| not_started(&error))?;
+    let mut process = bot.process_with(&[]).spawn().map_err(|error| not_started(&error))?;
+    // In a group that another process leads, the bot's children can't be told from the others.
+    let _tether = (getpgrp() == getpid()).then(|| tether::GroupTether::of(getpgrp()));
     let pid = process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     let pass_on = async {
         while let Some(kind) = signals.next().await {

@@ -3,20 +3,23 @@
 //! ```text
 //!  apolo exec ──▶ exec.rs ───────┐                 ┌─ preload.cjs, by NODE_OPTIONS
 //!                                ├─▶ BotCommand ───┤
-//!  apolo run, dev ─▶ supervise.rs┘                 └─ sitecustomize.py, by PYTHONPATH
+//!  apolo run, dev ─▶ supervise ──┘                 └─ sitecustomize.py, by PYTHONPATH
 //! ```
 //!
 //! Both scripts send the process's REST requests and gateway connections to `APOLO_GATEWAY_URL`. `silence.rs` says why a
 //! bot has not connected.
 //!
 //! The bot never outlives apolo. It is started by way of `apolo exec --end-with`, which ties itself to its parent and
-//! then becomes the bot.
+//! then becomes the bot. `init.rs` reaps its orphans in a container.
 
 pub(super) mod exec;
+pub(super) mod init;
 mod silence;
 mod supervise;
 
-pub(super) use supervise::{Supervisor, beside};
+#[cfg(feature = "simulator")]
+pub(super) use supervise::beside;
+pub(super) use supervise::{BotSignals, Supervisor, bot_then_node, caught};
 
 use std::{
     ffi::{OsStr, OsString},
@@ -91,10 +94,11 @@ impl BotCommand {
         self
     }
 
-    /// The process, not started yet. Start it on the main thread, because it ends with the thread that starts it.
-    fn process(&self) -> Command {
+    /// The process, not started yet. It ends with the thread that starts it, so don't use a blocking task.
+    fn process_with(&self, flags: &[&str]) -> Command {
         let mut process = Command::new(&self.apolo);
-        process.args(["exec", &format!("--end-with={}", std::process::id()), "--"]);
+        process.args(["exec", &format!("--end-with={}", std::process::id())]).args(flags).arg("--");
+        process.env("APOLO_EXECUTABLE", &self.apolo);
         process.args(&self.words).envs(self.variables.iter().cloned()).kill_on_drop(true);
         process
     }

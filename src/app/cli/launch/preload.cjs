@@ -33,6 +33,7 @@ const connections = new Map();
 let crashedAt = -Infinity;
 
 if (node) {
+  freePortsBeforeListening();
   redirectHttp();
   if (globalThis.Bun || globalThis.Deno) redirectGlobals();
   adaptEmitters();
@@ -253,6 +254,30 @@ function before(object, name, hook) {
     return (own ?? Object.getPrototypeOf(object)[name]).apply(this, args);
   }
   Object.defineProperty(object, name, { value, writable: true, configurable: true });
+}
+
+/** Before the bot listens on one of apolo's default ports, the node that has it is asked to move. */
+function freePortsBeforeListening() {
+  before(require('node:net').Server.prototype, 'listen', (first) => freePort(Number(first?.port ?? first)));
+  if (globalThis.Bun) {
+    const { serve } = globalThis.Bun;
+    globalThis.Bun.serve = (options) => {
+      freePort(Number(options?.port ?? variable('BUN_PORT') ?? variable('PORT') ?? 3000));
+      return serve(options);
+    };
+  }
+}
+
+/** @param {number} port */
+function freePort(port) {
+  const [apolo, url] = ['APOLO_EXECUTABLE', 'APOLO_BOT_URL'].map(variable);
+  if (!apolo || ![3000, 3001, 3002].includes(port) || !isPermitted({ name: 'run', command: apolo })) return;
+  try {
+    const { stdout } = require('node:child_process').spawnSync(apolo, ['exec', `--free-port=${port}`]);
+    if (url && Number(stdout)) process.env.APOLO_BOT_URL = url.replace(`//127.0.0.1:${port}/`, `//127.0.0.1:${Number(stdout)}/`);
+  } catch {
+    // The port may be free anyway.
+  }
 }
 
 function parse(url) {

@@ -254,6 +254,31 @@ def report(name: str) -> None:
         pass  # The bot works without the file.
 
 
+def free_ports_before_binding(module: ModuleType) -> None:
+    """Before the bot binds one of apolo's default ports, the node that has it is asked to move."""
+    bind = module.socket.bind
+
+    def free_and_bind(self: Any, address: Any) -> None:
+        port = address[1] if isinstance(address, tuple) and len(address) > 1 else None
+        if port in (3000, 3001, 3002) and self.type == module.SOCK_STREAM:
+            free_port(port)
+        bind(self, address)
+
+    module.socket.bind = free_and_bind
+
+
+def free_port(port: object) -> None:
+    from subprocess import run
+
+    try:
+        command = [os.environ["APOLO_EXECUTABLE"], "exec", f"--free-port={port}"]
+        moved = int(run(command, capture_output=True, check=False).stdout)
+        url = os.environ["APOLO_BOT_URL"]
+        os.environ["APOLO_BOT_URL"] = url.replace(f"//127.0.0.1:{port}/", f"//127.0.0.1:{moved}/")
+    except (KeyError, OSError, ValueError):
+        pass  # The port may be free anyway.
+
+
 def run_hidden_sitecustomize() -> None:
     """Runs the `sitecustomize` that Python would have found without this one."""
     sys.path[:] = [entry for entry in sys.path if os.path.abspath(entry) != FOLDER]
@@ -267,6 +292,7 @@ def adapt() -> None:
     adapters: dict[str, Callable[[ModuleType], None]] = {
         "aiohttp.client_reqrep": redirect,
         "aiohttp.client_ws": announce_ends,
+        "socket": free_ports_before_binding,
         "subprocess": adapt_subprocess,
         **dict.fromkeys(["discord", "disnake", "nextcord"], assign_shard),
     }

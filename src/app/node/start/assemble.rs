@@ -430,6 +430,7 @@ impl Parts {
             interactions: self.endpoints.rest.interactions.clone(),
             lease: member.lease.clone(),
             token: self.token.clone(),
+            ending: self.endpoints.ending.clone(),
             has_spares: self.config.spares,
             presence: presence.clone(),
             machine: host_name(),

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use tokio::{net::TcpListener, sync::watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{assemble::Parts, discord::DiscordApi, entry::NodeEntry, member::ClusterMember};
@@ -11,8 +11,9 @@ use crate::cluster::Waiting;
 use crate::config::Config;
 use crate::gateway::{DiscordRest, RestLimits};
 use crate::http::{self, HttpServer};
+use crate::listener::OpenPort;
 use crate::node::{
-    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates,
+    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates, default_ports,
     endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
 };
 
@@ -40,9 +41,8 @@ pub(in crate::app::node) async fn start(
         core.subscribe(),
         clocks.clone(),
     ));
-    let serve = http::HttpOptions { listener, data_dir: None, token: config.api_token.clone() };
-    let http = HttpServer::start(serve, Arc::clone(&startup_status) as Arc<dyn api::Source>)
-        .map_err(NodeError::Socket)?;
+    let source = Arc::clone(&startup_status) as Arc<dyn api::Source>;
+    let http = HttpServer::start_on(listener, config.api_token.clone(), source);
 
     // 3. Become a member of a cluster.
     let stop = CancellationToken::new();
@@ -80,7 +80,7 @@ pub(in crate::app::node) async fn start(
 
 /// The ports that are open from a node's start.
 struct Ports {
-    listener: TcpListener,
+    listener: OpenPort,
     http_addr: SocketAddr,
     endpoints: Endpoints,
 }
@@ -89,11 +89,10 @@ impl Ports {
     /// Takes the listeners out of `options`, and opens the others.
     async fn open(options: &mut Options) -> Result<Self, NodeError> {
         let Options { config, consumers, listener, discord_listener, bot_listener, .. } = options;
-        let listener = match listener.take() {
-            Some(listener) => listener,
-            None => http::bind(http::Port::Http, config.http_addr).await?,
-        };
-        let http_addr = listener.local_addr().map_err(NodeError::Socket)?;
+        let listener =
+            default_ports::open(http::Port::Http, config.http_addr, listener.take(), config)
+                .await?;
+        let http_addr = listener.address().now();
         let endpoints = match consumers {
             Some(consumers) => {
                 let bound = [discord_listener.take(), bot_listener.take()];
@@ -101,7 +100,7 @@ impl Ports {
             }
             None => Endpoints::for_rest(discord_listener.take(), config)?,
         };
-
+        default_ports::choose_quic_port(config, endpoints.gateway.as_ref().map(|it| it.address));
         Ok(Self { listener, http_addr, endpoints })
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! 1. `signals` asks for the stop, and `handoff` moves the shards to other nodes.
 //! 2. The node delivers nothing more, lets handlers finish, commits the last checkpoints, and closes the connections in a
-//!    way that keeps the sessions.
+//!    way that keeps the sessions. `last_call` lets a supervised bot end before the ports close.
 //! 3. It hands over the leadership, stops Raft, and closes the store.
 //!
 //! `leave` also removes the node from the cluster.
 
 mod handoff;
+pub(super) mod last_call;
 pub(super) mod leave;
 pub(super) mod signals;
 
@@ -138,7 +139,7 @@ impl Node {
     }
 
     async fn end(self) {
-        // 1. Stop the shards and the jobs.
+        // 1. Stop the shards and the jobs, and then a bot that runs beside the node.
         self.draining.cancel();
         self.member.make_room_for_the_stop();
         self.stop.agent.cancel();
@@ -146,6 +147,7 @@ impl Node {
             warn!("the shards did not stop in time");
             self.member.lease.end();
         }
+        self.endpoints.last_call.make().await;
         // 2. Finish the messages of other shards, and disconnect the bots.
         if timeout(MESSAGES_WITHIN, self.services.ipc.close()).await.is_err() {
             warn!("handlers of messages are still running, and end with the process");

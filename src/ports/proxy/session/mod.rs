@@ -16,10 +16,11 @@
 //! 4. `release` tells the owners what the process has, and lets the claim move.
 //!
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
-//! `switch` follows a resharding.
+//! `switch` follows a resharding, and `ending` prepares for the end of a supervised process.
 
 mod calls;
 mod commands;
+pub(super) mod ending;
 mod feed;
 #[cfg(test)]
 mod fixtures;
@@ -146,6 +147,8 @@ pub(super) struct BotSession<'a, 'c> {
     /// When the session noticed that it may not write. Time in which the node was frozen does not count.
     paused_at: Option<Instant>,
     reports: ClaimReports,
+    /// Whether the process is about to get a signal to end.
+    is_ending: bool,
     /// Since when a process with the same address waits.
     shared_since: Option<Instant>,
 
@@ -200,6 +203,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             awaits_return: false,
             paused_at: None,
             reports: ClaimReports::default(),
+            is_ending: false,
             shared_since: None,
             inbox,
             subscriptions: Subscriptions::new(bot_shard, claim.epoch, own_shards, needs, sender),
@@ -359,6 +363,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         }
         self.follow_owners(&state);
         self.acknowledge_news();
+        self.follow_ending();
         if self.phase == Phase::Assisting {
             return Ok(());
         }

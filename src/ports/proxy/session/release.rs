@@ -51,6 +51,8 @@ impl BotSession<'_, '_> {
                 Err(BotDisconnect::Stopping)
             }
             Interruption::Disconnected(end) => {
+                let is_expected = self.is_ending && matches!(end, BotDisconnect::Gone);
+                let end = if is_expected { BotDisconnect::Done } else { end };
                 self.disconnected(end).await;
                 Err(BotDisconnect::Gone)
             }

@@ -15,13 +15,13 @@ use crate::model::UnixMillis;
 impl BotSession<'_, '_> {
     /// Writes as much as the process has room for: interactions first, then guilds, then the other events.
     pub(super) fn write_waiting(&mut self) {
-        let has_guilds = matches!(self.phase, Phase::Live | Phase::Assisting);
+        let gets_events = matches!(self.phase, Phase::Live | Phase::Assisting) && !self.is_ending;
         while self.progress.has_room() {
-            if has_guilds && let Some(event) = self.subscriptions.next_early_event() {
+            if gets_events && let Some(event) = self.subscriptions.next_early_event() {
                 self.write_event(event);
             } else if self.write_guild() {
                 continue;
-            } else if has_guilds && let Some(event) = self.subscriptions.next_event() {
+            } else if gets_events && let Some(event) = self.subscriptions.next_event() {
                 self.write_event(event);
             } else {
                 break;

@@ -15,6 +15,7 @@ use crate::cli::{
     dev::{complaint, gateway::conclusion, verdict::DeliveryVerdict},
     output::{say, thousands},
 };
+use crate::node::LastCall;
 use crate::simulator::Truth;
 
 /// How long to wait for the last checkpoints. If a node was just killed, its loss has to be noticed first. If the
@@ -24,7 +25,7 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(30);
 /// How long a node may take to drain. The node itself stops after 9.5 s.
 const DRAIN_WITHIN: Duration = Duration::from_secs(12);
 
-pub(super) async fn finish(mut run: ClusterRun) -> Result<(), CommandFailure> {
+pub(super) async fn finish(mut run: ClusterRun, bot: &LastCall) -> Result<(), CommandFailure> {
     let ran = run.started.elapsed();
     run.simulator.set_event_rate(0.0);
     let deadline = Instant::now() + SETTLE_WITHIN;
@@ -37,6 +38,7 @@ pub(super) async fn finish(mut run: ClusterRun) -> Result<(), CommandFailure> {
         sleep(LOOK_EVERY).await;
     };
     let backlog = run.seen.borrow().backlog;
+    bot.make().await;
     let draining = Instant::now();
     let killed = drain(&mut run.children).await;
     let drained = draining.elapsed();

@@ -17,10 +17,11 @@ mod verdict;
 
 use std::{net::SocketAddr, path::Path, time::Duration};
 
+use futures_util::StreamExt as _;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::{
-    signal::unix::{SignalKind, signal},
     sync::watch,
     time::{Instant, MissedTickBehavior, interval},
 };
@@ -34,7 +35,7 @@ use crate::cli::{
     CommandFailure, ca,
     client::ApiClient,
     configure::configure,
-    launch::{Supervisor, beside},
+    launch::{Supervisor, beside, caught},
     output::say,
 };
 use crate::config::{Config, Origin};
@@ -162,9 +163,10 @@ async fn live(
 ) -> Result<(), CommandFailure> {
     run.come_up(arguments, stop).await?;
     let limit = arguments.run_for.map(|span| Instant::now() + span);
+    let last_call = own_bot.as_ref().map(Supervisor::last_call).unwrap_or_default();
     let watched = async {
         run.watch(stop, limit).await?;
-        finish::finish(run).await
+        finish::finish(run, &last_call).await
     };
     beside(own_bot, stop, Box::pin(watched)).await
 }
@@ -224,17 +226,13 @@ fn plan(
 
 /// Cancels `stop` at the first signal to end, and `at_once` at the second.
 async fn interrupted(stop: CancellationToken, at_once: CancellationToken) {
-    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-    let [Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)] = kinds.map(signal) else {
+    let Ok(mut signals) = caught(&[Signal::INT, Signal::TERM, Signal::HUP]) else {
         warn!("signals can't be caught");
         return;
     };
     let mut next = async || {
-        tokio::select! {
-            _ = interrupt.recv() => Instant::now(),
-            _ = terminate.recv() => Instant::now(),
-            _ = hangup.recv() => Instant::now(),
-        }
+        signals.next().await;
+        Instant::now()
     };
     let first = next().await;
     stop.cancel();

@@ -1,0 +1,160 @@
+//! Replaces the process of a copy with a new one.
+
+use std::{io, time::Duration};
+
+use rustix::process::Signal;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    readiness::ProcessClaims,
+    restart::{StartedProcess, Supervision, described},
+};
+use crate::config::DeployOrder;
+use crate::log::{error, info};
+
+/// How long a new process may take to get all guilds. Libraries start a shard every five seconds.
+const READY_WITHIN: Duration = Duration::from_mins(15);
+
+/// How long it must then stay alive. discord.py calls `on_ready` two seconds after the last guild. The old process's
+/// timers run meanwhile, so this is short.
+const TRIAL: Duration = Duration::from_secs(5);
+
+/// How long a failed deploy waits for the old process to identify again. The next deploy would take that IDENTIFY for
+/// its new process.
+const RETURNS_WITHIN: Duration = Duration::from_secs(30);
+
+const STOP_FIRST_ADVICE: &str =
+    "if the bot can't run twice, because it holds a port or a lock, use `--deploy stop-first`";
+
+impl Supervision {
+    pub(super) async fn deploy(&mut self) -> Result<(), String> {
+        info!("deploying a new process of the bot");
+        self.has_run = true;
+        if let Some(node) = &self.supervisor.node {
+            node.allow_takeovers().await;
+        }
+        let deployed = match self.supervisor.order {
+            DeployOrder::StartFirst if self.running.is_some() => self.start_first().await,
+            _ => self.stop_first().await,
+        };
+        if deployed.is_ok() {
+            self.crashes_in_a_row = 0;
+            info!("the deploy is done");
+        }
+        deployed
+    }
+
+    async fn start_first(&mut self) -> Result<(), String> {
+        // 1. Start the new process, and wait until it has taken over.
+        let new = self.start_process().map_err(|error| old_goes_on(not_started(&error)))?;
+        let new = self.other.insert(new);
+        let reached = reach(new, |it| it.is_ready() || it.is_spare()).await;
+        if reached.is_ok() && new.claims.is_spare() {
+            return self.make_way_for_spare().await;
+        }
+        // 2. Keep the old one until the new one has passed its trial.
+        let tried = match reached {
+            Ok(()) => pass_trial(new).await,
+            Err(reason) => Err(reason),
+        };
+        if let Err(reason) = tried {
+            let reason = old_goes_on(format!("{reason}; {STOP_FIRST_ADVICE}"));
+            self.fall_back().await;
+            return Err(reason);
+        }
+        // 3. Stop the old one, which gets no events any more.
+        info!("the new process of the bot takes over, and the old one is stopped");
+        std::mem::swap(&mut self.running, &mut self.other);
+        if let Some(old) = &mut self.other {
+            old.tree.stop(Signal::TERM).await;
+        }
+        self.other = None;
+        Ok(())
+    }
+
+    /// Ends the new process, and waits until the old one has its bot shards back.
+    async fn fall_back(&mut self) {
+        let (Some(old), Some(new)) = (&mut self.running, &mut self.other) else { return };
+        let taken = new.claims.sessions();
+        new.tree.stop(Signal::TERM).await;
+        self.other = None;
+        let is_back = |it: &ProcessClaims| {
+            it.is_ready() && !it.sessions().iter().any(|session| taken.contains(session))
+        };
+        if !taken.is_empty() {
+            tokio::select! {
+                _ = timeout(RETURNS_WITHIN, old.claims.until(is_back)) => {}
+                _ = old.tree.wait() => {}
+            }
+        }
+    }
+
+    /// With `--spares`, the new process gets nothing before the old one has ended.
+    async fn make_way_for_spare(&mut self) -> Result<(), String> {
+        self.stop_running().await;
+        self.running = self.other.take();
+        self.try_only_process().await
+    }
+
+    async fn stop_first(&mut self) -> Result<(), String> {
+        self.stop_running().await;
+        self.start_running().map_err(|error| none_goes_on(not_started(&error)))?;
+        self.try_only_process().await
+    }
+
+    async fn stop_running(&mut self) {
+        if let Some(old) = &mut self.running {
+            old.stop(Signal::TERM).await;
+        }
+        self.running = None;
+    }
+
+    async fn try_only_process(&mut self) -> Result<(), String> {
+        let Some(new) = &mut self.running else { return Ok(()) };
+        // A bot on the WebSocket API never has a claim.
+        reach(new, |it| it.is_ready() || !it.uses_gateway()).await.map_err(none_goes_on)?;
+        pass_trial(new).await.map_err(none_goes_on)
+    }
+}
+
+/// Waits until a new process has come this far.
+async fn reach(new: &mut StartedProcess, goal: fn(&ProcessClaims) -> bool) -> Result<(), String> {
+    tokio::select! {
+        status = new.tree.wait() => Err(format!("the new process has ended ({})", described(status))),
+        reached = timeout(READY_WITHIN, new.claims.until(goal)) => {
+            reached.map_err(|_| "the new process did not get ready in time".to_owned())
+        }
+    }
+}
+
+/// A wrapper or a sharding manager may outlive the process that has crashed, so the connection counts too.
+async fn pass_trial(new: &mut StartedProcess) -> Result<(), String> {
+    let was_ready = new.claims.is_ready();
+    tokio::select! {
+        status = new.tree.wait() => {
+            Err(format!("the new process has ended soon after its start ({})", described(status)))
+        }
+        () = new.claims.until(|it| !it.is_ready()), if was_ready => {
+            Err("the new process has disconnected soon after it got ready".to_owned())
+        }
+        () = sleep(TRIAL) => Ok(()),
+    }
+}
+
+fn not_started(error: &io::Error) -> String {
+    format!("can't start the new process: {error}")
+}
+
+fn old_goes_on(reason: String) -> String {
+    failed("the old process goes on", reason)
+}
+
+fn none_goes_on(reason: String) -> String {
+    failed("the old process has ended", reason)
+}
+
+fn failed(outcome: &str, reason: String) -> String {
+    error!("the deploy has failed, and {outcome}: {reason}");
+    metrics::counter!("apolo_bot_deploy_failures_total").increment(1);
+    reason
+}

@@ -1,0 +1,82 @@
+//! Reads from the claims how far a process of the bot has come.
+
+use std::{collections::HashSet, future::pending, sync::Arc};
+
+use crate::model::{BotShard, NodeId, SessionId};
+use crate::node::{HeldEvents, OwnBotLink};
+use crate::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
+
+/// The claims of a process: those at its node, on its bot shards, by sessions that are younger than the process.
+#[derive(Debug)]
+pub(super) struct ProcessClaims {
+    node: Option<OwnBotLink>,
+    shard: Option<BotShard>,
+    older: HashSet<SessionId>,
+}
+
+impl ProcessClaims {
+    /// For a process that is about to start.
+    pub(super) fn from_now(node: Option<OwnBotLink>, shard: Option<BotShard>) -> Self {
+        let claims = node.as_ref().map(OwnBotLink::claims).unwrap_or_default();
+        let waiting = claims.waiting().iter().map(|it| &it.process);
+        let processes = claims.held().map(|it| &it.process).chain(waiting);
+        Self { node, shard, older: processes.map(|it| it.session.clone()).collect() }
+    }
+
+    /// Whether it has its bot shards, with all their guilds.
+    pub(super) fn is_ready(&self) -> bool {
+        let claims = self.all();
+        let is_loaded = |it: &&Arc<Claim>| it.status == ClaimStatus::Connected && it.is_resumable;
+        let needed = claims.total().map(|total| self.shard.map_or(total.get() as usize, |_| 1));
+        Some(self.held(&claims).filter(is_loaded).count()) == needed
+    }
+
+    /// Whether it waits for the end of another process.
+    pub(super) fn is_spare(&self) -> bool {
+        let claims = self.all();
+        let mut own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
+        own.any(|it| claims.request_of(it) == ClaimRequest::Spare)
+    }
+
+    /// Whether any process of the bot has used the cluster's gateway.
+    pub(super) fn uses_gateway(&self) -> bool {
+        self.all().total().is_some()
+    }
+
+    pub(super) fn sessions(&self) -> Vec<SessionId> {
+        self.held(&self.all()).map(|it| it.process.session.clone()).collect()
+    }
+
+    /// Waits until the condition holds.
+    pub(super) async fn until(&self, holds: impl Fn(&Self) -> bool) {
+        let Some(node) = &self.node else { return pending().await };
+        let mut states = node.states();
+        while !holds(self) {
+            if states.changed().await.is_err() {
+                return pending().await;
+            }
+        }
+    }
+
+    /// Gives the process no more events, and waits until it has handled those that it has.
+    pub(super) async fn hold_events(&self) -> Option<HeldEvents> {
+        let claims = self.all();
+        let connected = self.held(&claims).filter(|it| it.status == ClaimStatus::Connected);
+        let sessions = connected.map(|it| it.process.session.clone()).collect();
+        Some(self.node.as_ref()?.ending.hold(sessions).await)
+    }
+
+    fn all(&self) -> Arc<Claims> {
+        self.node.as_ref().map(OwnBotLink::claims).unwrap_or_default()
+    }
+
+    fn held<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = &'a Arc<Claim>> {
+        claims.held().filter(|it| self.is_own(it.node, &it.process))
+    }
+
+    fn is_own(&self, node: NodeId, process: &BotProcess) -> bool {
+        self.node.as_ref().is_some_and(|own| own.id == node)
+            && self.shard.is_none_or(|shard| shard == process.bot_shard)
+            && !self.older.contains(&process.session)
+    }
+}

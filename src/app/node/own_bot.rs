@@ -1,0 +1,97 @@
+//! What the supervisor of a bot needs from the node in its process.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use tokio::sync::watch;
+
+use super::{LastCall, Node, consumers::ShownPort, monitors::health::bot_name};
+use crate::agent::{JOBS_WITHIN, ShardRegistry};
+use crate::jobs::Jobs;
+use crate::listener::PortAddress;
+use crate::log::warn;
+use crate::model::NodeId;
+use crate::proxy::EndingSessions;
+use crate::raft::RaftHandle;
+use crate::state::{
+    Command, State,
+    claims::{ClaimCommand, Claims},
+};
+
+/// The parts of a node for a bot that runs beside it.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnBotLink {
+    pub(crate) id: NodeId,
+    pub(crate) last_call: LastCall,
+    pub(crate) ending: EndingSessions,
+    states: watch::Receiver<Arc<State>>,
+    raft: RaftHandle,
+    jobs: Jobs,
+    registry: ShardRegistry,
+    http: PortAddress,
+    bot_port: Option<ShownPort>,
+}
+
+impl Node {
+    pub(crate) fn own_bot_link(&self) -> OwnBotLink {
+        OwnBotLink {
+            id: self.id(),
+            last_call: self.endpoints.last_call.clone(),
+            ending: self.endpoints.ending.clone(),
+            states: self.states(),
+            raft: self.member.raft.clone(),
+            jobs: self.jobs().clone(),
+            registry: self.registry(),
+            http: self.http.address(),
+            bot_port: self.endpoints.bot_port.as_ref().map(|port| port.shown()),
+        }
+    }
+}
+
+impl OwnBotLink {
+    pub(crate) fn states(&self) -> watch::Receiver<Arc<State>> {
+        self.states.clone()
+    }
+
+    pub(crate) fn claims(&self) -> Arc<Claims> {
+        Arc::clone(self.states.borrow().claims())
+    }
+
+    /// Where the HTTP port is now.
+    pub(crate) fn http_addr(&self) -> SocketAddr {
+        self.http.now()
+    }
+
+    /// Where the WebSocket API is now.
+    pub(crate) fn websocket_url(&self) -> Option<String> {
+        self.bot_port.as_ref().map(ShownPort::url)
+    }
+
+    /// The bot's name, once a shard of this node is ready.
+    pub(crate) async fn bot_name(&self) -> Option<String> {
+        bot_name(&self.registry).await
+    }
+
+    /// Ends the pauses that an earlier, failed version has caused. Otherwise a deploy would have to stop the old
+    /// process before the new one is tried.
+    pub(crate) async fn allow_takeovers(&self) {
+        let pauses: Vec<_> = self.claims().pauses().collect();
+        for pause in pauses {
+            let command = Command::Claims(ClaimCommand::Unpause(pause));
+            if let Err(error) = self.raft.propose(command).await {
+                return warn!(%error, "takeovers stay paused");
+            }
+        }
+    }
+
+    /// Lets the bot finish its jobs, because this process is to end. A bot on the WebSocket API finishes its events
+    /// only when the shards stop, so the node's stop begins for it.
+    pub(crate) async fn prepare_stop(&self) {
+        let LastCall { wanted, begun, .. } = &self.last_call;
+        if self.claims().total().is_some() {
+            begun.run_until_cancelled(self.jobs.close(JOBS_WITHIN)).await;
+        } else {
+            wanted.cancel();
+            begun.cancelled().await;
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Sessions whose process is about to get a signal to end. They get no more events, and their end is no crash.
+
+use std::{collections::HashMap, time::Duration};
+
+use tokio::{sync::watch, time::timeout};
+
+use super::BotSession;
+use crate::model::SessionId;
+
+/// How long a process may take to handle its last events. An event counts as handled a second after it was read.
+const HANDLED_WITHIN: Duration = Duration::from_secs(3);
+
+/// The sessions, each with whether it has handled all its events. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EndingSessions(watch::Sender<HashMap<SessionId, bool>>);
+
+/// Holds back the events of some sessions until it is dropped.
+#[derive(Debug)]
+pub(crate) struct HeldEvents {
+    all: EndingSessions,
+    own: Vec<SessionId>,
+}
+
+impl EndingSessions {
+    /// Gives these sessions no more events, and waits until they have handled those that they have.
+    pub(crate) async fn hold(&self, sessions: Vec<SessionId>) -> HeldEvents {
+        self.0.send_modify(|all| all.extend(sessions.iter().map(|it| (it.clone(), false))));
+        let held = HeldEvents { all: self.clone(), own: sessions };
+        let mut all = self.0.subscribe();
+        let handled = all.wait_for(|all| held.own.iter().all(|it| all.get(it) != Some(&false)));
+        drop(timeout(HANDLED_WITHIN, handled).await);
+        held
+    }
+}
+
+impl Drop for HeldEvents {
+    fn drop(&mut self) {
+        self.all.0.send_modify(|all| self.own.iter().for_each(|it| _ = all.remove(it)));
+    }
+}
+
+impl BotSession<'_, '_> {
+    /// Notices that the process is about to end, and reports when it has handled its events.
+    pub(super) fn follow_ending(&mut self) {
+        let (ending, session) = (&self.gateway.ending.0, &self.claim.process.session);
+        self.is_ending = ending.borrow().contains_key(session);
+        if self.is_ending && self.progress.journal().unhandled().next().is_none() {
+            ending.send_modify(|all| all.get_mut(session).into_iter().for_each(|it| *it = true));
+        }
+    }
+}

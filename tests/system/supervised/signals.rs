@@ -1,0 +1,118 @@
+//! Signals, terminals, standard input, and the bot's child processes.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_gets_its_own_signal_and_has_rest_until_it_has_ended() {
+    for way in BOTH_WAYS.into_iter().filter(|_| has_discord_js()) {
+        let bot = BotFolder::new().await;
+        let mut line = bot.start(&format!("{way} node $BOT"));
+        bot.message_reaches(bot.pid("ready", 0).await).await;
+
+        line.signal(Signal::INT);
+
+        assert_eq!(line.status().await, Some(0));
+        assert_eq!(bot.reported("posted"), ["SIGINT"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_without_a_signal_handler_gets_no_event_twice_over_a_restart() {
+    if !has_discord_js() {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    bot.write("version", "careless");
+
+    for nth in 0..2 {
+        let mut line = bot.start(&format!("{RUN} node $BOT"));
+        bot.message_reaches(bot.pid("ready", nth).await).await;
+        line.signal(Signal::TERM);
+        assert_eq!(line.status().await, Some(0));
+    }
+
+    assert_eq!(bot.reported("message").len(), 2);
+    assert!(!bot.said().contains("has broken"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_under_nohup_ignores_a_logout_and_reads_its_input() {
+    for way in ["", RUN, "$APOLO exec --"] {
+        let bot = BotFolder::new().await;
+        let mut line = bot.start(&format!("nohup {way} sh bot.sh"));
+        let pid = bot.pid("pid", 0).await;
+
+        line.signal(Signal::HUP);
+        kill_process(pid, Signal::HUP).unwrap();
+        line.type_in("hello\n");
+
+        bot.says("typed hello").await;
+        line.signal(Signal::TERM);
+        line.status().await;
+        assert_eq!(bot.reported("signal"), ["TERM"]);
+        assert!(!bot.said().contains("deploy"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_reads_from_a_terminal_and_gets_its_ctrl_c_once() {
+    for way in BOTH_WAYS.into_iter().filter(|_| works("script -V")) {
+        let bot = BotFolder::new().await;
+        let mut line = bot.start(&format!("script -qec 'exec {way} sh bot.sh' /dev/null >screen"));
+        bot.pid("pid", 0).await;
+
+        line.type_in("hello\n");
+        bot.says("typed hello").await;
+        line.type_in("\x03");
+
+        line.status().await;
+        assert_eq!(bot.reported("signal"), ["INT"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_terminal_ends_the_bot_and_deploys_nothing() {
+    for way in BOTH_WAYS.into_iter().filter(|_| works("script -V")) {
+        let bot = BotFolder::new().await;
+        bot.write("bot.sh", &format!("{SHELL_BOT}sleep 90 & wait"));
+        let line = bot.start(&format!("script -qec 'exec {way} sh bot.sh' /dev/null >screen"));
+        let pid = bot.pid("pid", 0).await;
+
+        line.signal(Signal::KILL);
+
+        has_ended(pid).await;
+        assert_eq!(bot.reported("signal"), ["HUP"]);
+        assert_eq!(bot.reported("pid").len(), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_bot_behind_npm_start_ends_when_apolo_is_killed() {
+    for way in [RUN, "$APOLO exec --"].into_iter().filter(|_| works("command -v npm")) {
+        let bot = BotFolder::new().await;
+        bot.write("package.json", r#"{"scripts": {"start": "sh bot.sh"}}"#);
+        let line = bot.start(&format!("{way} npm start --no-update-notifier"));
+        let pid = bot.pid("pid", 0).await;
+
+        line.signal(Signal::KILL);
+
+        has_ended(pid).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn as_the_first_process_of_a_container_apolo_reaps_orphans_and_passes_signals_on() {
+    const CONTAINER: &str = "unshare --pid --kill-child --mount-proc";
+    if !works(&format!("{CONTAINER} true")) {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    let script = "orphan=$(sleep 0.1 & echo $!); while [ -e /proc/$orphan ]; do sleep 0.05; done
+        trap 'echo signal TERM; exit' TERM; kill 1; read -r line";
+    bot.write("bot.sh", script);
+
+    let mut line = bot.start(&format!("{CONTAINER} {RUN} sh bot.sh"));
+
+    assert_eq!(line.status().await, Some(0));
+    assert_eq!(bot.reported("signal"), ["TERM"]);
+}
