@@ -20,6 +20,8 @@ jobs:
         include:
           - { platform: linux-x64, runner: ubuntu-24.04 }
           - { platform: linux-arm64, runner: ubuntu-24.04-arm }
+          - { platform: linux-x64-musl, runner: ubuntu-24.04, musl: true }
+          - { platform: linux-arm64-musl, runner: ubuntu-24.04-arm, musl: true }
           - { platform: darwin-x64, runner: macos-15-intel }
           - { platform: darwin-arm64, runner: macos-15 }
     name: packages (${{ matrix.platform }})
@@ -34,11 +36,17 @@ jobs:
         with:
           python-version: "3.12"
       - name: Build on Debian 12, so that the binary runs with older C libraries than the runner's
-        if: runner.os == 'Linux'
+        if: runner.os == 'Linux' && !matrix.musl
         run: |
           rust=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
           docker run --rm --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-bookworm" \
             cargo build --release --locked --bin apolo
+      - name: Build on Alpine, which links musl statically
+        if: matrix.musl
+        run: |
+          rust=$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)
+          docker run --rm --env APOLO_COMMIT="$GITHUB_SHA" --volume "$PWD:/src" --workdir /src "rust:$rust-alpine" \
+            sh -ec 'apk add build-base; cargo build --release --locked --bin apolo'
       - name: Build
         if: runner.os == 'macOS'
         run: |
@@ -52,6 +60,14 @@ jobs:
         if: runner.os == 'Linux'
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: deploy/packaging/test --made dist
+        if: ${{ !matrix.musl }}
+      - name: Install the packages on Alpine, and run a node
+        if: matrix.musl
+        run: |
+          docker run --rm --volume "$PWD/dist:/dist:ro" --workdir /srv node:22-alpine \
+            sh -ec 'npm install --no-save /dist/apolo-gateway-*.tgz; node_modules/.bin/apolo --version'
+          docker run --rm --volume "$PWD/dist:/dist:ro" python:3.12-alpine \
+            sh -ec 'pip install /dist/apolo_gateway-*.whl; apolo dev --for 10s'
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ matrix.platform }}

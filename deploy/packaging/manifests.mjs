@@ -1,8 +1,8 @@
 // Writes the package.json of the command's package, and that of one platform's package. For deploy/packages.
 import { writeFileSync } from "node:fs";
 
-const [version, os, cpu, commandFolder, platformFolder] = process.argv.slice(2);
-const PLATFORMS = ["darwin-arm64", "darwin-x64", "linux-arm64", "linux-x64"];
+const [version, os, cpu, commandFolder, platformFolder, musl] = process.argv.slice(2);
+const PLATFORMS = ["darwin-arm64", "darwin-x64", "linux-arm64", "linux-arm64-musl", "linux-x64", "linux-x64-musl"];
 
 function write(folder, manifest) {
   // `preferUnplugged` keeps Yarn from leaving the package in a zip file, where the system can't run it.
@@ -20,9 +20,9 @@ write(commandFolder, {
   optionalDependencies: Object.fromEntries(PLATFORMS.map((it) => [`@apolo-gateway/${it}`, version])),
 });
 write(platformFolder, {
-  name: `@apolo-gateway/${os}-${cpu}`,
+  name: `@apolo-gateway/${os}-${cpu}${musl}`,
   description: `The binary of apolo-gateway for ${os} on ${cpu}`,
   os: [os],
   cpu: [cpu],
-  ...(os === "linux" && { libc: ["glibc"] }),
+  ...(os === "linux" && { libc: [musl ? "musl" : "glibc"] }),
 });

@@ -2,7 +2,8 @@
 const { writeSync } = require("node:fs");
 const { version, optionalDependencies } = require("./package.json");
 
-const platform = `${process.platform}-${process.arch}`;
+const hasMusl = process.platform === "linux" && !process.report.getReport().header.glibcVersionRuntime;
+const platform = `${process.platform}-${process.arch}${hasMusl ? "-musl" : ""}`;
 const name = `@apolo-gateway/${platform}`;
 
 function fail(why) {
@@ -21,9 +22,6 @@ function installedVersion() {
 if (!(name in optionalDependencies)) fail(`there is no binary for ${platform}; build one with cargo`);
 const installed = installedVersion();
 if (installed === null) {
-  if (process.platform === "linux" && !process.report.getReport().header.glibcVersionRuntime) {
-    fail("the binary needs glibc, which Alpine does not have; use an image such as node:22-slim");
-  }
   fail(
     `the package ${name} with the binary is not installed. It is an optional dependency of apolo-gateway: ` +
       "install on this machine, without --omit=optional. If you install from files, name both of them.",
