@@ -37,6 +37,8 @@ impl Format {
     pub const RESHARDING: Self = Self(9);
     /// The first format in which a majority of the voters grants leases, instead of the leader.
     pub const VOTER_LEASES: Self = Self(10);
+    /// The first format in which the nodes run copies of the bot.
+    pub(crate) const COPIES: Self = Self(10);
 }
 
 impl Default for Format {

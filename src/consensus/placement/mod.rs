@@ -1,4 +1,4 @@
-//! The planner: decides which node should own which shard.
+//! The planner: decides which node should own which shard, and which should run the bot (`copies`).
 //!
 //! These are pure functions of the state and of the leader's observations. Only the leader runs them, and proposes the
 //! result. Replicas never plan, so the rules can change without making replicas differ.
@@ -16,6 +16,7 @@
 //! no shard is left without an owner.
 
 mod balance;
+mod copies;
 mod groups;
 mod handoffs;
 mod load;
@@ -23,6 +24,7 @@ mod reach;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use copies::{HostMemory, plan_copies};
 pub use groups::{ABSENT_MAX, NodeGroups};
 pub use handoffs::{COOL_DOWN, HANDOFFS_MAX, LeaderObservations, STUCK_AFTER, handoffs, troubled};
 pub use reach::GatewayReach;

@@ -133,10 +133,10 @@ fn writable(state: State) -> Result<State, CodecError> {
 /// The bytes that a state of an older version lacks at its end. Each field is empty (a byte 0), except the format.
 const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     /// The nodes that are gone, the tokens, the guild counts, the key-value data with a restore under way, the format,
-    /// the jobs, the session numbers that may have been used, the claims, the notes about backlogs, resharding, and
-    /// the losses that have begun.
-    const END: [u8; 34] = {
-        let mut end = [0; 34];
+    /// the jobs, the session numbers that may have been used, the claims, the notes about backlogs, resharding,
+    /// the losses that have begun, and the copies of the bot.
+    const END: [u8; 40] = {
+        let mut end = [0; 40];
         end[11] = Format::MIN.0;
         end
     };

@@ -11,6 +11,7 @@ use super::resharding::{ReshardCommand, Switch};
 use super::{
     ClusterConfig, GuildCountReport, IdentifyPurpose, NewToken, TokenUse,
     claims::ClaimCommand,
+    copies::CopyCommand,
     jobs::{JobBatch, JobOutcome},
     kv::{KvBatch, KvOutcome, Restore, RestoreRefusal, Restored},
 };
@@ -175,6 +176,8 @@ pub enum Command {
     /// The voters promise this node nothing more, so that it can be declared lost once their last promises have ended.
     /// Not read before [`Format::VOTER_LEASES`].
     BeginLoss(NodeLoss),
+    /// A change of the copies of the bot that the nodes run. Not read before format 10.
+    Copies(CopyCommand),
 }
 
 /// Identifies a period in a node's life, which ends when the node is lost or restarts.
@@ -382,6 +385,7 @@ impl Command {
             Self::Claims(_) => Format::CLAIMS,
             Self::Resharding(_) => Format::RESHARDING,
             Self::BeginLoss(_) => Format::VOTER_LEASES,
+            Self::Copies(_) => Format::COPIES,
             _ => Format::MIN,
         }
     }
@@ -439,6 +443,7 @@ impl Command {
             Self::Claims(_) => "claims",
             Self::Resharding(_) => "resharding",
             Self::BeginLoss(_) => "begin_loss",
+            Self::Copies(_) => "copies",
         }
     }
 }

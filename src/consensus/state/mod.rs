@@ -20,6 +20,7 @@ pub mod claims;
 mod cluster_config;
 mod codec;
 mod command;
+pub mod copies;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod guild_counts;
@@ -104,6 +105,8 @@ pub struct State {
     resharding: CopyOnWrite<resharding::Resharding>,
     /// The nodes whose loss has begun. Not part of version 9.
     losing: BTreeSet<NodeId>,
+    /// Not part of version 9. Shared like the claims.
+    copies: Arc<copies::Copies>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -239,6 +242,7 @@ impl State {
             backlog_notes: self.backlog_notes.clone(),
             resharding: self.resharding.clone(),
             losing: self.losing.clone(),
+            copies: Arc::clone(&self.copies),
         }
     }
 
@@ -362,6 +366,7 @@ impl State {
             },
             Command::Claims(command) => self.apply_claims(index, command),
             Command::Resharding(command) => self.apply_resharding(index, command),
+            Command::Copies(command) => self.apply_copies(command),
         }
     }
 

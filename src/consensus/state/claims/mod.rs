@@ -322,6 +322,15 @@ impl State {
         }
     }
 
+    /// Ends all pauses of takeovers.
+    pub(super) fn allow_takeovers(&mut self) {
+        if !self.claims.pauses.is_empty() {
+            let epoch = Epoch { generation: self.generation, index: self.applied };
+            self.claims_mut().pauses.clear();
+            self.claims_mut().grant(epoch, None);
+        }
+    }
+
     /// Whether a lost node gets its claims back when it returns.
     pub(crate) fn returns_claims(&self) -> bool {
         self.format >= Format::VOTER_LEASES

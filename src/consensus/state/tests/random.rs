@@ -155,6 +155,7 @@ fn aim(command: &mut Command, state: &State) {
         | Command::Restore(_)
         | Command::Jobs(_)
         | Command::Claims(_)
+        | Command::Copies(_)
         | Command::Resharding(_) => {}
     }
 }

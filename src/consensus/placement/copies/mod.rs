@@ -1,0 +1,199 @@
+//! Decides which hosts run the copies of the bot.
+//!
+//! Promises:
+//!
+//! - Each bot shard, or the whole bot, has a copy as long as there is a host. It has a second one only during a move.
+//! - A copy that gets events is stopped only when its successor is ready, unless its host stops first.
+//! - A lost node that returns before the successor has the claim keeps its copy.
+//! - A copy that does not start on one host is tried on the others.
+//!
+//! `memory.rs` keeps the times, and this file decides.
+
+mod memory;
+#[cfg(test)]
+mod tests;
+
+pub use memory::HostMemory;
+
+use std::collections::BTreeMap;
+
+use super::MOVES_MAX;
+use crate::model::{BotShard, NodeId};
+use crate::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
+use crate::state::{NodeRecord, State, claims::ClaimStatus};
+
+/// After this many ends without getting ready, the cause may be the machine, such as a package that is missing there.
+const FAILED_STARTS_MAX: u32 = 3;
+
+type Placed<'a> = (CopyId, &'a BotCopy);
+
+/// The next steps. Further ones may follow from the state that these lead to.
+#[must_use]
+pub fn plan_copies(state: &State, memory: &HostMemory) -> Vec<CopyStep> {
+    let mut plan = CopyPlan::new(state, memory);
+    let stages = [CopyPlan::forget, CopyPlan::resize, CopyPlan::keep_running, CopyPlan::balance];
+    let mut steps = stages.into_iter().map(|stage| stage(&mut plan));
+    let mut steps = steps.find(|steps| !steps.is_empty()).unwrap_or_default();
+    steps.truncate(MOVES_MAX);
+    steps
+}
+
+const fn fails(copy: &BotCopy) -> bool {
+    copy.report.ends_since_ready >= FAILED_STARTS_MAX
+}
+
+struct CopyPlan<'a> {
+    state: &'a State,
+    memory: &'a HostMemory,
+    /// The copies of each wanted bot shard that are not stopping, the oldest first.
+    running: BTreeMap<Option<BotShard>, Vec<Placed<'a>>>,
+    /// How many of these each staying host has, with those that this plan starts.
+    load: BTreeMap<NodeId, usize>,
+}
+
+impl<'a> CopyPlan<'a> {
+    fn new(state: &'a State, memory: &'a HostMemory) -> Self {
+        let running = state.copies().wanted().map(|it| (it, Vec::new())).collect();
+        let load = state.staying_hosts().map(|(id, _)| (id, 0)).collect();
+        let mut plan = Self { state, memory, running, load };
+        for (id, copy) in plan.all().filter(|(_, copy)| !copy.is_stopping) {
+            if let Some(copies) = plan.running.get_mut(&copy.bot_shard) {
+                copies.push((id, copy));
+                plan.load.entry(copy.node).and_modify(|load| *load += 1);
+            }
+        }
+        plan
+    }
+
+    /// Forgets the copies whose end no node will report.
+    fn forget(&mut self) -> Vec<CopyStep> {
+        let is_over = |copy: &BotCopy| match self.state.offer_of(copy.node) {
+            Some(_) => copy.is_stopping && !self.state.is_host(copy.node),
+            None => !self.memory.is_awaited(copy.node),
+        };
+        self.all().filter(|(_, copy)| is_over(copy)).map(|(id, _)| CopyStep::Forget(id)).collect()
+    }
+
+    /// Follows `--bot-shards` once all hosts agree, and then stops the copies of the former number.
+    fn resize(&mut self) -> Vec<CopyStep> {
+        let total = self.state.copies().bot_shards;
+        let mut offers = self.load.keys().filter_map(|id| self.state.offer_of(*id));
+        if let Some(first) = offers.next().filter(|first| first.bot_shards != total)
+            && offers.all(|offer| offer.bot_shards == first.bot_shards)
+        {
+            return vec![CopyStep::Resize(first.bot_shards)];
+        }
+        let are_ready = self.are_ready();
+        let former = self.all().filter(|(_, copy)| copy.total() != total && !copy.is_stopping);
+        let done = former.filter(|(_, copy)| are_ready || self.stops_first(copy));
+        done.map(|(id, _)| CopyStep::Stop(id)).collect()
+    }
+
+    fn keep_running(&mut self) -> Vec<CopyStep> {
+        // Otherwise the first host to start would get all copies.
+        if self.running.len() > 1 && self.all().next().is_none() && self.memory.awaits_any() {
+            return Vec::new();
+        }
+        let running = self.running.clone().into_iter();
+        let steps = running.filter_map(|(bot_shard, copies)| match copies[..] {
+            [] => self.start_missing(bot_shard),
+            [only] => self.move_away(only),
+            [old, .., new] => self.end_move(old, new).map(CopyStep::Stop),
+        });
+        steps.collect()
+    }
+
+    fn start_missing(&mut self, bot_shard: Option<BotShard>) -> Option<CopyStep> {
+        let must_wait = self.all().any(|(_, it)| it.overlaps(bot_shard) && self.stops_first(it));
+        let to = self.best_host(|_, _| !must_wait)?;
+        Some(self.start(to, bot_shard, StartReason::Missing))
+    }
+
+    /// Begins to move a copy that can't stay where it is.
+    fn move_away(&mut self, (id, copy): Placed<'_>) -> Option<CopyStep> {
+        // A node that has just restarted is about to start the copy again.
+        self.state.offer_of(copy.node)?;
+        if !self.state.is_host(copy.node) {
+            let to = self.best_host(|_, _| true)?;
+            return Some(self.start(to, copy.bot_shard, StartReason::Loss));
+        }
+        let from = &self.state.nodes()[&copy.node];
+        if from.takes_shards() && !fails(copy) {
+            return None;
+        }
+        let to = self.best_host(|to, node| {
+            !self.memory.has_failed(to) && (node.takes_shards() || !from.takes_orphans())
+        })?;
+        Some(self.replace((id, copy), to, StartReason::Drain))
+    }
+
+    /// Which of two copies of a bot shard has to stop, as soon as that is clear.
+    fn end_move(&self, (old_id, old): Placed<'_>, (new_id, new): Placed<'_>) -> Option<CopyId> {
+        if !self.load.contains_key(&new.node) {
+            Some(new_id)
+        } else if new.report.is_ready {
+            Some(old_id)
+        } else if !self.state.is_host(old.node) {
+            (self.has_claim(new) || fails(new)).then_some(old_id)
+        } else if fails(new) {
+            Some(new_id)
+        } else if self.has_claim(new) {
+            None
+        } else if self.has_claim(old) {
+            (new.reason == StartReason::Loss).then_some(new_id)
+        } else {
+            Some(old_id)
+        }
+    }
+
+    /// Moves one copy from the fullest host to the emptiest, while nothing else happens.
+    fn balance(&mut self) -> Vec<CopyStep> {
+        let is_quiet = self.are_ready()
+            && self.all().count() == self.running.len()
+            && self.state.copies().deploying().is_none();
+        let to =
+            self.best_host(|id, node| is_quiet && node.takes_shards() && self.memory.is_steady(id));
+        let load = |node| self.load.get(&node).copied().unwrap_or_default();
+        let fullest = self.all().max_by_key(|(_, copy)| load(copy.node));
+        let uneven = fullest.zip(to).filter(|((_, copy), to)| load(copy.node) > load(*to) + 1);
+        Vec::from_iter(uneven.map(|(copy, to)| self.replace(copy, to, StartReason::Balance)))
+    }
+
+    fn replace(&mut self, (id, copy): Placed<'_>, to: NodeId, reason: StartReason) -> CopyStep {
+        if self.stops_first(copy) || fails(copy) {
+            return CopyStep::Stop(id);
+        }
+        self.start(to, copy.bot_shard, reason)
+    }
+
+    fn start(&mut self, to: NodeId, bot_shard: Option<BotShard>, reason: StartReason) -> CopyStep {
+        *self.load.entry(to).or_default() += 1;
+        CopyStep::Start(to, bot_shard, reason)
+    }
+
+    fn best_host(&self, suits: impl Fn(NodeId, &NodeRecord) -> bool) -> Option<NodeId> {
+        let hosts = self.state.staying_hosts().filter(|(id, node)| suits(*id, node));
+        let best = hosts.min_by_key(|&(id, node)| {
+            let is_doubtful = self.memory.has_failed(id) || self.state.is_losing(id);
+            (is_doubtful, !node.takes_shards(), self.load[&id], &node.name)
+        });
+        best.map(|(id, _)| id)
+    }
+
+    fn all(&self) -> impl Iterator<Item = Placed<'a>> + use<'a> {
+        self.state.copies().placed.iter().map(|(id, copy)| (*id, copy))
+    }
+
+    fn are_ready(&self) -> bool {
+        self.running.values().all(|copies| copies.iter().any(|(_, copy)| copy.report.is_ready))
+    }
+
+    fn stops_first(&self, copy: &BotCopy) -> bool {
+        self.state.offer_of(copy.node).is_some_and(|offer| offer.stops_first)
+    }
+
+    fn has_claim(&self, copy: &BotCopy) -> bool {
+        let mut there = self.state.claims().held().filter(|claim| claim.node == copy.node);
+        there.any(|it| it.status != ClaimStatus::Lost && copy.overlaps(Some(it.process.bot_shard)))
+    }
+}

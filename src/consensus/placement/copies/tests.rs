@@ -1,0 +1,243 @@
+//! Tests of where copies run, with hosts that do as they are told.
+
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::state::Command;
+use crate::state::claims::{ClaimChange, ClaimCommand};
+use crate::state::copies::{CopyCommand, CopyReport, tests::Hosts};
+
+struct Rig {
+    hosts: Hosts,
+    memory: HostMemory,
+    now: Duration,
+}
+
+impl Rig {
+    /// Three hosts whose copies are ready.
+    fn new(bot_shards: u32, stops_first: bool) -> Self {
+        let hosts = Hosts::new(bot_shards, stops_first);
+        let mut rig = Self { hosts, memory: HostMemory::default(), now: Duration::ZERO };
+        rig.settle();
+        rig
+    }
+
+    /// Commits plans until there is nothing to do. Returns the nodes of the copies that are not stopping.
+    fn plan(&mut self) -> Vec<u64> {
+        for _ in 0..20 {
+            self.memory.observe(&self.hosts.0, (1..=3).map(NodeId), self.now);
+            let (steps, copies) = (plan_copies(&self.hosts.0, &self.memory), self.hosts.0.copies());
+            if steps.is_empty() {
+                return copies
+                    .placed
+                    .values()
+                    .filter(|it| !it.is_stopping)
+                    .map(|it| it.node.0)
+                    .collect();
+            }
+            self.hosts.change(CopyCommand::Plan(copies.revision, steps));
+        }
+        panic!("the plans never end");
+    }
+
+    /// The hosts end the copies that are stopping, and the others get ready.
+    fn obey(&mut self) {
+        for (id, copy) in self.hosts.0.copies().placed.clone() {
+            if !self.hosts.0.is_host(copy.node) {
+                continue;
+            }
+            if copy.is_stopping {
+                self.hosts.change(CopyCommand::Ended(id));
+            } else if !copy.report.is_ready {
+                self.take_claim(copy.node, copy.bot_shard.unwrap_or(BotShard::ONLY));
+                self.hosts.change(CopyCommand::Report(
+                    id,
+                    CopyReport { is_ready: true, ..CopyReport::default() },
+                ));
+            }
+        }
+    }
+
+    fn take_claim(&mut self, node: NodeId, bot_shard: BotShard) {
+        let old: Vec<_> = self.hosts.0.claims().rivals(bot_shard).map(|it| it.ticket).collect();
+        self.hosts.identify(node, bot_shard);
+        for ticket in old {
+            self.hosts.apply(Command::Claims(ClaimCommand::Change(ticket, ClaimChange::HandOver)));
+        }
+    }
+
+    fn settle(&mut self) -> Vec<u64> {
+        for _ in 0..30 {
+            let (nodes, applied) = (self.plan(), self.hosts.0.applied());
+            self.obey();
+            if self.hosts.0.applied() == applied {
+                return nodes;
+            }
+        }
+        panic!("the copies never stop moving");
+    }
+
+    fn fail_on(&mut self, node: u64) {
+        let report = CopyReport { ends_since_ready: FAILED_STARTS_MAX, ..CopyReport::default() };
+        for (id, copy) in self.hosts.0.copies().placed.clone() {
+            if copy.node == NodeId(node) {
+                self.hosts.change(CopyCommand::Report(id, report.clone()));
+            }
+        }
+    }
+
+    fn drain(&mut self, node: u64, wanted: bool) {
+        self.hosts.apply(Command::DrainNode { node: NodeId(node), wanted });
+    }
+
+    fn bring_back(&mut self, node: u64) {
+        self.hosts.apply(Command::ReturnNode(self.hosts.0.life(NodeId(node)).unwrap()));
+    }
+}
+
+#[test]
+fn a_lost_copy_gets_a_successor_at_once_and_does_not_move_back() {
+    let mut rig = Rig::new(0, false);
+
+    rig.hosts.lose(1);
+    assert_eq!(rig.plan(), [1, 2]);
+    rig.take_claim(NodeId(2), BotShard::ONLY);
+    assert_eq!(rig.plan(), [2]);
+    rig.bring_back(1);
+    rig.settle();
+    rig.now += Duration::from_hours(1);
+
+    assert_eq!(rig.settle(), [2]);
+}
+
+#[test]
+fn a_node_that_returns_before_the_successor_has_the_claim_keeps_its_copy() {
+    let mut rig = Rig::new(0, false);
+    rig.hosts.lose(1);
+    rig.plan();
+
+    rig.bring_back(1);
+
+    assert_eq!(rig.plan(), [1]);
+}
+
+#[test]
+fn a_drained_copy_runs_until_its_successor_is_ready() {
+    let mut rig = Rig::new(0, false);
+
+    rig.drain(1, true);
+    assert_eq!(rig.plan(), [1, 2]);
+    rig.take_claim(NodeId(2), BotShard::ONLY);
+    assert_eq!(rig.plan(), [1, 2]);
+
+    assert_eq!(rig.settle(), [2]);
+}
+
+#[test]
+fn with_stop_first_a_successor_waits_for_the_end_of_the_drained_copy() {
+    let mut rig = Rig::new(0, true);
+
+    rig.drain(1, true);
+
+    assert!(rig.plan().is_empty());
+    assert_eq!(rig.settle(), [2]);
+}
+
+#[test]
+fn a_drained_copy_stays_if_the_bot_starts_nowhere_else() {
+    let mut rig = Rig::new(0, false);
+    rig.drain(1, true);
+    rig.plan();
+
+    rig.fail_on(2);
+    assert_eq!(rig.plan(), [1, 3]);
+    rig.fail_on(3);
+
+    assert_eq!(rig.plan(), [1]);
+}
+
+#[test]
+fn a_copy_that_does_not_start_is_tried_once_on_each_host() {
+    let mut rig = Rig::new(0, false);
+
+    let tried = [1, 2, 3].map(|node| {
+        rig.fail_on(node);
+        rig.plan()
+    });
+
+    assert_eq!(tried, [[2], [3], [3]]);
+}
+
+#[test]
+fn a_restarted_node_keeps_its_copy_only_if_it_offers_again() {
+    for (offers, expected) in [(true, 1), (false, 2)] {
+        let mut rig = Rig::new(0, false);
+        rig.hosts.boot(1);
+        assert_eq!(rig.plan(), [1]);
+
+        if offers {
+            rig.hosts.offer(1, 0, false);
+        }
+        rig.now += Duration::from_secs(2);
+
+        assert_eq!(rig.plan(), [expected]);
+    }
+}
+
+#[test]
+fn another_number_of_bot_shards_takes_effect_when_all_hosts_have_it() {
+    let mut rig = Rig::new(0, false);
+    for node in [2, 3] {
+        rig.hosts.boot(node);
+        rig.hosts.offer(node, 2, false);
+        assert_eq!(rig.plan(), [1]);
+    }
+
+    let boot = rig.hosts.0.nodes()[&NodeId(1)].boot;
+    rig.hosts.apply(Command::StopNode { node: NodeId(1), boot });
+
+    assert_eq!(rig.plan(), [1, 2, 3]);
+    assert_eq!(rig.settle(), [2, 3]);
+}
+
+proptest! {
+    #[test]
+    fn after_any_troubles_each_bot_shard_has_one_copy_and_the_hosts_are_even(
+        total in 0..7_u32,
+        stops_first: bool,
+        troubles in prop::collection::vec((0..9, 1..=3_u64), 0..30),
+    ) {
+        let mut rig = Rig::new(total, stops_first);
+
+        for (kind, node) in troubles {
+            match kind {
+                0 => rig.hosts.lose(node),
+                1 => rig.bring_back(node),
+                2 | 3 => rig.drain(node, kind == 2),
+                4 => rig.hosts.boot(node),
+                5 => rig.hosts.offer(node, total, stops_first),
+                6 => rig.fail_on(node),
+                7 => rig.now += Duration::from_secs(40),
+                _ => rig.obey(),
+            }
+            rig.plan();
+            let running = CopyPlan::new(&rig.hosts.0, &rig.memory).running;
+            prop_assert!(running.values().all(|copies| copies.len() <= 2));
+        }
+        for node in 1..=3 {
+            rig.bring_back(node);
+            rig.drain(node, false);
+            rig.hosts.offer(node, total, stops_first);
+        }
+        rig.settle();
+        rig.now += Duration::from_hours(1);
+
+        let nodes = rig.settle();
+        let running = CopyPlan::new(&rig.hosts.0, &rig.memory).running;
+        prop_assert!(running.values().all(|copies| copies.len() == 1));
+        let loads = [1, 2, 3].map(|node| nodes.iter().filter(|it| **it == node).count());
+        prop_assert!(loads.iter().max().unwrap() - loads.iter().min().unwrap() <= 1);
+    }
+}

@@ -1,0 +1,43 @@
+//! The commands that change the copies of the bot.
+
+use serde::{Deserialize, Serialize};
+
+use super::{CopyId, CopyReport, HostOffer, StartReason};
+use crate::model::{BotShard, NodeId, ShardTotal};
+
+/// A change of the copies. Each may be proposed twice. New variants go to the end.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum CopyCommand {
+    /// A node has the bot's command, and offers to run it.
+    Offer(NodeId, HostOffer),
+    /// The leader's decisions. Stale unless the copies still have this revision.
+    Plan(u64, Vec<CopyStep>),
+    /// A node says what its copy does.
+    Report(CopyId, CopyReport),
+    /// A copy that was told to stop has ended.
+    Ended(CopyId),
+    /// Begins the deploy with this number. Stale while another one is under way.
+    Deploy(u32),
+    /// A node has tried to replace its copy's process.
+    Deployed {
+        /// The copy.
+        copy: CopyId,
+        /// The number of the deploy.
+        number: u32,
+        /// Why it has failed, which ends the deploy.
+        failure: Option<String>,
+    },
+}
+
+/// One decision of the leader.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum CopyStep {
+    /// A node starts a copy for this bot shard, or for the whole bot.
+    Start(NodeId, Option<BotShard>, StartReason),
+    /// A copy's node stops it, and reports its end.
+    Stop(CopyId),
+    /// A copy is removed without its node's help. If the node returns, it stops the copy.
+    Forget(CopyId),
+    /// The hosts agree on another `--bot-shards`.
+    Resize(Option<ShardTotal>),
+}

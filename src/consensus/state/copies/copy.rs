@@ -1,0 +1,77 @@
+//! The records of the copies of the bot, and of the nodes that can run one.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::{BootEpoch, BotShard, NodeId, ShardTotal};
+
+/// Identifies a copy. Later copies have higher numbers.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+pub struct CopyId(pub u64);
+
+/// A node's offer to run copies. It ends with the node's process.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct HostOffer {
+    /// The node's boot epoch.
+    pub boot: BootEpoch,
+    /// Its `--bot-shards`.
+    pub bot_shards: Option<ShardTotal>,
+    /// Whether its copies must end before their successors start.
+    pub stops_first: bool,
+}
+
+/// The committed fact that a node runs the bot's command, and starts it again when it ends.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct BotCopy {
+    /// The node.
+    pub node: NodeId,
+    /// Its bot shard. `None` if it is the whole bot, which then chooses its shards itself.
+    pub bot_shard: Option<BotShard>,
+    /// Why it was started.
+    pub reason: StartReason,
+    /// Whether it has been told to stop.
+    pub is_stopping: bool,
+    /// The number of the last deploy that need not replace it.
+    pub deployed: u32,
+    /// What its node has said about it.
+    pub report: CopyReport,
+}
+
+/// Why a copy was started.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum StartReason {
+    /// There was none.
+    Missing,
+    /// The node of its predecessor is lost.
+    Loss,
+    /// That node is drained, or stops.
+    Drain,
+    /// That node has too many copies.
+    Balance,
+}
+
+/// What a node says about its copy.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct CopyReport {
+    /// Whether its process has its claims and its guilds.
+    pub is_ready: bool,
+    /// How often its process has ended by itself.
+    pub restarts: u32,
+    /// How many of these ends came since it was last ready.
+    pub ends_since_ready: u32,
+    /// How the last process has ended.
+    pub last_end: Option<String>,
+}
+
+impl BotCopy {
+    /// The `--bot-shards` that it was started for.
+    #[must_use]
+    pub fn total(&self) -> Option<ShardTotal> {
+        self.bot_shard.map(|it| it.total)
+    }
+
+    /// Whether it may have guilds of this bot shard.
+    #[must_use]
+    pub fn overlaps(&self, bot_shard: Option<BotShard>) -> bool {
+        self.bot_shard.zip(bot_shard).is_none_or(|(own, other)| own.excludes(other))
+    }
+}

@@ -1,0 +1,177 @@
+//! Which node runs which copy of the bot's command, and how far a deploy has come.
+//!
+//! A node with a command is a **host**. The leader starts and stops copies on hosts (`placement/copies`), and each host
+//! reports on its own. To move a copy, the leader starts a successor elsewhere.
+//!
+//! Nothing here decides who gets events: a copy's process identifies like any other, and gets a claim.
+
+mod command;
+mod copy;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub use command::{CopyCommand, CopyStep};
+pub use copy::{BotCopy, CopyId, CopyReport, HostOffer, StartReason};
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{NodePresence, NodeRecord, Outcome, State};
+use crate::model::{BotShard, NodeId, ShardTotal};
+
+/// The copies of the bot that the cluster runs.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Copies {
+    offers: BTreeMap<NodeId, HostOffer>,
+    /// The `--bot-shards` in effect.
+    pub bot_shards: Option<ShardTotal>,
+    /// The copies, the oldest first.
+    pub placed: BTreeMap<CopyId, BotCopy>,
+    /// Counts the offers and the steps of all plans.
+    pub revision: u64,
+    /// The number of the last deploy.
+    pub deploy: u32,
+    /// Why that deploy has stopped.
+    pub deploy_failure: Option<String>,
+}
+
+impl Copies {
+    /// What needs one copy each: the bot shards, or the whole bot.
+    pub fn wanted(&self) -> impl Iterator<Item = Option<BotShard>> + use<> {
+        let total = self.bot_shards;
+        let indexes = 0..total.map_or(1, ShardTotal::get);
+        indexes.map(move |index| total.map(|total| BotShard { total, index }))
+    }
+
+    /// The other copies that may have the same guilds as this one.
+    pub fn rivals(&self, id: CopyId) -> impl Iterator<Item = (CopyId, &BotCopy)> {
+        let own = self.placed.get(&id);
+        let all = self.placed.iter().map(|(id, copy)| (*id, copy));
+        all.filter(move |(other, it)| {
+            *other != id && own.is_some_and(|own| own.overlaps(it.bot_shard))
+        })
+    }
+
+    /// Whether the last deploy has yet to replace this copy's process.
+    #[must_use]
+    pub const fn is_outdated(&self, copy: &BotCopy) -> bool {
+        copy.deployed < self.deploy && !copy.is_stopping
+    }
+
+    /// The copy that the deploy has come to. `None` unless a deploy is under way.
+    #[must_use]
+    pub fn deploying(&self) -> Option<CopyId> {
+        let outdated = self.placed.iter().filter(|(_, copy)| self.is_outdated(copy));
+        let next = outdated.min_by_key(|(_, copy)| copy.bot_shard);
+        next.map(|(id, _)| *id).filter(|_| self.deploy_failure.is_none())
+    }
+
+    /// A node that has restarted starts its copies again, unless others have taken their place.
+    fn offer(&mut self, node: NodeId, offer: HostOffer) {
+        if self.offers.insert(node, offer) == Some(offer) {
+            return;
+        }
+        self.revision += 1;
+        let own = self.placed.iter().filter(|(_, copy)| copy.node == node);
+        for (id, copy) in own.map(|(id, copy)| (*id, copy.clone())).collect::<Vec<_>>() {
+            let is_replaced = copy.is_stopping || self.rivals(id).next().is_some();
+            if is_replaced || copy.total() != offer.bot_shards {
+                self.placed.remove(&id);
+            } else {
+                let report = CopyReport::default();
+                self.placed.insert(id, BotCopy { deployed: self.deploy, report, ..copy });
+            }
+        }
+        if self.placed.is_empty() {
+            self.bot_shards = offer.bot_shards;
+        }
+    }
+
+    fn take(&mut self, step: CopyStep) {
+        self.revision += 1;
+        match step {
+            CopyStep::Start(node, bot_shard, reason) => {
+                let (deployed, report) = (self.deploy, CopyReport::default());
+                let copy =
+                    BotCopy { node, bot_shard, reason, is_stopping: false, deployed, report };
+                self.placed.insert(CopyId(self.revision), copy);
+            }
+            CopyStep::Stop(id) => _ = self.placed.entry(id).and_modify(|it| it.is_stopping = true),
+            CopyStep::Forget(id) => drop(self.placed.remove(&id)),
+            CopyStep::Resize(total) => self.bot_shards = total,
+        }
+    }
+
+    /// `None` if the command is stale.
+    fn apply(&mut self, command: CopyCommand, nodes: &BTreeMap<NodeId, NodeRecord>) -> Option<()> {
+        match command {
+            CopyCommand::Offer(node, offer) => {
+                nodes.get(&node).filter(|it| it.boot == offer.boot)?;
+                self.offers.retain(|id, _| nodes.contains_key(id));
+                self.offer(node, offer);
+            }
+            CopyCommand::Plan(revision, steps) => {
+                (revision == self.revision).then_some(())?;
+                steps.into_iter().for_each(|step| self.take(step));
+            }
+            CopyCommand::Report(id, report) => self.placed.get_mut(&id)?.report = report,
+            CopyCommand::Ended(id) => drop(self.placed.remove(&id)),
+            CopyCommand::Deploy(number) if number == self.deploy => {}
+            CopyCommand::Deploy(number) => {
+                (number > self.deploy && self.deploying().is_none()).then_some(())?;
+                (self.deploy, self.deploy_failure) = (number, None);
+            }
+            CopyCommand::Deployed { copy, number, failure } => {
+                (number == self.deploy && self.deploying() == Some(copy)).then_some(())?;
+                if failure.is_none() {
+                    let copy = self.placed.get_mut(&copy)?;
+                    (copy.deployed, copy.report.ends_since_ready) = (number, 0);
+                }
+                self.deploy_failure = failure;
+            }
+        }
+        Some(())
+    }
+}
+
+impl State {
+    /// The copies of the bot that the cluster runs.
+    #[must_use]
+    pub fn copies(&self) -> &Arc<Copies> {
+        &self.copies
+    }
+
+    /// The offer of the node's latest process. The node may be lost.
+    #[must_use]
+    pub fn offer_of(&self, node: NodeId) -> Option<HostOffer> {
+        let boot = self.nodes.get(&node)?.boot;
+        self.copies.offers.get(&node).copied().filter(|offer| offer.boot == boot)
+    }
+
+    /// Whether the node is present, and has the bot's command.
+    #[must_use]
+    pub fn is_host(&self, node: NodeId) -> bool {
+        self.offer_of(node).is_some() && self.nodes[&node].presence == NodePresence::Present
+    }
+
+    /// The hosts that are not about to stop.
+    pub fn staying_hosts(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+        let nodes = self.nodes.iter().map(|(id, node)| (*id, node));
+        nodes.filter(|(id, node)| node.takes_orphans() && self.is_host(*id))
+    }
+
+    pub(super) fn apply_copies(&mut self, command: CopyCommand) -> Outcome {
+        let is_start = |step: &CopyStep| matches!(step, CopyStep::Start(..));
+        let starts_process =
+            matches!(&command, CopyCommand::Plan(_, steps) if steps.iter().any(is_start));
+        if Arc::make_mut(&mut self.copies).apply(command, &self.nodes).is_none() {
+            return Outcome::Stale;
+        }
+        // The new process must not wait as a spare because an earlier deploy has failed.
+        if starts_process {
+            self.allow_takeovers();
+        }
+        Outcome::Applied
+    }
+}

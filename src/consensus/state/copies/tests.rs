@@ -1,0 +1,154 @@
+//! Tests of the commands about copies. `placement/copies` tests them together with the plan.
+
+use super::*;
+use crate::model::{BootEpoch, ClusterId, Format, LogIndex, SessionId};
+use crate::state::claims::{BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Ticket, Waiter};
+use crate::state::{Command, decode_state, encode_command, encode_state};
+
+/// A cluster with the hosts 1, 2 and 3.
+pub(crate) struct Hosts(pub(crate) State);
+
+impl Hosts {
+    /// With 0 bot shards, one copy is the whole bot.
+    pub(crate) fn new(bot_shards: u32, stops_first: bool) -> Self {
+        let mut hosts = Self(State::default());
+        hosts.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(7)) });
+        hosts.apply(Command::RaiseFormat(Format::COPIES));
+        for node in 1..=3 {
+            hosts.boot(node);
+            hosts.offer(node, bot_shards, stops_first);
+        }
+        hosts
+    }
+
+    pub(crate) fn apply(&mut self, command: Command) -> Outcome {
+        self.0.apply(LogIndex(self.0.applied().0 + 1), command)
+    }
+
+    pub(crate) fn change(&mut self, command: CopyCommand) -> Outcome {
+        self.apply(Command::Copies(command))
+    }
+
+    pub(crate) fn boot(&mut self, node: u64) {
+        let boot = BootEpoch(self.0.life(NodeId(node)).map_or(1, |it| it.boot.0 + 1));
+        self.apply(Command::StartNode { node: NodeId(node), name: format!("node-{node}"), boot });
+    }
+
+    pub(crate) fn offer(&mut self, node: u64, bot_shards: u32, stops_first: bool) {
+        let (node, bot_shards) = (NodeId(node), ShardTotal::new(bot_shards).ok());
+        let boot = self.0.nodes()[&node].boot;
+        self.change(CopyCommand::Offer(node, HostOffer { boot, bot_shards, stops_first }));
+    }
+
+    pub(crate) fn lose(&mut self, node: u64) {
+        let loss = self.0.life(NodeId(node)).unwrap();
+        self.apply(Command::BeginLoss(loss));
+        self.apply(Command::LoseNode { loss, reports: Vec::new(), moves: Vec::new() });
+    }
+
+    /// A process identifies at this node.
+    pub(crate) fn identify(&mut self, node: NodeId, bot_shard: BotShard) -> Ticket {
+        let ticket = Ticket(self.0.applied().0);
+        let process = BotProcess {
+            bot_shard,
+            session: SessionId(ticket.0.to_string()),
+            address: format!("localhost@{node}"),
+            library: "test".to_owned(),
+            intents: 1,
+            presence: None,
+        };
+        let waiter = Waiter { ticket, node, process, request: ClaimRequest::Takeover };
+        self.apply(Command::Claims(ClaimCommand::Wait {
+            waiter,
+            boot: self.0.nodes()[&node].boot,
+        }));
+        ticket
+    }
+
+    /// Starts all copies on this node.
+    pub(crate) fn start_on(&mut self, node: u64) -> Vec<CopyId> {
+        let start = |it| CopyStep::Start(NodeId(node), it, StartReason::Missing);
+        let steps = self.0.copies().wanted().map(start).collect();
+        self.change(CopyCommand::Plan(self.0.copies().revision, steps));
+        self.0.copies().placed.keys().copied().collect()
+    }
+}
+
+#[test]
+fn a_plan_that_is_proposed_twice_starts_one_copy() {
+    let mut hosts = Hosts::new(0, false);
+    let start = CopyStep::Start(NodeId(1), None, StartReason::Missing);
+    let plan = CopyCommand::Plan(hosts.0.copies().revision, vec![start]);
+
+    let outcomes = [hosts.change(plan.clone()), hosts.change(plan)];
+
+    assert_eq!((outcomes, hosts.0.copies().placed.len()), ([Outcome::Applied, Outcome::Stale], 1));
+}
+
+#[test]
+fn a_deploy_goes_one_by_one_and_stops_at_the_first_failure() {
+    let mut hosts = Hosts::new(3, false);
+    let ids = hosts.start_on(1);
+    let done = |nth: usize, failure| CopyCommand::Deployed { copy: ids[nth], number: 1, failure };
+
+    hosts.change(CopyCommand::Deploy(1));
+    assert_eq!(hosts.change(done(1, None)), Outcome::Stale);
+    hosts.change(done(0, None));
+    assert_eq!(hosts.0.copies().deploying(), Some(ids[1]));
+    assert_eq!(hosts.change(CopyCommand::Deploy(2)), Outcome::Stale);
+    hosts.change(done(1, Some("it has crashed".to_owned())));
+
+    assert_eq!(hosts.0.copies().deploying(), None);
+    hosts.change(CopyCommand::Deploy(2));
+    assert_eq!(hosts.0.copies().deploying(), Some(ids[0]));
+}
+
+#[test]
+fn a_new_copy_takes_a_lost_claim_at_once_even_after_a_failed_deploy() {
+    let mut hosts = Hosts::new(0, false);
+    let [old, failing] = [(); 2].map(|()| hosts.identify(NodeId(1), BotShard::ONLY));
+    hosts.apply(Command::Claims(ClaimCommand::Change(old, ClaimChange::HandOver)));
+    hosts.apply(Command::Claims(ClaimCommand::End(failing)));
+    assert_eq!(hosts.0.claims().pauses().count(), 1);
+    hosts.lose(1);
+
+    hosts.start_on(2);
+    let new = hosts.identify(NodeId(2), BotShard::ONLY);
+
+    assert!(hosts.0.claims().with_ticket(new).is_some());
+}
+
+#[test]
+fn commands_and_copies_keep_their_bytes() {
+    let mut hosts = Hosts::new(2, false);
+    let ids = hosts.start_on(1);
+    let text = || Some("exit status: 1".to_owned());
+    let report = CopyReport { is_ready: true, restarts: 2, ends_since_ready: 0, last_end: text() };
+    let steps = vec![
+        CopyStep::Start(NodeId(2), Some(BotShard::ONLY), StartReason::Balance),
+        CopyStep::Stop(ids[1]),
+        CopyStep::Forget(CopyId(1)),
+        CopyStep::Resize(Some(ShardTotal::ONE)),
+    ];
+    let offer = HostOffer { boot: BootEpoch(1), bot_shards: None, stops_first: true };
+    let commands = [
+        CopyCommand::Report(ids[0], report),
+        CopyCommand::Deploy(1),
+        CopyCommand::Deployed { copy: ids[0], number: 1, failure: text() },
+        CopyCommand::Plan(5, steps),
+        CopyCommand::Offer(NodeId(3), offer),
+        CopyCommand::Ended(ids[1]),
+    ];
+
+    let mut written = Vec::new();
+    for command in commands.map(Command::Copies) {
+        written.push(encode_command(&command));
+        assert_eq!(hosts.apply(command), Outcome::Applied);
+    }
+    written.push(postcard::to_stdvec(hosts.0.copies()).unwrap());
+
+    let hex = |bytes: &Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let written = written.iter().map(hex).collect::<Vec<_>>().join("\n");
+    assert_eq!(written, include_str!("../../../../tests/data/state/copies-v10.txt").trim());
+    assert_eq!(decode_state(&encode_state(&hosts.0)), Ok(hosts.0));
+}
