@@ -3,7 +3,9 @@
 use std::fmt::Write as _;
 
 use super::output::{table, thousands};
-use crate::api::{BotShardRow, GatewayView, ProcessView, WaitReason, WaitingProcess};
+use crate::api::{
+    BotShardRow, CopiesView, CopyRow, GatewayView, ProcessView, WaitReason, WaitingProcess,
+};
 
 /// The most rows in each table, so that the status fits on a screen. `--json` has all of them.
 const ROWS_MAX: usize = 16;
@@ -23,7 +25,12 @@ pub(super) fn summary(gateway: &GatewayView) -> String {
     )
 }
 
-/// The tables of bot shards and waiting processes, each followed by a blank line.
+/// How many copies of the bot are ready, and how many nodes can run one.
+pub(super) fn summary_of_copies(CopiesView { ready, wanted, hosts, .. }: &CopiesView) -> String {
+    format!("copies of the bot: {ready} of {wanted} ready; nodes with its command: {}", hosts.len())
+}
+
+/// The tables of copies, bot shards and waiting processes, each followed by a blank line.
 pub(super) fn tables(gateway: &GatewayView) -> String {
     let mut shown = gateway.clone();
     shown.abridge(ROWS_MAX);
@@ -39,10 +46,15 @@ pub(super) fn tables(gateway: &GatewayView) -> String {
         }
         text.push('\n');
     };
+    if let Some((shown, all)) = shown.copies.as_ref().zip(gateway.copies.as_ref()) {
+        add(COPIES, shown.rows.iter().map(copy).collect(), all.rows.len());
+    }
     add(BOT_SHARDS, shown.bot_shards.iter().map(bot_shard).collect(), gateway.bot_shards.len());
     add(WAITING, shown.waiting.iter().map(waiting).collect(), gateway.waiting_count);
     text
 }
+
+const COPIES: &[&str] = &[">copy", "runs on", "status", ">restarts", "last end"];
 
 const BOT_SHARDS: &[&str] = &[
     ">bot shard",
@@ -57,6 +69,16 @@ const BOT_SHARDS: &[&str] = &[
 ];
 
 const WAITING: &[&str] = &[">waits for", "process", "library", "entry node", "why"];
+
+fn copy(row: &CopyRow) -> Vec<String> {
+    vec![
+        row.bot_shard.unwrap_or_default().to_string(),
+        row.node.clone(),
+        format!("{}{}", row.status.as_str(), if row.outdated { ", not deployed" } else { "" }),
+        thousands(row.restarts.into()),
+        row.last_end.clone().unwrap_or_else(|| "-".to_owned()),
+    ]
+}
 
 fn bot_shard(row: &BotShardRow) -> Vec<String> {
     let backlog = row.backlog;

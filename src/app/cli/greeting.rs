@@ -17,8 +17,8 @@ use crate::telemetry;
 /// Warnings, what happens to the bot's process, and ports that move.
 const QUIET_LOG: &str = "warn,apolo::cli=info,apolo::listener=info,apolo::node::default_ports=info";
 
-/// What a node with peers adds: the reason why it is not a member yet.
-const CLUSTER_LOG: &str = ",apolo::cluster::seek=info";
+/// What a node with peers adds: the reason why it is not a member yet, and where the bot moves.
+const CLUSTER_LOG: &str = ",apolo::cluster::seek=info,apolo::node::copies=info";
 
 /// How long the greeting waits for the bot's name, which comes with the first READY.
 const NAME_WITHIN: Duration = Duration::from_secs(10);

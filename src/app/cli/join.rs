@@ -5,10 +5,10 @@ use std::path::Path;
 use super::{
     CommandFailure,
     configure::{configure, warn_in_log},
-    run::node,
+    run::{BotArguments, node},
     tether,
 };
-use crate::config::{Config, NodeFlags};
+use crate::config::{Config, Environment, NodeFlags, load};
 use crate::node::has_proof;
 
 #[derive(clap::Args, Debug)]
@@ -25,24 +25,30 @@ pub(super) struct Arguments {
     end_with: Option<i32>,
     #[command(flatten)]
     flags: NodeFlags,
+    #[command(flatten)]
+    bot: BotArguments,
 }
 
 const EXAMPLES: &str = "\
 Examples:
   apolo ca create --ca-dir /etc/apolo/ca            once; copy the directory to every node
   apolo join node-1 node-2 node-3 --expect 3        the same line on each node, at every start
+  apolo join node-1 node-2 node-3 --expect 3 -- npm start    one of them also runs your bot
   apolo join --discover dns:apolo.default.svc --expect 3
   apolo join node-1 --join-token-file join.token    without ca.key: see `apolo token create`
 
 The nodes look for each other. If one of them is in a cluster, the others join
 it. Otherwise a new cluster forms once exactly --expect empty nodes can reach
-each other. A node that has lost its disk joins again as a new member.";
+each other. A node that has lost its disk joins again as a new member.
+
+If no peer is named anywhere else, the words after -- are peers.";
 
 /// The default directory of the certificate authority.
 const CA_DIR: &str = "/etc/apolo/ca";
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let Arguments { peer, new_sessions, end_with, mut flags } = arguments;
+    let Arguments { peer, new_sessions, end_with, mut flags, bot } =
+        arguments.with_peers(Environment::of_process())?;
     if let Some(parent) = end_with {
         tether::end_with(parent)?;
     }
@@ -63,7 +69,25 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         );
         warn_in_log(&config, &warning);
     }
-    Box::pin(node(config, new_sessions, Vec::new())).await
+    if bot.is_placed {
+        config.adapt_to_bot(Path::new(".env"))?;
+    }
+    Box::pin(node(config, new_sessions, bot)).await
+}
+
+impl Arguments {
+    /// Decides whether the words after `--` are the bot's command. In `apolo join -- PEER…` they are not.
+    fn with_peers(mut self, environment: Environment) -> Result<Self, CommandFailure> {
+        if self.peer.is_empty() && self.bot.bot_shards.is_none() && !self.bot.command.is_empty() {
+            let config = load(&self.flags.clone().sources(environment)?)?.config;
+            if config.peers.is_empty() && config.discover.is_none() {
+                self.peer
+                    .extend(self.bot.command.drain(..).map(|it| it.to_string_lossy().into_owned()));
+            }
+        }
+        self.bot.is_placed = !self.bot.command.is_empty();
+        Ok(self)
+    }
 }
 
 /// Checks that the node can authenticate: with a certificate authority, with a certificate that it got earlier, or with
@@ -94,4 +118,26 @@ fn somewhere_to_go(config: &Config) -> Result<(), CommandFailure> {
     }
     Err(CommandFailure::usage("no cluster to join is named: neither PEER nor --discover was given")
         .help("Name a member of the token's cluster: `apolo join node-1 --join-token-file FILE`."))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use crate::cli::{Cli, Command};
+
+    #[test]
+    fn words_after_the_dashes_are_peers_only_if_no_others_are_named() {
+        let counts = |line: &str, variable: Option<(&str, &str)>| {
+            let parsed = Cli::try_parse_from(line.split(' ')).unwrap().command;
+            let Command::Join(arguments) = parsed else { panic!("{line}") };
+            let arguments = arguments.with_peers(variable.into_iter().collect()).unwrap();
+            (arguments.peer.len(), arguments.bot.command.len())
+        };
+
+        assert_eq!(counts("apolo join a b --expect 3 c -- npm start --silent", None), (3, 3));
+        assert_eq!(counts("apolo join --discover dns:a -- npm start", None), (0, 2));
+        assert_eq!(counts("apolo join -- npm start", Some(("APOLO_PEERS", "a"))), (0, 2));
+        assert_eq!(counts("apolo join --expect 3 -- a b c", None), (3, 0));
+    }
 }

@@ -18,6 +18,7 @@ mod client;
 mod completions;
 mod config;
 mod configure;
+mod deploy;
 #[cfg(feature = "simulator")]
 mod dev;
 #[cfg(feature = "simulator")]
@@ -73,10 +74,12 @@ struct Cli {
 enum Command {
     /// Run a single node with all of the bot's shards, and optionally the bot
     Run(run::Arguments),
-    /// Run a node that forms a cluster with others, or joins one
+    /// Run a node that forms a cluster with others, or joins one, and optionally the bot
     Join(join::Arguments),
     /// Run a Node.js or Python bot so that it reaches a node instead of Discord
     Exec(launch::exec::Arguments),
+    /// Restart the bot with its new code, one copy after the other
+    Deploy(deploy::Arguments),
     /// Try apolo against a simulated Discord, without a token
     #[cfg(feature = "simulator")]
     Dev(dev::Arguments),
@@ -211,6 +214,7 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         Command::Run(arguments) => wait_for(run::run(arguments)),
         Command::Join(arguments) => wait_for(join::run(arguments)),
         Command::Exec(arguments) => launch::exec::run(arguments),
+        Command::Deploy(arguments) => wait_for(deploy::run(arguments)),
         Command::Ca(arguments) => ca::run(&arguments),
         #[cfg(feature = "simulator")]
         Command::Dev(arguments) => wait_for(dev::run(arguments)),

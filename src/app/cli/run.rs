@@ -6,14 +6,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CommandFailure,
-    configure::configure,
+    configure::{configure, warn_in_log},
     greeting,
-    launch::{BotCommand, BotSignals, Supervisor, bot_then_node},
+    launch::{BotCommand, BotSignals, CopyRunner, Supervisor, bot_then_node},
 };
 use crate::config::{Config, DeployOrder, NodeFlags, Origin};
 use crate::consumer::{Consumers, Group};
 use crate::log::info;
-use crate::node::{Node, NodeError, Options, shutdown_requested};
+use crate::model::{BOT_SHARDS_MAX, ShardTotal};
+use crate::node::{CopyHost, Node, NodeError, Options, shutdown_requested};
 use crate::telemetry;
 
 #[derive(clap::Args, Debug)]
@@ -24,9 +25,21 @@ pub(super) struct Arguments {
     new_sessions: bool,
     #[command(flatten)]
     flags: NodeFlags,
-    /// A Node.js or Python bot to run unchanged beside the node, after --
+    #[command(flatten)]
+    bot: BotArguments,
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct BotArguments {
+    /// Run this many copies of COMMAND in the cluster, each as one shard of the bot
+    #[arg(long, value_name = "COUNT", requires = "command", value_parser = clap::value_parser!(u32).range(1..=i64::from(BOT_SHARDS_MAX)))]
+    pub(super) bot_shards: Option<u32>,
+    /// A Node.js or Python bot to run unchanged, after --
     #[arg(value_name = "COMMAND", last = true)]
-    command: Vec<OsString>,
+    pub(super) command: Vec<OsString>,
+    /// Whether the cluster decides where the bot runs.
+    #[arg(skip)]
+    pub(super) is_placed: bool,
 }
 
 const EXAMPLES: &str = "\
@@ -45,25 +58,31 @@ refused, and the error says what the change costs. `apolo reshard` changes
 them while the bot runs.
 
 SIGTERM and SIGINT stop the bot, then the node within 30 s. The next start resumes
-every session. A bot is restarted after a crash, and deployed anew on SIGHUP.";
+every session. A bot is restarted after a crash, and by `apolo deploy` or SIGHUP.";
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let mut config = configure(arguments.flags)?;
-    if !arguments.command.is_empty() {
+    let bot = BotArguments { is_placed: arguments.bot.bot_shards.is_some(), ..arguments.bot };
+    if !bot.command.is_empty() {
         config.adapt_to_bot(Path::new(".env"))?;
     }
-    Box::pin(node(config, arguments.new_sessions, arguments.command)).await
+    Box::pin(node(config, arguments.new_sessions, bot)).await
 }
 
-/// Runs a node that passes its events to consumers, until it is told to stop. `bot` is a command to run beside it, or
-/// empty.
+/// Runs a node that passes its events to consumers, until it is told to stop. The bot's command may be empty.
 pub(super) async fn node(
     mut config: Config,
     new_sessions: bool,
-    bot: Vec<OsString>,
+    bot: BotArguments,
 ) -> Result<(), CommandFailure> {
     config.require_token()?;
-    config.runs_bot = !bot.is_empty();
+    if bot.is_placed && std::mem::take(&mut config.spares) {
+        warn_in_log(
+            &config,
+            "--spares is ignored, because the cluster starts the bot where it is needed",
+        );
+    }
+    config.runs_bot = !bot.command.is_empty();
     let (greets, order) = (greeting::shorten_log(&mut config), config.deploy);
     telemetry::start_logs(&config, io::stderr)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;
@@ -77,9 +96,9 @@ pub(super) async fn node(
         ..Options::new(config, Arc::new(consumers))
     };
     let stop = CancellationToken::new();
-    let signals = (!bot.is_empty()).then(|| BotSignals::catch(&stop)).transpose()?;
+    let signals = (!bot.command.is_empty()).then(|| BotSignals::catch(&stop)).transpose()?;
     // The bot's stop must not begin before its signal is known. A second signal still ends the process.
-    tokio::spawn(shutdown_requested(if bot.is_empty() {
+    tokio::spawn(shutdown_requested(if bot.command.is_empty() {
         stop.clone()
     } else {
         stop.child_token()
@@ -89,7 +108,7 @@ pub(super) async fn node(
         () = stop.cancelled() => return Ok(()),
     };
     if greets {
-        let gateway = node.gateway_addr().filter(|_| bot.is_empty());
+        let gateway = node.gateway_addr().filter(|_| bot.command.is_empty());
         let greeting = greeting::greet(node.own_bot_link(), gateway);
         tokio::spawn(stop.clone().run_until_cancelled_owned(greeting));
     } else {
@@ -106,7 +125,7 @@ pub(super) async fn node(
 /// Runs a node, and the bot's command beside it.
 async fn with_bot(
     node: Node,
-    command: Vec<OsString>,
+    BotArguments { bot_shards, command, is_placed }: BotArguments,
     order: DeployOrder,
     signals: &BotSignals,
     stop: &CancellationToken,
@@ -118,7 +137,20 @@ async fn with_bot(
             return Err(failure);
         }
     };
-    let bot = supervisor.run_one(signals, stop);
+    let runner = CopyRunner {
+        supervisor,
+        host: CopyHost::of(&node),
+        bot_shards: bot_shards.and_then(|count| ShardTotal::new(count).ok()),
+        stops_first: order == DeployOrder::StopFirst,
+    };
+    // The runner holds the store open, so it must be dropped before the node ends.
+    let bot = async move {
+        if !is_placed {
+            return Box::pin(runner.run_here(signals, stop)).await;
+        }
+        Box::pin(runner.run(signals, stop)).await;
+        Ok(())
+    };
     Box::pin(bot_then_node(bot, node, stop)).await
 }
 

@@ -105,6 +105,9 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     if let Some(gateway) = gateway {
         let _ = writeln!(text, "{}", bot_shards::summary(gateway));
     }
+    if let Some(copies) = gateway.and_then(|it| it.copies.as_ref()) {
+        let _ = writeln!(text, "{}", bot_shards::summary_of_copies(copies));
+    }
     if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
         let _ = writeln!(text, "resharding: {}", side.summary());
     }

@@ -4,11 +4,13 @@
 //! - `admin` answers the API, and `monitors` watch the running node.
 //! - `endpoint` and `consumers` open the ports for bots, and `rest` limits their requests. `threads` are the node's
 //!   own runtime. `default_ports` decides which ports may move, and `own_bot` serves a bot's supervisor.
+//! - `copies` places the copies of the bot's command, and tells this node which to run.
 //! - `host` is the machine below a node. `simulated` lets the deterministic simulation replace it.
 //! - `recover` works offline, on the directory of a node that does not run.
 
 mod admin;
 mod consumers;
+mod copies;
 mod default_ports;
 mod endpoint;
 mod error;
@@ -33,6 +35,7 @@ pub(crate) use admin::peer_status::fuzz;
 pub use crate::identify::limiter::identify_time;
 pub(crate) use crate::listener::free_port;
 pub(crate) use crate::proxy::HeldEvents;
+pub(crate) use copies::CopyHost;
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
 pub(crate) use own_bot::OwnBotLink;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::CopiesView;
+
 /// A bot shard whose oldest event has waited this long is behind. A failover or a deploy takes less.
 const BEHIND_FROM: Duration = Duration::from_secs(60);
 
@@ -34,6 +36,9 @@ pub struct GatewayView {
     pub waiting_count: usize,
     /// These processes, in the order of their arrival.
     pub waiting: Vec<WaitingProcess>,
+    /// The copies of the bot that the nodes run. `None` unless a node has the bot's command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<CopiesView>,
 }
 
 /// The events that wait for the bot. In a survey, this is the sum over the nodes that have answered. Otherwise it is
@@ -141,12 +146,16 @@ impl GatewayView {
     /// Whether some events can't reach the bot now, or reach it late.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
-        self.unconnected() > 0 || !self.bypassed_by.is_empty() || self.backlog.is_behind()
+        self.unconnected() > 0
+            || !self.bypassed_by.is_empty()
+            || self.backlog.is_behind()
+            || self.copies.iter().flat_map(|it| &it.rows).any(|row| row.crash().is_some())
     }
 
     /// Keeps at most `rows_max` bot shards and as many waiting processes, preferably those that need attention. The
     /// sums stay as they are.
     pub(crate) fn abridge(&mut self, rows_max: usize) {
+        self.copies.iter_mut().for_each(|copies| copies.abridge(rows_max));
         self.bot_shards.sort_by_key(|row| {
             let backlog = row.backlog;
             (row.status.is_connected(), !backlog.is_behind(), backlog.dropped == 0, row.bot_shard)

@@ -9,6 +9,7 @@
 //! commands of different versions talk to each other.
 
 mod commands;
+mod copies;
 mod gateway;
 mod job_errors;
 mod jobs;
@@ -25,6 +26,7 @@ mod troubles;
 mod view;
 
 pub use commands::{CommandTimes, CommandsView};
+pub use copies::{CopiesView, CopyRow, CopyStatus};
 #[cfg(test)]
 pub(crate) use gateway::tests::gateway as sample_gateway;
 pub use gateway::{

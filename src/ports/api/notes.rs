@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    BotShardRow, GatewayView, NodeRow, RestView, StatusView,
+    BotShardRow, CopiesView, GatewayView, NodeRow, RestView, StatusView,
     ready::{list, list_numbers},
 };
 
@@ -67,7 +67,8 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
         list_numbers(found()).map(|list| format!("{noun} {list}"))
     };
     let unconnected = named(|row| !row.status.is_connected()).map(|list| {
-        format!("no process is connected for {list}, so events wait: start the bot's processes")
+        let advice = if gateway.copies.is_some() { "" } else { ": start the bot's processes" };
+        format!("no process is connected for {list}, so events wait{advice}")
     });
     let bypassed = (!gateway.bypassed_by.is_empty()).then(|| {
         format!(
@@ -88,7 +89,8 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
     // Once the bot is complete, an earlier refusal is of no more interest.
     let is_lacking = gateway.total.is_none() || gateway.unconnected() > 0;
     let refusal = gateway.refusal.clone().filter(|_| is_lacking);
-    [refusal, unconnected, bypassed, behind, dropped].into_iter().flatten().collect()
+    let copies = gateway.copies.iter().flat_map(CopiesView::notes);
+    [refusal, unconnected, bypassed, behind, dropped].into_iter().flatten().chain(copies).collect()
 }
 
 /// Some members prevent the cluster from writing the newest data format.

@@ -146,6 +146,8 @@ pub enum ChangeRequest {
     },
     /// Lets this node leave the cluster.
     Leave,
+    /// Replaces the processes of the bot's copies, one by one.
+    Deploy,
 }
 
 /// The result of a change.

@@ -75,6 +75,7 @@ pub(super) fn router(
         .route("/api/v1/respawn/{shard}", post(respawn))
         .route("/api/v1/move/{shard}/{node}", post(move_shard))
         .route("/api/v1/remove/{node}", post(remove))
+        .route("/api/v1/deploy", post(deploy))
         .route("/api/v1/leave", post(leave))
         .route("/api/v1/transfer-leader", post(transfer_leader))
         .route("/api/v1/transfer-leader/{node}", post(transfer_leader_to))
@@ -174,6 +175,10 @@ async fn respawn_all(asked: CallerContext) -> Response {
 
 async fn remove(Path(node): Path<String>, asked: CallerContext) -> Response {
     change(ChangeRequest::Remove { node }, asked).await
+}
+
+async fn deploy(asked: CallerContext) -> Response {
+    change(ChangeRequest::Deploy, asked).await
 }
 
 async fn leave(asked: CallerContext) -> Response {

@@ -11,12 +11,16 @@
 //!
 //! The bot never outlives apolo. It is started by way of `apolo exec --end-with`, which ties itself to its parent and
 //! then becomes the bot. `init.rs` reaps its orphans in a container.
+//!
+//! `copies.rs` supervises the copies that a cluster gives to this node.
 
+mod copies;
 pub(super) mod exec;
 pub(super) mod init;
 mod silence;
 mod supervise;
 
+pub(super) use copies::CopyRunner;
 #[cfg(feature = "simulator")]
 pub(super) use supervise::beside;
 pub(super) use supervise::{BotSignals, Supervisor, bot_then_node, caught};

@@ -38,8 +38,10 @@ impl OwnGateway {
         let claims = state.claims();
         let url = self.address.map(|address| format!("http://{address}/api"));
         let refusal = self.last_refusal.as_ref().and_then(LastRefusal::recent);
+        let copies = super::copies::view(state);
         let Some(total) = claims.total() else {
-            return url.is_some().then(|| GatewayView { url, refusal, ..GatewayView::default() });
+            let is_used = url.is_some() || copies.is_some();
+            return is_used.then(|| GatewayView { url, refusal, copies, ..GatewayView::default() });
         };
         let row = |index| {
             let claim = claims.of(BotShard { total, index });
@@ -56,6 +58,7 @@ impl OwnGateway {
         let mut view = GatewayView {
             url,
             refusal,
+            copies,
             total: Some(total.get()),
             connected,
             serving: own.is_serving,

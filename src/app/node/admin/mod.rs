@@ -10,6 +10,7 @@
 mod backup;
 pub(super) mod bot_shards;
 mod changes;
+pub(super) mod copies;
 mod gauges;
 mod guilds;
 pub(super) mod jobs;

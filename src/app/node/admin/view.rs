@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     backup,
     bot_shards::OwnGateway,
-    changes,
+    changes, copies,
     gauges::{self, ExtraGauges},
     guilds,
     jobs::{self, JobsApi},
@@ -234,6 +234,9 @@ impl Source for NodeView {
         let Some(metrics) = &self.metrics else { return String::new() };
         let mut text = metrics.render();
         text.push_str(&Metrics::render_once(|| health::publish(&view)));
+        if let Some(shown) = view.gateway.as_ref().and_then(|it| it.copies.as_ref()) {
+            text.push_str(&Metrics::render_once(|| copies::publish(shown)));
+        }
         if let Some(gateway) = view.gateway.filter(|it| it.total.is_some()) {
             text.push_str(&Metrics::render_once(|| gauges::publish_gateway(gateway)));
         }

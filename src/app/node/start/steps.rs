@@ -13,8 +13,8 @@ use crate::gateway::{DiscordRest, RestLimits};
 use crate::http::{self, HttpServer};
 use crate::listener::OpenPort;
 use crate::node::{
-    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates, default_ports,
-    endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
+    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates, copies,
+    default_ports, endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
 };
 
 /// Starts a node on `host`.
@@ -75,7 +75,7 @@ pub(in crate::app::node) async fn start(
         endpoints,
         consumers,
     };
-    Box::pin(parts.assemble(member, discord, &told)).await
+    Box::pin(parts.assemble(member, discord, &told)).await.inspect(copies::leader::start)
 }
 
 /// The ports that are open from a node's start.

@@ -10,6 +10,7 @@ use crate::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
 use crate::jobs::Jobs;
 use crate::log::{info, warn};
 use crate::model::NodeId;
+use crate::node::copies;
 use crate::raft::RaftHandle;
 use crate::state::{Command, State};
 
@@ -93,6 +94,7 @@ async fn give_all_away(
     if timeout(HANDED_OFF_WITHIN, empty).await.is_err() {
         return Err("the other nodes did not take every shard in time".to_owned());
     }
+    copies::moved_away(raft).await;
     // The jobs of a removed node count as lost, and their results are refused.
     jobs.close(JOBS_WITHIN).await;
     let_go(raft, admin, me).await.map_err(|stays| stays.reason)

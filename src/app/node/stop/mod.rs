@@ -7,7 +7,7 @@
 //!
 //! `leave` also removes the node from the cluster.
 
-mod handoff;
+pub(super) mod handoff;
 pub(super) mod last_call;
 pub(super) mod leave;
 pub(super) mod signals;

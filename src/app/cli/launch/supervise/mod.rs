@@ -132,26 +132,25 @@ impl Supervisor {
     pub(in crate::app::cli) fn start(&self, options: CopyOptions) -> SupervisedBot {
         SupervisedBot::start(self.clone(), options)
     }
+}
 
-    /// Runs one copy until `stop`, or until it ends for good. SIGHUP deploys a new process.
-    pub(in crate::app::cli) async fn run_one(
+impl SupervisedBot {
+    /// Runs until `stop`, or until the bot ends for good. SIGHUP deploys a new process.
+    pub(in crate::app::cli) async fn follow_signals(
         &self,
         signals: &BotSignals,
         stop: &CancellationToken,
     ) -> Result<(), CommandFailure> {
-        let bot = self.start(CopyOptions::default());
         let deploys = async {
             loop {
                 signals.deploy_requested().await;
                 // The result is in the log.
-                let _ = bot.deploy().await;
+                let _ = self.deploy().await;
             }
         };
-        bot.run_until(stop, deploys).await
+        self.run_until(stop, deploys).await
     }
-}
 
-impl SupervisedBot {
     async fn run_until(
         &self,
         stop: &CancellationToken,

@@ -1,0 +1,102 @@
+//! `apolo deploy`.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
+use crate::api::{CopiesView, CopyRow};
+use crate::config::ClientFlags;
+use crate::model::escaped;
+
+#[derive(clap::Args, Debug)]
+#[command(after_help = "\
+First put the new code on every machine; then ask any node. The deploy stops at
+the first copy that fails, with exit status 1. Ctrl-C does not stop it.
+
+Examples:
+  apolo deploy")]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    flags: ClientFlags,
+}
+
+/// How often to ask for the progress.
+const ASK_EVERY: Duration = Duration::from_millis(250);
+
+/// How long the node may be silent or without a lease. A restart or an election takes less.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// How long one step may take. A node gives up on a new process a little sooner.
+const STEP_WITHIN: Duration = Duration::from_mins(16);
+
+pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
+    let client = ApiClient::new(&configure(arguments.flags)?)?;
+    say(client.change(&["deploy"]).await?.done)?;
+    let (mut shown, mut advanced, mut heard) = (String::new(), Instant::now(), Instant::now());
+    while heard.elapsed() < SILENCE_MAX && advanced.elapsed() < STEP_WITHIN {
+        let view = client.view().await.ok().filter(|view| view.lease);
+        if let Some(copies) = view.and_then(|view| view.gateway?.copies) {
+            heard = Instant::now();
+            let Some(step) = step(&copies).map_err(failed)? else {
+                return say(format_args!("deployed: {0} of {0} replaced and ready", copies.wanted));
+            };
+            if step != shown {
+                say(escaped(&step))?;
+                (shown, advanced) = (step, heard);
+            }
+        }
+        sleep(ASK_EVERY).await;
+    }
+    Err(CommandFailure::failed("the node reports no progress of the deploy")
+        .help("The deploy may still go on. `apolo status` shows how far it has come."))
+}
+
+/// What the deploy does now, or why it has failed. `None` if it is done.
+fn step(copies: &CopiesView) -> Result<Option<String>, String> {
+    let outdated = || copies.rows.iter().filter(|row| row.outdated);
+    let next = outdated().next().map(CopyRow::name);
+    if let Some(why) = &copies.deploy_failure {
+        return Err(next.map_or_else(|| why.clone(), |name| format!("{name}: {why}")));
+    }
+    if copies.hosts.is_empty() {
+        return Err("no node with the bot's command is left".to_owned());
+    }
+    if let Some(name) = next {
+        let nth = (copies.wanted as usize).saturating_sub(outdated().count()) + 1;
+        return Ok(Some(format!("{nth} of {}: replacing {name}", copies.wanted)));
+    }
+    // A copy that has moved meanwhile has started with the new code, but no node has judged it.
+    match copies.rows.iter().find_map(CopyRow::crash) {
+        Some(crash) => Err(crash),
+        None => {
+            Ok((copies.ready < copies.wanted)
+                .then(|| "waiting until all copies are ready".to_owned()))
+        }
+    }
+}
+
+fn failed(why: String) -> CommandFailure {
+    CommandFailure::failed(format!("the deploy has stopped: {why}"))
+        .help("Fix or restore the code on every machine, and deploy again. A copy that restarts or moves runs the code that it finds.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::CopyStatus;
+
+    #[test]
+    fn a_copy_that_has_moved_during_the_deploy_must_get_ready_too() {
+        let with = |status, ready| {
+            let last_end = Some("exit status: 1".to_owned());
+            let rows = vec![CopyRow { status, last_end, ..CopyRow::default() }];
+            let hosts = vec!["node-1".to_owned()];
+            step(&CopiesView { wanted: 1, ready, hosts, rows, ..CopiesView::default() })
+        };
+
+        assert!(matches!(with(CopyStatus::Starting, 0), Ok(Some(_))));
+        assert!(with(CopyStatus::Crashed, 0).is_err());
+        assert_eq!(with(CopyStatus::Ready, 1), Ok(None));
+    }
+}

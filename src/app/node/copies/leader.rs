@@ -1,0 +1,78 @@
+//! Commits the plan of the copies while this node leads.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::log::{info, warn};
+use crate::model::NodeId;
+use crate::node::Node;
+use crate::placement::{HostMemory, plan_copies};
+use crate::raft::RaftHandle;
+use crate::state::copies::{CopyCommand, CopyStep};
+use crate::state::{Command, Outcome, State};
+use crate::vital::vital;
+
+/// How often to plan while the state stays the same, and after a failed proposal.
+const PLAN_EVERY: Duration = Duration::from_millis(100);
+
+/// Starts the task, which ends with the leader's loop.
+pub(in crate::app::node) fn start(node: &Node) {
+    let planning = node.stop.rest.clone().run_until_cancelled_owned(plan(node.member.raft.clone()));
+    tokio::spawn(vital("the task that places the bot's copies", planning));
+}
+
+async fn plan(raft: RaftHandle) {
+    let mut changes = raft.cluster_states();
+    drop(changes.wait_for(|state| state.copies().revision > 0).await);
+    let (mut memory, began, mut had_host) = (HostMemory::default(), Instant::now(), true);
+    while !matches!(timeout(PLAN_EVERY, changes.changed()).await, Ok(Err(_))) {
+        let state = changes.borrow().clone();
+        memory.observe(&state, raft.members().borrow().all(), began.elapsed());
+        if !raft.is_leader() {
+            continue;
+        }
+        let has_host = !are_all_hosts_lost(&state);
+        if std::mem::replace(&mut had_host, has_host) && !has_host {
+            warn!("the bot does not run, because all nodes that have its command are lost");
+        }
+        let steps = plan_copies(&state, &memory);
+        if steps.is_empty() {
+            continue;
+        }
+        let plan = CopyCommand::Plan(state.copies().revision, steps.clone());
+        if matches!(raft.propose(Command::Copies(plan)).await, Ok(Outcome::Applied)) {
+            steps.into_iter().for_each(|step| log(&state, step));
+        } else {
+            sleep(PLAN_EVERY).await;
+        }
+    }
+}
+
+fn are_all_hosts_lost(state: &State) -> bool {
+    let nodes = || state.nodes().keys().copied();
+    nodes().any(|id| state.offer_of(id).is_some()) && !nodes().any(|id| state.is_host(id))
+}
+
+fn log(state: &State, step: CopyStep) {
+    let name = |node: NodeId| state.nodes().get(&node).map(|it| it.name.as_str());
+    match step {
+        CopyStep::Start(node, bot_shard, reason) => {
+            let bot_shard = bot_shard.map(|it| it.to_string());
+            info!(on = name(node), bot_shard, ?reason, "a copy of the bot is started");
+        }
+        CopyStep::Stop(id) => {
+            let copy = &state.copies().placed[&id];
+            let (bot_shard, failed_starts) =
+                (copy.bot_shard.map(|it| it.to_string()), copy.report.ends_since_ready);
+            info!(on = name(copy.node), bot_shard, failed_starts, "a copy of the bot is stopped");
+        }
+        CopyStep::Resize(total) => {
+            info!(
+                copies = total.map_or(1, |it| it.get()),
+                "the nodes agree on another --bot-shards"
+            );
+        }
+        CopyStep::Forget(_) => {}
+    }
+}

@@ -1,0 +1,169 @@
+//! A node's part in running copies of the bot. `cli/launch/copies.rs` has their processes.
+//!
+//! - [`CopyHost`] tells that code which copies this node has to run, and commits what they do.
+//! - `leader` runs on every node, with or without a command, and commits the plan while the node leads.
+
+pub(super) mod leader;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{Node, admin, stop::handoff};
+use crate::lease::OwnLease;
+use crate::log::{debug, warn};
+use crate::model::{BootEpoch, Format, NodeId, ShardTotal};
+use crate::raft::RaftHandle;
+use crate::state::copies::{BotCopy, Copies, CopyCommand, CopyId, HostOffer};
+use crate::state::{Command, State};
+
+/// How long a node may lack its lease before it ends its copies. An election or a pause of the machine is shorter, and
+/// must not cost the bot its memory. Only timers run meanwhile, because events need the lease.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
+
+/// How long a node that stops waits for the successors of its copies. Its whole stop should fit into 30 s.
+const MOVES_WITHIN: Duration = Duration::from_secs(15);
+
+/// How often to look at the lease, and to repeat a proposal.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// A node that has the bot's command.
+#[derive(Debug)]
+pub(crate) struct CopyHost {
+    raft: RaftHandle,
+    boot: BootEpoch,
+    lease: OwnLease,
+    /// Never older than the state by which the lease took effect.
+    latest: watch::Receiver<Arc<State>>,
+}
+
+impl CopyHost {
+    pub(crate) fn of(node: &Node) -> Self {
+        let (raft, lease) = (node.member.raft.clone(), node.member.lease.clone());
+        Self { latest: raft.states(), raft, boot: node.member.boot, lease }
+    }
+
+    /// Offers to run copies, as soon as the cluster's data format has them.
+    pub(crate) async fn offer(&self, bot_shards: Option<ShardTotal>, stops_first: bool) {
+        let _ = self.raft.cluster_states().wait_for(|it| it.format() >= Format::COPIES).await;
+        let offer = HostOffer { boot: self.boot, bot_shards, stops_first };
+        self.commit(CopyCommand::Offer(self.raft.id(), offer)).await;
+    }
+
+    /// Whether this is the cluster's only node.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.raft.members().borrow().all().count() == 1
+    }
+
+    /// The copies of the whole cluster.
+    pub(crate) fn copies(&self) -> Arc<Copies> {
+        Arc::clone(self.latest.borrow().copies())
+    }
+
+    /// Waits until `find` returns something.
+    pub(crate) async fn wait_for<T>(&self, find: impl Fn(&Copies) -> Option<T>) -> T {
+        let mut changes = self.raft.cluster_states();
+        loop {
+            let copies = self.copies();
+            if let Some(found) = find(&copies) {
+                return found;
+            }
+            while Arc::ptr_eq(&copies, &self.copies()) {
+                if changes.changed().await.is_err() {
+                    return std::future::pending().await;
+                }
+            }
+        }
+    }
+
+    /// Waits for this node's first copy with a higher id than `after`.
+    pub(crate) async fn next_copy(&self, after: CopyId) -> (CopyId, BotCopy) {
+        let find = |copies: &Copies| {
+            let mut later = copies.placed.range(CopyId(after.0 + 1)..);
+            later.find(|(_, it)| it.node == self.raft.id()).map(|(id, it)| (*id, it.clone()))
+        };
+        self.wait_for(find).await
+    }
+
+    /// Waits until the node has a lease.
+    pub(crate) async fn leased(&self) {
+        while !self.lease.holds() {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until the node has lacked its lease for so long that another node may run its copies.
+    pub(crate) async fn cut_off(&self) {
+        lasts(CUT_OFF_AFTER, || !self.lease.holds()).await;
+    }
+
+    /// Proposes a command until its result is known.
+    pub(crate) async fn commit(&self, command: CopyCommand) {
+        while let Err(error) = self.raft.propose(Command::Copies(command.clone())).await {
+            debug!(%error, "a change of the bot's copies is not committed yet");
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Begins a deploy of all copies. The error is a sentence for the operator.
+    pub(crate) async fn deploy(&self) -> Result<(), String> {
+        admin::copies::deploy(&self.raft).await.map(drop)
+    }
+
+    /// Announces the node's stop, and waits until other hosts run its copies.
+    pub(crate) async fn hand_off(&self) {
+        let me = self.raft.id();
+        if can_move(&self.latest.borrow(), me) {
+            tokio::join!(handoff::hand_off(&self.raft, me, self.boot), moved_away(&self.raft));
+        }
+    }
+}
+
+/// Waits until the copies of this node, which is drained or stops, have moved and ended.
+pub(super) async fn moved_away(raft: &RaftHandle) {
+    let mut states = raft.cluster_states();
+    let moved = async { drop(states.wait_for(|state| !can_move(state, raft.id())).await) };
+    tokio::select! {
+        moved = timeout(MOVES_WITHIN, moved) => if moved.is_err() {
+            warn!("the bot has not moved to another node in time; its events wait until it is ready there");
+        },
+        () = raft.quorum_missed() => {}
+        _ = raft.fatal() => {}
+    }
+}
+
+fn can_move(state: &State, me: NodeId) -> bool {
+    state.copies().placed.values().any(|copy| copy.node == me)
+        && state.staying_hosts().any(|(id, node)| id != me && node.takes_shards())
+}
+
+/// Waits until a condition has been seen to hold for this long without a break.
+async fn lasts(span: Duration, holds: impl Fn() -> bool) {
+    let mut since = None;
+    loop {
+        if !holds() {
+            since = None;
+        } else if since.get_or_insert_with(Instant::now).elapsed() >= span {
+            return;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn short_lapses_of_the_lease_do_not_add_up_to_a_cut_off() {
+        let began = Instant::now();
+        let lacks_lease = || ![9, 19].contains(&began.elapsed().as_secs());
+
+        lasts(CUT_OFF_AFTER, lacks_lease).await;
+
+        assert_eq!(began.elapsed().as_secs(), 30);
+    }
+}

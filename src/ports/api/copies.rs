@@ -1,0 +1,126 @@
+//! The copies of the bot that the cluster runs, as the API shows them.
+
+use serde::{Deserialize, Serialize};
+
+/// The copies of the bot's command that the nodes run.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Copies"))]
+pub struct CopiesView {
+    /// How many should run.
+    pub wanted: u32,
+    /// How many of these are ready.
+    pub ready: u32,
+    /// The names of the nodes that can start one.
+    pub hosts: Vec<String>,
+    /// Those of them whose `--bot-shards` is not in effect.
+    pub differing: Vec<String>,
+    /// The copies, by bot shard. One that is moving has two rows.
+    pub rows: Vec<CopyRow>,
+    /// The number of the last deploy, or 0.
+    pub deploy: u32,
+    /// Why that deploy has stopped.
+    pub deploy_failure: Option<String>,
+}
+
+/// A copy of the bot.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Copy"))]
+pub struct CopyRow {
+    /// Its bot shard. `None` without `--bot-shards`.
+    pub bot_shard: Option<u32>,
+    /// The name of its node.
+    pub node: String,
+    /// What it does.
+    pub status: CopyStatus,
+    /// How often its process has ended by itself on this node.
+    pub restarts: u32,
+    /// How the last process has ended.
+    pub last_end: Option<String>,
+    /// Whether the last deploy has not replaced it.
+    pub outdated: bool,
+}
+
+/// What a copy does.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub enum CopyStatus {
+    /// It does not have its guilds yet.
+    #[default]
+    Starting,
+    /// It has its guilds.
+    Ready,
+    /// Its process has ended, and the next one is not ready yet.
+    Crashed,
+    /// It has been told to stop.
+    Stopping,
+    /// Its node is lost.
+    Lost,
+}
+
+impl CopiesView {
+    /// Keeps at most `rows_max` rows, preferably those that need attention.
+    pub(crate) fn abridge(&mut self, rows_max: usize) {
+        self.rows.sort_by_key(|row| (row.status == CopyStatus::Ready, row.restarts == 0));
+        self.rows.truncate(rows_max);
+        self.rows.sort_by_key(|row| row.bot_shard);
+    }
+
+    /// Why a copy does not run, or not as it should.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> + use<> {
+        let no_host = self.hosts.is_empty().then(|| {
+            "no node can start the bot: start one with the bot's command after --".to_owned()
+        });
+        let differing = (!self.differing.is_empty()).then(|| {
+            format!(
+                "--bot-shards differs on {}; it takes effect when all nodes have it",
+                self.differing.join(", ")
+            )
+        });
+        let failure =
+            self.deploy_failure.as_ref().filter(|_| self.rows.iter().any(|it| it.outdated));
+        let failure = failure.map(|why| format!("the last deploy has failed: {why}"));
+        [no_host, self.rows.iter().find_map(CopyRow::crash), differing, failure]
+            .into_iter()
+            .flatten()
+    }
+}
+
+impl CopyRow {
+    /// How messages call it.
+    pub(crate) fn name(&self) -> String {
+        match self.bot_shard {
+            Some(index) => format!("bot shard {index} on {}", self.node),
+            None => format!("the bot on {}", self.node),
+        }
+    }
+
+    /// Its crash in words, until it is ready again.
+    pub(crate) fn crash(&self) -> Option<String> {
+        let how = self.last_end.as_ref().filter(|_| self.status == CopyStatus::Crashed)?;
+        Some(format!(
+            "{} has ended ({how}), and is started again; that node's output says why",
+            self.name()
+        ))
+    }
+}
+
+impl CopyStatus {
+    /// Every status.
+    pub const ALL: [Self; 5] =
+        [Self::Starting, Self::Ready, Self::Crashed, Self::Stopping, Self::Lost];
+
+    /// Its name in the API and in metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Ready => "ready",
+            Self::Crashed => "crashed",
+            Self::Stopping => "stopping",
+            Self::Lost => "lost",
+        }
+    }
+}
