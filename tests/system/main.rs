@@ -7,6 +7,7 @@ mod alerts;
 mod api;
 mod cluster;
 mod consumer;
+mod copies;
 mod dashboard;
 mod dev;
 mod docs;
