@@ -37,7 +37,8 @@ pub(super) fn router(core: &Arc<SimulatorCore>) -> Router {
         .layer(from_fn_with_state(core.clone(), rest::limit));
     Router::new()
         .nest("/api/v10", api.clone())
-        .nest("/api/v9", api)
+        .nest("/api/v9", api.clone())
+        .nest("/api", api)
         .nest("/simulator", control::router())
         .fallback(async || error(StatusCode::NOT_FOUND, 0, "404: Not Found"))
         .layer(DefaultBodyLimit::max(BODY_MAX))

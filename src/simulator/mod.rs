@@ -55,9 +55,9 @@ use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration}
 pub use fault::{Fault, Garbage, GatewayBot, Url, When};
 pub use injection::{InjectError, Injection};
 pub use options::Options;
+pub use rest::{HiddenLimit, LimitSign, RestLimits, RestRecord};
 #[cfg(test)]
-pub(crate) use rest::RestRules;
-pub use rest::{RestLimits, RestRecord};
+pub(crate) use rest::{RestAttempt, RestRules};
 pub use rules::Rule;
 pub use scenario::{Scenario, ScenarioError};
 use serde_json::Value;

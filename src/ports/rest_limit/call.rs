@@ -8,9 +8,10 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     RestLimiter,
     limiter::{Refusal, RefusalReason, WAIT_MAX},
-    outcome::{LimitScope, Outcome, OutcomeKind, millis},
+    outcome::{Outcome, OutcomeKind, WaitUnit},
     route::{RequestKey, RestRoute},
 };
+use crate::log::{error, info};
 
 /// How long after its grant a permit may be used. The global limit leaves this much room.
 const PERMIT_FRESH_FOR: Duration = Duration::from_millis(100);
@@ -24,6 +25,8 @@ pub(crate) struct RestCall {
     limiter: RestLimiter,
     route: RestRoute,
     stage: CallStage,
+    /// The request was not sent before this time.
+    sent: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,24 +40,26 @@ enum CallStage {
 }
 
 impl RestCall {
-    pub(super) const fn new(limiter: RestLimiter, route: RestRoute) -> Self {
-        Self { limiter, route, stage: CallStage::Unknown }
+    pub(super) fn new(limiter: RestLimiter, route: RestRoute) -> Self {
+        Self { limiter, route, stage: CallStage::Unknown, sent: Instant::now() }
     }
 
     /// Waits until the request may be sent, which must then happen at once. Interactions don't wait.
     pub(crate) async fn wait_for_permit(&mut self) -> Result<(), Refusal> {
-        let Some(key) = self.route.key else { return Ok(()) };
-        let began = Instant::now();
-        if let Some(left) = self.limiter.stats().ban_left(began) {
-            return Err(Refusal::new(RefusalReason::Banned, left, 0));
+        if !self.route.needs_permit {
+            return Ok(());
         }
+        let (key, began) = (self.route.key, Instant::now());
+        self.limiter
+            .change(|permits, now| permits.ban.admit(key, permits.limiter.invalid.total(), now))
+            .map_err(|wait| Refusal::new(RefusalReason::Banned, wait, key.detail.path.into()))?;
         let (mut number, granted) = self.ask(key, began + WAIT_MAX).await?;
         // The node has stalled. It asks again only once, so that a node that is always slow still sends requests.
         if granted.is_some_and(|at| at.elapsed() > PERMIT_FRESH_FOR) {
             self.withdraw();
             (number, _) = self.ask(key, began + WAIT_MAX).await?;
         }
-        self.stage = CallStage::Sent(number, key);
+        (self.stage, self.sent) = (CallStage::Sent(number, key), Instant::now());
         self.limiter.stats().waited(&self.route.label, began.elapsed());
         Ok(())
     }
@@ -85,15 +90,16 @@ impl RestCall {
     }
 
     /// Discord has answered. `body` is the beginning of the body, if the status is 404 or 429.
-    pub(crate) fn answered(mut self, status: StatusCode, headers: &HeaderMap, body: &[u8]) {
-        let (outcome, now) = (Outcome::of(status, headers, body), Instant::now());
-        {
-            let mut stats = self.limiter.stats();
-            stats.answered(&self.route.label, status, outcome.is_invalid(), now);
-            if let OutcomeKind::Limited { scope: LimitScope::Address, retry_ms } = outcome.kind {
-                stats.banned(millis(retry_ms), now);
-            }
-        }
+    pub(crate) fn answered(
+        mut self,
+        status: StatusCode,
+        headers: &HeaderMap,
+        body: &[u8],
+        unit: WaitUnit,
+    ) {
+        let (mut outcome, now) = (Outcome::of(status, headers, body, unit), Instant::now());
+        self.limiter.stats().answered(&self.route.label, status, outcome.is_invalid(), now);
+        outcome.kind = self.learn_ban(outcome.kind);
         // This comes first, because the report may let the next request go.
         if outcome.is_invalid() {
             self.limiter.change(|permits, now| permits.count_invalid(now));
@@ -107,6 +113,27 @@ impl RestCall {
         if !may_have_arrived {
             self.withdraw();
         }
+    }
+
+    /// Returns what the limiter is told of the answer.
+    fn learn_ban(&self, kind: OutcomeKind) -> OutcomeKind {
+        let (before, kind, after) = self.limiter.change(|permits, now| {
+            let ban = &mut permits.ban;
+            (ban.left(now), ban.learn(self.route.key, kind, self.sent, now), ban.left(now))
+        });
+        let route = self.route.label.as_str();
+        match (before, after.map(|left| left.as_secs())) {
+            (None, Some(seconds)) => error!(
+                route,
+                seconds,
+                "Discord has banned this node's IP address from its REST API, or from this route"
+            ),
+            (Some(_), None) => {
+                info!(route, "Discord accepts REST requests from this node's IP address")
+            }
+            _ => {}
+        }
+        kind
     }
 
     fn report(&mut self, outcome: Outcome) {

@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, timeout},
 };
 
-use super::{RestLimiter, permits::Permits, wire};
+use super::{
+    RestLimiter,
+    permits::Permits,
+    wire::{self, RestMessage},
+};
 use crate::codec::CodecError;
 use crate::lease::Timing;
 use crate::log::debug;
@@ -105,8 +108,9 @@ impl RestLimiter {
         // 1. Wait for the leader's first answer. Until then, permits come from where they came before.
         let greeting = async {
             let mut stream = cluster.transport.open(leader, Protocol::Rest, renew_within).await?;
-            let (hello, sent) = (self.change(|permits, now| permits.hello(now)), Instant::now());
-            send(&mut stream.sender, &hello, renew_within).await?;
+            let (mut hello, sent) =
+                (self.change(|permits, now| permits.hello(now)), Instant::now());
+            send(&mut stream.sender, &mut hello, renew_within).await?;
             self.receive(&mut stream.receiver, renew_within, Permits::hear_leader).await?;
             Ok::<_, LinkError>((stream, sent.elapsed()))
         };
@@ -141,7 +145,7 @@ impl RestLimiter {
     }
 
     /// Sends and receives messages until the stream fails.
-    async fn carry<Out: Serialize + Sync, In: DeserializeOwned>(
+    async fn carry<Out: RestMessage, In: RestMessage>(
         &self,
         mut sender: StreamSender,
         mut receiver: StreamReceiver,
@@ -153,7 +157,7 @@ impl RestLimiter {
         let sending = async {
             let mut messages = Vec::new();
             while unsent.recv_many(&mut messages, FRAME_MESSAGES_MAX).await > 0 {
-                send(&mut sender, &messages, silent_max).await?;
+                send(&mut sender, &mut messages, silent_max).await?;
                 messages.clear();
             }
             Err(LinkError::Closed)
@@ -170,7 +174,7 @@ impl RestLimiter {
         }
     }
 
-    async fn receive<In: DeserializeOwned>(
+    async fn receive<In: RestMessage>(
         &self,
         receiver: &mut StreamReceiver,
         within: Duration,
@@ -183,9 +187,9 @@ impl RestLimiter {
     }
 }
 
-async fn send<T: Serialize + Sync>(
+async fn send<T: RestMessage>(
     sender: &mut StreamSender,
-    messages: &[T],
+    messages: &mut [T],
     within: Duration,
 ) -> Result<(), StreamError> {
     let mut frame = FrameBatch::default();

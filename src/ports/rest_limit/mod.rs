@@ -3,6 +3,7 @@
 //! The leader grants permits from memory, and each node sends its own requests. It promises:
 //!
 //! - A request gets a permit or a refusal within 5 s. Interactions need no permit.
+//! - A limit whose reach is only guessed is tested with probes.
 //! - Without a leader, or with one of an older version, a node grants its own permits.
 //! - Neither bodies nor tokens travel between nodes, and nothing enters the Raft log.
 //!
@@ -33,7 +34,6 @@ use std::{
     time::Duration,
 };
 
-use http::Method;
 use metrics::{counter, gauge};
 use tokio::{
     sync::Notify,
@@ -42,15 +42,15 @@ use tokio::{
 
 use crate::api::{INVALID_NEAR, RestView};
 use crate::log::{info, warn};
-use crate::model::{ApplicationId, Unpoisoned as _};
+use crate::model::{ApplicationId, UnixMillis, Unpoisoned as _};
 use call::RestCall;
 use limiter::{INVALID_THROTTLED, Limiter};
 pub(crate) use limiter::{Refusal, RefusalReason};
 pub(crate) use link::RestCluster;
-pub(crate) use outcome::UNKNOWN_WEBHOOK;
+pub(crate) use outcome::{UNKNOWN_WEBHOOK, WaitUnit};
 use permits::Permits;
-pub(crate) use route::Caller;
 use route::RestRoute;
+pub(crate) use route::{Caller, RestRequest};
 use stats::RestStats;
 #[cfg(any(test, fuzzing))]
 pub(crate) use wire::fuzz;
@@ -93,9 +93,9 @@ impl RestLimiter {
         let _set_once = self.0.application.set(application);
     }
 
-    /// Begins a request for a path below `/api/v10`. Without a `caller`, it is only counted, and needs no permit.
-    pub(crate) fn call(&self, method: &Method, path: &[&str], caller: Option<Caller>) -> RestCall {
-        let route = RestRoute::of(method, path, caller, self.0.application.get().copied());
+    /// Begins a request.
+    pub(crate) fn call(&self, request: RestRequest<'_>) -> RestCall {
+        let route = RestRoute::of(request, self.0.application.get().copied(), UnixMillis::now());
         RestCall::new(self.clone(), route)
     }
 
@@ -118,7 +118,7 @@ impl RestLimiter {
 
     /// The limits as this node knows them, with its own requests. `name` is the node's.
     pub(crate) fn view(&self, name: &str) -> RestView {
-        let mut view = self.change(|permits, _| {
+        let mut view = self.change(|permits, now| {
             let [own, anonymous_limit] = permits.limiter.limits();
             let is_shared = permits.is_shared();
             RestView {
@@ -127,12 +127,11 @@ impl RestLimiter {
                 waiting: permits.waiting() as u64,
                 invalid: permits.limiter.invalid.total(),
                 alone: Vec::from_iter((!is_shared).then(|| name.to_owned())),
+                banned: Vec::from_iter(permits.ban.left(now).map(|_| name.to_owned())),
                 ..RestView::default()
             }
         });
-        let (mut stats, now) = (self.stats(), Instant::now());
-        view.banned.extend(stats.ban_left(now).map(|_| name.to_owned()));
-        view.routes = stats.rows(now);
+        view.routes = self.stats().rows(Instant::now());
         view.sort();
         view
     }

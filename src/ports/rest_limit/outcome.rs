@@ -16,6 +16,14 @@ const WAIT_MS_UNNAMED: u32 = 1_000;
 /// Discord's error code for a webhook that does not exist.
 pub(crate) const UNKNOWN_WEBHOOK: u32 = 10_015;
 
+/// The unit of `retry_after`, which depends on the version of the API in a request's path.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum WaitUnit {
+    Seconds,
+    /// Before version 8, and without a version, as in the URL that Discord shows for a webhook.
+    Milliseconds,
+}
+
 /// How a request has ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) struct Outcome {
@@ -76,14 +84,14 @@ impl Outcome {
     pub(super) const LOST: Self = Self { kind: OutcomeKind::Lost, bucket: None };
 
     /// Reads an answer. The `body` only adds details, so it may be empty, cut off or compressed.
-    pub(super) fn of(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Self {
+    pub(super) fn of(status: StatusCode, headers: &HeaderMap, body: &[u8], unit: WaitUnit) -> Self {
         let error = || serde_json::from_slice::<ErrorBody>(body).unwrap_or_default();
         let bucket = BucketHeaders::of(headers);
         let kind = match status.as_u16() {
             200..300 => OutcomeKind::Success,
             401 | 403 => OutcomeKind::Forbidden,
             404 if error().code == UNKNOWN_WEBHOOK => OutcomeKind::UnknownWebhook,
-            429 => limited(headers, &error()),
+            429 => limited(headers, &error(), unit),
             _ => OutcomeKind::Failure,
         };
         Self { kind, bucket }
@@ -99,6 +107,13 @@ impl Outcome {
     }
 }
 
+impl OutcomeKind {
+    /// The wait, if it is a 429.
+    pub(super) const fn retry_ms(self) -> Option<u32> {
+        if let Self::Limited { retry_ms, .. } = self { Some(retry_ms) } else { None }
+    }
+}
+
 impl BucketHeaders {
     fn of(headers: &HeaderMap) -> Option<Self> {
         Some(Self {
@@ -110,7 +125,7 @@ impl BucketHeaders {
     }
 }
 
-fn limited(headers: &HeaderMap, body: &ErrorBody) -> OutcomeKind {
+fn limited(headers: &HeaderMap, body: &ErrorBody, unit: WaitUnit) -> OutcomeKind {
     // Cloudflare's page for a ban has none of these. Servers that imitate Discord often lack only `Via`.
     let is_from_api = headers.contains_key(header::VIA)
         || body.retry_after.is_some()
@@ -125,7 +140,10 @@ fn limited(headers: &HeaderMap, body: &ErrorBody) -> OutcomeKind {
         _ => LimitScope::Route,
     };
     // The header has only whole seconds.
-    let seconds = body.retry_after.or_else(|| text(headers, "retry-after")?.parse().ok());
+    let wait = body.retry_after.or_else(|| text(headers, "retry-after")?.parse().ok());
+    // Cloudflare knows no versions, and milliseconds have no fraction.
+    let is_ms = |wait: f64| unit == WaitUnit::Milliseconds && is_from_api && wait.fract() == 0.0;
+    let seconds = wait.map(|wait| if is_ms(wait) { wait / 1_000.0 } else { wait });
     OutcomeKind::Limited { scope, retry_ms: seconds.and_then(wait_ms).unwrap_or(WAIT_MS_UNNAMED) }
 }
 
@@ -151,8 +169,12 @@ mod tests {
     use super::*;
 
     fn outcome(status: u16, headers: &[(&str, &str)], body: &str) -> Outcome {
+        outcome_in(WaitUnit::Seconds, status, headers, body)
+    }
+
+    fn outcome_in(unit: WaitUnit, status: u16, headers: &[(&str, &str)], body: &str) -> Outcome {
         let headers = headers.iter().map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap()));
-        Outcome::of(status.try_into().unwrap(), &headers.collect(), body.as_bytes())
+        Outcome::of(status.try_into().unwrap(), &headers.collect(), body.as_bytes(), unit)
     }
 
     #[test]
@@ -170,6 +192,21 @@ mod tests {
             assert_eq!(outcome.kind, OutcomeKind::Limited { scope, retry_ms });
             assert_eq!(outcome.is_invalid(), scope != LimitScope::Shared);
         }
+    }
+
+    #[test]
+    fn old_versions_of_the_api_count_in_milliseconds_but_cloudflare_does_not() {
+        let retry_ms = |headers: &[_], body| {
+            outcome_in(WaitUnit::Milliseconds, 429, headers, body).kind.retry_ms()
+        };
+
+        assert_eq!(retry_ms(&[], r#"{"retry_after":1500}"#), Some(1_500));
+        assert_eq!(retry_ms(&[], r#"{"retry_after":1.5}"#), Some(1_500));
+        assert_eq!(
+            retry_ms(&[("via", "1.1 google"), ("retry-after", "1500")], "gzip"),
+            Some(1_500)
+        );
+        assert_eq!(retry_ms(&[("retry-after", "60")], "<html>"), Some(60_000));
     }
 
     #[test]

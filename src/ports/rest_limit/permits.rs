@@ -9,7 +9,7 @@ use tokio::{
 };
 
 use super::{
-    limiter::{GlobalLimits, Limiter, Refusal, Ticket, Verdict},
+    limiter::{AddressBan, GlobalLimits, Limiter, Refusal, Ticket, Verdict},
     outcome::{Outcome, in_millis, millis},
     route::RequestKey,
     wire::{FromLeader, ToLeader},
@@ -34,6 +34,7 @@ pub(super) type Decision = Result<Option<Instant>, Refusal>;
 pub(super) struct Permits {
     /// Learns from all of this node's answers, so that it can take over at any time.
     pub(super) limiter: Limiter,
+    pub(super) ban: AddressBan,
     waiting: BTreeMap<u64, WaitingRequest>,
     last_number: u64,
     leader: Option<LeaderLink>,
@@ -71,6 +72,7 @@ impl Permits {
     pub(super) const fn new(limiter: Limiter) -> Self {
         Self {
             limiter,
+            ban: AddressBan::new(),
             waiting: BTreeMap::new(),
             last_number: HERE,
             leader: None,

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::limiter::{InvalidAnswers, RefusalReason};
 use crate::api::{RestRouteRow, RestStatusCount};
-use crate::log::{error, warn};
+use crate::log::warn;
 
 /// The most routes with a label of their own. Discord has a few hundred, of which a bot uses some dozens.
 const ROUTES_MAX: usize = 200;
@@ -24,7 +24,6 @@ pub(super) struct RestStats {
     routes: BTreeMap<String, RouteStats>,
     /// When each reason for a refusal was last logged.
     logged: BTreeMap<RefusalReason, Instant>,
-    banned_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -97,19 +96,6 @@ impl RestStats {
                 reason, "REST requests are refused instead of sent; `apolo rest` counts them"
             );
         }
-    }
-
-    /// Notes that Discord has banned this node's address.
-    pub(super) fn banned(&mut self, lasts: Duration, now: Instant) {
-        if self.ban_left(now).is_none() {
-            let seconds = lasts.as_secs();
-            error!(seconds, "Discord has banned this node's IP address from its REST API");
-        }
-        self.banned_until = Some(now + lasts);
-    }
-
-    pub(super) fn ban_left(&self, now: Instant) -> Option<Duration> {
-        self.banned_until.filter(|until| *until > now).map(|until| until - now)
     }
 
     pub(super) fn rows(&mut self, now: Instant) -> Vec<RestRouteRow> {

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use futures_util::{FutureExt as _, future::join_all};
+use http::Method;
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 use uuid::Uuid;
 
@@ -10,7 +11,7 @@ use super::{outcome::millis, *};
 use crate::lease::Timing;
 use crate::model::{BootEpoch, ClusterId, NodeId};
 use crate::raft::Leadership;
-use crate::simulator::{RestLimits, RestRules};
+use crate::simulator::{HiddenLimit, LimitSign, RestAttempt, RestLimits, RestRules};
 use crate::transport::{CertificateIdentity, SimulatedNetwork, Transport, TransportOptions};
 
 /// The time to Discord, and the time back.
@@ -71,7 +72,13 @@ impl Cluster {
     /// Posts to a path through a node. Also returns how long the request has waited.
     async fn post(&self, node: usize, path: &str) -> (Answer, Duration) {
         let (segments, began) = (Vec::from_iter(path.split('/')), Instant::now());
-        let mut call = self.nodes[node].call(&Method::POST, &segments, Some(Caller::Bot));
+        let mut call = self.nodes[node].call(RestRequest {
+            method: &Method::POST,
+            segments: &segments,
+            query: "",
+            body: Some(b""),
+            caller: Some(Caller::Bot),
+        });
         if let Err(refusal) = call.wait_for_permit().await {
             call.refused(refusal);
             return (Err(refusal.reason), began.elapsed());
@@ -79,10 +86,14 @@ impl Cluster {
         let waited = began.elapsed();
         sleep(WAY).await;
         let from = (Ipv4Addr::new(10, 0, 0, node as u8).into(), true);
-        let ruling = self.discord.lock().unwrap().judge("POST", path, from, Instant::now());
+        let ruling = self.discord.lock().unwrap().judge(
+            RestAttempt::new("POST", path),
+            from,
+            Instant::now(),
+        );
         sleep(WAY).await;
         let (status, body) = ruling.refusal.unwrap_or_default();
-        call.answered(status, &ruling.headers, body.as_bytes());
+        call.answered(status, &ruling.headers, body.as_bytes(), WaitUnit::Seconds);
         (Ok(status.as_u16()), waited)
     }
 
@@ -238,5 +249,32 @@ async fn a_ban_stops_only_its_node_and_ends() {
     assert_eq!(cluster.post(1, "channels/2/messages").await.0, Err(RefusalReason::Banned));
     assert_eq!(cluster.post(2, "channels/2/messages").await.0, Ok(200));
     assert_eq!(cluster.nodes[1].view("one").banned, ["one"]);
-    assert_eq!(cluster.nodes[1].stats().ban_left(Instant::now() + millis(3_600_000)), None);
+    assert_eq!(cluster.nodes[1].change(|it, now| it.ban.left(now + millis(3_600_000))), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_route_that_cloudflare_refuses_stops_no_other() {
+    let hidden =
+        vec![HiddenLimit::new("POST /invites/*", 0, 3_600_000).shown_as(LimitSign::Cloudflare)];
+    let cluster = Cluster::start(None, RestLimits { hidden, ..RestLimits::default() }, 0).await;
+    for nth in 0..100 {
+        assert_ne!(cluster.post(1, &format!("invites/{nth}")).await.0, Ok(200));
+    }
+
+    let answers = cluster.load(&[1], 30, 0).await;
+
+    assert!(answers.iter().all(|it| it.0 == Ok(200) && it.1 < millis(10)), "{answers:?}");
+    let view = cluster.nodes[1].view("one");
+    assert!(view.banned.is_empty() && view.invalid < 10, "{view:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_is_held_at_every_node_and_a_different_one_at_none() {
+    let hidden = vec![HiddenLimit::new("POST /channels/1/pins/1", 0, 600_000)];
+    let cluster = Cluster::start(None, RestLimits { hidden, ..RestLimits::default() }, 0).await;
+    assert_eq!(cluster.post(1, "channels/1/pins/1").await.0, Ok(429));
+    sleep(millis(10)).await;
+
+    assert_eq!(cluster.post(2, "channels/1/pins/2").await.0, Ok(200));
+    assert_eq!(cluster.post(2, "channels/1/pins/1").await.0, Err(RefusalReason::Bucket));
 }

@@ -1,11 +1,12 @@
 //! The messages between a node and the leader, encoded by apolo's [`codec`]. A frame is a list of them.
+//! A list of the details of their keys follows, which older nodes neither send nor read.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     limiter::{GlobalLimits, InvalidCount, Verdict},
     outcome::Outcome,
-    route::RequestKey,
+    route::{RequestDetail, RequestKey},
 };
 use crate::codec::{self, CodecError};
 
@@ -38,18 +39,46 @@ pub(super) enum FromLeader {
     Decided { number: u64, verdict: Verdict },
 }
 
-pub(super) fn append<T: Serialize>(bytes: Vec<u8>, messages: &[T]) -> Vec<u8> {
-    codec::append(bytes, VERSION, &messages)
+/// A message in either direction.
+pub(super) trait RestMessage: Serialize + DeserializeOwned + Send + Sync {
+    fn visit_keys(&mut self, _visit: impl FnMut(&mut RequestKey)) {}
 }
 
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, CodecError> {
-    codec::decode(VERSION, bytes)
+impl RestMessage for FromLeader {}
+
+impl RestMessage for ToLeader {
+    fn visit_keys(&mut self, mut visit: impl FnMut(&mut RequestKey)) {
+        match self {
+            Self::Hello { pauses, .. } => pauses.iter_mut().for_each(|(key, _)| visit(key)),
+            Self::Ask { key, .. } | Self::Report { key, .. } => visit(key),
+            Self::Heartbeat | Self::Invalid(_) | Self::Cancel { .. } => {}
+        }
+    }
+}
+
+pub(super) fn append<T: RestMessage>(bytes: Vec<u8>, messages: &mut [T]) -> Vec<u8> {
+    let mut details = Vec::new();
+    messages.iter_mut().for_each(|it| it.visit_keys(|key| details.push(key.detail)));
+    codec::append(bytes, VERSION, &(messages, details))
+}
+
+pub(super) fn decode<T: RestMessage>(bytes: &[u8]) -> Result<Vec<T>, CodecError> {
+    let Ok((mut messages, details)) = codec::decode::<(Vec<T>, Vec<RequestDetail>)>(VERSION, bytes)
+    else {
+        return codec::decode(VERSION, bytes);
+    };
+    let mut details = details.into_iter();
+    for message in &mut messages {
+        message.visit_keys(|key| key.detail = details.next().unwrap_or_default());
+    }
+    Ok(messages)
 }
 
 /// Reads any bytes as each of the messages.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz(bytes: &[u8]) {
     codec::fuzz::<Vec<ToLeader>>(bytes);
+    let _ = decode::<ToLeader>(bytes);
     codec::fuzz::<Vec<FromLeader>>(bytes);
 }
 
@@ -62,9 +91,26 @@ mod tests {
     };
 
     #[test]
+    fn details_travel_where_older_nodes_ignore_them() {
+        let ask = |detail| {
+            let key = RequestKey { detail, ..RequestKey::blank(Caller::Bot) };
+            vec![ToLeader::Heartbeat, ToLeader::Ask { number: 1, key, patience_ms: 2 }]
+        };
+        let old = ask(RequestDetail::default());
+        let mut new = ask(RequestDetail { path: 7, fields: 8, body: Some(9) });
+
+        let bytes = append(Vec::new(), &mut new);
+
+        assert_eq!(bytes, [1, 2, 1, 3, 1, 0, 0, 0, 2, 1, 7, 8, 1, 9]);
+        assert_eq!(decode(&bytes), Ok(new));
+        assert_eq!(codec::decode(VERSION, &bytes), Ok(old.clone()));
+        assert_eq!(decode(&codec::encode(VERSION, &old)), Ok(old));
+    }
+
+    #[test]
     fn every_message_of_version_1_is_still_read_and_written_the_same() {
         use {LimitScope::*, OutcomeKind::*};
-        let key = RequestKey { caller: Caller::Anonymous, route: 300, resource: 4 };
+        let key = RequestKey { route: 300, resource: 4, ..RequestKey::blank(Caller::Anonymous) };
         let bucket = Some(BucketHeaders { name: 9, limit: 5, remaining: 4, reset_ms: 1_000 });
         let limited = [Route, Shared, Global, Address].map(|scope| Limited { scope, retry_ms: 7 });
         let kinds = [Success, Failure, Lost, Forbidden, UnknownWebhook].into_iter().chain(limited);

@@ -3,16 +3,16 @@
 use std::{collections::VecDeque, net::IpAddr, sync::Arc, time::Duration};
 
 use axum::{
-    body::Body,
-    extract::{Request, State},
+    body::{Body, Bytes},
+    extract::{FromRequest as _, NestedPath, Request, State},
     http::{StatusCode, header},
     middleware::Next,
-    response::Response,
+    response::{IntoResponse as _, Response},
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::limits::{RestLimits, RestRules, Ruling};
+use super::limits::{RestAttempt, RestLimits, RestRules, Ruling};
 use crate::model::UnixMillis;
 use crate::simulator::{
     core::{SimulatorCore, lock},
@@ -85,13 +85,19 @@ pub(in crate::simulator) async fn limit(
             sleep(Duration::from_millis(latency_ms.into()) / 2).await;
         }
     };
+    let (head, body) = request.into_parts();
+    let body = match Bytes::from_request(Request::from_parts(head.clone(), body), &()).await {
+        Ok(body) => body,
+        Err(refused) => return refused.into_response(),
+    };
+    let request = Request::from_parts(head, body);
     travel().await;
     let (at_ms, mut ruling) = (core.now_ms(), judge(&core, &request, address));
     ruling.add_reset_time(UnixMillis::now());
     let line = format!("{} {}", request.method(), request.uri().path());
     let mut response = match ruling.refusal {
         Some((status, body)) => refuse(status, body),
-        None => next.run(request).await,
+        None => next.run(request.map(Body::from)).await,
     };
     let scope = ruling.headers.get("x-ratelimit-scope");
     let scope = scope.and_then(|it| it.to_str().ok()).map(str::to_owned);
@@ -102,16 +108,20 @@ pub(in crate::simulator) async fn limit(
     response
 }
 
-fn judge(core: &SimulatorCore, request: &Request, address: IpAddr) -> Ruling {
+fn judge(core: &SimulatorCore, request: &Request<Bytes>, address: IpAddr) -> Ruling {
     let (path, now) = (request.uri().path(), Instant::now());
     let is_interaction = path.starts_with("/interactions/")
         || path.starts_with(&format!("/webhooks/{}/", bot_id(core.options.seed)));
     let has_token = request.headers().contains_key(header::AUTHORIZATION);
+    let base = request.extensions().get::<NestedPath>();
+    let attempt = RestAttempt {
+        body: request.body(),
+        is_unversioned: base.is_some_and(|base| base.as_str() == "/api"),
+        ..RestAttempt::new(request.method().as_str(), path)
+    };
     let mut gate = lock(&core.rest.gate);
     let rules = gate.rules.as_mut().filter(|it| !is_interaction || it.is_banned(address, now));
-    rules.map_or_else(Ruling::default, |rules| {
-        rules.judge(request.method().as_str(), path, (address, has_token), now)
-    })
+    rules.map_or_else(Ruling::default, |rules| rules.judge(attempt, (address, has_token), now))
 }
 
 fn refuse(status: StatusCode, body: String) -> Response {

@@ -50,7 +50,9 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
         .route("/guilds/{guild}/members", get(members))
         .route("/guilds/{guild}/members/search", get(search))
         .route("/guilds/{guild}/members/{user}", get(member))
-        .route("/channels/{channel}", get(channel))
+        // An edit is accepted, and changes nothing.
+        .route("/channels/{channel}", get(channel).patch(channel))
+        .route("/invites/{code}", get(async || unknown(10_006, "Invite")))
         .route("/users/{user}", get(other_user))
         .route("/users/@me/guilds", get(own_guilds))
 }

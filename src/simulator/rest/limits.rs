@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::hidden::{HiddenLimit, LimitSign};
 use crate::model::UnixMillis;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -62,6 +63,10 @@ pub struct RestLimits {
     pub deleted_webhooks: Vec<u64>,
     /// Whether connections stay open for more requests. They can't become WebSockets then, which some libraries try.
     pub keeps_alive: bool,
+    /// Whether buckets refill one by one within `bucket_ms`. Their reset is then the time at which they are full.
+    pub is_refilling: bool,
+    /// Further limits. The first one that fits a request applies.
+    pub hidden: Vec<HiddenLimit>,
 }
 
 impl Default for RestLimits {
@@ -78,8 +83,36 @@ impl Default for RestLimits {
             busy_channels: Vec::new(),
             deleted_webhooks: Vec::new(),
             keeps_alive: false,
+            is_refilling: false,
+            hidden: Vec::new(),
         }
     }
+}
+
+/// What the limits look at in a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RestAttempt<'a> {
+    pub(crate) method: &'a str,
+    /// Below `/api/v10`.
+    pub(crate) path: &'a str,
+    pub(crate) body: &'a [u8],
+    /// Without a version in the URL, waits are named in milliseconds.
+    pub(crate) is_unversioned: bool,
+}
+
+impl<'a> RestAttempt<'a> {
+    pub(crate) const fn new(method: &'a str, path: &'a str) -> Self {
+        Self { method, path, body: &[], is_unversioned: false }
+    }
+}
+
+/// A bucket or a hidden limit, for one resource.
+#[derive(Clone, Debug)]
+struct Allowance {
+    name: String,
+    resource: String,
+    size: u32,
+    window_ms: u32,
 }
 
 /// What the limits say about a request.
@@ -88,6 +121,7 @@ pub(crate) struct Ruling {
     pub(crate) headers: HeaderMap,
     /// The status and the body, if the request is not carried out.
     pub(crate) refusal: Option<(StatusCode, String)>,
+    is_unversioned: bool,
 }
 
 /// The limits, and how much of them is used.
@@ -115,28 +149,48 @@ impl RestRules {
         }
     }
 
-    /// Counts a request for a `path` below `/api/v10`, from an address, with or without a token.
+    /// Counts a request from an address, with or without a token.
     pub(crate) fn judge(
         &mut self,
-        method: &str,
-        path: &str,
+        attempt: RestAttempt<'_>,
         (address, has_token): (IpAddr, bool),
         now: Instant,
     ) -> Ruling {
-        let mut ruling = Ruling::default();
         if let Some(until) = self.bans.get(&address).filter(|until| **until > now) {
-            ruling.set("content-type", "text/html");
-            ruling.set("retry-after", (*until - now).as_millis().div_ceil(1_000));
-            ruling.refusal = Some((StatusCode::TOO_MANY_REQUESTS, BAN_PAGE.to_owned()));
-            return ruling;
+            return Ruling::cloudflare(*until - now);
         }
+        let hidden = self.limits.hidden.iter().find_map(|limit| {
+            let (resource, HiddenLimit { requests: name, size, window_ms, sign }) =
+                (limit.resource(attempt)?, limit.clone());
+            Some((sign, Allowance { name, resource, size, window_ms }))
+        });
+        let shown_as =
+            |wanted| hidden.clone().filter(|(sign, _)| *sign == wanted).map(|(_, it)| it);
+        if let Some(wait) = self.use_hidden(shown_as(LimitSign::Cloudflare), now) {
+            self.count_invalid(address, now);
+            return Ruling::cloudflare(wait);
+        }
+        let mut ruling = Ruling { is_unversioned: attempt.is_unversioned, ..Ruling::default() };
         ruling.set("via", "1.1 google");
-        let segments: Vec<_> = path.trim_matches('/').split('/').collect();
+        let segments: Vec<_> = attempt.path.trim_matches('/').split('/').collect();
+        let bucket = shown_as(LimitSign::Bucket).or_else(|| self.bucket(attempt.method, &segments));
+        let adds_reaction =
+            bucket.clone().filter(|it| it.name == "reactions" && attempt.method == "PUT");
+        let reactions = adds_reaction.map(|it| Allowance {
+            name: "hidden".to_owned(),
+            size: HIDDEN_LIMIT,
+            ..it
+        });
         if let Some(wait) = self.use_global((!has_token).then_some(address), now) {
             ruling.set("x-ratelimit-global", "true");
             ruling.limit("global", wait);
-        } else if let Some(wait) = self.use_bucket(method, &segments, &mut ruling, now) {
+        } else if let Some(wait) = bucket
+            .and_then(|it| self.use_bucket(it, &mut ruling, now))
+            .or_else(|| self.use_hidden(shown_as(LimitSign::User).or(reactions), now))
+        {
             ruling.limit("user", wait);
+        } else if let Some(wait) = self.use_hidden(shown_as(LimitSign::Shared), now) {
+            ruling.limit("shared", wait);
         } else {
             self.check_resource(&segments, &mut ruling);
         }
@@ -174,51 +228,74 @@ impl RestRules {
         None
     }
 
-    /// Sets the bucket's headers. Returns the wait if the bucket or a hidden limit is used up.
-    fn use_bucket(
-        &mut self,
-        method: &str,
-        segments: &[&str],
-        ruling: &mut Ruling,
-        now: Instant,
-    ) -> Option<Duration> {
+    fn bucket(&self, method: &str, segments: &[&str]) -> Option<Allowance> {
         let (resource, words) = match segments {
             ["gateway", ..] | ["users", "@me"] => return None,
-            ["webhooks", id, _, words @ ..] | ["channels" | "guilds", id, words @ ..] => {
-                (*id, words)
-            }
+            ["webhooks", id, _, words @ ..]
+            | ["channels" | "guilds", id, words @ ..]
+            | ["applications", _, "guilds", id, words @ ..] => (*id, words),
             _ => ("", segments),
         };
         let is_reaction = words.contains(&"reactions");
         let words = words.iter().filter(|word| word.parse::<u64>().is_err()).copied();
         let route = [method, segments[0]].into_iter().chain(words).collect::<Vec<_>>().join("/");
-        let name = if is_reaction { "reactions" } else { &route };
-        let size = self.limits.bucket_size;
-        let (left, reset) = self.take(name, resource, size, now);
-        ruling.set("x-ratelimit-bucket", format!("{:08x}", crc32fast::hash(name.as_bytes())));
-        ruling.set("x-ratelimit-limit", size);
-        ruling.set("x-ratelimit-remaining", left.unwrap_or(0));
-        ruling.set("x-ratelimit-reset-after", format!("{:.3}", seconds(reset)));
-        if left.is_some() && is_reaction && method == "PUT" {
-            let (left, reset) = self.take("hidden", resource, HIDDEN_LIMIT, now);
-            return left.is_none().then_some(reset);
-        }
-        left.is_none().then_some(reset)
+        Some(Allowance {
+            name: if is_reaction { "reactions".to_owned() } else { route },
+            resource: resource.to_owned(),
+            size: self.limits.bucket_size,
+            window_ms: self.limits.bucket_ms,
+        })
     }
 
-    /// Returns how many requests are left after this one, unless it is too many, and the time until the reset.
-    fn take(&mut self, name: &str, of: &str, size: u32, now: Instant) -> (Option<u32>, Duration) {
+    /// Sets the bucket's headers. Returns the wait if it is used up.
+    fn use_bucket(
+        &mut self,
+        bucket: Allowance,
+        ruling: &mut Ruling,
+        now: Instant,
+    ) -> Option<Duration> {
+        ruling
+            .set("x-ratelimit-bucket", format!("{:08x}", crc32fast::hash(bucket.name.as_bytes())));
+        ruling.set("x-ratelimit-limit", bucket.size);
+        let (left, reset) = self.take(bucket, self.limits.is_refilling, now);
+        ruling.set("x-ratelimit-remaining", left.unwrap_or(0));
+        ruling.set("x-ratelimit-reset-after", format!("{:.3}", seconds(reset)));
+        left.err()
+    }
+
+    /// Returns the wait if there is a limit and it is used up.
+    fn use_hidden(&mut self, limit: Option<Allowance>, now: Instant) -> Option<Duration> {
+        self.take(limit?, false, now).0.err()
+    }
+
+    /// Returns how many requests are left after this one, or else its wait, and the time until the reset.
+    fn take(
+        &mut self,
+        allowance: Allowance,
+        is_refilling: bool,
+        now: Instant,
+    ) -> (Result<u32, Duration>, Duration) {
+        let Allowance { name, resource, size, window_ms } = allowance;
         if self.buckets.len() >= self.buckets_max {
             self.buckets.retain(|_, (reset, _)| *reset > now);
             self.buckets_max = BUCKETS_KEPT.max(2 * self.buckets.len());
         }
-        let (reset, used) =
-            self.buckets.entry((name.to_owned(), of.to_owned())).or_insert((now, 0));
+        let window = Duration::from_millis(window_ms.into());
+        let (reset, used) = self.buckets.entry((name, resource)).or_insert((now, 0));
+        if let Some(step) = window.checked_div(size).filter(|it| is_refilling && !it.is_zero()) {
+            let until_full = *reset - now + step;
+            let Some(spare) = window.checked_sub(until_full) else {
+                return (Err(until_full - window), *reset - now);
+            };
+            *reset = now + until_full;
+            return (Ok((spare.as_nanos() / step.as_nanos()) as u32), until_full);
+        }
         if *reset <= now {
-            (*reset, *used) = (now + Duration::from_millis(self.limits.bucket_ms.into()), 0);
+            (*reset, *used) = (now + window, 0);
         }
         *used = used.saturating_add(1);
-        (size.checked_sub(*used), *reset - now)
+        let wait = *reset - now;
+        (size.checked_sub(*used).ok_or(wait), wait)
     }
 
     fn check_resource(&self, segments: &[&str], ruling: &mut Ruling) {
@@ -250,6 +327,14 @@ impl Ruling {
         }
     }
 
+    fn cloudflare(wait: Duration) -> Self {
+        let refusal = Some((StatusCode::TOO_MANY_REQUESTS, BAN_PAGE.to_owned()));
+        let mut ruling = Self { refusal, ..Self::default() };
+        ruling.set("content-type", "text/html");
+        ruling.set("retry-after", seconds(wait).ceil());
+        ruling
+    }
+
     fn is_invalid(&self) -> bool {
         let is_shared = self.headers.get("x-ratelimit-scope").is_some_and(|it| it == "shared");
         !is_shared && self.refusal.as_ref().is_some_and(|(it, _)| *it != StatusCode::NOT_FOUND)
@@ -262,10 +347,16 @@ impl Ruling {
     fn limit(&mut self, scope: &str, wait: Duration) {
         self.set("content-type", "application/json");
         self.set("x-ratelimit-scope", scope);
-        self.set("retry-after", seconds(wait).ceil());
+        let ms = wait.as_nanos().div_ceil(1_000_000) as u64;
+        let (header, retry_after) = if self.is_unversioned {
+            (ms, json!(ms))
+        } else {
+            (ms.div_ceil(1_000), json!(seconds(wait)))
+        };
+        self.set("retry-after", header);
         let body = json!({
             "message": "You are being rate limited.",
-            "retry_after": seconds(wait),
+            "retry_after": retry_after,
             "global": scope == "global",
         });
         self.refusal = Some((StatusCode::TOO_MANY_REQUESTS, body.to_string()));
@@ -301,7 +392,11 @@ mod tests {
             let mut rules =
                 RestRules::new(RestLimits { global: 2, is_sliding, ..RestLimits::default() });
             [0, 900, 950, 1_000, 1_001].map(|ms| {
-                status(&rules.judge("GET", "/users/@me", BOT, start + Duration::from_millis(ms)))
+                status(&rules.judge(
+                    RestAttempt::new("GET", "/users/@me"),
+                    BOT,
+                    start + Duration::from_millis(ms),
+                ))
             })
         };
 
@@ -314,7 +409,11 @@ mod tests {
         let (mut rules, now) = (RestRules::new(RestLimits::default()), Instant::now());
 
         let answers = ["PUT", "PUT", "PUT", "DELETE", "DELETE", "DELETE"].map(|method| {
-            let ruling = rules.judge(method, "/channels/1/messages/2/reactions/a/@me", BOT, now);
+            let ruling = rules.judge(
+                RestAttempt::new(method, "/channels/1/messages/2/reactions/a/@me"),
+                BOT,
+                now,
+            );
             format!("{} {:?}", status(&ruling), ruling.headers["x-ratelimit-remaining"])
         });
 
@@ -326,7 +425,9 @@ mod tests {
         let limits = RestLimits { ban_after: 2, ..RestLimits::default() };
         let limits = RestLimits { forbidden_channels: vec![1], busy_channels: vec![2], ..limits };
         let (mut rules, now) = (RestRules::new(limits), Instant::now());
-        let mut get = |id: u8, from| rules.judge("GET", &format!("/channels/{id}"), from, now);
+        let mut get = |id: u8, from| {
+            rules.judge(RestAttempt::new("GET", &format!("/channels/{id}")), from, now)
+        };
 
         assert_eq!([2, 1, 3, 1].map(|id| status(&get(id, BOT))), [429, 403, 200, 403]);
 

@@ -5,11 +5,12 @@
 //! to it as events. It keeps the bot's latest messages and its slash commands. Everything else shows the simulated
 //! guilds as they are now, and can't be changed over REST: no call creates a channel or bans a member.
 //!
-//! It has no rate limits until they are set: `limits` has the rules, and `gate` applies them.
+//! It has no rate limits until they are set: `limits` and `hidden` have the rules, and `gate` applies them.
 
 mod commands;
 mod gate;
 mod guilds;
+mod hidden;
 mod interactions;
 mod limits;
 mod messages;
@@ -40,9 +41,10 @@ use crate::model::GuildId;
 pub(super) use commands::offer;
 pub use gate::RestRecord;
 pub(super) use gate::limit;
+pub use hidden::{HiddenLimit, LimitSign};
 pub use limits::RestLimits;
 #[cfg(test)]
-pub(crate) use limits::RestRules;
+pub(crate) use limits::{RestAttempt, RestRules};
 
 /// The state of the REST API.
 #[derive(Debug, Default)]

@@ -10,8 +10,9 @@ use apolo::{
 };
 use harness::{
     nodes::{Nodes, name},
-    until,
+    until, until_within,
 };
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
@@ -83,7 +84,7 @@ impl Load {
             .await;
         let done: Vec<_> = self.bots.iter().flat_map(|bot| bot.reports("done")).collect();
         let answered = done.iter().flat_map(|it| it["answered"].as_array().expect("a list"));
-        answered.filter_map(serde_json::Value::as_u64).collect()
+        answered.filter_map(Value::as_u64).collect()
     }
 }
 
@@ -254,4 +255,45 @@ async fn a_rolling_restart_loses_no_answer_and_repeats_no_request() {
     arrived.sort_unstable();
     say(&format!("{} requests arrived, and {} got their answer", arrived.len(), answered.len()));
     assert_eq!(arrived, Vec::from_iter(answered));
+}
+
+/// Runs a job of `limits.py` straight at Discord, and then through a node.
+async fn fares_as_alone(nodes: &Nodes, mut limits: RestLimits, job: &str, ids: Value) {
+    let (script, mut seconds) = (Script("limits.py"), Vec::new());
+    assert!(script.can_run());
+    limits.latency_ms = 250;
+    for address in [nodes.discord.addr(), nodes.gateway(0)] {
+        nodes.discord.set_rest_limits(Some(limits.clone()));
+        let bot =
+            script.run(&format!("http://{address}"), &[("JOB", job), ("IDS", &ids.to_string())]);
+        until_within(Duration::from_secs(120), "the job is done", async || {
+            !bot.reports("done").is_empty()
+        })
+        .await;
+        let done = &bot.reports("done")[0];
+        assert_eq!(done["errors"], json!([]));
+        seconds.push(done["seconds"].as_f64().expect("a number"));
+    }
+    say(&format!("{job}: {:.1} s alone, {:.1} s through a node", seconds[0], seconds[1]));
+    assert!(seconds[1] <= seconds[0] + (seconds[0] / 10.0).max(2.0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a trial in real time"]
+async fn discord_py_syncs_the_commands_of_200_guilds_as_fast_as_alone() {
+    let (nodes, mut limits) = (Nodes::start(1, &[]).await, discord(50));
+    (limits.bucket_size, limits.bucket_ms) = (2, 60_000);
+
+    fares_as_alone(&nodes, limits, "sync_commands", (1..=200).collect()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a trial in real time"]
+async fn hikari_uses_a_refilling_bucket_as_fast_as_alone() {
+    let (nodes, mut limits) = (Nodes::start(1, &[]).await, discord(50));
+    (limits.bucket_size, limits.bucket_ms, limits.is_refilling) = (30, 30_000, true);
+    let guilds = nodes.guilds().into_iter().filter_map(|id| nodes.discord.guild(id));
+    let users = guilds.map(|guild| guild["owner_id"].clone()).cycle().take(45).collect();
+
+    fares_as_alone(&nodes, limits, "fetch_users", users).await;
 }

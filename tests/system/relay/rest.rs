@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, net::SocketAddr, time::Duration};
 
-use apolo::simulator::{RestLimits, world::EventKind};
+use apolo::simulator::{HiddenLimit, LimitSign, RestLimits, world::EventKind};
 use harness::{
     apolo,
     nodes::{Nodes, PATIENT, TOKEN},
@@ -121,6 +121,54 @@ async fn a_deleted_webhook_stays_a_404_without_reaching_discord_again() {
     let shown = async || nodes.get(0, "metrics").await.unwrap_or_default();
     until("the route has a label", async || shown().await.contains("/webhooks/:id/:token")).await;
     assert!(!shown().await.contains("s3cret") && !nodes.log(0).contains("s3cret"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hidden_limits_refuse_the_same_requests_through_a_node_as_without() {
+    let (nodes, mut limits) = (Nodes::start(1, &[]).await, RestLimits::default());
+    limits.hidden = vec![
+        HiddenLimit::new("GET /invites/*", 0, 3_600_000).shown_as(LimitSign::Cloudflare),
+        HiddenLimit::new("PATCH /channels/:each name", 2, 600_000),
+        HiddenLimit::new("POST /webhooks/1/*", 0, 1_500),
+        HiddenLimit::new("POST /webhooks/2/*", 0, 600_000),
+    ];
+    let guild = nodes.discord.guild(nodes.guilds()[0]).unwrap();
+    let channel = format!("v10/channels/{}", guild["channels"][0]["id"].as_str().unwrap());
+    let (client, message) = (reqwest::Client::new(), json!({ "content": "hello" }));
+
+    for (port, repeats_sent) in [(nodes.discord.addr(), 2), (nodes.gateway(0), 1)] {
+        nodes.discord.set_rest_limits(Some(limits.clone()));
+        let send = async |method: &str, path: &str, body: &Value| {
+            let request =
+                client.request(method.parse().unwrap(), format!("http://{port}/api/{path}"));
+            request.header("authorization", format!("Bot {TOKEN}")).json(body).send().await.unwrap()
+        };
+
+        assert_eq!(send("GET", "v10/invites/code", &Value::Null).await.status(), 429);
+        assert_eq!(send("POST", &format!("{channel}/messages"), &message).await.status(), 200);
+
+        for (name, status) in [("a", 200), ("b", 200), ("c", 429), ("c", 429)] {
+            assert_eq!(send("PATCH", &channel, &json!({ "name": name })).await.status(), status);
+        }
+        assert_eq!(statuses(&nodes, &channel["v10".len()..]).len(), 2 + repeats_sent);
+        assert_eq!(
+            send("PATCH", &channel, &json!({ "rate_limit_per_user": 5 })).await.status(),
+            200
+        );
+
+        for (path, wait_ms) in
+            [("webhooks/1/token", 1..=1_500), ("webhooks/2/token", 500_000..=600_000)]
+        {
+            for _ in 0..2 {
+                let answer: Value = send("POST", path, &message).await.json().await.unwrap();
+                assert!(
+                    answer["retry_after"].as_u64().is_some_and(|it| wait_ms.contains(&it)),
+                    "{answer}"
+                );
+            }
+        }
+        assert_eq!(statuses(&nodes, "webhooks/1/token"), [429; 2], "a short wait is waited out");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

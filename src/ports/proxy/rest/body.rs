@@ -83,6 +83,12 @@ where
         self.parts_ahead().next().map_or(&[], |part| part)
     }
 
+    /// The whole body, if all of it was read ahead.
+    pub(super) fn whole(&self) -> Option<Vec<u8>> {
+        let is_read = self.has_ended || self.inner.is_end_stream();
+        is_read.then(|| self.parts_ahead().map(|part| &part[..]).collect::<Vec<_>>().concat())
+    }
+
     fn parts_ahead(&self) -> impl Iterator<Item = &Bytes> {
         self.ahead.iter().flatten().filter_map(Frame::data_ref)
     }

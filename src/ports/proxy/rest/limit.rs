@@ -12,13 +12,24 @@ use reqwest::Body;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::{Rest, body::ForwardedBody, forward::ForwardError, is_oauth, reply, route::segments};
+use super::{
+    Rest,
+    body::ForwardedBody,
+    forward::ForwardError,
+    is_oauth, reply,
+    route::{segments, wait_unit},
+};
 use crate::gateway::Interactions;
 use crate::paths::Paths;
-use crate::rest_limit::{Caller, Refusal, RefusalReason, RestLimiter, UNKNOWN_WEBHOOK};
+use crate::rest_limit::{
+    Caller, Refusal, RefusalReason, RestLimiter, RestRequest, UNKNOWN_WEBHOOK, WaitUnit,
+};
 
 /// How many bytes of a waiting request are read. Only after the end of a body is it noticed that the client has gone.
 const READ_AHEAD_MAX: usize = 64 * 1024;
+
+/// How long the node waits for a JSON body before it asks for a permit without knowing it.
+const JSON_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// How long the body of a refused request is read and dropped. A client that is still sending would miss the answer.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
@@ -58,9 +69,25 @@ impl Rest {
             Some(_) => Some(Caller::Bot),
             None => Some(Caller::Anonymous),
         };
-        let mut call = self.port.limiter.call(request.method(), &segments(request.uri()), caller);
-        let mut request = request.map(ForwardedBody::new);
-        // 1. Wait for a permit.
+        // 1. Read a small JSON body, because some limits apply only to certain fields.
+        let (unit, mut request) = (wait_unit(request.uri()), request.map(ForwardedBody::new));
+        let kind = request.headers().get(header::CONTENT_TYPE);
+        let is_json = kind.is_some_and(|it| it.as_bytes().starts_with(b"application/json"));
+        if is_json
+            && caller.is_some()
+            && let Ok(Err(error)) =
+                timeout(JSON_TIME_MAX, request.body_mut().read_ahead(READ_AHEAD_MAX)).await
+        {
+            return Err(ForwardError::Body(error.to_string()));
+        }
+        let mut call = self.port.limiter.call(RestRequest {
+            method: request.method(),
+            segments: &segments(request.uri()),
+            query: request.uri().query().unwrap_or_default(),
+            body: request.body().whole().as_deref(),
+            caller,
+        });
+        // 2. Wait for a permit.
         let waited = tokio::select! {
             biased;
             waited = call.wait_for_permit() => Some(waited),
@@ -73,16 +100,16 @@ impl Rest {
             call.refused(refusal);
             let discard = async { while let Some(Ok(_)) = request.body_mut().frame().await {} };
             let _ = timeout(DISCARD_TIME_MAX, discard).await;
-            return Ok(answer_to(refusal));
+            return Ok(answer_to(refusal, unit));
         }
-        // 2. Send the request, and report what Discord says about its limits.
+        // 3. Send the request, and report what Discord says about its limits.
         match self.deliver(request).await {
             Ok(answer) => {
                 let (parts, mut body) = answer.into_parts();
                 if matches!(parts.status, StatusCode::NOT_FOUND | StatusCode::TOO_MANY_REQUESTS) {
                     body.peek().await;
                 }
-                call.answered(parts.status, &parts.headers, body.beginning());
+                call.answered(parts.status, &parts.headers, body.beginning(), unit);
                 Ok(Response::from_parts(parts, Body::wrap(body)))
             }
             Err(error) => {
@@ -94,7 +121,7 @@ impl Rest {
     }
 }
 
-fn answer_to(Refusal { reason, retry_ms }: Refusal) -> Response<Body> {
+fn answer_to(Refusal { reason, retry_ms }: Refusal, unit: WaitUnit) -> Response<Body> {
     // A deleted webhook does not come back. After a 429, the bot would only wait and try again.
     let mut response = if reason == RefusalReason::UnknownWebhook {
         reply(
@@ -102,9 +129,13 @@ fn answer_to(Refusal { reason, retry_ms }: Refusal) -> Response<Body> {
             &json!({ "message": "Unknown Webhook", "code": UNKNOWN_WEBHOOK }),
         )
     } else {
+        let retry_after = match unit {
+            WaitUnit::Seconds => json!(f64::from(retry_ms) / 1_000.0),
+            WaitUnit::Milliseconds => json!(retry_ms),
+        };
         let body = json!({
             "message": "You are being rate limited.",
-            "retry_after": f64::from(retry_ms) / 1_000.0,
+            "retry_after": retry_after,
             "global": false,
         });
         let mut response = reply(StatusCode::TOO_MANY_REQUESTS, &body);

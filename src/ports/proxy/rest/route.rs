@@ -2,6 +2,8 @@
 
 use http::{Method, Request, Uri};
 
+use crate::rest_limit::WaitUnit;
+
 /// Who answers a request, and whether it needs a token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Route {
@@ -49,6 +51,12 @@ pub(super) fn segments(uri: &Uri) -> Vec<&str> {
     segments.next_if_eq(&"api");
     segments.next_if(|segment| is_version(segment));
     segments.collect()
+}
+
+/// The unit in which the path's version of the API names waits.
+pub(super) fn wait_unit(uri: &Uri) -> WaitUnit {
+    let version = uri.path().split('/').nth(2).and_then(|it| it.strip_prefix('v')?.parse().ok());
+    if version >= Some(8_u32) { WaitUnit::Seconds } else { WaitUnit::Milliseconds }
 }
 
 fn is_version(segment: &str) -> bool {

@@ -7,20 +7,17 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::Ticket;
-use crate::rest_limit::{
-    outcome::{BucketHeaders, millis},
-    route::{Caller, RequestKey},
+use super::{
+    Ticket,
+    window::{BucketAnswer, Room, Window},
 };
+use crate::rest_limit::route::{Caller, RequestKey};
 
 /// How long after its reset an unused bucket is forgotten.
 const IDLE_KEPT_FOR: Duration = Duration::from_secs(60);
 
-/// The most unused buckets, which take about 10 MB. A forgotten bucket is learned again from one request.
+/// The most unused buckets, which take about 13 MB. A forgotten bucket is learned again from one request.
 const IDLE_MAX: usize = 1 << 15;
-
-/// How far two answers about the same window may disagree on its end, beyond their time on the network.
-const RESET_ERROR: Duration = Duration::from_millis(50);
 
 /// A bucket of one resource.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -49,25 +46,11 @@ pub(super) struct Bucket {
     pub(super) in_flight: u32,
     /// How many requests have ended without headers, and when the last one did. They count as spent.
     unreported: Option<(u32, Instant)>,
-    window: Option<Window>,
+    pub(super) window: Option<Window>,
+    /// When the last probe was sent with the fields of the last answer, and with others. So a flood of one kind of edit
+    /// can't take all probes.
+    probed: [Option<Instant>; 2],
     schedule: Schedule,
-}
-
-/// What Discord has last said about a bucket.
-#[derive(Clone, Copy, Debug)]
-struct Window {
-    limit: u32,
-    remaining: u32,
-    /// Never earlier than Discord's own time.
-    reset_at: Instant,
-}
-
-/// When a bucket has room for another request.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Room {
-    At(Instant),
-    /// An answer will tell. If there is a time, the bucket is reset then in any case.
-    AfterAnswer(Option<Instant>),
 }
 
 /// What happens next to a bucket.
@@ -87,31 +70,32 @@ enum Schedule {
 impl Bucket {
     pub(super) fn room(&self, now: Instant) -> Room {
         let used = self.in_flight.saturating_add(self.unreported.map_or(0, |(count, _)| count));
-        match self.window {
-            Some(Window { remaining, reset_at, .. }) if now < reset_at => match remaining {
-                _ if remaining > used => Room::At(now),
-                // Discord may have counted the requests in flight already.
-                1.. if self.in_flight > 0 => Room::AfterAnswer(Some(reset_at)),
-                _ => Room::At(reset_at),
-            },
-            Some(window) if window.limit > used => Room::At(now),
-            _ if self.in_flight == 0 => Room::At(now),
-            _ => Room::AfterAnswer(None),
+        match &self.window {
+            Some(window) => window.room(used, self.in_flight > 0, now),
+            None if self.in_flight == 0 => Room::At(now),
+            None => Room::AfterAnswer(None),
         }
     }
 
-    /// Takes in the headers of a request that was not sent before `granted`. Answers may come in any order.
-    pub(super) fn update(&mut self, headers: BucketHeaders, granted: Instant, now: Instant) {
-        let BucketHeaders { limit, mut remaining, reset_ms, .. } = headers;
-        let mut reset_at = now + millis(reset_ms);
-        let may_be_same = |known: &Window| {
-            now < known.reset_at && granted + millis(reset_ms) <= known.reset_at + RESET_ERROR
-        };
-        if let Some(known) = self.window.filter(may_be_same) {
-            (remaining, reset_at) = (remaining.min(known.remaining), reset_at.max(known.reset_at));
+    pub(super) fn update(&mut self, answer: BucketAnswer) {
+        match &mut self.window {
+            Some(window) => window.update(answer),
+            None => self.window = Some(Window::new(answer)),
         }
-        self.window = Some(Window { limit, remaining, reset_at });
-        self.unreported.take_if(|(_, ended)| *ended < granted);
+        self.unreported.take_if(|(_, ended)| *ended < answer.sent);
+    }
+
+    /// When a request like this one was last sent although the bucket had no room.
+    pub(super) fn probed_at(&self, key: RequestKey) -> Option<Instant> {
+        self.probed[usize::from(self.has_other_fields(key))]
+    }
+
+    pub(super) fn note_probe(&mut self, key: RequestKey, now: Instant) {
+        self.probed[usize::from(self.has_other_fields(key))] = Some(now);
+    }
+
+    fn has_other_fields(&self, key: RequestKey) -> bool {
+        self.window.as_ref().is_some_and(|it| it.last.key.detail.fields != key.detail.fields)
     }
 
     /// Counts a request that Discord may have counted, although no headers say so.
@@ -124,7 +108,8 @@ impl Bucket {
 /// All buckets. Each is in at most one of the lists, as its [`Schedule`] says.
 #[derive(Debug, Default)]
 pub(super) struct Buckets {
-    all: BTreeMap<BucketKey, Bucket>,
+    /// Boxed, because the map's nodes are often half empty.
+    all: BTreeMap<BucketKey, Box<Bucket>>,
     /// For each caller.
     turns: [BTreeMap<u64, BucketKey>; 2],
     last_turn: u64,
@@ -134,7 +119,7 @@ pub(super) struct Buckets {
 
 impl Buckets {
     pub(super) fn find(&self, key: BucketKey) -> Option<&Bucket> {
-        self.all.get(&key)
+        self.all.get(&key).map(Box::as_ref)
     }
 
     /// A bucket, which is created if necessary. Call [`Self::line_up`] or [`Self::rest`] after a change.

@@ -1,19 +1,26 @@
 //! Decides when each request may be sent. Pure: time is an argument.
 //!
-//! A request needs three things, in this order: no hold on its route and resource (`holds`), room in its bucket
-//! (`bucket`), and room in the global limit (`global`). Requests of a bucket go in order, and buckets take turns.
-//! `invalid` counts towards the ban.
+//! A request needs three things, in this order: no hold (`holds`, `failures`), room in its bucket (`routes`, `bucket`,
+//! `window`), and room in the global limit (`global`). Requests of a bucket go in order, and buckets take turns.
+//! `invalid` counts towards the ban, and `ban` is each node's own check before it asks.
+//!
+//! How far a hold or a bucket reaches is a guess. Requests that differ are sent as probes, within a `budget`.
 //!
 //! Call [`Limiter::ask`] for each request, and later [`Limiter::report`] or [`Limiter::cancel`]. After each call, and at
 //! [`Limiter::next_wake`], call [`Limiter::decide`].
 
+mod ban;
 mod bucket;
+mod budget;
+mod failures;
 mod global;
 mod holds;
 mod invalid;
+mod routes;
 #[cfg(test)]
 mod tests;
 mod verdict;
+mod window;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,12 +35,17 @@ use super::{
     route::{Caller, RequestKey},
 };
 use crate::api::INVALID_NEAR;
-use bucket::{BucketKey, Buckets, Room};
+pub(super) use ban::AddressBan;
+use bucket::{BucketKey, Buckets};
+use budget::{PROBE_GAP, ProbeBudget};
+use failures::{Failures, LastFailure};
 use global::GlobalLimit;
-use holds::{Holds, LastFailure};
+use holds::{Holds, Reach};
 pub(super) use invalid::{InvalidAnswers, InvalidCount};
+use routes::{Difference, Routes};
 pub(super) use verdict::Verdict;
 pub(crate) use verdict::{Refusal, RefusalReason};
+use window::{BucketAnswer, Room};
 
 /// The longest wait for a permit. Libraries give up after 10 s, and some then send the request again.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -49,8 +61,17 @@ const PERMIT_LASTS: Duration = Duration::from_secs(5);
 /// The most requests that wait. Each node lets 512 wait, so only a large cluster gets here.
 const WAITING_MAX: usize = 1 << 14;
 
-/// The most routes whose bucket is remembered. Discord has a few hundred.
-const ROUTES_MAX: usize = 4_096;
+/// The longest pause of all requests. The global limit counts a second, so a longer wait is tested like a ban.
+const GLOBAL_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The longest wait that a refusal names because of a guess. discord.py's five tries then outlast a limit of a minute.
+const GUESSED_RETRY_MAX: Duration = Duration::from_secs(15);
+
+/// A bucket that has room within this time is not probed. The answer would come too late to prove anything.
+const PROBED_WAIT_MIN: Duration = Duration::from_millis(500);
+
+/// How far a bucket's queue is searched for a probe. The search is repeated for each request of a flood.
+const PROBE_SEARCH_MAX: usize = 32;
 
 /// The global limit of each [`Caller`], in requests a second.
 pub(super) type GlobalLimits = [Option<u32>; 2];
@@ -83,10 +104,10 @@ pub(super) struct Limiter {
     in_flight: usize,
     last_place: u64,
     last_grant: Option<Instant>,
-    /// The name of each route's bucket, or `None` if its answers name none.
-    routes: BTreeMap<(Caller, u64), Option<u64>>,
+    routes: Routes,
     buckets: Buckets,
     holds: Holds,
+    failures: Failures,
     globals: [GlobalLimit; 2],
     pub(super) invalid: InvalidAnswers,
     verdicts: Vec<(Ticket, Verdict)>,
@@ -102,9 +123,10 @@ impl Limiter {
             in_flight: 0,
             last_place: 0,
             last_grant: None,
-            routes: BTreeMap::new(),
+            routes: Routes::default(),
             buckets: Buckets::default(),
-            holds: Holds::default(),
+            holds: Holds::new(&[Reach::Same, Reach::Path, Reach::Fields], ProbeBudget::LIMITS),
+            failures: Failures::default(),
             globals: [GlobalLimit::new(fixed, now), GlobalLimit::new(None, now)],
             invalid: InvalidAnswers::new(process, now),
             verdicts: Vec::new(),
@@ -125,7 +147,8 @@ impl Limiter {
         let patience = if is_full { Duration::ZERO } else { patience.min(WAIT_MAX) };
         // Earlier requests may still wait for the route's first answer, and must not be overtaken.
         let first = BucketKey::of_route(key);
-        let bucket = if self.buckets.find(first).is_some() { first } else { self.bucket_of(key) };
+        let bucket =
+            if self.buckets.find(first).is_some() { first } else { self.routes.bucket_of(key) };
         self.last_place += 1;
         let (place, deadline) = (Some(self.last_place), now + patience);
         let request = Request { key, bucket, place, since: now, deadline };
@@ -170,18 +193,17 @@ impl Limiter {
         let granted = request.map(|it| it.since);
         self.learn_holds(key, outcome.kind, granted, now);
         if let Some(headers) = outcome.bucket {
-            self.learn_route(key, Some(headers.name));
             let sent = granted.or_else(|| now.checked_sub(PERMIT_LASTS)).unwrap_or(now);
-            self.buckets.open(BucketKey::named(key, headers.name)).update(headers, sent, now);
+            let retry_ms = outcome.kind.retry_ms();
+            self.learn_bucket(BucketAnswer { key, headers, retry_ms, sent, received: now });
         } else if outcome.kind == OutcomeKind::Success {
-            self.learn_route(key, None);
+            self.routes.learn_no_bucket(key);
         } else if let Some(request) = request {
             self.buckets.open(request.bucket).spend(now);
         }
-        let (first, known) = (BucketKey::of_route(key), self.bucket_of(key));
-        if first != known && self.buckets.find(first).is_some() {
-            self.move_queue(first, known);
-            self.review(first, now);
+        let (first, known) = (BucketKey::of_route(key), self.routes.bucket_of(key));
+        if let Some(bucket) = self.buckets.find(first).filter(|_| first != known) {
+            self.regroup(bucket.queue.values().copied().collect(), now);
         }
         for bucket in request.map(|it| it.bucket).into_iter().chain([known]) {
             self.review(bucket, now);
@@ -214,7 +236,7 @@ impl Limiter {
     /// The pauses that have not ended, as reports from which another limiter learns them.
     pub(super) fn pauses(&self, now: Instant) -> impl Iterator<Item = (RequestKey, Outcome)> {
         let globals = Caller::ALL.into_iter().map(|caller| {
-            let key = RequestKey { caller, route: 0, resource: 0 };
+            let key = RequestKey::blank(caller);
             (key, self.globals[caller as usize].paused_until(), LimitScope::Global)
         });
         let routes = self.holds.pauses(now).map(|(key, until)| (key, until, LimitScope::Route));
@@ -228,6 +250,7 @@ impl Limiter {
     fn advance(&mut self, now: Instant) {
         self.invalid.forget_old(now);
         self.holds.forget_ended(now);
+        self.failures.forget_old(now);
         self.buckets.forget_idle(now);
         self.globals.iter_mut().for_each(|global| global.grow(now));
         while let Some((_, bucket)) = self.buckets.next_wake().filter(|(at, _)| *at <= now) {
@@ -275,15 +298,16 @@ impl Limiter {
     fn review(&mut self, bucket: BucketKey, now: Instant) -> Option<Ticket> {
         let (mut ready, mut wake, mut hopeless) = (None, None::<Instant>, Vec::new());
         let mut wake_at = |at: Instant| wake = Some(wake.map_or(at, |known| known.min(at)));
-        for ticket in self.buckets.find(bucket)?.queue.values() {
+        let mut queue = self.buckets.find(bucket)?.queue.values();
+        for ticket in queue.by_ref() {
             let request = &self.requests[ticket];
-            let hold = self.hold(request.key).filter(|(until, _)| *until > now);
+            let hold = self.hold(request.key, now);
             match (hold, self.room(request, now)) {
                 (Some((_, RefusalReason::UnknownWebhook)), _) => hopeless.push(*ticket),
                 (Some((at, _)), _) | (_, Room::At(at)) if at > request.deadline.max(now) => {
                     hopeless.push(*ticket);
                 }
-                // Requests for other routes of the bucket may pass.
+                // Other requests of the bucket may pass.
                 (Some((at, _)), _) => wake_at(at),
                 (None, Room::At(at)) if at <= now => {
                     ready = Some(*ticket);
@@ -296,6 +320,15 @@ impl Limiter {
                 (None, Room::AfterAnswer(None)) => break,
             }
         }
+        // A probe may overtake the requests that wait for the bucket.
+        for ticket in queue.take(if ready.is_none() { PROBE_SEARCH_MAX } else { 0 }) {
+            let request = &self.requests[ticket];
+            match self.probe_at(request, now).filter(|_| self.hold(request.key, now).is_none()) {
+                Some(at) if at <= now => ready = ready.or(Some(*ticket)),
+                Some(at) => wake_at(at),
+                None => {}
+            }
+        }
         hopeless.into_iter().for_each(|ticket| self.refuse(ticket, now));
         match ready {
             Some(_) => self.buckets.line_up(bucket),
@@ -306,10 +339,15 @@ impl Limiter {
 
     fn grant(&mut self, ticket: Ticket, now: Instant) {
         let request = self.remove(ticket).expect("it waits");
+        if self.probe_at(&request, now).is_some() {
+            self.buckets.open(request.bucket).note_probe(request.key, now);
+            self.holds.budget.spend(now);
+        }
         let deadline = now + PERMIT_LASTS;
         self.insert(ticket, Request { place: None, since: now, deadline, ..request });
         self.global(request.key.caller).grant(now);
         self.holds.grant(request.key, now);
+        self.failures.grant(request.key, now);
         self.last_grant = Some(now);
         let waited_ms = in_millis(now - request.since);
         self.verdicts.push((ticket, Verdict::Granted { waited_ms }));
@@ -318,13 +356,17 @@ impl Limiter {
     fn refuse(&mut self, ticket: Ticket, now: Instant) {
         let request = self.remove(ticket).expect("it waits");
         let (at, reason) = self.earliest(&request, now);
-        let refusal = Refusal::new(reason, at - now, ticket.number);
+        // Other requests have taken the probes. One that came back for each probe would soon have used up its tries.
+        let held = self.holds.of(request.key, now).filter(|hold| hold.opens_at > now);
+        let guessed = held.map(|hold| hold.until).max(self.empty_until(&request, now));
+        let guessed = guessed.map_or(Duration::ZERO, |until| GUESSED_RETRY_MAX.min(until - now));
+        let refusal = Refusal::new(reason, guessed.max(at - now), ticket.number);
         self.verdicts.push((ticket, Verdict::Refused(refusal)));
     }
 
     /// The time before which a request certainly gets no permit, and what it waits for.
     fn earliest(&self, request: &Request, now: Instant) -> (Instant, RefusalReason) {
-        let hold = self.hold(request.key).filter(|(until, _)| *until > now);
+        let hold = self.hold(request.key, now);
         let bucket = match self.room(request, now) {
             Room::At(at) => Some(at).filter(|at| *at > now),
             Room::AfterAnswer(_) => Some(now),
@@ -337,15 +379,43 @@ impl Limiter {
         }
     }
 
-    fn hold(&self, key: RequestKey) -> Option<(Instant, RefusalReason)> {
-        self.holds.of(key, self.invalid.total() >= INVALID_NEAR)
+    fn hold(&self, key: RequestKey, now: Instant) -> Option<(Instant, RefusalReason)> {
+        let failure = self.failures.of(key, self.invalid.total() >= INVALID_NEAR);
+        let hold = self.holds.of(key, now).map(|hold| (hold.opens_at, RefusalReason::Bucket));
+        failure.max(hold).filter(|(until, _)| *until > now)
     }
 
     fn room(&self, request: &Request, now: Instant) -> Room {
-        let has_no_bucket =
-            self.routes.get(&(request.key.caller, request.key.route)) == Some(&None);
-        let bucket = self.buckets.find(request.bucket).filter(|_| !has_no_bucket);
+        self.probe_at(request, now).map_or_else(|| self.counted_room(request, now), Room::At)
+    }
+
+    fn counted_room(&self, request: &Request, now: Instant) -> Room {
+        let has_bucket = !self.routes.has_no_bucket(request.key);
+        let bucket = self.buckets.find(request.bucket).filter(|_| has_bucket);
         bucket.map_or(Room::At(now), |bucket| bucket.room(now))
+    }
+
+    fn empty_until(&self, request: &Request, now: Instant) -> Option<Instant> {
+        let Room::At(until) = self.counted_room(request, now) else { return None };
+        (until > now).then_some(until)
+    }
+
+    /// When a request may test whether an empty bucket counts it at all.
+    fn probe_at(&self, request: &Request, now: Instant) -> Option<Instant> {
+        let bucket = self.buckets.find(request.bucket)?;
+        let last = &bucket.window.as_ref()?.last;
+        // The headers of a 429 may be those of a hidden limit, so then any other request is worth a try.
+        let difference = Difference::between(request.key, last.key)
+            .or_else(|| last.is_overrun().then_some(Difference::NONE))?;
+        let until = self.empty_until(request, now)?;
+        // If the probe will probably fail, only a request is risked that would get a 429 from the node anyway.
+        let (at, wait_min) = if self.routes.shares(request.key, difference) {
+            (self.holds.budget.spare_at(now), WAIT_MAX)
+        } else {
+            (self.holds.budget.opens_at(now), PROBED_WAIT_MIN)
+        };
+        let at = bucket.probed_at(request.key).map_or(at, |probed| at.max(probed + PROBE_GAP));
+        (at + wait_min < until).then_some(at)
     }
 
     /// When the next permit of a caller can be granted, in whichever bucket.
@@ -366,18 +436,23 @@ impl Limiter {
         granted: Option<Instant>,
         now: Instant,
     ) {
+        if let Some(sent) =
+            granted.filter(|_| kind != OutcomeKind::Lost && kind.retry_ms().is_none())
+        {
+            self.holds.accepted(key, sent);
+        }
         match kind {
-            OutcomeKind::Success | OutcomeKind::Failure => self.holds.note(key, None, now),
-            OutcomeKind::Forbidden => self.holds.note(key, Some(LastFailure::Forbidden), now),
+            OutcomeKind::Success | OutcomeKind::Failure => self.failures.note(key, None, now),
+            OutcomeKind::Forbidden => self.failures.note(key, Some(LastFailure::Forbidden), now),
             OutcomeKind::UnknownWebhook => {
-                self.holds.note(key, Some(LastFailure::UnknownWebhook), now);
+                self.failures.note(key, Some(LastFailure::UnknownWebhook), now);
             }
             OutcomeKind::Limited { scope: LimitScope::Route | LimitScope::Shared, retry_ms } => {
-                self.holds.pause(key, now + millis(retry_ms), now);
+                self.holds.refused(key, now + millis(retry_ms), now);
             }
             OutcomeKind::Limited { scope: LimitScope::Global, retry_ms } => {
                 let global = self.global(key.caller);
-                global.pause(now + millis(retry_ms));
+                global.pause(now + millis(retry_ms).min(GLOBAL_PAUSE_MAX));
                 if let Some(granted) = granted {
                     global.learn(granted, now);
                 }
@@ -387,24 +462,49 @@ impl Limiter {
         }
     }
 
-    fn learn_route(&mut self, key: RequestKey, bucket: Option<u64>) {
-        let route = (key.caller, key.route);
-        if self.routes.len() >= ROUTES_MAX && !self.routes.contains_key(&route) {
-            self.routes.pop_first();
+    fn learn_bucket(&mut self, answer: BucketAnswer) {
+        let (key, now) = (answer.key, answer.received);
+        let bucket = self.buckets.find(self.routes.bucket_of(key));
+        let last = bucket.and_then(|bucket| Some(bucket.window.as_ref()?.last));
+        if !self.routes.learn(&answer, last.as_ref()) {
+            return self.buckets.open(self.routes.bucket_of(key)).update(answer);
         }
-        self.routes.insert(route, bucket);
+        // The route has other buckets now. They begin with what its latest answers say.
+        let mut begun = BTreeSet::new();
+        for answer in self.routes.answers(key) {
+            let bucket = self.routes.bucket_of(answer.key);
+            if begun.insert(bucket) {
+                self.buckets.open(bucket).window = None;
+            }
+            self.buckets.open(bucket).update(answer);
+        }
+        let affected = self.requests.iter().filter(|(_, it)| it.key.route == key.route);
+        self.regroup(affected.map(|(ticket, _)| *ticket).collect(), now);
+        for bucket in begun {
+            self.review(bucket, now);
+        }
     }
 
-    fn bucket_of(&self, key: RequestKey) -> BucketKey {
-        let name = self.routes.get(&(key.caller, key.route)).copied().flatten();
-        BucketKey::named(key, name.unwrap_or(key.route))
+    /// Moves requests to the buckets that they are now known to belong to.
+    fn regroup(&mut self, tickets: Vec<Ticket>, now: Instant) {
+        let mut changed = BTreeSet::new();
+        for ticket in tickets {
+            let request = self.remove(ticket).expect("it was just listed");
+            let bucket = self.routes.bucket_of(request.key);
+            self.insert(ticket, Request { bucket, ..request });
+            changed.extend([request.bucket, bucket]);
+        }
+        for bucket in changed {
+            self.review(bucket, now);
+        }
     }
 
-    fn move_queue(&mut self, from: BucketKey, to: BucketKey) {
-        for (place, ticket) in mem::take(&mut self.buckets.open(from).queue) {
-            self.requests.get_mut(&ticket).expect("it waits").bucket = to;
-            self.buckets.open(to).queue.insert(place, ticket);
-        }
+    #[cfg(test)]
+    fn entries(&self) -> usize {
+        self.buckets.entries()
+            + self.holds.entries()
+            + self.failures.entries()
+            + self.requests.len()
     }
 
     const fn global(&mut self, caller: Caller) -> &mut GlobalLimit {

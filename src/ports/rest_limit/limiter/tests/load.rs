@@ -5,7 +5,8 @@ use std::net::Ipv4Addr;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::*;
-use crate::simulator::{RestLimits, RestRules};
+use crate::rest_limit::WaitUnit;
+use crate::simulator::{RestAttempt, RestLimits, RestRules};
 
 /// The most time that a request or an answer is on its way, in milliseconds.
 const DELAY_MS_MAX: u32 = 90;
@@ -107,16 +108,21 @@ impl Load {
         }
         assert!(fates.iter().all(|fate| fate.is_refused || fate.granted.is_some()));
         limiter.decide(start + Duration::from_hours(2));
-        assert_eq!(limiter.buckets.entries() + limiter.holds.entries() + limiter.requests.len(), 0);
+        assert_eq!(limiter.entries(), 0);
         fates
     }
 }
 
-fn answer(discord: &mut RestRules, request: &str, now: Instant) -> Outcome {
+pub(super) fn answer(discord: &mut RestRules, request: &str, now: Instant) -> Outcome {
     let (method, path) = request.split_once(' ').unwrap();
-    let ruling = discord.judge(method, path, (Ipv4Addr::LOCALHOST.into(), true), now);
+    let (path, body) = path.split_once(' ').unwrap_or((path, ""));
+    // Webhooks are called as Discord shows them, without a version.
+    let is_unversioned = path.starts_with("/webhooks");
+    let unit = if is_unversioned { WaitUnit::Milliseconds } else { WaitUnit::Seconds };
+    let attempt = RestAttempt { method, path, body: body.as_bytes(), is_unversioned };
+    let ruling = discord.judge(attempt, (Ipv4Addr::LOCALHOST.into(), true), now);
     let (status, body) = ruling.refusal.unwrap_or_default();
-    Outcome::of(status, &ruling.headers, body.as_bytes())
+    Outcome::of(status, &ruling.headers, body.as_bytes(), unit)
 }
 
 /// How many requests have reached Discord within these seconds, and got an answer of a `wanted` kind.
@@ -202,6 +208,22 @@ fn a_flooded_channel_draws_no_429_and_delays_no_other() {
         let room = 5 * 40_000 / (load.discord.bucket_ms as usize + 3 * DELAY_MS_MAX as usize);
         let sent = flood.iter().filter(|fate| !fate.is_refused).count();
         assert!(sent >= room.min(flood.len()) * 9 / 10, "seed {seed}: {sent} of {room}");
+    }
+}
+
+#[test]
+fn a_flood_of_different_ids_in_one_bucket_draws_no_429_and_uses_each_refill() {
+    let request = |random: &mut StdRng| format!("GET /users/{}", random.random::<u32>());
+    for seed in 0..12 {
+        let mut load = Load { request, ..Load::spread(1_000, false, 12, 20) };
+        load.discord.bucket_ms = [1_000, 5_000, 2_500][seed as usize % 3];
+        load.discord.is_refilling = seed % 2 == 0;
+
+        let fates = load.run(seed);
+
+        assert_eq!(count(&fates, 0..99, is_429), 0, "seed {seed}");
+        let (sent, room) = (count(&fates, 0..20, is_success), 5 * 20_000 / load.discord.bucket_ms);
+        assert!(sent >= room || !load.discord.is_refilling, "seed {seed}: {sent} of {room}");
     }
 }
 

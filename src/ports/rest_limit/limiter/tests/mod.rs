@@ -1,6 +1,8 @@
-//! Tests of single rules. `load` runs whole bots against the simulator's rate limits.
+//! Tests of single rules. `load` and `hidden` run whole bots against the simulator's rate limits.
 
+mod hidden;
 mod load;
+mod probes;
 
 use super::*;
 use crate::rest_limit::{outcome::BucketHeaders, route::tests::key};
@@ -316,7 +318,7 @@ fn memory_for_channels(count: u64) -> u64 {
         }
     });
     limiter.decide(now + millis(600_000));
-    assert_eq!(limiter.buckets.entries() + limiter.holds.entries(), 0);
+    assert_eq!(limiter.entries(), 0);
     measured.bytes_max
 }
 
