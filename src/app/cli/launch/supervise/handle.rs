@@ -17,7 +17,7 @@ pub(in crate::app::cli) struct SupervisedBot {
     states: watch::Receiver<BotState>,
     deploys: mpsc::Sender<DeployRequest>,
     stop: CancellationToken,
-    task: Arc<AbortOnDropHandle<()>>,
+    _task: Arc<AbortOnDropHandle<()>>,
 }
 
 /// What a copy of the bot is doing.
@@ -60,7 +60,7 @@ impl SupervisedBot {
             states,
             deploys,
             stop,
-            task: Arc::new(AbortOnDropHandle::new(tokio::spawn(running))),
+            _task: Arc::new(AbortOnDropHandle::new(tokio::spawn(running))),
         }
     }
 
@@ -75,11 +75,6 @@ impl SupervisedBot {
     pub(in crate::app::cli) async fn stop(&self) {
         self.stop.cancel();
         self.ended().await;
-    }
-
-    /// Kills all processes.
-    pub(in crate::app::cli) fn kill(&self) {
-        self.task.abort();
     }
 
     pub(in crate::app::cli) fn states(&self) -> watch::Receiver<BotState> {
