@@ -35,6 +35,10 @@ impl Format {
 
     /// The first format in which the shards can be changed while the bot runs.
     pub const RESHARDING: Self = Self(9);
+    /// The first format with the fields of the bot's IDENTIFY.
+    pub(crate) const IDENTIFY_FIELDS: Self = Self(10);
+    /// The first format whose owners go on lending events to a process after the number of bot shards has changed.
+    pub(crate) const FORMER_PROCESSES: Self = Self(10);
     /// The first format in which a majority of the voters grants leases, instead of the leader.
     pub const VOTER_LEASES: Self = Self(10);
     /// The first format in which the nodes run copies of the bot.

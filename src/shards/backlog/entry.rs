@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::WaitingEvent;
+use crate::bot::{field_of, guild_of};
 use crate::gateway::EventName;
 use crate::guilds::changes_guilds;
-use crate::model::{Checkpoint, GuildId, Sequence};
+use crate::model::{Checkpoint, GuildId, Sequence, ShardId};
 
 /// The memory of an entry besides its payload: the entry itself, room for it in a queue that has doubled, and the
 /// payload's counter.
@@ -66,6 +68,19 @@ pub(super) enum Stage {
     Sent,
     /// It was sent to that process's predecessor.
     Lent,
+    /// It was sent to a process with the former number of bot shards. Guilds that are shown later contain its change.
+    LentToFormer,
+}
+
+/// The guild by which an event of `shard` finds its bot shard (Gateway docs, "Sharding" and "Rate Limited").
+pub(super) fn routing_guild(name: &str, json: &str, shard: ShardId) -> Option<GuildId> {
+    if name == "RATE_LIMITED" {
+        let meta: Value = serde_json::from_slice(field_of(json, "meta")?).ok()?;
+        return meta["guild_id"].as_str()?.parse().ok().map(GuildId);
+    }
+    // Purchases go to the first shard, even those that are made for a guild.
+    let is_purchase = || name.starts_with("ENTITLEMENT_") || name.starts_with("SUBSCRIPTION_");
+    if shard == ShardId(0) && is_purchase() { None } else { guild_of(name, json) }
 }
 
 impl EntryKind {
@@ -97,6 +112,16 @@ impl Entry {
     /// Whether a process still needs it.
     pub(super) const fn is_open(&self) -> bool {
         self.raw.is_some()
+    }
+
+    /// Whether an old process has it, and has not acknowledged it.
+    pub(super) const fn is_lent(&self) -> bool {
+        self.is_open() && matches!(self.stage, Stage::Lent | Stage::LentToFormer)
+    }
+
+    /// Whether the next owner may skip it once it is closed, even if earlier events still wait.
+    pub(super) const fn may_be_skipped(&self) -> bool {
+        self.kind.may_overtake() || matches!(self.stage, Stage::LentToFormer)
     }
 
     /// How much memory it takes while it is open.

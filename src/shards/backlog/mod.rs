@@ -20,6 +20,7 @@
 
 mod entry;
 mod feed;
+mod former;
 mod message;
 mod opening;
 mod queue;

@@ -100,7 +100,7 @@ impl EventQueue {
             self.supersede(from, taken);
             (self.gap, self.last_shown) = (Some(taken), id);
         }
-        let careful = if is_new { self.skip_condemned(shard) } else { None };
+        let careful = if is_new { self.skip_condemned(shard, now) } else { None };
         let opening = self.opening(from, taken);
         self.pop_closed();
         let window = i64::from(window);
@@ -155,7 +155,7 @@ impl EventQueue {
     }
 
     /// Drops the events on which three processes have crashed. Returns how to send those that are only suspected.
-    fn skip_condemned(&mut self, shard: ShardId) -> Option<Careful> {
+    fn skip_condemned(&mut self, shard: ShardId, now: Instant) -> Option<Careful> {
         let place = |at: Checkpoint| (shard, at.session, at.sequence);
         let mut names = BTreeSet::new();
         for at in 0..self.entries.len() {
@@ -174,13 +174,15 @@ impl EventQueue {
         let open = || self.entries.iter().filter(|it| it.is_open()).map(|it| it.position);
         let size = self.suspects.group(open().map(place))?.min(GROUP_MAX);
         let until = open().rfind(|at| self.suspects.group([place(*at)].into_iter()).is_some())?;
-        Some(Careful { size, sent: 0, until })
+        Some(Careful { size, sent: 0, until, since: now })
     }
 
     fn opening(&self, from: usize, taken: Checkpoint) -> Opening {
         let (mut firsts, mut left) = (BTreeMap::new(), Vec::new());
-        let changes =
-            self.entries.range(from..).filter(|it| it.is_open() && it.kind.changes_guilds());
+        let changes = self
+            .entries
+            .range(from..)
+            .filter(|it| it.is_open() && !it.is_lent() && it.kind.changes_guilds());
         for (guild, entry) in changes.filter_map(|entry| Some((entry.guild?, entry))) {
             firsts.entry(guild).or_insert((entry.position.sequence, entry.kind == EntryKind::Join));
             left.extend((entry.kind == EntryKind::Leave).then_some(guild));

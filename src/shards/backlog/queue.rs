@@ -188,7 +188,7 @@ impl EventQueue {
 
     pub(super) fn pop_closed(&mut self) {
         while let Some(entry) = self.entries.pop_front_if(|entry| !entry.is_open()) {
-            if self.gap.is_some() && (entry.stage == Stage::Waiting || !entry.kind.may_overtake()) {
+            if self.gap.is_some() && (entry.stage == Stage::Waiting || !entry.may_be_skipped()) {
                 if self.missed.len() == REPLAYED_MAX {
                     self.missed.pop_front();
                 }
@@ -199,7 +199,7 @@ impl EventQueue {
 
     /// The events that the next owner must deliver, if Discord repeats them.
     pub(super) fn unhandled(&self) -> impl Iterator<Item = Checkpoint> {
-        let waiting = self.entries.iter().filter(|it| it.is_open() || !it.kind.may_overtake());
+        let waiting = self.entries.iter().filter(|it| it.is_open() || !it.may_be_skipped());
         let missed = self.missed.iter().copied().filter(|it| *it > self.handled);
         missed.chain(waiting.map(|it| it.position))
     }

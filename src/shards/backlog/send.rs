@@ -3,6 +3,7 @@
 use std::{
     collections::{HashSet, VecDeque},
     fmt,
+    time::Duration,
 };
 
 use tokio::time::Instant;
@@ -16,6 +17,10 @@ use crate::model::{Checkpoint, GuildId, ShardId};
 
 /// How many windows of interactions may be sent beyond the window. They are rare, so this only bounds a flood.
 const EARLY_WINDOWS_MAX: i64 = 4;
+
+/// How long a process must survive without events before it gets suspected ones. Its forerunners have died within about
+/// a second, or they would have handled these. If it dies as well, the bot crashes anyway.
+const PROBATION: Duration = Duration::from_secs(3);
 
 /// Takes a subscription's deliveries. It must not block.
 pub(crate) type Sink = Box<dyn Fn(Delivery) + Send>;
@@ -46,6 +51,8 @@ pub(super) struct Careful {
     pub(super) sent: usize,
     /// The last suspected event.
     pub(super) until: Checkpoint,
+    /// When the process got its guilds.
+    pub(super) since: Instant,
 }
 
 /// The subscription of a process that has handed over. Until its successor has its guilds, it handles the events that
@@ -55,6 +62,8 @@ pub(super) struct Predecessor {
     pub(super) reader: Reader,
     /// Guilds with a change that waits for the successor. Their later events wait too, except for interactions.
     changed: HashSet<GuildId>,
+    /// When it last made progress, or had nothing to do. The queue's own time is that of the successor.
+    pub(super) heard: Instant,
 }
 
 impl fmt::Debug for Reader {
@@ -64,7 +73,7 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    fn send(&mut self, event: WaitingEvent) {
+    pub(super) fn send(&mut self, event: WaitingEvent) {
         self.credit -= i64::from(event.bytes());
         (self.sink)(Delivery::Event(event));
     }
@@ -89,14 +98,16 @@ impl EventQueue {
         let oldest = self.entries.front().map(|entry| entry.position);
         reader.careful =
             reader.careful.filter(|it| oldest.is_some_and(|oldest| oldest <= it.until));
+        if reader.careful.is_some_and(|it| now < it.since + PROBATION) {
+            return;
+        }
         if let Some(careful) = reader.careful.as_mut().filter(|_| from == 0) {
             careful.sent = 0;
         }
         for entry in self.entries.range_mut(from..) {
             let is_group_full = reader.careful.is_some_and(|it| it.sent >= it.size);
             // A lent event may come back, and must then still be in order.
-            if reader.credit <= 0 || is_group_full || entry.stage == Stage::Lent && entry.is_open()
-            {
+            if reader.credit <= 0 || is_group_full || entry.is_lent() {
                 return;
             }
             reader.sent = entry.position;
@@ -132,7 +143,7 @@ impl EventQueue {
         let Some(from) = self.predecessor.as_ref().map(|it| self.after(it.reader.sent)) else {
             return;
         };
-        let Some(Predecessor { reader, changed }) = &mut self.predecessor else { return };
+        let Some(Predecessor { reader, changed, heard }) = &mut self.predecessor else { return };
         for entry in self.entries.range_mut(from..) {
             if reader.credit <= 0 || !reader.is_started {
                 return;
@@ -155,6 +166,9 @@ impl EventQueue {
                 entry.event(true, now).filter(|_| may_have && entry.stage == Stage::Waiting)
             {
                 entry.stage = Stage::Lent;
+                if reader.credit >= reader.window {
+                    *heard = now;
+                }
                 reader.send(event);
             }
         }
@@ -164,6 +178,7 @@ impl EventQueue {
     pub(super) fn start(&mut self, id: ReaderId, now: Instant) {
         let Some(reader) = self.reader.as_mut().filter(|it| it.id == id) else { return };
         (reader.is_started, self.gap, self.heard) = (true, None, now);
+        reader.careful.iter_mut().for_each(|careful| careful.since = now);
         self.missed = VecDeque::new();
         if let Some(predecessor) = &self.predecessor {
             self.relieve(predecessor.reader.id);
@@ -200,6 +215,7 @@ impl EventQueue {
         } else if let Some(predecessor) = self.predecessor.as_mut().filter(|it| it.reader.id == id)
         {
             predecessor.reader.credit += credit;
+            predecessor.heard = now;
         }
         self.send(now);
     }
@@ -233,7 +249,7 @@ impl EventQueue {
         }
         self.end_predecessor(now);
         let reader = Reader { credit: reader.window, sent: Checkpoint::default(), ..reader };
-        self.predecessor = Some(Predecessor { reader, changed: HashSet::new() });
+        self.predecessor = Some(Predecessor { reader, changed: HashSet::new(), heard: now });
         self.send(now);
     }
 

@@ -8,12 +8,13 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    Arrival, Delivery, Needs, Opening, Subscribe, SubscribeRefusal,
-    entry::{Entry, EntryKind, Stage},
+    Acknowledgement, Arrival, Delivery, Needs, Opening, Subscribe, SubscribeRefusal,
+    entry::{Entry, EntryKind, Stage, routing_guild},
+    former::FormerProcess,
     queue::{DropReason, EventQueue},
     send::{ReaderId, Sink},
 };
-use crate::bot::{Event, guild_of};
+use crate::bot::Event;
 use crate::guilds::{Availability, availability, named_by_ready};
 use crate::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId, ShardTotal};
 use crate::state::claims::{BacklogNote, ClaimStatus, Claims};
@@ -73,6 +74,9 @@ pub(super) struct ShardBacklog {
     /// The latest claim that is known. Only a later one can change the total.
     newest_claim: Epoch,
     pub(super) queues: BTreeMap<u32, EventQueue>,
+    pub(super) former: Vec<FormerProcess>,
+    /// How far bot shards of former totals have handled events that Discord has yet to repeat here.
+    handled_before: Vec<(BotShard, Checkpoint)>,
     /// The event before the first one that this backlog has got.
     start: Checkpoint,
     taken: Checkpoint,
@@ -106,6 +110,8 @@ impl ShardBacklog {
             total,
             newest_claim: Epoch::default(),
             queues: queues(total, shard, shards, now),
+            former: Vec::new(),
+            handled_before: Vec::new(),
             start,
             taken: start,
             shows_guilds_from: start,
@@ -168,18 +174,49 @@ impl ShardBacklog {
         if name.as_str() == "RESUMED" {
             return;
         }
-        let guild = guild_of(name.as_str(), &raw);
+        let guild = routing_guild(name.as_str(), &raw, self.shard);
         let kind = match name.as_str() {
             "READY" | "GUILD_CREATE" | "GUILD_DELETE" => {
                 self.kind_of(&Event::undecoded(name.clone(), raw.clone()), guild)
             }
             name => EntryKind::of(name),
         };
+        self.handled_before.retain(|(_, handled)| position <= *handled);
+        let has_it =
+            |it: BotShard| BotShard::of_event(it.total, guild, (self.shard, self.shards)) == it;
+        if self.handled_before.iter().any(|(bot_shard, _)| has_it(*bot_shard)) {
+            return;
+        }
         let (stage, raw) = (Stage::Waiting, Some(raw));
         self.route(
             Entry { position, previous, name, guild, kind, stage, is_repeated, at, raw },
             now,
         );
+        self.lend(now);
+    }
+
+    /// Sends the former processes the events that they may have. Call this after each change of a queue.
+    pub(super) fn lend(&mut self, now: Instant) {
+        self.former.iter_mut().for_each(|former| former.lend(&mut self.queues, now));
+    }
+
+    /// Takes an acknowledgement of any subscription.
+    pub(super) fn acknowledge(
+        &mut self,
+        (bot_shard, id): (BotShard, ReaderId),
+        acknowledgement: &Acknowledgement,
+        now: Instant,
+    ) {
+        if let Some(former) = self.former.iter_mut().find(|it| it.reader.id == id) {
+            former.acknowledge(acknowledgement, &mut self.queues, now);
+            former.lend(&mut self.queues, now);
+        } else if let Some(queue) = self.queue(bot_shard) {
+            queue.progress(id, acknowledgement, now);
+        }
+    }
+
+    pub(super) fn end_former(&mut self, ends: impl Fn(&FormerProcess) -> bool, now: Instant) {
+        self.former.extract_if(.., |it| ends(it)).for_each(|it| it.end(&mut self.queues, now));
     }
 
     /// The shard has handled its events up to here in another way, before the backlog began to serve.
@@ -221,13 +258,17 @@ impl ShardBacklog {
 
     /// Divides the waiting events among another number of bot shards.
     fn change_total(&mut self, total: ShardTotal, now: Instant) {
+        self.end_former(|_| true, now);
         let before =
             std::mem::replace(&mut self.queues, queues(total, self.shard, self.shards, now));
         self.total = total;
+        self.queues.values_mut().for_each(|queue| queue.is_paused = self.run == Run::Paused);
         let (mut entries, mut dropped) = (Vec::new(), Vec::new());
         for mut queue in before.into_values() {
             queue.end_reader(Delivery::Ended);
-            queue.end_predecessor(now);
+            let place = (self.shard, self.shards);
+            self.former.extend(FormerProcess::take_from(&mut queue, place, total, now));
+            self.handled_before.push((queue.bot_shard, queue.handled));
             entries.extend(queue.entries);
             dropped.extend(queue.dropped);
         }
@@ -238,6 +279,7 @@ impl ShardBacklog {
             .values_mut()
             .take(1)
             .for_each(|first| first.dropped = std::mem::take(&mut dropped));
+        self.lend(now);
     }
 
     pub(super) fn subscribe(
@@ -250,7 +292,9 @@ impl ShardBacklog {
         let is_other = bot_shard.total != self.total;
         // After a failover, Discord still has to repeat what a process has got. That is not sent again, so the guilds
         // must contain it.
-        let handled = self.queue(bot_shard).map(|queue| queue.handled).unwrap_or_default();
+        let own = self.queues.values().filter(|it| is_other || it.bot_shard == bot_shard);
+        let before = self.handled_before.iter().map(|(_, handled)| *handled);
+        let handled = own.map(|queue| queue.handled).chain(before).max().unwrap_or_default();
         let passed = self.shows_guilds_from.max(handled).max(subscribe.written);
         let is_early = subscribe.needs != Needs::Nothing && self.taken < passed;
         let is_closed = !self.is_serving || self.run != Run::Running;
@@ -277,7 +321,7 @@ impl ShardBacklog {
         self.queues.get_mut(&bot_shard.index).filter(|queue| queue.bot_shard == bot_shard)
     }
 
-    /// Follows the committed claims. They may be older than a subscription.
+    /// Follows the committed claims, which may be older than a subscription, and the time.
     pub(super) fn follow(&mut self, claims: &Claims, newest: Epoch, now: Instant) {
         if let Some(total) =
             claims.total().filter(|it| *it != self.total && newest >= self.newest_claim)
@@ -295,7 +339,10 @@ impl ShardBacklog {
             if is_over {
                 queue.lose_reader(Delivery::Ended);
             }
+            queue.send(now);
         }
+        self.end_former(|former| former.blocks(now), now);
+        self.lend(now);
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -430,6 +477,9 @@ impl ShardBacklog {
 
     /// Whether another shard could take over from this one.
     pub(super) fn flow(&self, now: Instant) -> BacklogFlow {
+        if !self.former.is_empty() {
+            return BacklogFlow::Stuck;
+        }
         let flow = |queue: &EventQueue| {
             let is_reading = queue.reader.as_ref().map(|reader| reader.is_started);
             let lacks_guilds = is_reading == Some(false) || queue.is_claimed && queue.gap.is_some();
@@ -451,17 +501,20 @@ impl ShardBacklog {
         let is_settled = self.is_settled(now);
         if is_settled {
             self.queues.values_mut().for_each(EventQueue::close_windows);
+            self.former.iter_mut().for_each(FormerProcess::relieve);
         }
         is_settled
     }
 
     fn is_settled(&self, now: Instant) -> bool {
-        self.queues.values().all(|queue| {
-            let reads = queue.reader.as_ref().is_some_and(|reader| reader.is_started);
-            let is_lent = queue.predecessor.is_some()
-                && queue.entries.iter().any(|it| it.is_open() && it.stage == Stage::Lent);
-            !(reads || is_lent) || queue.entries.is_empty() || now >= queue.heard + STOP_WAITS_FOR
-        })
+        let waiting = || self.queues.values().filter(|queue| !queue.entries.is_empty());
+        let read = waiting().filter(|it| it.reader.as_ref().is_some_and(|it| it.is_started));
+        let lent = waiting().filter_map(|queue| {
+            queue.predecessor.as_ref().filter(|_| queue.entries.iter().any(Entry::is_lent))
+        });
+        let heard = read.map(|it| it.heard).chain(lent.map(|it| it.heard));
+        let mut heard = heard.chain(self.former.iter().filter_map(FormerProcess::owes_since));
+        heard.all(|heard| now >= heard + STOP_WAITS_FOR)
     }
 
     /// The shard has stopped. Ends all subscriptions.
@@ -473,6 +526,7 @@ impl ShardBacklog {
             queue.end_reader(Delivery::Ended);
             queue.end_predecessor(now);
         }
+        self.end_former(|_| true, now);
     }
 
     /// The shard starts again. Returns whether this is still its backlog.

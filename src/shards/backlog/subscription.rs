@@ -23,7 +23,8 @@ impl Subscription {
     }
 
     pub(crate) fn acknowledge(&self, acknowledgement: &Acknowledgement) {
-        self.change(|queue, now| queue.progress(self.id, acknowledgement, now));
+        self.shared.lock().acknowledge((self.bot_shard, self.id), acknowledgement, Instant::now());
+        self.shared.changed.notify_one();
     }
 
     /// The process gets no more events. If it has crashed, those that it had are suspected.
@@ -43,12 +44,19 @@ impl Subscription {
     /// The process that has handed over gets no more events.
     pub(crate) fn relieve(&self) {
         self.change(|queue, _| queue.relieve(self.id));
+        if let Some(former) =
+            self.shared.lock().former.iter_mut().find(|it| it.reader.id == self.id)
+        {
+            former.relieve();
+        }
     }
 
     fn change(&self, change: impl FnOnce(&mut EventQueue, Instant)) {
-        if let Some(queue) = self.shared.lock().queue(self.bot_shard) {
-            change(queue, Instant::now());
+        let (mut backlog, now) = (self.shared.lock(), Instant::now());
+        if let Some(queue) = backlog.queue(self.bot_shard) {
+            change(queue, now);
         }
+        backlog.lend(now);
         self.shared.changed.notify_one();
     }
 }
@@ -56,5 +64,6 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.change(|queue, now| queue.leave(self.id, now));
+        self.shared.lock().end_former(|it| it.reader.id == self.id, Instant::now());
     }
 }

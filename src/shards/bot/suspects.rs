@@ -2,7 +2,7 @@
 //!
 //! Discord never repeats an event in a new session, but this endpoint does. So a bot that crashes on an event would
 //! crash again and again. After two crashes with the same unhandled events, the next process gets these events in small
-//! groups. If it crashes too, its group is skipped. Pure.
+//! groups. If it crashes too, its group is skipped. If it crashes without a group, no event is to blame. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +34,9 @@ impl Suspects {
     pub(crate) fn died(&mut self, with: impl Iterator<Item = EventIdentity>, in_groups: bool) {
         if in_groups {
             self.condemned = with.collect();
+            if self.condemned.is_empty() {
+                self.deaths.clear();
+            }
             return;
         }
         let before = std::mem::take(&mut self.deaths);

@@ -117,3 +117,44 @@ async fn a_bot_moves_from_the_per_node_port_to_the_gateway_and_back_without_a_lo
     repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await;
     assert_eq!(nodes.identifies_spent(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_processes_serve_their_guilds_while_another_number_of_shards_starts_one_by_one() {
+    let nodes = Nodes::start(2, &[PATIENT]).await;
+    let mut all = join_all((0..3).map(|index| Process::start(nodes.gateway(0), [index, 3]))).await;
+    let (chat, mut messages) = (Chat::start(&nodes), Vec::new());
+
+    for index in 0..4 {
+        all.push(Process::start(nodes.gateway(1), [index, 4]).await);
+        for guild in nodes.guilds() {
+            happen(&nodes.discord, guild, EventKind::GuildUpdate);
+            messages.push(happen(&nodes.discord, guild, EventKind::MessageCreate));
+        }
+        repeated(&all.iter().collect::<Vec<_>>(), &messages).await;
+    }
+
+    assert_eq!(repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await, 0);
+    for (index, process) in (0..).zip(&all[3..]) {
+        nodes.is_known_to(process, [index, 4]).await;
+    }
+    let sum = |name| all.iter().map(|process| process.count(name)).sum::<usize>();
+    assert_eq!((sum("GUILD_UPDATE"), sum("repeated role")), (messages.len(), 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_that_crashes_soon_after_it_is_ready_costs_no_event() {
+    let nodes = Nodes::start(1, &[]).await;
+    let (chat, mut all) = (Chat::start(&nodes), Vec::new());
+
+    for _ in 0..4 {
+        let mut broken = Process::start(nodes.gateway(0), [0, 1]).await;
+        chat.goes_on(30).await;
+        broken.kill().await;
+        all.push(broken);
+    }
+    all.push(Process::start(nodes.gateway(0), [0, 1]).await);
+    chat.goes_on(50).await;
+
+    repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await;
+    assert!(!nodes.log(0).contains("crashed three times"));
+}

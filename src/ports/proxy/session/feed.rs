@@ -91,6 +91,10 @@ impl Feed {
     pub(super) fn handle(&mut self, position: Checkpoint, is_early: bool) {
         if is_early {
             self.singles.push(position);
+            // A process that has handed over may serve for long, and subscribes at no other owner.
+            if self.is_released() {
+                self.early.remove(&position);
+            }
         } else {
             self.handled = self.handled.max(position);
         }

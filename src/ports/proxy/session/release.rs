@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::{BotSession, Interruption, Phase, SessionEnd, subscriptions::LastMessage};
 use crate::backlog::DropReason;
 use crate::log::{info, warn};
-use crate::model::ShardId;
+use crate::model::{Format, ShardId};
 use crate::proxy::connection::frames::BotDisconnect;
 use crate::state::claims::{ClaimChange, ClaimRequest, Demand};
 
@@ -169,7 +169,9 @@ impl BotSession<'_, '_> {
         }
         self.count_read_as_handled();
         let is_live = std::mem::replace(&mut self.phase, Phase::Assisting) == Phase::Live;
-        let assists = is_live && !self.total_changes();
+        let assists = is_live
+            && (self.gateway.relay.state().format() >= Format::FORMER_PROCESSES
+                || !self.total_changes());
         self.confirm(if assists { LastMessage::Assist } else { LastMessage::Release }).await;
         self.commit(ClaimChange::HandOver).await;
         self.needs_acknowledgement = true;
@@ -181,8 +183,8 @@ impl BotSession<'_, '_> {
         }
     }
 
-    /// Whether a process takes over with another number of bot shards. The owners then divide their events anew, and
-    /// could not wait for the acknowledgements of lent ones.
+    /// Whether a process takes over with another number of bot shards. Older owners then divide their events anew,
+    /// and do not wait for the acknowledgements of lent ones.
     fn total_changes(&self) -> bool {
         let (claims, total) = (self.gateway.relay.claims(), self.claim.process.bot_shard.total);
         let mut takeovers =

@@ -1,5 +1,7 @@
 //! Tests of one shard's backlog, with a clock of their own.
 
+mod totals;
+
 use std::sync::mpsc;
 
 use super::{shard::REPLAYED_MAX, *};
@@ -12,6 +14,8 @@ const GUILDS: [GuildId; 2] = [GuildId(2 << 22), GuildId(3 << 22)];
 /// The only shard of a bot with two bot shards.
 struct Rig {
     backlog: ShardBacklog,
+    /// The number of bot shards of the next process.
+    total: u64,
     taken: u64,
     now: Instant,
 }
@@ -46,7 +50,7 @@ impl Rig {
         let mut backlog =
             ShardBacklog::new(ShardId(0), ShardTotal::ONE, epoch(1), at(taken), total, note, now);
         backlog.is_serving = true;
-        Self { backlog, taken, now }
+        Self { backlog, total: 2, taken, now }
     }
 
     fn push(&mut self, name: &str, guild: GuildId, count: usize) {
@@ -78,7 +82,8 @@ impl Rig {
         needs: Needs,
         written: u64,
     ) -> Result<Process, SubscribeRefusal> {
-        let (bot_shard, claim, window) = (bot_shard(index), epoch(claim), u32::MAX);
+        let bot_shard = BotShard::new(index, self.total).unwrap();
+        let (claim, window) = (epoch(claim), u32::MAX);
         let subscribe =
             Subscribe { bot_shard, claim, needs, written: at(written), handled: at(0), window };
         let (sender, deliveries) = mpsc::channel();
@@ -97,6 +102,26 @@ impl Rig {
         let acknowledgement = Acknowledgement { written, handled, ..Acknowledgement::default() };
         let queue = self.backlog.queue(process.bot_shard).unwrap();
         queue.progress(process.id, &acknowledgement, self.now);
+    }
+
+    /// Starts a process, and lets it hand over.
+    fn predecessor(&mut self, index: u64) -> Process {
+        let old = self.start(index, 5);
+        let queue = self.backlog.queue(old.bot_shard).unwrap();
+        let reader = queue.release(old.id, ShardId(0), false).unwrap();
+        queue.assist(reader, self.now);
+        old
+    }
+
+    fn acknowledge_lent(&mut self, process: &Process, events: &[u64]) {
+        let singles = events.iter().copied().map(at).collect();
+        let acknowledgement = Acknowledgement { singles, ..Acknowledgement::default() };
+        self.backlog.acknowledge((process.bot_shard, process.id), &acknowledgement, self.now);
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        self.now += Duration::from_secs(seconds);
+        self.backlog.follow(State::default().claims(), Epoch::default(), self.now);
     }
 
     /// Lets this many seconds pass, and returns whether there is room within `limit`.
@@ -361,6 +386,7 @@ fn events_on_which_each_process_crashes_are_skipped_in_the_end_and_counted() {
 
     let survives = |claim: &u64| {
         let process = rig.start(0, *claim);
+        rig.wait(3);
         while let got = process.got()
             && let Some(last) = got.last()
         {
@@ -430,4 +456,33 @@ fn a_predecessor_that_is_relieved_early_leaves_later_events_to_its_successor() {
     rig.acknowledge(&old, 1, 1);
 
     assert_eq!((old.got(), rig.start(0, 6).got()), (vec![1], vec![2]));
+}
+
+#[test]
+fn a_bot_that_crashes_anyway_blames_no_event() {
+    let mut rig = Rig::new();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 100);
+
+    for claim in 1..=9 {
+        let process = rig.start(0, claim);
+        rig.wait(1);
+        rig.acknowledge(&process, process.got().pop().unwrap_or_default(), 0);
+        rig.backlog.queue(process.bot_shard).unwrap().release(process.id, ShardId(0), true);
+    }
+
+    assert_eq!((rig.start(0, 10).got().len(), rig.dropped()), (100, vec![]));
+}
+
+#[test]
+fn a_stopping_shard_waits_for_a_predecessor_that_still_acknowledges() {
+    let mut rig = Rig::new();
+    let old = rig.predecessor(0);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+    rig.wait(10);
+    rig.acknowledge_lent(&old, &[1]);
+
+    rig.backlog.stop();
+
+    assert!(!rig.backlog.settle(rig.now));
+    assert!(rig.backlog.settle(rig.now + Duration::from_secs(3)));
 }

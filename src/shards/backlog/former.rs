@@ -1,0 +1,174 @@
+//! Lets the old processes serve after the number of bot shards has changed. Pure.
+//!
+//! A sharding manager starts the new processes one after the other, and each only when the one before it is ready. So a
+//! **former** process keeps each of its guilds until the guild's new process has begun. Unlike a predecessor, it borrows
+//! from several queues. It also gets changes of guilds, as long as no new process has been shown these guilds.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{
+    Acknowledgement, Delivery,
+    entry::{Entry, EntryKind, Stage},
+    queue::{DropReason, EventQueue},
+    send::Reader,
+};
+use crate::model::{BotShard, Checkpoint, Epoch, GuildId, ShardId, ShardTotal};
+
+/// How long a former process that acknowledges nothing may keep a new one waiting.
+const BLOCKS_FOR: Duration = Duration::from_secs(5);
+
+/// The queues of a shard, by the numbers of their bot shards.
+type Queues = BTreeMap<u32, EventQueue>;
+
+/// The subscription of a process with the former number of bot shards.
+#[derive(Debug)]
+pub(super) struct FormerProcess {
+    bot_shard: BotShard,
+    /// The shard, and the cluster's number of shards.
+    place: (ShardId, ShardTotal),
+    pub(super) reader: Reader,
+    /// The queues that it still borrows from, each with the last event that was looked at.
+    sources: BTreeMap<u32, Checkpoint>,
+    /// Its unacknowledged events, each with its queue.
+    lent: BTreeMap<Checkpoint, u32>,
+    /// Guilds with a change that waits for their new process. Their later events wait too, except for interactions.
+    changed: HashSet<GuildId>,
+    /// When it last acknowledged an event, or had none.
+    heard: Instant,
+}
+
+impl FormerProcess {
+    /// Takes the predecessor from a queue whose events are about to be divided among `total` bot shards.
+    pub(super) fn take_from(
+        queue: &mut EventQueue,
+        place: (ShardId, ShardTotal),
+        total: ShardTotal,
+        now: Instant,
+    ) -> Option<Self> {
+        let (reader, bot_shard) = (queue.predecessor.take()?.reader, queue.bot_shard);
+        let mut lent = BTreeMap::new();
+        for entry in queue.entries.iter_mut().filter(|entry| entry.is_lent()) {
+            entry.stage = Stage::LentToFormer;
+            lent.insert(entry.position, BotShard::of_event(total, entry.guild, place).index);
+        }
+        let sources = bot_shard.shards(total).map(|it| (it.0, Checkpoint::default())).collect();
+        Some(Self { bot_shard, place, reader, sources, lent, changed: HashSet::new(), heard: now })
+    }
+
+    /// Sends as many events as the window allows. Relieves the process once all its guilds have new ones.
+    pub(super) fn lend(&mut self, queues: &mut Queues, now: Instant) {
+        let Self { bot_shard, place, reader, sources, lent, changed, heard } = self;
+        if lent.is_empty() {
+            *heard = now;
+        }
+        sources.retain(|index, seen| {
+            let Some(queue) = queues.get_mut(index).filter(|it| !has_begun(it)) else {
+                return false;
+            };
+            let (from, is_shown) = (queue.after(*seen), is_shown(queue));
+            for entry in queue.entries.range_mut(from..) {
+                if reader.credit <= 0 || !reader.is_started || queue.is_paused {
+                    break;
+                }
+                *seen = entry.position;
+                if BotShard::of_event(bot_shard.total, entry.guild, *place) != *bot_shard {
+                    continue;
+                }
+                let Some(event) = entry.event(true, now) else { continue };
+                if entry.stage == Stage::Waiting && may_have(entry, is_shown, changed) {
+                    entry.stage = Stage::LentToFormer;
+                    lent.insert(entry.position, *index);
+                    reader.send(event);
+                } else if entry.kind.changes_guilds() {
+                    changed.extend(entry.guild);
+                }
+            }
+            true
+        });
+        if self.sources.is_empty() {
+            self.relieve();
+        }
+    }
+
+    /// Lends it no more events, and asks it to acknowledge those that it has.
+    pub(super) fn relieve(&mut self) {
+        if std::mem::take(&mut self.reader.is_started) {
+            (self.reader.sink)(Delivery::Relieved);
+        }
+    }
+
+    /// Only single events count, because the queues also have those of other former processes.
+    pub(super) fn acknowledge(
+        &mut self,
+        acknowledgement: &Acknowledgement,
+        queues: &mut Queues,
+        now: Instant,
+    ) {
+        self.reader.credit += i64::from(acknowledgement.credit);
+        for single in &acknowledgement.singles {
+            if let Some(queue) = self.lent.remove(single).and_then(|it| queues.get_mut(&it)) {
+                queue.acknowledge(&Acknowledgement {
+                    singles: vec![*single],
+                    ..Acknowledgement::default()
+                });
+                queue.send(now);
+                self.heard = now;
+            }
+        }
+    }
+
+    /// Since when it has had events without acknowledging any.
+    pub(super) fn owes_since(&self) -> Option<Instant> {
+        (!self.lent.is_empty()).then_some(self.heard)
+    }
+
+    /// Whether it hangs with an event that a new process waits behind.
+    pub(super) fn blocks(&self, now: Instant) -> bool {
+        now >= self.heard + BLOCKS_FOR
+            && self.lent.values().any(|it| !self.sources.contains_key(it))
+    }
+
+    /// Ends the subscription, and takes back the events that the process has not acknowledged.
+    pub(super) fn end(self, queues: &mut Queues, now: Instant) {
+        (self.reader.sink)(Delivery::Ended);
+        for (position, index) in self.lent {
+            let Some(queue) = queues.get_mut(&index) else { continue };
+            let Ok(at) = queue.entries.binary_search_by_key(&position, |it| it.position) else {
+                continue;
+            };
+            if is_shown(queue) && !queue.entries[at].kind.may_overtake() {
+                queue.discard(at, DropReason::Superseded);
+                queue.pop_closed();
+            } else {
+                queue.entries[at].stage = Stage::Waiting;
+            }
+            queue.send(now);
+        }
+    }
+}
+
+/// Whether a new process has been shown the queue's guilds.
+fn is_shown(queue: &EventQueue) -> bool {
+    queue.last_claim != Epoch::default()
+}
+
+fn has_begun(queue: &EventQueue) -> bool {
+    queue.reader.as_ref().is_some_and(|reader| reader.is_started)
+}
+
+fn may_have(entry: &Entry, is_shown: bool, changed: &HashSet<GuildId>) -> bool {
+    let is_in_order = entry.guild.is_none_or(|guild| !changed.contains(&guild));
+    match entry.kind {
+        EntryKind::Interaction => true,
+        EntryKind::Other => is_in_order,
+        EntryKind::Answer => !is_shown,
+        // A queue without a process does not keep the guild that ends an outage.
+        EntryKind::Change => is_in_order && !is_shown && entry.name.as_str() != "GUILD_DELETE",
+        EntryKind::Ready | EntryKind::Whole | EntryKind::Join | EntryKind::Leave => false,
+    }
+}
