@@ -68,6 +68,17 @@ pub(super) fn happen(
     })
 }
 
+/// Sends a guild's new entitlement to the first shard of each total (Gateway docs, "Sharding").
+pub(super) fn entitle(core: &SimulatorCore, guild: GuildId) -> Result<(), HappenError> {
+    let part = core.part_of(guild).ok_or(HappenError::NotJoined)?;
+    let event = part.lock().world.event_of(EventKind::EntitlementCreate, UnixMillis::now());
+    let data = event.data.replacen('{', &format!(r#"{{"guild_id":"{guild}","#), 1).into();
+    for first in core.all_shards().iter().filter(|shard| shard.id.0 == 0) {
+        first.lock().announce(event.kind, &data);
+    }
+    Ok(())
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Which {

@@ -21,6 +21,8 @@ pub(super) struct TruthLog {
     pub connections_opened: u64,
     pub gateway_bot_requests: u64,
     pub member_requests: u64,
+    /// Whether the last IDENTIFY has asked for the mobile status.
+    pub is_mobile: bool,
     broken: BTreeMap<Rule, Broken>,
     gateway_bot_at_ms: VecDeque<u64>,
     sessions: VecDeque<SessionTruth>,

@@ -118,6 +118,7 @@ fn admit(line: &ConnectionLine, identify: &Identify) -> Result<Attached, LoginRe
         let detail = format!("shard [{id}, {total}], with too many other shards in use");
         return Err(refuse(core, &Violation::new(Rule::Shard, 4010, detail)));
     };
+    lock(&core.log).is_mobile = identify.is_mobile;
     let view = GuildView {
         presences: intents & Intents::GUILD_PRESENCES.bits() != 0,
         large_threshold: identify.large_threshold,

@@ -181,6 +181,21 @@ impl Simulator {
         guilds::happen(&self.core, guild, Happening::Event(kind))
     }
 
+    /// Lets a user buy the bot's product for a guild. The ENTITLEMENT_CREATE names the guild, but goes to the first shard.
+    ///
+    /// # Errors
+    ///
+    /// [`HappenError::NotJoined`] if no shard has had the guild.
+    pub fn entitle(&self, guild: GuildId) -> Result<(), HappenError> {
+        guilds::entitle(&self.core, guild)
+    }
+
+    /// Whether users see the bot as online on a phone, because of the `properties` of its last IDENTIFY.
+    #[must_use]
+    pub fn is_on_mobile(&self) -> bool {
+        lock(&self.core.log).is_mobile
+    }
+
     /// Begins an outage of a guild. [`EventKind::GuildCreate`] ends it.
     ///
     /// # Errors

@@ -59,6 +59,8 @@ pub(super) struct Identify {
     /// `None` if it is missing or not a number.
     pub intents: Option<u64>,
     pub large_threshold: Option<u32>,
+    /// Whether the client calls itself one of Discord's apps for phones.
+    pub is_mobile: bool,
 }
 
 /// Op 6.
@@ -79,7 +81,6 @@ struct Envelope<'a> {
 #[derive(Deserialize)]
 struct IdentifyData {
     token: String,
-    #[expect(dead_code, reason = "it must be an object, whatever is in it")]
     properties: serde_json::Map<String, serde_json::Value>,
     shard: Option<(u64, u64)>,
     intents: Option<serde_json::Value>,
@@ -246,8 +247,11 @@ fn identify(data: &str) -> Result<Identify, Violation> {
         ));
     }
     let intents = data.intents.as_ref().and_then(serde_json::Value::as_u64);
+    let browser =
+        ["browser", "$browser"].iter().find_map(|key| data.properties.get(*key)?.as_str());
+    let is_mobile = matches!(browser, Some("Discord iOS" | "Discord Android"));
     let IdentifyData { token, shard, large_threshold, .. } = data;
-    Ok(Identify { token, shard: shard.unwrap_or((0, 1)), intents, large_threshold })
+    Ok(Identify { token, shard: shard.unwrap_or((0, 1)), intents, large_threshold, is_mobile })
 }
 
 impl Identify {
@@ -363,6 +367,7 @@ mod tests {
             shard: (1, 4),
             intents: Some(513),
             large_threshold: None,
+            is_mobile: false,
         };
         assert_eq!(request, Ok(Request::Identify(expected)));
     }
@@ -397,7 +402,13 @@ mod tests {
     #[test]
     fn an_identify_with_a_wrong_shard_or_wrong_intents_has_its_code() {
         let check = |shard, intents, multiple, disallowed| {
-            let identify = Identify { token: "t".into(), shard, intents, large_threshold: None };
+            let identify = Identify {
+                token: "t".into(),
+                shard,
+                intents,
+                large_threshold: None,
+                is_mobile: false,
+            };
             identify.check(multiple, disallowed).map_err(|violation| violation.code)
         };
 

@@ -5,6 +5,7 @@
 //! - `endpoint` and `consumers` open the ports for bots, and `rest` limits their requests. `threads` are the node's
 //!   own runtime. `default_ports` decides which ports may move, and `own_bot` serves a bot's supervisor.
 //! - `copies` places the copies of the bot's command, and tells this node which to run.
+//! - `intents` lets the cluster's intents follow the bot.
 //! - `host` is the machine below a node. `simulated` lets the deterministic simulation replace it.
 //! - `recover` works offline, on the directory of a node that does not run.
 
@@ -16,6 +17,7 @@ mod endpoint;
 mod error;
 #[doc(hidden)]
 pub mod host;
+mod intents;
 mod monitors;
 mod own_bot;
 mod recover;

@@ -96,6 +96,11 @@ impl Intents {
     /// Every intent that need not be enabled in the developer portal.
     pub const UNPRIVILEGED: Self = Self(bits(false));
 
+    /// The intents among these bits. Some libraries send bits that Discord does not document.
+    pub(crate) const fn among(bits: u64) -> Self {
+        Self(bits & Self::ALL.0)
+    }
+
     /// Reads names separated by commas, `ALL`, `UNPRIVILEGED`, `NONE` or a number. Names may be written as in Discord's
     /// documentation, discord.js or discord.py: `GUILD_MESSAGES`, `GatewayIntentBits.GuildMessages`, `guild_messages`.
     ///

@@ -15,6 +15,7 @@ mod format;
 pub(crate) mod fuzz;
 mod health;
 mod id;
+mod identify_fields;
 mod panic;
 mod poison;
 mod profile;
@@ -42,6 +43,8 @@ pub use id::{
     ApplicationId, BootEpoch, ClusterId, GuildId, JobId, LogIndex, NodeId, RunToken, TokenId,
     TokenIdError,
 };
+#[doc(hidden)]
+pub use identify_fields::IdentifyFields;
 pub(crate) use panic::panic_text;
 pub(crate) use poison::Unpoisoned;
 pub use profile::{NoProfile, Profile};

@@ -59,8 +59,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    ClusterId, Epoch, Format, LogIndex, NodeId, Session, SessionNumber, ShardId, ShardTotal,
-    SystemHealth, TokenId, system_health,
+    ClusterId, Epoch, Format, IdentifyFields, LogIndex, NodeId, Session, SessionNumber, ShardId,
+    ShardTotal, SystemHealth, TokenId, system_health,
 };
 use claims::{BacklogNote, Claims};
 use jobs::{JobBatch, JobOutcome, JobsState};
@@ -107,6 +107,8 @@ pub struct State {
     losing: BTreeSet<NodeId>,
     /// Not part of version 9. Shared like the claims.
     copies: Arc<copies::Copies>,
+    /// Not part of version 9.
+    identify_fields: Option<Arc<IdentifyFields>>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -243,6 +245,7 @@ impl State {
             resharding: self.resharding.clone(),
             losing: self.losing.clone(),
             copies: Arc::clone(&self.copies),
+            identify_fields: self.identify_fields.clone(),
         }
     }
 

@@ -11,7 +11,7 @@ use super::{
     feed::FeedLimits, hosts::Hosts, identify_gate::IdentifyGate, interactions::Interactions,
     payload::PayloadLimits, reconnect::Backoff, turns::ReconnectTurns,
 };
-use crate::model::{Sequence, Session, SessionNumber, ShardId, ShardTotal, Token};
+use crate::model::{IdentifyFields, Sequence, Session, SessionNumber, ShardId, ShardTotal, Token};
 
 /// The options of a shard's supervisor.
 #[derive(Clone, Debug)]
@@ -174,6 +174,17 @@ impl IdentifyProfile {
         Self { config: ConfigBuilder::from(self.config).large_threshold(members).build() }
     }
 
+    /// Takes the fields of the bot's own IDENTIFY, if they are known.
+    pub(crate) fn with_fields(self, fields: Option<&IdentifyFields>) -> Self {
+        let Some(IdentifyFields { os, browser, device, large_threshold }) = fields else {
+            return self;
+        };
+        let members = large_threshold.unwrap_or_else(|| self.config.large_threshold());
+        let properties = IdentifyProperties::new(browser, device, os);
+        let config = ConfigBuilder::from(self.config).identify_properties(properties).build();
+        Self { config }.large_threshold(members)
+    }
+
     /// twilight's configuration of one connection, which asks `gate` for permission to identify.
     pub(super) fn connection(&self, url: &str, gate: IdentifyGate) -> ConfigBuilder<IdentifyGate> {
         ConfigBuilder::from(self.config.clone()).queue(gate).proxy_url(url.to_owned())
@@ -201,5 +212,23 @@ impl fmt::Debug for IdentifyProfile {
         f.debug_struct("IdentifyProfile")
             .field("intents", &self.config.intents())
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bots_own_large_threshold_is_used_as_far_as_discord_accepts_it() {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let profile = IdentifyProfile::new(&Token::parse("t0ken").unwrap(), Intents::GUILDS);
+
+        let sent = [None, Some(100), Some(1_000)].map(|large_threshold| {
+            let fields = IdentifyFields { large_threshold, ..IdentifyFields::default() };
+            profile.clone().with_fields(Some(&fields)).config.large_threshold()
+        });
+
+        assert_eq!(sent, [50, 100, 250]);
     }
 }

@@ -20,6 +20,9 @@ pub struct GatewayView {
     /// When and why this node has refused a bot, if it has in the last ten minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
+    /// The intents that a connected process has asked for, and that the shards do not have yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_intents: Option<String>,
     /// The number of bot shards. `None` unless the bot uses the gateway.
     pub total: Option<u32>,
     /// How many of them have a connected process.

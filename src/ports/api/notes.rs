@@ -90,7 +90,14 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
     let is_lacking = gateway.total.is_none() || gateway.unconnected() > 0;
     let refusal = gateway.refusal.clone().filter(|_| is_lacking);
     let copies = gateway.copies.iter().flat_map(CopiesView::notes);
-    [refusal, unconnected, bypassed, behind, dropped].into_iter().flatten().chain(copies).collect()
+    let intents = gateway.missing_intents.as_ref().map(|intents| {
+        format!("the bot gets no events of {intents} before a resharding has added them; if none runs, the log says why")
+    });
+    [refusal, intents, unconnected, bypassed, behind, dropped]
+        .into_iter()
+        .flatten()
+        .chain(copies)
+        .collect()
 }
 
 /// Some members prevent the cluster from writing the newest data format.

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use serde_json::Value;
+use tokio::sync::watch;
 
-use super::FirstIntents;
+use super::IntentVerdict;
 use crate::gateway::Interactions;
 use crate::lease::OwnLease;
 use crate::model::{Format, ShardTotal, Token};
@@ -26,8 +27,8 @@ pub(crate) struct GatewayPort {
     pub(crate) presence: Option<Value>,
     /// The name of this machine or pod.
     pub(crate) machine: String,
-    /// Set if the cluster gets the intents of the first IDENTIFY.
-    pub(crate) first_intents: Option<FirstIntents>,
+    /// Set if the cluster learns its intents from the bot.
+    pub(crate) verdicts: Option<watch::Receiver<IntentVerdict>>,
 }
 
 impl GatewayPort {

@@ -18,7 +18,6 @@
 //! encrypted, and by default only this machine can reach them.
 
 mod connection;
-mod first_intents;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod gateway;
@@ -36,7 +35,7 @@ pub use server::Server;
 #[cfg(simulation)]
 pub(crate) use server::SimulatedPort;
 pub(crate) use {
-    first_intents::FirstIntents,
+    connection::admission::IntentVerdict,
     gateway::GatewayPort,
     last_refusal::LastRefusal,
     per_node::Hub,

@@ -10,9 +10,9 @@ use tokio::{sync::watch, time::sleep};
 
 use super::Relay;
 use crate::log::debug;
-use crate::model::{SessionId, Unpoisoned as _};
+use crate::model::{Format, IdentifyFields, SessionId, Unpoisoned as _};
 use crate::state::{
-    Command, Outcome,
+    Command, Outcome, State,
     claims::{BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Claims, Ticket, Waiter},
 };
 
@@ -43,6 +43,16 @@ impl Relay {
     /// Changes soon after the claims have.
     pub(crate) fn claim_changes(&self) -> watch::Receiver<()> {
         self.0.claim_changes.subscribe()
+    }
+
+    /// Lets the cluster's next sessions identify with these fields, if its format has them.
+    pub(crate) async fn note_identify(&self, fields: IdentifyFields) {
+        let is_new = |state: &State| {
+            state.format() >= Format::IDENTIFY_FIELDS && state.identify_fields() != Some(&fields)
+        };
+        if is_new(&self.state()) {
+            self.commit(ClaimCommand::NoteIdentify(fields)).await;
+        }
     }
 
     /// The tickets of the connections that this node has.

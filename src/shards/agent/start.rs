@@ -103,10 +103,11 @@ impl Agent {
         previous: SessionNumber,
     ) -> gateway::GatewayOptions {
         let (template, after) = (self.options.gateway.clone(), held.checkpoint().sequence);
+        let profile = template.profile.clone().with_intents(Intents::from_bits_truncate(intents));
         gateway::GatewayOptions {
             shard,
             total,
-            profile: template.profile.clone().with_intents(Intents::from_bits_truncate(intents)),
+            profile: profile.with_fields(self.raft.states().borrow().identify_fields()),
             resume: held.session().map(|session| ResumePoint { session: session.clone(), after }),
             previous,
             ..template

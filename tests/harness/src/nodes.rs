@@ -98,24 +98,29 @@ impl Nodes {
         // `TRIAL_FROM` names an earlier version for a node's first start, so that each later start is an upgrade.
         let earlier = std::env::var_os("TRIAL_FROM").filter(|_| !self.data_dir(nth).exists());
         let mut node = earlier.map_or_else(apolo, Command::new);
+        // The settings may end with `--` and a bot's command.
+        if self.settings.iter().all(|it| it != "--") || self.addresses.len() > 1 {
+            node.args(["join", "--expect", &self.addresses.len().to_string()]);
+            node.args(self.addresses.iter().map(|it| it.quic.to_string()));
+            node.arg("--ca-dir").arg(directory.join("ca"));
+        } else {
+            node.arg("run");
+        }
         node.env_clear()
             .envs([
                 ("DISCORD_API", &*self.discord.api_url()),
                 ("DISCORD_TOKEN", TOKEN),
                 ("APOLO_API_TOKEN", "test"),
             ])
-            .args(["join", "--name", &name(nth), "--expect", &self.addresses.len().to_string()])
+            .args(["--name", &name(nth)])
             .args(
                 [("gateway", gateway), ("discord", per_node), ("http", http), ("quic", quic)]
                     .map(|(key, address)| format!("--{key}-addr={address}")),
             )
-            .arg("--ca-dir")
-            .arg(directory.join("ca"))
             .arg("--data-dir")
             .arg(directory.join(name(nth)))
             .env("APOLO_BOT_ADDR", "none")
             .args(&self.settings)
-            .args(self.addresses.iter().map(|it| it.quic.to_string()))
             .stdout(Stdio::null())
             .stderr(log.expect("a log"));
         self.processes[nth] = Some(NodeProcess::start(&mut node));

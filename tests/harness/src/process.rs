@@ -38,6 +38,8 @@ pub struct Got {
     counts: BTreeMap<String, usize>,
     /// The names of the events, in order.
     pub order: Vec<String>,
+    /// The data of the last event.
+    pub last: Value,
     /// The code with which the connection has ended.
     pub closed: Option<u16>,
 }
@@ -209,6 +211,7 @@ impl Got {
         assert_eq!(payload["s"], self.sequence, "{payload}");
         self.note(name);
         self.order.push(name.to_owned());
+        self.last.clone_from(data);
         let text = |value: &Value| value.as_str().expect("a text").to_owned();
         let guild = |value: &Value| GuildId(text(value).parse().expect("an id"));
         match (name, data["unavailable"].as_bool()) {

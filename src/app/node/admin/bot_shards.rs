@@ -8,6 +8,7 @@ use crate::api::{
     BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
 };
 use crate::backlog::Backlogs;
+use crate::config::Intents;
 use crate::model::{BotShard, NodeId, ShardTotal, whole_millis};
 use crate::proxy::LastRefusal;
 use crate::state::State;
@@ -59,6 +60,7 @@ impl OwnGateway {
             url,
             refusal,
             copies,
+            missing_intents: missing_intents(state),
             total: Some(total.get()),
             connected,
             serving: own.is_serving,
@@ -102,6 +104,13 @@ impl NodeBacklogs {
             }
         }
     }
+}
+
+fn missing_intents(state: &State) -> Option<String> {
+    let connected = state.claims().held().filter(|it| it.status == ClaimStatus::Connected);
+    let asked = connected.fold(0, |all, claim| all | claim.process.intents);
+    let missing = asked & !state.cluster_config()?.intents;
+    (missing != 0).then(|| Intents::among(missing).to_string())
 }
 
 const fn status(claim: &Claim) -> BotShardStatus {

@@ -18,8 +18,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    discord::DiscordApi, first_intents, local_shards::LocalShards, member::ClusterMember, paths,
-    presence,
+    discord::DiscordApi, local_shards::LocalShards, member::ClusterMember, paths, presence,
 };
 use crate::agent::{self, Agent, ShardRegistry, TokenStanding};
 use crate::api;
@@ -52,6 +51,7 @@ use crate::node::{
     },
     consumers::{self, BotPort},
     endpoint::Endpoints,
+    intents::LearnedIntents,
     monitors::{
         cluster_time::ClusterTime,
         groups::{self, OwnGroups},
@@ -111,7 +111,7 @@ struct DiscordAccess {
 /// What links the node's shards to bots in other processes.
 struct BotLinks {
     relay: Option<Relay>,
-    first_intents: Option<proxy::FirstIntents>,
+    intents: Option<LearnedIntents>,
 }
 
 impl BotLinks {
@@ -165,7 +165,7 @@ impl Parts {
         paths::start(&self, &member, &services, &gateway_url, heard_reach, &stop.rest);
         let links = BotLinks {
             relay: self.start_relay(&member, &services, &stop.rest),
-            first_intents: first_intents::begin(&self.config, &raft, &stop.rest),
+            intents: LearnedIntents::follow(&self.config, &services.resharder, &stop.rest),
         };
         let agent = self.agent(&member, access, voter, handles.reports, &services, &links);
         // 4. Open the node to operators and bots.
@@ -417,7 +417,7 @@ impl Parts {
         member: &ClusterMember,
         token: Option<Token>,
         services: &Services,
-        BotLinks { relay, first_intents }: BotLinks,
+        BotLinks { relay, intents }: BotLinks,
     ) {
         let states = || member.raft.states();
         if let Some((port, token)) = self.endpoints.bot_port.as_ref().zip(token) {
@@ -434,7 +434,7 @@ impl Parts {
             has_spares: self.config.spares,
             presence: presence.clone(),
             machine: host_name(),
-            first_intents,
+            verdicts: intents.map(|it| it.verdicts),
         };
         let group = (consumers.all_groups().clone(), Group::new(GROUP_DEFAULT).expect("a name"));
         let states = (states(), member.raft.restored_state());
@@ -541,7 +541,7 @@ impl Parts {
             shard_timeout: self.config.shard_timeout,
             token,
             backlogs: links.backlogs(),
-            may_start: links.first_intents.as_ref().map(|first| first.committed.clone()),
+            may_start: links.intents.as_ref().map(|it| it.may_start.clone()),
         };
         Agent::new(member.raft.clone(), options)
     }

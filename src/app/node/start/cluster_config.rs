@@ -3,7 +3,7 @@
 
 use thiserror::Error;
 
-use crate::config::{Config, Intents};
+use crate::config::{Config, Intents, Origin};
 use crate::identify::limiter::identify_time;
 use crate::model::{
     ApplicationId, NodeId, ShardTotal, UnixMillis, recommended_total, shard_multiple,
@@ -21,17 +21,20 @@ pub(super) struct WantedConfig {
     pub(in crate::app::node) intents: u64,
     /// Whether committed intents stay as they are, because they came from the bot.
     pub(super) keeps_intents: bool,
+    /// Whether `--intents` is set.
+    pub(super) names_intents: bool,
     /// `--new-sessions`: the operator confirms a change and its cost.
     pub(in crate::app::node) reshard: bool,
 }
 
 impl WantedConfig {
-    pub(in crate::app::node) const fn of(config: &Config, reshard: bool) -> Self {
+    pub(in crate::app::node) fn of(config: &Config, reshard: bool) -> Self {
         Self {
             total: config.total_shards,
             guilds_per_shard: config.guilds_per_shard,
             intents: config.intents.bits(),
             keeps_intents: config.takes_bots_intents,
+            names_intents: config.origin("intents") != Origin::Default,
             reshard,
         }
     }
@@ -176,10 +179,13 @@ pub(super) fn without_outdated(wanted: WantedConfig, state: &State) -> WantedCon
     let former = &state.resharding().former;
     let Some(fixed) = state.cluster_config().filter(|_| !wanted.reshard) else { return wanted };
     let had_total = former.iter().any(|it| Some(it.total) == wanted.total);
-    let had_intents = former.iter().any(|it| it.intents == wanted.intents);
+    let had_intents = !wanted.keeps_intents && former.iter().any(|it| it.intents == wanted.intents);
     WantedConfig {
         total: if had_total { Some(fixed.total) } else { wanted.total },
         intents: if had_intents { fixed.intents } else { wanted.intents },
+        // A node without the bot's command must be able to join a cluster that has learned its intents.
+        keeps_intents: wanted.keeps_intents
+            || !wanted.names_intents && state.identify_fields().is_some(),
         ..wanted
     }
 }
@@ -269,6 +275,7 @@ mod tests {
         guilds_per_shard: 100_000,
         intents: 1,
         keeps_intents: false,
+        names_intents: true,
         reshard: false,
     };
 

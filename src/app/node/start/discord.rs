@@ -119,7 +119,7 @@ impl DiscordApi {
                 let free = cluster_config::is_free(&before, raft.id());
                 let wanted = WantedConfig { reshard: self.wanted.reshard || free, ..self.wanted };
                 let current = cluster_config::without_outdated(wanted, &before);
-                if current != wanted {
+                if (current.total, current.intents) != (wanted.total, wanted.intents) {
                     warn!(total = %fixed.total, intents = fixed.intents, "--total-shards or --intents is from before `apolo reshard`, and is ignored; update it");
                 }
                 self.change = cluster_config::change(fixed, &current, before.ledger().limits())?;

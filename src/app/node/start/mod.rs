@@ -3,7 +3,7 @@
 //! 1. `entry` opens the data directory, and joins or forms a cluster. `identity` and `enrol` provide its certificate.
 //!    The result is a `member`.
 //! 2. `discord` asks Discord about the bot. `cluster_config` and `budget` decide on shards, intents and identifies, and
-//!    `commit` commits that. `first_intents` may leave the intents to the bot.
+//!    `commit` commits that.
 //! 3. `assemble` starts everything else, with the help of `presence` and `local_shards`.
 //!
 //! `preview` predicts whether the data directory would be refused.
@@ -15,7 +15,6 @@ mod commit;
 pub(super) mod discord;
 mod enrol;
 pub(super) mod entry;
-mod first_intents;
 pub(super) mod identity;
 mod local_shards;
 pub(super) mod member;

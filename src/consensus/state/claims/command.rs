@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{BacklogNote, TakeoverPause, Ticket, Waiter};
-use crate::model::{BootEpoch, Epoch, GuildId, NodeId, SessionId, ShardId};
+use crate::model::{BootEpoch, Epoch, GuildId, IdentifyFields, NodeId, SessionId, ShardId};
 
 /// A change of the claims. Each may be proposed twice. New variants go to the end.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -40,6 +40,8 @@ pub enum ClaimCommand {
     Withdraw,
     /// Owners note which events of their shards a RESUME at Discord would not bring again.
     NoteBacklogs(Vec<(ShardId, Epoch, Option<BacklogNote>)>),
+    /// The cluster's next sessions identify with these fields. Needs format 10.
+    NoteIdentify(IdentifyFields),
 }
 
 /// What an entry node reports about a claim.

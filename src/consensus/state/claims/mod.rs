@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommandRefusal, NodePresence, Outcome, State};
 use crate::model::{
-    BOT_SHARDS_MAX, BootEpoch, BotShard, Checkpoint, Epoch, Format, LogIndex, NodeId, SessionId,
-    ShardId, ShardTotal,
+    BOT_SHARDS_MAX, BootEpoch, BotShard, Checkpoint, Epoch, Format, IdentifyFields, LogIndex,
+    NodeId, SessionId, ShardId, ShardTotal,
 };
 
 /// How many processes may wait: a successor and a spare for each bot shard.
@@ -262,10 +262,22 @@ impl State {
         &self.backlog_notes
     }
 
+    /// The fields of the bot's last IDENTIFY. `None` unless the cluster has learned its intents from the bot.
+    pub(crate) fn identify_fields(&self) -> Option<&IdentifyFields> {
+        self.identify_fields.as_deref()
+    }
+
     pub(super) fn apply_claims(&mut self, index: LogIndex, command: ClaimCommand) -> Outcome {
         let mut admitted = None;
         let outcome = match command {
             ClaimCommand::NoteBacklogs(notes) => return self.note_backlogs(notes),
+            ClaimCommand::NoteIdentify(_) if self.format < Format::IDENTIFY_FIELDS => {
+                return Outcome::Stale;
+            }
+            ClaimCommand::NoteIdentify(fields) => {
+                self.identify_fields = Some(Arc::new(fields));
+                return Outcome::Applied;
+            }
             ClaimCommand::Wait { waiter: Waiter { node, .. }, boot }
             | ClaimCommand::Resume { node, boot, .. }
                 if !self.is_running(node, boot) =>

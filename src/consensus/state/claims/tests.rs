@@ -250,6 +250,20 @@ fn a_state_written_by_version_8_is_still_read_and_written_the_same() {
     assert_eq!(decode_state(&bytes), Ok(cluster.0));
 }
 
+#[test]
+fn the_fields_of_an_identify_keep_their_bytes_and_are_stored_from_format_10_on() {
+    let [os, browser, device] = ["o", "b", "d"].map(str::to_owned);
+    let fields = IdentifyFields { os, browser, device, large_threshold: Some(100) };
+    let (mut cluster, note) = (Cluster::new(), ClaimCommand::NoteIdentify(fields.clone()));
+    assert_eq!(crate::codec::encode(1, &note), b"\x01\x08\x01o\x01b\x01d\x01\x64");
+    assert_eq!(cluster.claims(note.clone()), Outcome::Stale);
+
+    cluster.apply(Command::RaiseFormat(Format::IDENTIFY_FIELDS));
+    cluster.claims(note);
+
+    assert_eq!(decode_state(&encode_state(&cluster.0)).unwrap().identify_fields(), Some(&fields));
+}
+
 proptest! {
     #[test]
     fn a_claim_never_moves_while_its_entry_node_may_send_events(

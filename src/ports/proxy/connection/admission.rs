@@ -1,7 +1,7 @@
 //! Checks whether a bot may begin a session. Pure.
 
 use super::bot_payload::Identify;
-use crate::config::INTENTS;
+use crate::config::Intents;
 use crate::model::{BOT_SHARDS_MAX, BotShard, ShardShare, ShardTotal, Token};
 
 /// The advice for a bot with a wrong token.
@@ -17,6 +17,37 @@ pub(in crate::ports::proxy) struct Refusal {
     pub(in crate::ports::proxy) reason: &'static str,
     /// What to change, for the node's log.
     pub(in crate::ports::proxy) advice: String,
+}
+
+/// What a node that learns its intents does with processes that ask for more than the shards have.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct IntentVerdict {
+    /// Discord has just refused these intents together. It does not say which of them.
+    pub(crate) refused: u64,
+    /// A process need not wait for these.
+    pub(crate) promised: u64,
+}
+
+impl IntentVerdict {
+    pub(crate) const fn refuses(self, asked: u64) -> bool {
+        self.refused != 0 && asked & self.refused == self.refused
+    }
+
+    /// Whether a process may begin now. `live` are the intents of its shards, once these know their guilds.
+    pub(super) fn admits(self, asked: u64, live: Option<u64>) -> Result<bool, Refusal> {
+        let missing = live.map(|live| asked & !live);
+        if missing != Some(0) && self.refuses(asked) {
+            return Err(Refusal {
+                code: 4014,
+                reason: "Discord refuses the bot's intents: enable them in the developer portal",
+                advice: format!(
+                    "Discord refuses {}: enable it in the developer portal, or remove it from the bot",
+                    Intents::among(self.refused)
+                ),
+            });
+        }
+        Ok(missing.is_some_and(|missing| missing & !self.promised == 0))
+    }
 }
 
 /// Compares an IDENTIFY with the node's own token and intents, and returns the process's share of the bot's `total`
@@ -47,14 +78,14 @@ pub(in crate::ports::proxy) fn check_bot_shard(
 }
 
 fn check_intents(identify: &Identify, intents: u64) -> Result<(), Refusal> {
-    let missing = identify.intents & !intents;
+    let missing = identify.intents() & !intents;
     if missing != 0 {
         return Err(Refusal {
             code: 4014,
             reason: "add the bot's intents to --intents of apolo",
             advice: format!(
                 "the bot wants events that apolo does not ask Discord for: add {} to --intents, or remove it from the bot",
-                names(missing)
+                Intents::among(missing)
             ),
         });
     }
@@ -94,15 +125,6 @@ pub(in crate::ports::proxy) fn check_token(shown: &str, token: &Token) -> Result
     })
 }
 
-/// The intents' names, or the number where there are unknown ones.
-fn names(intents: u64) -> String {
-    let named = || INTENTS.iter().filter(|intent| intents & (1 << intent.bit) != 0);
-    if named().fold(0, |set, intent| set | (1 << intent.bit)) != intents {
-        return format!("{intents} (a sum of unknown intents)");
-    }
-    named().map(|intent| intent.name).collect::<Vec<_>>().join(",")
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -126,6 +148,11 @@ mod tests {
         assert_eq!(checked(&json!({})), Ok(ShardShare::ALL));
         let other = json!({ "token": "Bot t0ken", "shard": null, "intents": 3 });
         assert_eq!(checked(&other), Ok(ShardShare::ALL));
+    }
+
+    #[test]
+    fn an_unknown_bit_among_the_intents_refuses_no_bot() {
+        assert_eq!(checked(&json!({ "intents": 1 << 17 | 1 })), Ok(ShardShare::ALL));
     }
 
     #[test]

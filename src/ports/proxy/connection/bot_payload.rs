@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Value, json, value::RawValue};
 
-use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use crate::config::Intents;
+use crate::model::{GuildId, IdentifyFields, ShardId, ShardTotal, shard_for_guild};
+
+/// The longest property of an IDENTIFY that is stored.
+const PROPERTY_BYTES_MAX: usize = 64;
 
 /// A frame from a bot.
 #[derive(Debug)]
@@ -27,11 +31,15 @@ pub(in crate::ports::proxy) struct Identify {
     #[serde(default)]
     pub(in crate::ports::proxy) shard: Option<[u64; 2]>,
     #[serde(default)]
-    pub(in crate::ports::proxy) intents: u64,
+    intents: u64,
     #[serde(default)]
     pub(in crate::ports::proxy) presence: Option<Value>,
     #[serde(default)]
-    pub(in crate::ports::proxy) properties: Value,
+    properties: Value,
+    #[serde(default)]
+    large_threshold: Value,
+    #[serde(default)]
+    capabilities: Value,
 }
 
 /// Op 6.
@@ -83,6 +91,36 @@ impl<'de> Deserialize<'de> for Id {
             other => other.as_u64(),
         };
         id.map(Self).ok_or_else(|| D::Error::custom("not an id"))
+    }
+}
+
+impl Identify {
+    /// The intents, without unknown bits.
+    pub(in crate::ports::proxy) const fn intents(&self) -> u64 {
+        Intents::among(self.intents).bits()
+    }
+
+    pub(in crate::ports::proxy) fn fields(&self) -> IdentifyFields {
+        // Discord still accepts the former names, which begin with `$`.
+        let [os, browser, device] = ["$os", "$browser", "$device"].map(|former| {
+            let text = [&former[1..], former].iter().find_map(|key| self.properties[key].as_str());
+            let text = text.unwrap_or("unknown");
+            text[..text.floor_char_boundary(PROPERTY_BYTES_MAX)].to_owned()
+        });
+        IdentifyFields { os, browser, device, large_threshold: self.large_threshold.as_u64() }
+    }
+
+    /// The parts that the bot has set on purpose, and that do not reach Discord.
+    pub(super) fn unused(&self, uses_fields: bool) -> Vec<String> {
+        let unknown = Some(self.intents ^ self.intents()).filter(|bits| *bits != 0);
+        // twilight has no way to set them.
+        let capabilities = self.capabilities.as_u64().filter(|bits| *bits != 0);
+        let parts = [
+            unknown.map(|bits| format!("the unknown intents {bits:#x}")),
+            capabilities.map(|bits| format!("the capabilities {bits:#x}")),
+            self.fields().app().filter(|_| !uses_fields).map(|app| format!("the status of {app}")),
+        ];
+        parts.into_iter().flatten().collect()
     }
 }
 
@@ -190,5 +228,23 @@ mod tests {
         assert!(BotPayload::read(r#"{"op":6,"d":{}}"#).is_none());
         assert!(matches!(read(r#"{"op":10,"d":{}}"#), BotPayload::UnknownOpcode));
         assert!(matches!(read(r#"{"op":99,"d":{}}"#), BotPayload::UnknownOpcode));
+    }
+
+    #[test]
+    fn each_part_of_an_identify_is_used_or_named() {
+        let properties =
+            json!({ "$browser": "Discord iOS", "device": "discord.py", "os": "é".repeat(99) });
+        let data =
+            json!({ "intents": 1 << 17 | 1, "capabilities": 1 << 15, "properties": properties });
+
+        let identify: Identify = serde_json::from_value(data).unwrap();
+
+        let fields = identify.fields();
+        assert_eq!((identify.intents(), fields.library(), fields.os.len()), (1, "discord.py", 64));
+        assert_eq!(
+            identify.unused(true),
+            ["the unknown intents 0x20000", "the capabilities 0x8000"]
+        );
+        assert_eq!(identify.unused(false)[2], "the status of Discord iOS");
     }
 }

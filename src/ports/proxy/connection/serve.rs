@@ -16,7 +16,7 @@ use super::{
 };
 use crate::listener::Busy;
 use crate::log::{debug, info, warn};
-use crate::model::{BotShard, SessionId};
+use crate::model::SessionId;
 use crate::proxy::{
     GatewayPort, LastRefusal,
     session::{BotSession, LEASE_MISSED_MAX, SessionEnd},
@@ -42,9 +42,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// How many commands are kept that a process sends before its READY. Libraries send a presence at most.
 const EARLY_COMMANDS_MAX: usize = 16;
-
-/// The longest name of a library that is stored.
-const LIBRARY_BYTES_MAX: usize = 64;
 
 /// The longest session id that may get into Raft's log. Those of this gateway have half as many bytes.
 const SESSION_ID_BYTES_MAX: usize = 64;
@@ -167,25 +164,29 @@ impl<'a> GatewayConnection<'a> {
         }
     }
 
-    /// Lets a new process wait: first until its shards know their guilds, so that it displaces no other in vain.
+    /// Lets a new process wait: first until its shards can serve it, so that it displaces no other in vain.
     async fn identify(
         &mut self,
         ticket: &OwnTicket,
         identify: Identify,
     ) -> Result<(), BotDisconnect> {
         let gateway = self.gateway;
-        if let Some(first) = &gateway.first_intents {
-            self.meanwhile(first.offer(identify.intents)).await?;
+        let (intents, fields) = (identify.intents(), identify.fields());
+        let allowed = if gateway.verdicts.is_some() { intents } else { gateway.intents() };
+        let bot_shard =
+            admission::check_bot_shard(&identify, allowed).map_err(|it| self.refused(it))?;
+        let uses_fields =
+            gateway.verdicts.is_some() || gateway.relay.state().identify_fields().is_some();
+        let unused = identify.unused(uses_fields).join(", ");
+        if bot_shard.index == 0 && !unused.is_empty() {
+            warn!(unused, "parts of the bot's IDENTIFY do not reach Discord");
         }
-        let bot_shard = admission::check_bot_shard(&identify, gateway.intents())
-            .map_err(|it| self.refused(it))?;
-        let library = identify.properties["browser"].as_str().unwrap_or("unknown");
         let process = BotProcess {
             bot_shard,
             session: SessionId(Uuid::new_v4().simple().to_string()),
             address: gateway.address_of(self.accepted.from),
-            library: library[..library.floor_char_boundary(LIBRARY_BYTES_MAX)].to_owned(),
-            intents: identify.intents,
+            library: fields.library().to_owned(),
+            intents,
             presence: identify
                 .presence
                 .map(|it| it.to_string())
@@ -193,14 +194,18 @@ impl<'a> GatewayConnection<'a> {
         };
         info!(%bot_shard, library = process.library, address = process.address, "a process of the bot has identified");
         self.commands.clear();
-        if !knows_guilds(gateway, bot_shard) {
+        if uses_fields {
+            self.meanwhile(gateway.relay.note_identify(fields)).await?;
+        }
+        if !may_begin(gateway, &process).map_err(|it| self.refused(it))? {
             self.wait(ticket, process.clone(), ClaimRequest::Guilds).await?;
-            let known = async {
-                while !knows_guilds(gateway, bot_shard) {
+            let admitted = async {
+                while !may_begin(gateway, &process)? {
                     sleep(CHECK_EVERY).await;
                 }
+                Ok(())
             };
-            self.meanwhile(known).await?;
+            self.meanwhile(admitted).await?.map_err(|it| self.refused(it))?;
         }
         self.wait(
             ticket,
@@ -314,9 +319,11 @@ enum Opening {
     Resume(Resume),
 }
 
-/// Whether the cluster knows the guilds of all shards that have some of this bot shard's.
-fn knows_guilds(gateway: &GatewayPort, bot_shard: BotShard) -> bool {
+/// Whether all shards of a process know their guilds, and it need not wait for its intents.
+fn may_begin(gateway: &GatewayPort, process: &BotProcess) -> Result<bool, Refusal> {
     let state = gateway.relay.state();
-    let Some(config) = state.cluster_config() else { return false };
-    bot_shard.shards(config.total).all(|shard| state.guild_counts().contains_key(&shard))
+    let is_known = |shard| state.guild_counts().contains_key(&shard);
+    let live = state.cluster_config().filter(|it| process.bot_shard.shards(it.total).all(is_known));
+    let Some(verdicts) = &gateway.verdicts else { return Ok(live.is_some()) };
+    verdicts.borrow().admits(process.intents, live.map(|it| it.intents))
 }

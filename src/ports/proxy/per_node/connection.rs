@@ -241,7 +241,7 @@ impl<'a> PerNodeConnection<'a> {
         let total = self.meanwhile(async move { hub.known_total().await }).await?;
         let (token, intents) = (&self.hub.token, self.hub.intents());
         let share = admission::check(&identify, token, intents, total).map_err(refused)?;
-        let library = identify.properties["browser"].as_str().unwrap_or("unknown").to_owned();
+        let library = identify.fields().library().to_owned();
         info!(library, "a bot has identified to this node");
         if self.hub.states.borrow().nodes().len() > 1 {
             warn!(
@@ -258,7 +258,7 @@ impl<'a> PerNodeConnection<'a> {
                 (guard, subscription, opening)
             })
             .await?;
-        self.hub.claims.with_record(share, |record| record.intents = identify.intents);
+        self.hub.claims.with_record(share, |record| record.intents = identify.intents());
         self.take_presence(share, identify.presence);
         let lent = take(&mut self.lent);
         let (handled, waiting) = opening

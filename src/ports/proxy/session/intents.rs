@@ -70,14 +70,22 @@ impl IntentFilter {
 /// Empties a message, unless the bot has written it or is mentioned in it.
 fn hide_content(message: &mut Map<String, Value>, bot: &str) {
     let mentions = message.get("mentions").and_then(Value::as_array).into_iter().flatten();
-    if mentions.chain(message.get("author")).any(|user| user["id"] == bot) {
-        return;
+    if !mentions.chain(message.get("author")).any(|user| user["id"] == bot) {
+        empty(message);
     }
+}
+
+/// Empties a message, and those that it forwards.
+fn empty(message: &mut Map<String, Value>) {
     message.remove("poll");
     for (key, value) in message {
         match key.as_str() {
             "content" | "matched_content" => *value = json!(""),
             "embeds" | "attachments" | "components" => *value = json!([]),
+            "message_snapshots" => {
+                let snapshots = value.as_array_mut().into_iter().flatten();
+                snapshots.filter_map(|it| it.get_mut("message")?.as_object_mut()).for_each(empty);
+            }
             _ => {}
         }
     }

@@ -86,7 +86,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How many messages of owners are taken before their events are written.
 const BURST: usize = 64;
 
-/// How many voice commands wait until the process has read its guilds. Its library sends at most 120 a minute.
+/// How many commands wait until the process has its guilds, or the shards its intents. Its library sends at most 120 a minute.
 const HELD_COMMANDS_MAX: usize = 1_024;
 
 /// How a session ends while its connection goes on.
@@ -414,6 +414,11 @@ impl<'a, 'c> BotSession<'a, 'c> {
             // The calls of an earlier process must end first, and only its guilds show them.
             _ if is_voice
                 && self.phase != Phase::Live
+                && self.connection.commands.len() < HELD_COMMANDS_MAX =>
+            {
+                self.connection.commands.push(command);
+            }
+            _ if self.awaits_intent(&command)
                 && self.connection.commands.len() < HELD_COMMANDS_MAX =>
             {
                 self.connection.commands.push(command);

@@ -8,9 +8,20 @@ use std::collections::BTreeSet;
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{BotSession, Phase, intents::IntentFilter, load::Loads};
+use crate::gateway::Intents;
+use crate::guilds::MemberRequest;
 use crate::model::{BotShard, ShardId, ShardSet, shard_for_guild};
+use crate::proxy::connection::bot_payload::Command;
 use crate::relay::Relay;
 use crate::state::State;
+
+/// The intents that fill a guild, or keep it up to date. A process that has begun before the shards had one of them gets
+/// its guilds anew.
+const CACHED: Intents = Intents::GUILD_MEMBERS
+    .union(Intents::GUILD_PRESENCES)
+    .union(Intents::GUILD_VOICE_STATES)
+    .union(Intents::GUILD_EMOJIS_AND_STICKERS)
+    .union(Intents::GUILD_SCHEDULED_EVENTS);
 
 /// Brings the new voice servers of calls that have kept their old session. Only that session gets them from Discord.
 #[derive(Debug)]
@@ -60,5 +71,19 @@ impl BotSession<'_, '_> {
         self.loads = Loads::default();
         let shards = self.claim.process.bot_shard.shards(config.total);
         self.subscriptions.switch_to(shards.filter(|_| self.phase != Phase::Assisting));
+        let before = state.resharding().former.last().map_or(config.intents, |it| it.intents);
+        if self.claim.process.intents & config.intents & !before & CACHED.bits() != 0 {
+            self.subscriptions.ask_for_guilds();
+            std::mem::take(&mut self.connection.commands)
+                .into_iter()
+                .for_each(|it| self.command(it));
+        }
+    }
+
+    /// Whether only the shards after a switch can answer this command.
+    pub(super) fn awaits_intent(&self, command: &Command) -> bool {
+        let Command::Guild { guild, frame } = command else { return false };
+        self.claim.process.intents & !self.gateway.intents() & Intents::GUILD_MEMBERS.bits() != 0
+            && MemberRequest::read(*guild, frame).is_some_and(|it| it.is_for_all())
     }
 }

@@ -3,15 +3,18 @@
 use super::{
     Scene,
     member::{is_bot, member_field, member_members, user_field},
-    message_parts::{content, mentions, reply},
+    message_parts::{content, forward, mentions, reply},
 };
 use crate::simulator::world::{
     names,
     profile::{Facet, User},
     recent::SentMessage,
-    snowflake::time_of,
+    snowflake::{scramble, time_of},
     write::Json,
 };
+
+/// How rarely a message forwards another one. Its id decides, so that its updates do so too.
+const FORWARDS_ONE_IN: u64 = 40;
 
 /// MESSAGE_CREATE in a guild.
 pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
@@ -67,6 +70,8 @@ fn body(json: &mut Json, scene: &mut Scene<'_>, message: SentMessage) {
         json.constant("\"format_type\":1");
         json.close();
         json.close_list();
+    } else if scramble(message.id).is_multiple_of(FORWARDS_ONE_IN) {
+        forward(json, message);
     }
 }
 

@@ -205,6 +205,31 @@ pub(super) fn reply(json: &mut Json, scene: &mut Scene<'_>, message: SentMessage
     json.close();
 }
 
+/// The message that this one forwards. Its content needs the message content intent too.
+pub(super) fn forward(json: &mut Json, message: SentMessage) {
+    let original = message.id - (60_000 << 22);
+    json.open_field("message_reference");
+    json.number("type", 1);
+    json.id("message_id", original);
+    json.id("channel_id", message.channel);
+    json.id("guild_id", message.guild.0);
+    json.close();
+    json.open_list("message_snapshots");
+    json.open();
+    json.open_field("message");
+    json.constant(concat!(
+        "\"type\":0,\"flags\":0,\"mentions\":[],\"mention_roles\":[],\"attachments\":[],\"embeds\":[],",
+        "\"components\":[],\"edited_timestamp\":null"
+    ));
+    json.time("timestamp", time_of(original));
+    let start = json.next_value("content");
+    json.string("content", pick(&names::PHRASES, original));
+    json.mark_content(start);
+    json.close();
+    json.close();
+    json.close_list();
+}
+
 /// The emoji of a reaction: a custom emoji of the guild, or a Unicode one.
 pub(super) fn emoji_field(json: &mut Json, scene: &mut Scene<'_>) {
     let emojis = scene.guild.lasting_emojis();

@@ -6,7 +6,7 @@ mod view;
 pub(super) use view::view;
 
 use crate::api::{ChangeResult, RequestError, ReshardEnd, ReshardPlan, ReshardRequest};
-use crate::model::UnixMillis;
+use crate::model::{ShardSet, UnixMillis};
 use crate::reshard::Resharder;
 use crate::state::{ClusterConfig, Command, Outcome, resharding::ReshardCommand};
 
@@ -32,6 +32,21 @@ impl Resharder {
         self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() }).await?;
         tracing::info!(target: "apolo::reshard", from = %from.total, to = %to.total, "a resharding begins");
         Ok(ReshardPlan { set: Some(self.state().resharding().last.0), ..plan })
+    }
+
+    /// Begins a resharding that keeps the total and the intents, so that each shard identifies anew.
+    pub(in crate::app::node) async fn renew_sessions(
+        &self,
+        from: ClusterConfig,
+    ) -> Result<ShardSet, RequestError> {
+        // A plan without a change is not checked, and one with more intents has the same costs.
+        let more = ClusterConfig { intents: u64::MAX, ..from };
+        let nodes = self.facts(&self.state()).await;
+        plan::plan(&self.state(), more, &nodes).map_err(RequestError::Conflict)?;
+        let options = ReshardRequest::default().options().map_err(RequestError::Malformed)?;
+        self.propose(ReshardCommand::Begin { from, to: from, options, at: UnixMillis::now() })
+            .await?;
+        Ok(self.state().resharding().last)
     }
 
     /// Closes the side set.

@@ -117,6 +117,12 @@ impl Subscriptions {
             shards.map(|shard| (shard, Feed::new(lacked.unwrap_or(Needs::Nothing)))).collect();
     }
 
+    /// Lets the next subscriptions ask for the guilds, unless the session has yet to learn which ones its process has.
+    pub(super) fn ask_for_guilds(&mut self) {
+        let known = self.feeds.values_mut().filter(|feed| feed.needs == Needs::Nothing);
+        known.for_each(|feed| feed.needs = Needs::Guilds);
+    }
+
     /// Subscribes to each shard that has another owner than its channel, or no channel. Returns the shards whose
     /// channels it has ended.
     pub(super) fn follow_owners(

@@ -1,0 +1,145 @@
+//! Lets the cluster's intents follow its bot, on a node that runs the bot and has no `--intents`.
+//!
+//! - A new cluster starts no shard before the first IDENTIFY, and takes its intents.
+//! - A resharding adds the intents that a later process asks for. If Discord refuses them, the sessions stay.
+//! - An intent is removed only if Discord refuses it, because other programs may rely on it.
+//!
+//! `situation` reads the state, `learner` decides, and this file acts. The gateway follows the [`IntentVerdict`].
+
+mod learner;
+mod situation;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::api::{RequestError, ReshardRequest};
+use crate::config::{Config, Intents};
+use crate::log::{info, warn};
+use crate::model::ShardSet;
+use crate::proxy::IntentVerdict;
+use crate::reshard::Resharder;
+use crate::state::{ClusterConfig, Command};
+use crate::vital::vital;
+use learner::{IntentLearner, IntentStep};
+use situation::Situation;
+
+/// How often the processes are compared with the shards.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// What the other parts of a node hear of the intents.
+#[derive(Debug)]
+pub(super) struct LearnedIntents {
+    /// Cancelled once the cluster has its first intents.
+    pub(super) may_start: CancellationToken,
+    pub(super) verdicts: watch::Receiver<IntentVerdict>,
+}
+
+impl LearnedIntents {
+    /// Follows the bot until `stop`. `None` if the node's intents are not the bot's to choose.
+    pub(super) fn follow(
+        config: &Config,
+        resharder: &Resharder,
+        stop: &CancellationToken,
+    ) -> Option<Self> {
+        config.takes_bots_intents.then_some(())?;
+        let learner = IntentLearner::new(&Situation::of(&resharder.state(), resharder.raft().id()));
+        let (may_start, verdict) = (CancellationToken::new(), watch::Sender::default());
+        if learner.may_start() {
+            may_start.cancel();
+        } else {
+            info!("the shards start when the bot has identified, and get its intents");
+        }
+        let learned = Self { may_start: may_start.clone(), verdicts: verdict.subscribe() };
+        let following = Box::pin(run(learner, resharder.clone(), may_start, verdict));
+        let following = stop.clone().run_until_cancelled_owned(following);
+        tokio::spawn(vital("the task that follows the bot's intents", following));
+        Some(learned)
+    }
+}
+
+async fn run(
+    mut learner: IntentLearner,
+    resharder: Resharder,
+    may_start: CancellationToken,
+    verdict: watch::Sender<IntentVerdict>,
+) {
+    let mut logged = None;
+    loop {
+        sleep(CHECK_EVERY).await;
+        let (state, now) = (resharder.state(), Instant::now());
+        let (situation, config) =
+            (Situation::of(&state, resharder.raft().id()), state.cluster_config());
+        drop(state);
+        let step = learner.decide(&situation, now);
+        verdict.send_replace(learner.verdict(&situation, now));
+        if learner.may_start() {
+            may_start.cancel();
+        }
+        let missing = situation.own.iter().fold(0, |all, it| all | it) & !situation.live;
+        metrics::gauge!("apolo_bot_intents_missing").set(missing.count_ones());
+        let Some((step, config)) = step.zip(config) else { continue };
+        match take(step, config, &resharder).await {
+            Ok(set) => {
+                learner.took(step, set, Instant::now());
+                logged = None;
+            }
+            Err(reason) => {
+                learner.failed(Instant::now());
+                if logged.as_ref() != Some(&reason) {
+                    let missing = Intents::among(missing);
+                    warn!(%missing, reason, "the shards can't follow the bot's IDENTIFY yet");
+                }
+                logged = Some(reason);
+            }
+        }
+    }
+}
+
+/// Returns the set of the resharding that the step has begun, if any.
+async fn take(
+    step: IntentStep,
+    config: ClusterConfig,
+    resharder: &Resharder,
+) -> Result<Option<ShardSet>, String> {
+    match step {
+        IntentStep::Replace(intents) => {
+            let cluster_config = ClusterConfig { intents, ..config };
+            let change = Command::Reshard { from: config.total, cluster_config };
+            resharder.raft().propose(change).await.map_err(|error| error.to_string())?;
+            info!(%cluster_config, "the cluster has the intents of the bot");
+            Ok(None)
+        }
+        IntentStep::Unhalt => {
+            resharder.raft().propose(Command::Unhalt).await.map_err(|error| error.to_string())?;
+            info!("asking Discord for the bot's intents again");
+            Ok(None)
+        }
+        IntentStep::Add(added) => {
+            let intents = Some(config.intents | added);
+            let plan = resharder.request(ReshardRequest { intents, ..ReshardRequest::default() });
+            let plan = plan.await.map_err(reason_of)?;
+            let added = Intents::among(added);
+            warn!(%added, "the bot has more intents; their events begin when new sessions have taken over, which `apolo reshard` shows");
+            Ok(plan.set.map(ShardSet))
+        }
+        IntentStep::Renew => {
+            let set = resharder.renew_sessions(config).await.map_err(reason_of)?;
+            info!("the bot has changed its mobile status, so new sessions take over");
+            Ok(Some(set))
+        }
+    }
+}
+
+fn reason_of(error: RequestError) -> String {
+    match error {
+        RequestError::Conflict(reason) | RequestError::Unavailable(reason) => reason,
+        other => format!("{other:?}"),
+    }
+}

@@ -1,0 +1,97 @@
+//! What the state says about the intents of the shards, and about those of the bot's processes. Pure.
+
+use std::collections::BTreeSet;
+
+use crate::config::Intents;
+use crate::model::{NodeId, ShardSet};
+use crate::state::{
+    State,
+    claims::{ClaimRequest, ClaimStatus},
+};
+
+/// The intent `GUILDS`. The node's copy of the guilds needs it, even if the bot does not.
+const GUILDS: u64 = 1;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Situation {
+    /// The intents of the shards.
+    pub(super) live: u64,
+    pub(super) history: History,
+    /// Whether identifies are halted, because Discord has refused these intents.
+    pub(super) is_halted: bool,
+    /// The intents of all processes together. `None` without a process.
+    pub(super) wanted: Option<u64>,
+    /// The intents of each process at this node.
+    pub(super) own: BTreeSet<u64>,
+    /// Whether this node has the first process. It then takes the steps that only one node may take.
+    pub(super) is_first: bool,
+    /// Whether each bot shard has a connected process.
+    pub(super) is_served: bool,
+    /// The app of Discord that the bot calls itself.
+    pub(super) app: Option<String>,
+    /// The newest set of shards.
+    pub(super) set: ShardSet,
+    pub(super) fate: SetFate,
+}
+
+/// How far the cluster has ever come.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum History {
+    NoIdentify,
+    NoSession,
+    #[default]
+    Sessions,
+}
+
+/// What has become of a set of shards.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum SetFate {
+    Connecting,
+    /// Discord has accepted these intents, but the set does not deliver yet.
+    Accepted(u64),
+    #[default]
+    Live,
+    /// Discord has refused its intents.
+    Refused,
+    Aborted,
+}
+
+impl Situation {
+    pub(super) fn of(state: &State, me: NodeId) -> Self {
+        let (claims, resharding) = (state.claims(), state.resharding());
+        let connected = || claims.held().filter(|it| it.status == ClaimStatus::Connected);
+        let processes = || {
+            let waiting = claims.waiting().iter().filter(|it| it.request != ClaimRequest::Fallback);
+            let all = connected().map(|it| (it.node, it.process.intents));
+            let all = all.chain(waiting.map(|it| (it.node, it.process.intents)));
+            all.map(|(node, bits)| (node, Intents::among(bits).bits()))
+        };
+        let has_begun = state.shards().values().any(|shard| shard.checkpoint().session.0 > 0);
+        Self {
+            live: state.cluster_config().map_or(0, |it| it.intents),
+            history: match state.ledger().granted() {
+                _ if has_begun => History::Sessions,
+                0 => History::NoIdentify,
+                _ => History::NoSession,
+            },
+            is_halted: state.ledger().halted().is_some_and(|it| it.code == 4014),
+            wanted: processes().map(|(_, bits)| bits | GUILDS).reduce(|all, bits| all | bits),
+            own: processes().filter(|(node, _)| *node == me).map(|(_, bits)| bits).collect(),
+            is_first: processes().next().is_some_and(|(node, _)| node == me),
+            is_served: claims.total().is_some_and(|it| connected().count() == it.get() as usize),
+            app: state.identify_fields().and_then(|it| it.app()).map(str::to_owned),
+            set: resharding.last,
+            fate: match (resharding.pending(), &resharding.aborted) {
+                (Some((side, it)), _) if it.is_proven => SetFate::Accepted(side.config.intents),
+                (Some(_), _) => SetFate::Connecting,
+                (None, Some(reason)) if reason.contains("with 4014") => SetFate::Refused,
+                (None, Some(_)) => SetFate::Aborted,
+                (None, None) => SetFate::Live,
+            },
+        }
+    }
+
+    pub(super) const fn is_resharding(&self) -> bool {
+        matches!(self.fate, SetFate::Connecting | SetFate::Accepted(_))
+    }
+}

@@ -1,0 +1,122 @@
+//! Tests that the sessions of nodes with a bot's command follow the bot's IDENTIFY.
+
+use apolo::simulator::{Options, world::EventKind};
+use harness::{
+    discord::{happen, small_bot},
+    nodes::{Nodes, PATIENT, TOKEN},
+    process::{INTENTS, Process},
+    until,
+};
+use serde_json::json;
+
+use super::{Chat, repeated};
+
+const MEMBERS: u64 = 1 << 1;
+const TYPING: u64 = 1 << 11;
+
+/// `GUILD_PRESENCES`, which is not enabled in the developer portal.
+const REFUSED: u64 = 1 << 8;
+
+/// Nodes whose command does nothing, so that the test can be the bot.
+async fn launch(count: usize, shards: u32) -> Nodes {
+    let discord =
+        Options { disallowed_intents: REFUSED, tiny_guilds: true, ..small_bot(shards, 0.0) };
+    let nodes = Nodes::launch(discord, count, &[PATIENT, "--", "/bin/sleep", "600"]).await;
+    let client = reqwest::Client::new();
+    for nth in 0..count {
+        let url = format!("http://{}/api/v10/gateway/bot", nodes.gateway(nth));
+        let ask = || client.get(&url).header("authorization", format!("Bot {TOKEN}")).send();
+        until("the gateway", async || ask().await.is_ok_and(|it| it.status().is_success())).await;
+    }
+    nodes
+}
+
+async fn identify(nodes: &Nodes, nth: usize, more: u64) -> Process {
+    Process::identify_with(nodes.gateway(nth), &json!({ "intents": INTENTS | more })).await
+}
+
+async fn has_switched(nodes: &Nodes) {
+    let is_done = async || nodes.identifies_spent() > 0 && nodes.side_set(0).await.is_none();
+    until("the switch", is_done).await;
+}
+
+async fn a_deploy_adds_an_intent_unless_discord_refuses_it(count: usize) {
+    let nodes = launch(count, 3).await;
+    let old = identify(&nodes, 0, 1 << 17).await;
+    old.ready().await;
+    let chat = Chat::at(&nodes, 10);
+
+    assert_eq!(identify(&nodes, count - 1, REFUSED).await.closed().await, 4014);
+    assert!(nodes.log(count - 1).contains("Discord refuses GUILD_PRESENCES"));
+    let new = identify(&nodes, count / 2, TYPING).await;
+    new.ready().await;
+    has_switched(&nodes).await;
+
+    happen(&nodes.discord, nodes.guilds()[0], EventKind::TypingStart);
+    new.until("the new intent's event", |got| got.count("TYPING_START") == 1).await;
+    assert_eq!(repeated(&[&old, &new], &chat.stop().await).await, 0);
+    assert_eq!((old.count("op 9"), old.count("outage"), new.count("outage")), (0, 0, 0));
+    assert_eq!((nodes.identifies_spent(), nodes.discord.truth().identifies_refused), (3, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_follows_the_intents_of_each_deploy() {
+    a_deploy_adds_an_intent_unless_discord_refuses_it(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_follows_the_intents_of_a_deploy_at_any_node() {
+    a_deploy_adds_an_intent_unless_discord_refuses_it(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_that_restarts_with_more_intents_misses_no_message_and_gets_its_members() {
+    let nodes = launch(1, 1).await;
+    let old = Process::start(nodes.gateway(0), [0, 1]).await;
+    old.close().await;
+    let (chat, guild) = (Chat::at(&nodes, 10), nodes.guilds()[0]);
+    chat.goes_on(5).await;
+
+    let new = identify(&nodes, 0, MEMBERS).await;
+    new.ready().await;
+    new.say(&json!({ "op": 8, "d": { "guild_id": guild.to_string(), "query": "", "limit": 0 } }));
+
+    let missing = async || nodes.view(0).await?.gateway?.missing_intents;
+    assert_eq!(missing().await.as_deref(), Some("GUILD_MEMBERS"));
+    new.until("the members", |got| got.count("GUILD_MEMBERS_CHUNK") == 1).await;
+    assert_eq!(missing().await, None);
+    new.until("the guilds anew", |got| got.count("GUILD_CREATE") == 20).await;
+    happen(&nodes.discord, guild, EventKind::MemberAdd);
+    new.until("the new intent's event", |got| got.count("GUILD_MEMBER_ADD") == 1).await;
+    assert_eq!((repeated(&[&new], &chat.stop().await).await, new.count("join")), (0, 0));
+    nodes.is_known_to(&new, [0, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_whose_first_intents_are_refused_starts_without_them_and_with_its_properties() {
+    let nodes = launch(1, 1).await;
+    assert_eq!(identify(&nodes, 0, REFUSED).await.closed().await, 4014);
+
+    let fields = json!({ "properties": { "$browser": "Discord iOS" }, "capabilities": 1 << 15 });
+    Process::identify_with(nodes.gateway(0), &fields).await.ready().await;
+
+    assert!(nodes.discord.is_on_mobile() && nodes.log(0).contains("the capabilities 0x8000"));
+    assert_eq!((nodes.identifies_spent(), nodes.discord.truth().identifies_refused), (0, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a whole resharding"]
+async fn a_bot_that_adds_the_mobile_status_gets_new_sessions() {
+    let nodes = launch(1, 1).await;
+    Process::start(nodes.gateway(0), [0, 1]).await.close().await;
+    assert!(!nodes.discord.is_on_mobile());
+    let chat = Chat::at(&nodes, 10);
+
+    let fields = json!({ "properties": { "browser": "Discord Android" } });
+    let new = Process::identify_with(nodes.gateway(0), &fields).await;
+    has_switched(&nodes).await;
+    chat.goes_on(10).await;
+
+    assert!(nodes.discord.is_on_mobile() && nodes.are_connected());
+    assert_eq!((repeated(&[&new], &chat.stop().await).await, nodes.identifies_spent()), (0, 1));
+}
