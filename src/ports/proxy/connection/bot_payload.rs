@@ -15,6 +15,8 @@ const PROPERTY_BYTES_MAX: usize = 64;
 #[derive(Debug)]
 pub(in crate::ports::proxy) enum BotPayload {
     Heartbeat,
+    /// A heartbeat with `"ends":true`: the process ends on purpose, and has handled the events up to this sequence number.
+    LastHeartbeat(u64),
     Identify(Box<Identify>),
     Resume(Resume),
     Command(Command),
@@ -69,6 +71,8 @@ struct Frame<'a> {
     op: u64,
     #[serde(borrow, default)]
     d: Option<&'a RawValue>,
+    #[serde(default)]
+    ends: bool,
 }
 
 #[derive(Deserialize)]
@@ -158,6 +162,7 @@ impl BotPayload {
         let frame: Frame<'_> = serde_json::from_str(text).ok()?;
         let data = frame.d.map_or("null", RawValue::get);
         Some(match frame.op {
+            1 if frame.ends => data.parse().map_or(Self::Heartbeat, Self::LastHeartbeat),
             1 => Self::Heartbeat,
             2 => Self::Identify(serde_json::from_str(data).ok()?),
             3 => Self::Command(Command::Presence(serde_json::from_str(data).ok()?)),

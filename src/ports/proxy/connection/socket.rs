@@ -33,6 +33,8 @@ pub(in crate::ports::proxy) struct BotSocket {
     answers_at: Option<Instant>,
     /// When the bot last sent anything.
     pub(in crate::ports::proxy) received_at: Instant,
+    /// The sequence number with which the process has announced its end.
+    pub(in crate::ports::proxy) ends_after: Option<u64>,
 }
 
 /// What a bot may send during a session, besides heartbeats.
@@ -57,8 +59,15 @@ impl BotSocket {
             .clone()
             .run_until_cancelled_owned(join(listen(stream, frames), write(sink, to_write)));
         let received_at = Instant::now();
-        let socket =
-            Self { outgoing, incoming, compression, disconnected, answers_at: None, received_at };
+        let socket = Self {
+            outgoing,
+            incoming,
+            compression,
+            disconnected,
+            answers_at: None,
+            received_at,
+            ends_after: None,
+        };
         (socket, async move {
             io.await;
             pending().await
@@ -90,8 +99,16 @@ impl BotSocket {
                 },
             };
             self.received_at = Instant::now();
+            if self.ends_after.is_some() && matches!(frame, Some(BotFrame::Closed { .. })) {
+                return Err(BotDisconnect::Done);
+            }
             match checked(frame)? {
+                BotFrame::Payload(BotPayload::LastHeartbeat(sequence)) => {
+                    self.ends_after = Some(sequence);
+                }
                 BotFrame::Payload(BotPayload::Heartbeat) => {
+                    // The process goes on after all, as when its `exec` has failed.
+                    self.ends_after = None;
                     self.answers_at.get_or_insert(self.received_at + HEARTBEAT_ACK_AFTER);
                 }
                 frame => return Ok(frame),
@@ -163,6 +180,23 @@ mod tests {
         let mut bytes = Vec::new();
         timeout(CLOSE_WITHIN, bot.read_to_end(&mut bytes)).await.expect("the stream ends").unwrap();
         bytes
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_announced_end_is_no_crash_unless_the_process_has_gone_on() {
+        let (last, usual) = (r#"{"op":1,"d":7,"ends":true}"#, r#"{"op":1,"d":8}"#);
+        for (texts, ends_after) in [([usual, last], Some(7)), ([last, usual], None)] {
+            let (mut socket, mut bot) = connect();
+            for text in texts {
+                let head = [0x81, 0x80 | text.len() as u8, 0, 0, 0, 0];
+                bot.write_all(&[&head, text.as_bytes()].concat()).await.unwrap();
+            }
+            bot.write_all(BOT_CLOSES).await.unwrap();
+
+            let is_done = matches!(socket.next().await, Err(BotDisconnect::Done));
+
+            assert_eq!((is_done, socket.ends_after), (ends_after.is_some(), ends_after));
+        }
     }
 
     #[tokio::test(start_paused = true)]

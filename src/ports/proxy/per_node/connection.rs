@@ -500,7 +500,7 @@ impl<'a> PerNodeConnection<'a> {
         mut session: Option<&mut PerNodeSession>,
     ) -> Result<(), BotDisconnect> {
         match checked(heard)? {
-            BotFrame::Payload(BotPayload::Heartbeat) => {
+            BotFrame::Payload(BotPayload::Heartbeat | BotPayload::LastHeartbeat(_)) => {
                 sleep(answers::HEARTBEAT_ACK_AFTER).await;
                 self.socket.write(answers::HEARTBEAT_ACK.to_owned()).await
             }

@@ -202,7 +202,12 @@ impl<T> Journal<T> {
     /// or if the process lacks something that can't be sent again.
     pub(in crate::ports::proxy) fn read_through(&mut self, sequence: u64) -> Option<Vec<T>> {
         let is_possible = (self.own..=self.sequence).contains(&sequence);
-        is_possible.then(|| self.take_out(|entry| entry.sequence <= sequence))
+        is_possible.then(|| self.remove_through(sequence))
+    }
+
+    /// The same for a session that will not continue, so that any number will do.
+    pub(in crate::ports::proxy) fn remove_through(&mut self, sequence: u64) -> Vec<T> {
+        self.take_out(|entry| entry.sequence <= sequence)
     }
 
     /// Continues after a lost connection. The process says that it has read everything up to `sequence`. Returns the

@@ -20,6 +20,7 @@
 
 mod calls;
 mod commands;
+mod deliberate_end;
 pub(super) mod ending;
 mod feed;
 #[cfg(test)]

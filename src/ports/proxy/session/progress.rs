@@ -136,6 +136,11 @@ impl ReadProgress {
         self.journal.read_through(sequence)
     }
 
+    /// Removes and returns the events up to this sequence number.
+    pub(super) fn remove_through(&mut self, sequence: u64) -> Vec<WrittenEvent> {
+        self.journal.remove_through(sequence)
+    }
+
     fn transmit(&mut self, payload: String, now: Instant) -> Transmit {
         self.written_bytes += payload.len() as u64;
         let pinged_bytes = self.pings.back().map_or(self.read_bytes, |it| it.written_bytes);

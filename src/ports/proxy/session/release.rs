@@ -176,6 +176,7 @@ impl BotSession<'_, '_> {
         self.commit(ClaimChange::HandOver).await;
         self.needs_acknowledgement = true;
         let assisted = self.deliver().await;
+        self.settle_deliberate_end();
         self.settle_read();
         match assisted {
             Interruption::Disconnected(end) => Err(end),
@@ -220,6 +221,9 @@ impl BotSession<'_, '_> {
 
     /// The session ends in an orderly way, so the process has not crashed on what it has read.
     fn count_read_as_handled(&mut self) {
+        if self.settle_deliberate_end() {
+            return;
+        }
         let read = self.progress.remove_read_if(|_| true);
         self.subscriptions.handle(read);
     }
