@@ -2,7 +2,8 @@
 
 use std::{
     fs,
-    os::unix::fs::PermissionsExt as _,
+    io::Write as _,
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -14,6 +15,8 @@ pub(crate) const SNAPSHOT: &str = "snapshot";
 pub(crate) const PROMISE: &str = "promise";
 pub(crate) const TOMBSTONE: &str = "tombstone";
 pub(crate) const RESERVED_SPACE: &str = "ballast";
+
+const GIT_IGNORE: &str = ".gitignore";
 
 /// The departure marker.
 pub(crate) const LEFT: &str = "left";
@@ -57,6 +60,19 @@ pub fn locate(path: &Path) -> PathBuf {
     }
 }
 
+/// Keeps the files that match `pattern` out of git, unless the directory has its own rules. Keys often lie in a bot's
+/// folder.
+pub(crate) fn hide_from_git(directory: &Path, pattern: &str) {
+    let path = directory.join(GIT_IGNORE);
+    // A full disk or a crash may have left an empty file.
+    if !fs::metadata(&path).is_ok_and(|found| found.len() > 0) {
+        let mut options = fs::File::options();
+        let file = options.append(true).create(true).mode(0o600).open(path);
+        // The node works without it.
+        let _ = file.and_then(|mut file| writeln!(file, "{pattern}"));
+    }
+}
+
 /// Whether the directory has a node's files in it.
 fn is_used(path: &Path) -> bool {
     [IDENTITY, TOMBSTONE, PROMISE, SNAPSHOT, SLED].iter().any(|name| path.join(name).exists())
@@ -73,7 +89,7 @@ pub(crate) fn is_ours(name: &str) -> bool {
     let is_replaced =
         |name| [SNAPSHOT, PROMISE, IDENTITY, TOMBSTONE, LEFT, LEAVING].contains(&name);
     [LOCK, SLED, RESERVED_SPACE, SNAPSHOT, PROMISE, LEFT, LEAVING].contains(&name)
-        || ["apolo.sock", "ca", "guilds", "lost+found"].contains(&name)
+        || [GIT_IGNORE, "apolo.sock", "ca", "guilds", "lost+found"].contains(&name)
         || name.strip_suffix(".new").is_some_and(is_replaced)
         || name.starts_with(QUARANTINE_PREFIX)
 }

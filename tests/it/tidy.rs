@@ -150,6 +150,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "data_dir",
             "model",
             "vital",
             "config",
@@ -225,6 +226,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "data_dir",
             "model",
             "system",
             "config",

@@ -6,6 +6,7 @@ use std::{
 };
 
 use super::{CommandFailure, output::say};
+use crate::data_dir::hide_from_git;
 use crate::model::UnixMillis;
 use crate::transport::{
     AuthorityError, CaRotation, CaRotationStage, CertificateAuthority, NODE_CERTIFICATE_LIFETIME,
@@ -92,10 +93,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), CommandFailure> {
     }
 }
 
+/// The files that git must not see. The directory may have others of the user.
+const KEYS: &str = "/ca*.key";
+
 /// Creates a CA in `ca_dir`.
 pub(super) fn create(ca_dir: &Path) -> Result<(), CommandFailure> {
     CertificateAuthority::create(ca_dir, UnixMillis::now())
-        .map(drop)
+        .map(|_| hide_from_git(ca_dir, KEYS))
         .map_err(|error| failed(&error))
 }
 
@@ -103,7 +107,7 @@ pub(super) fn create(ca_dir: &Path) -> Result<(), CommandFailure> {
 /// can depend on it.
 pub(super) fn create_anew(ca_dir: &Path) -> Result<(), CommandFailure> {
     CertificateAuthority::create_anew(ca_dir, UnixMillis::now())
-        .map(drop)
+        .map(|_| hide_from_git(ca_dir, KEYS))
         .map_err(|error| failed(&error))
 }
 

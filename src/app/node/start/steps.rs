@@ -115,7 +115,10 @@ async fn become_member(
     // Once this process owns the data directory, `apolo status` can connect to the socket in it.
     let socket = async {
         match is_open.wait_for(|open| *open).await {
-            Ok(_) => http.serve_socket(&directory).map_err(NodeError::Socket),
+            Ok(_) => {
+                crate::data_dir::hide_from_git(&directory, "*");
+                http.serve_socket(&directory).map_err(NodeError::Socket)
+            }
             Err(_never_opened) => Ok(()),
         }
     };
