@@ -72,6 +72,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     if bot.is_placed {
         config.adapt_to_bot(Path::new(".env"))?;
     }
+    config.find_token(Path::new(".env"))?;
     Box::pin(node(config, new_sessions, bot)).await
 }
 

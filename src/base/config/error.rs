@@ -125,7 +125,7 @@ pub enum ConfigError {
     /// The command needs the bot's token.
     #[error("there is no bot token: neither DISCORD_TOKEN nor DISCORD_TOKEN_FILE is set")]
     TokenMissing,
-    /// Two settings contradict each other.
+    /// Two settings contradict each other, or the bot's `.env` file has no token.
     #[error("{0}")]
     Conflict(String),
 }

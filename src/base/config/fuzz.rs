@@ -12,6 +12,7 @@ pub(crate) fn settings(bytes: &[u8]) {
     let texts = file::parse(Path::new("apolo.toml"), &text, &mut errors);
     assert!(errors.iter().all(|error| !error.to_string().is_empty()));
     let _ = text::secret(&text, &["DISCORD_TOKEN"]).map(Token::parse);
+    let _ = super::dot_env::variables(&text, &super::Environment::default());
 
     let mut config = Config::default();
     for setting in SETTINGS {

@@ -206,6 +206,8 @@ fn misspelt(environment: &Environment) -> Vec<String> {
         .flat_map(|setting| setting.env.iter().copied())
         .chain(secrets)
         .chain([FILE_VARIABLE, BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE])
+        // apolo sets these for the scripts in a bot.
+        .chain(["APOLO_BOT_SHARD", "APOLO_NODE_OPTION", "APOLO_REPORTS", "APOLO_SCRIPTS"])
         // Only `build.rs` reads it, but it resembles a setting.
         .chain(["APOLO_COMMIT"])
         .collect();

@@ -13,6 +13,7 @@
 //! ```
 
 mod deploy_order;
+pub(crate) mod dot_env;
 mod error;
 mod file;
 mod flags;
@@ -169,8 +170,13 @@ impl Config {
     /// Takes the token from the bot's `.env` file, and the intents from its IDENTIFY, unless they are set.
     pub(crate) fn adapt_to_bot(&mut self, dot_env: &Path) -> Result<(), ConfigError> {
         self.takes_bots_intents = self.origin("intents") == Origin::Default;
+        self.find_token(dot_env)
+    }
+
+    /// Takes the token from the bot's `.env` file, unless it is set. The error says where it was looked for.
+    pub(crate) fn find_token(&mut self, path: &Path) -> Result<(), ConfigError> {
         if self.token.is_none() {
-            self.token = secret::in_dot_env(dot_env)?;
+            self.token = Some(dot_env::token(path, &Environment::of_process())?);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Secrets. They are read only from the environment, or from files that it names.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::model::{Token, text};
 
@@ -34,9 +34,9 @@ pub(super) fn variable_for(key: &str) -> Option<&'static str> {
     }
 }
 
-/// Common names for a bot's token in `.env` files and in the configurations of other libraries.
-const BOT_TOKEN_NAMES: &[&str] =
-    &[DISCORD_TOKEN, "TOKEN", "BOT_TOKEN", "DISCORD_BOT_TOKEN", "CLIENT_TOKEN"];
+/// Common names for a bot's token in `.env` files and in the configurations of other libraries, the clearest first.
+pub(super) const BOT_TOKEN_NAMES: &[&str] =
+    &[DISCORD_TOKEN, "DISCORD_BOT_TOKEN", "TOKEN", "BOT_TOKEN", "CLIENT_TOKEN"];
 
 /// The secret in `variable`, or in the file that `variable` with `_FILE` names.
 pub(super) fn read(
@@ -68,35 +68,6 @@ pub(super) fn read(
     }
 }
 
-/// The bot's token in a `.env` file, if the file exists and has one.
-pub(super) fn in_dot_env(path: &Path) -> Result<Option<Token>, ConfigError> {
-    if !path.is_file() {
-        return Ok(None);
-    }
-    let text = text::read(path, FILE_BYTES_MAX).map_err(|reason| ConfigError::Secret {
-        origin: Origin::File { path: path.to_owned(), line: 1 },
-        problem: format!("can't be read: {reason}"),
-    })?;
-    Ok(among_variables(&text))
-}
-
-/// The bot's token among the variables of a `.env` file. A general name, such as `TOKEN`, may have the secret of
-/// another service, so its value must have the three parts of Discord's tokens.
-fn among_variables(text: &str) -> Option<Token> {
-    let last_of = |name: &str| text.lines().rev().find_map(|line| text::assigned(line, &[name]));
-    let is_discords = |token: &Token| {
-        token.expose().split('.').count() == 3 && !token.expose().starts_with(JSON_WEB_TOKEN)
-    };
-    let mut found = BOT_TOKEN_NAMES.iter().filter_map(|name| {
-        let token = Token::parse(last_of(name)?)?;
-        (name.starts_with("DISCORD_") || is_discords(&token)).then_some(token)
-    });
-    found.next()
-}
-
-/// The beginning of JSON Web Tokens, which have three parts too.
-const JSON_WEB_TOKEN: &str = "eyJ";
-
 /// Where the secret comes from, if it is set.
 pub(super) fn origin(environment: &Environment, variable: &str) -> Option<Origin> {
     let set = |name: &str| environment.value(name).ok().flatten();
@@ -115,20 +86,4 @@ fn parse(text: &str, variable: &'static str, origin: Origin) -> Result<Token, Co
         Token::parse(secret).ok_or_else(problem)
     });
     token.map_err(|problem| ConfigError::Secret { origin, problem })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_bots_token_is_taken_from_a_dot_env_file() {
-        let found = |text| among_variables(text).map(|token| token.expose().to_owned());
-
-        assert_eq!(found("TOKEN=x.y.z\nexport DISCORD_TOKEN='a.b.c'\r\n").unwrap(), "a.b.c");
-        assert_eq!(found("# DISCORD_TOKEN=old\nBOT_TOKEN = a.b.c # mine").unwrap(), "a.b.c");
-        for other in ["DATABASE=secret", "TOKEN=ghp_secret", "TOKEN=eyJ.b.c", "DISCORD_TOKEN="] {
-            assert_eq!(found(other), None, "{other}");
-        }
-    }
 }

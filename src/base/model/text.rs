@@ -135,7 +135,7 @@ pub(crate) fn secret<'a>(text: &'a str, names: &[&str]) -> Result<&'a str, Strin
 }
 
 /// The value of a line that assigns one to any of `names`.
-pub(crate) fn assigned<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
+fn assigned<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
     let (name, value) = line.split_once(['=', ':'])?;
     let name = name.trim_matches(is_blank);
     let name = ["export ", "set ", "ENV ", "- "]
@@ -153,7 +153,7 @@ pub(crate) fn assigned<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
 
 /// Removes a comment, the comma or semicolon of a list, and quotation marks.
 fn alone(text: &str) -> &str {
-    let text = text.split_once(" #").map_or(text, |(value, _)| value);
+    let text = [" #", "\t#"].iter().fold(text, |text, it| text.split(it).next().unwrap_or(text));
     trimmed(text.trim_matches(is_blank).trim_end_matches([',', ';']))
 }
 

@@ -23,12 +23,15 @@ const PRIVILEGED: [(&str, u64); 3] = [
     ("MESSAGE_CONTENT", 1 << 18 | 1 << 19),
 ];
 
-/// Returns the token's application, if Discord names it, and the findings.
-pub(super) async fn checks(config: &Config) -> (Option<ApplicationId>, Vec<Finding>) {
+/// Returns the token's application, if Discord names it, and the findings. `no_token` says why there is none.
+pub(super) async fn checks(
+    config: &Config,
+    no_token: Option<String>,
+) -> (Option<ApplicationId>, Vec<Finding>) {
     let clock = clock(config).await;
     let Ok(token) = config.require_token() else {
         let fix = "set DISCORD_TOKEN, or set DISCORD_TOKEN_FILE to a file that holds the token";
-        return (None, vec![clock, Finding::failure("token", "no bot token is set", fix)]);
+        return (None, vec![clock, Finding::failure("token", no_token.unwrap_or_default(), fix)]);
     };
     let limits = RestLimits { attempts: 1, deadline: WITHIN, ..RestLimits::default() };
     let rest = match DiscordRest::new(&config.discord_api, token.clone(), limits) {

@@ -80,7 +80,8 @@ impl Finding {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
-    let config = configure(arguments.flags)?;
+    let mut config = configure(arguments.flags)?;
+    let no_token = config.find_token(".env".as_ref()).err().map(|error| error.to_string());
     let mut findings = Vec::new();
     let mut tell = |found: Vec<Finding>| -> Result<(), CommandFailure> {
         if !arguments.json {
@@ -94,7 +95,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     tell(vec![machine::udp_buffers(), machine::descriptors()])?;
     tell(network::ports(&config).await)?;
     tell(network::names(&config).await)?;
-    let (application, found) = discord::checks(&config).await;
+    let (application, found) = discord::checks(&config, no_token).await;
     tell(found)?;
     tell(vec![start(&config, application).await])?;
     if arguments.json {

@@ -1,0 +1,254 @@
+//! Finds the bot's token in its `.env` file.
+//!
+//! The syntax is that of dotenv for Node.js and of python-dotenv: the last assignment counts, a quoted value may have
+//! several lines, and `#` ends an unquoted one. `${NAME}`, `${NAME:-default}` and `$NAME` are expanded. A line that is no
+//! assignment is skipped, so another program's setting never hides the token.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{self, Path},
+};
+
+use super::{ConfigError, Environment, Origin, secret::BOT_TOKEN_NAMES};
+use crate::model::{Token, text};
+
+/// The largest file that is read. Some hold certificates.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// A value is expanded no further than this, because each line could double it. A token has less than 100 bytes.
+const VALUE_BYTES_MAX: usize = 1_024;
+
+/// The beginnings of other tokens with three parts: JSON Web Tokens, and those of `SendGrid` and Mapbox.
+const OTHER_TOKENS: [&str; 4] = ["eyJ", "SG.", "pk.", "sk."];
+
+/// The bot's token, as the bot sees it after it has loaded the file.
+pub(super) fn token(path: &Path, environment: &Environment) -> Result<Token, ConfigError> {
+    let text = read(path).map_err(|reason| ConfigError::Secret {
+        origin: Origin::File { path: path.to_owned(), line: 1 },
+        problem: format!("can't be read: {reason}"),
+    })?;
+    choose(&variables(text.as_deref().unwrap_or_default(), environment), environment).ok_or_else(
+        || {
+            let names = BOT_TOKEN_NAMES.join(", ");
+            let found = text.map_or_else(
+                || "does not exist".to_owned(),
+                |_| format!("has no Discord token in {names}"),
+            );
+            let path = path::absolute(path).unwrap_or_else(|_| path.to_owned());
+            ConfigError::Conflict(format!(
+                "{}, and {} {found}. `apolo dev` needs no token",
+                ConfigError::TokenMissing,
+                path.display()
+            ))
+        },
+    )
+}
+
+/// The variables that may hold a real token, in the environment and in the files `.env*` and `*.env` of a folder.
+pub(crate) fn names_of_tokens(folder: &Path, environment: &Environment) -> BTreeSet<String> {
+    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+    let texts = files
+        .filter(|file| file.file_name().to_string_lossy().contains(".env"))
+        .filter_map(|file| read(&file.path()).ok().flatten());
+    let set = environment
+        .names()
+        .filter_map(|name| Some((name.to_owned(), environment.value(name).ok()??.to_owned())));
+    let all = texts.flat_map(|text| variables(&text, environment)).chain(set);
+    all.filter(|(name, value)| candidate(name, value).is_some() || is_real(value))
+        .map(|(name, _)| name)
+        .collect()
+}
+
+/// The file's text. Like dotenv, this minds no comment in another encoding. A virtual environment may be called `.env`.
+fn read(path: &Path) -> Result<Option<String>, String> {
+    let Some(found) = fs::metadata(path).ok().filter(fs::Metadata::is_file) else {
+        return Ok(None);
+    };
+    if found.len() > FILE_BYTES_MAX {
+        return Err(format!("it has {} bytes; the maximum is {FILE_BYTES_MAX}", found.len()));
+    }
+    let bytes = fs::read(path).map_err(|error| error.to_string())?;
+    text::decode(&bytes)
+        .or_else(|_| text::decode(String::from_utf8_lossy(&bytes).as_bytes()))
+        .map(Some)
+}
+
+/// The most likely token. As in dotenv, the environment wins over the file.
+fn choose(variables: &BTreeMap<String, String>, environment: &Environment) -> Option<Token> {
+    let of_name = |name: &str| {
+        let any_case = || variables.iter().find(|(it, _)| it.eq_ignore_ascii_case(name));
+        let written = variables.get_key_value(name).or_else(any_case).map(|(_, it)| it.as_str());
+        candidate(name, environment.value(name).ok().flatten().or(written)?)
+    };
+    let found = BOT_TOKEN_NAMES.iter().filter_map(|name| of_name(name));
+    // Of equal ones, the first is taken.
+    found.min_by_key(|token| !is_real(token.expose()))
+}
+
+/// The value, if the variable may be the bot's token. A general name, such as `TOKEN`, may have the secret of another
+/// service, so its value must have three parts.
+fn candidate(name: &str, value: &str) -> Option<Token> {
+    let name = BOT_TOKEN_NAMES.iter().find(|it| it.eq_ignore_ascii_case(name))?;
+    let token = Token::parse(value)?;
+    let text = token.expose();
+    let has_form =
+        text.split('.').count() == 3 && !OTHER_TOKENS.iter().any(|it| text.starts_with(it));
+    // dotenvx keeps encrypted values in the file.
+    let is_plain = !text.starts_with("encrypted:");
+    (is_plain && (name.starts_with("DISCORD_") || has_form)).then_some(token)
+}
+
+/// Whether the value has the form of Discord's tokens. Their first part is the bot's id of 17 to 20 digits, in Base64.
+fn is_real(value: &str) -> bool {
+    let parts: Vec<_> = value.trim_start_matches("Bot ").split('.').collect();
+    let is_digits = |id: &str| id.bytes().step_by(4).all(|it| matches!(it, b'M'..=b'O'));
+    matches!(parts[..], [id, _, _] if (23..=28).contains(&id.len()) && is_digits(id))
+}
+
+/// The variables that a file assigns.
+pub(super) fn variables(mut rest: &str, environment: &Environment) -> BTreeMap<String, String> {
+    let mut variables = BTreeMap::<String, String>::new();
+    while !rest.is_empty() {
+        if let Some((name, after_name)) = split_name(rest) {
+            let value;
+            (value, rest) = split_value(after_name);
+            let value = expand(value, |name| {
+                environment
+                    .value(name)
+                    .ok()
+                    .flatten()
+                    .or_else(|| variables.get(name).map(String::as_str))
+            });
+            variables.insert(name.to_owned(), value);
+        }
+        rest = rest.split_once('\n').map_or("", |(_, next)| next);
+    }
+    variables
+}
+
+/// The name that the first line assigns to, and all text after the sign.
+fn split_name(text: &str) -> Option<(&str, &str)> {
+    let text = text.strip_prefix("$env:").unwrap_or(text);
+    let sign = text.find(['=', ':', '\n']).filter(|at| !text[*at..].starts_with('\n'))?;
+    let name = match text::trimmed(&text[..sign]).split_whitespace().collect::<Vec<_>>()[..] {
+        [name] | ["export" | "set" | "ENV" | "-", name] => text::trimmed(name),
+        _ => return None,
+    };
+    let is_name = !name.is_empty() && name.chars().all(|it| is_in_name(it) || ".-".contains(it));
+    is_name.then(|| (name, &text[sign + 1..]))
+}
+
+/// The value at the beginning of the text, and the text after it.
+fn split_value(text: &str) -> (&str, &str) {
+    let text = text.trim_start_matches([' ', '\t']);
+    let end_of = |text: &str| text.find(['#', '\n']).unwrap_or(text.len());
+    let quoted = ['"', '\'', '`'].into_iter().find_map(|quote| {
+        let inner = text.strip_prefix(quote)?;
+        let (end, _) = inner.match_indices(quote).find(|(at, _)| !inner[..*at].ends_with('\\'))?;
+        let after = &inner[end + 1..];
+        after[..end_of(after)].trim().is_empty().then_some((&inner[..end], after))
+    });
+    let (value, after) = quoted.unwrap_or_else(|| text.split_at(end_of(text)));
+    (text::trimmed(value.trim_end().trim_end_matches([',', ';'])), after)
+}
+
+/// Replaces references to variables with their values, or with nothing.
+fn expand<'a>(mut rest: &'a str, value_of: impl Fn(&str) -> Option<&'a str>) -> String {
+    let mut expanded = String::new();
+    while let Some((before, after)) = rest.split_once('$') {
+        let braced = after.strip_prefix('{').map(|it| it.split_once('}').unwrap_or((it, "")));
+        let reference;
+        (reference, rest) = braced.unwrap_or_else(|| {
+            after.split_at(after.find(|it| !is_in_name(it)).unwrap_or(after.len()))
+        });
+        let (name, default) = reference.split_once('-').unwrap_or((reference, ""));
+        let value = value_of(name.trim_end_matches(':')).filter(|it| !it.is_empty());
+        expanded.extend([before, value.unwrap_or(default)]);
+        if expanded.len() > VALUE_BYTES_MAX {
+            return String::new();
+        }
+    }
+    expanded + rest
+}
+
+const fn is_in_name(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || letter == '_'
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// With the id of the simulator's bot.
+    const REAL: &str = "NTY3OTYwNjIxNzkxOTYyNjE0.made.up";
+
+    fn found(text: &str) -> Option<String> {
+        let environment = [("SET", "a.b.c")].into_iter().collect();
+        choose(&variables(text, &environment), &environment).map(|it| it.expose().to_owned())
+    }
+
+    #[test]
+    fn the_token_is_read_as_dotenv_reads_it() {
+        for text in [
+            "TOKEN=x.y.z\nexport DISCORD_TOKEN='a.b.c'\r\n",
+            "# DISCORD_TOKEN=old\nBOT_TOKEN = a.b.c # mine",
+            "TOKEN=x.y.z\nDISCORD_BOT_TOKEN=a.b.c",
+            "DISCORD_TOKEN=old\nDISCORD_TOKEN=a.b.c\t# it's new",
+            "DISCORD_TOKEN=a.b.c#mine",
+            "no assignment\nexport\ttoken: \"a.b.c\"# \"mine\"",
+            "X=b\nDISCORD_TOKEN=\"a.${X}.${UNSET:-c}\"",
+            "SET=x.y.z\nDISCORD_TOKEN=$SET",
+            "DISCORD_TOKEN=a.b.c\nHELP=\"write \\\"\nDISCORD_TOKEN=yours\n\"",
+            "OPEN=\"never closed\nDISCORD_TOKEN=\"a.b.c\"",
+        ] {
+            assert_eq!(found(text).as_deref(), Some("a.b.c"), "{text}");
+        }
+    }
+
+    #[test]
+    fn another_services_secret_is_not_taken() {
+        for other in [
+            "DATABASE=secret",
+            "TOKEN=ghp_secret",
+            "TOKEN=eyJ.b.c",
+            "TOKEN=SG.b.c",
+            "DISCORD_TOKEN=",
+            "DISCORD_TOKEN=${UNSET}",
+            "DISCORD_TOKEN=encrypted:abc",
+        ] {
+            assert_eq!(found(other), None, "{other}");
+        }
+        assert_eq!(found(&format!("TOKEN=x.y.z\nBOT_TOKEN={REAL}")).unwrap(), REAL);
+    }
+
+    #[test]
+    fn references_can_not_fill_the_memory() {
+        assert_eq!(found(&format!("A=a\n{}TOKEN=$A", "A=$A$A\n".repeat(100))), None);
+    }
+
+    #[test]
+    fn the_error_says_where_the_token_was_looked_for() {
+        let folder = TempDir::new().unwrap();
+        let path = folder.path().join(".env");
+        let error = || token(&path, &Environment::default()).unwrap_err().to_string();
+
+        assert!(error().contains(&format!("{} does not exist", path.display())));
+        fs::write(&path, b"# caf\xe9\nKEY=secret").unwrap();
+
+        assert!(error().contains("DISCORD_BOT_TOKEN") && !error().contains("secret"));
+    }
+
+    #[test]
+    fn a_real_token_is_recognised_under_any_name() {
+        let folder = TempDir::new().unwrap();
+        let text = format!("LOGIN={REAL}\nTOKEN=ghp_secret\nHOST=a.example.org");
+        fs::write(folder.path().join(".env.local"), text).unwrap();
+
+        let names = names_of_tokens(folder.path(), &[("KEY", REAL)].into_iter().collect());
+
+        assert_eq!(Vec::from_iter(names), ["KEY", "LOGIN"]);
+    }
+}
