@@ -22,8 +22,8 @@ const BOTS = fileURLToPath(new URL('bots', import.meta.url));
 let nextPort = 20_000;
 
 export class Stage {
-  #folder = mkdtempSync(join(tmpdir(), 'apolo-frameworks-'));
-  #ports = { discord: nextPort++, gateway: nextPort++, http: nextPort++, quic: nextPort++ };
+  folder = mkdtempSync(join(tmpdir(), 'apolo-frameworks-'));
+  ports = { discord: nextPort++, gateway: nextPort++, http: nextPort++, quic: nextPort++ };
   #running = new Map();
   #shards;
   /** The output of all processes, for the message of a failure. */
@@ -35,23 +35,23 @@ export class Stage {
 
   /** Writes JSON files into the bot's home folder. `files` gets that folder, and returns the contents by path. */
   writeFiles(files) {
-    for (const [path, content] of Object.entries(files(this.#folder))) {
-      mkdirSync(dirname(join(this.#folder, path)), { recursive: true });
-      writeFileSync(join(this.#folder, path), JSON.stringify(content));
+    for (const [path, content] of Object.entries(files(this.folder))) {
+      mkdirSync(dirname(join(this.folder, path)), { recursive: true });
+      writeFileSync(join(this.folder, path), JSON.stringify(content));
     }
   }
 
   async startDiscord() {
     // Four guilds for each shard leave none of them empty.
     const size = `--shards ${this.#shards} --guilds ${4 * this.#shards} --tiny-guilds --event-rate 0`;
-    this.#start('discord', `simulate --port ${this.#ports.discord} ${size}`.split(' '));
-    await this.#until('the simulator listens', () => this.truth().catch(() => false));
+    this.start('discord', `simulate --port ${this.ports.discord} ${size}`.split(' '));
+    await this.until('the simulator listens', () => this.truth().catch(() => false));
   }
 
   async startNode() {
-    const { discord, gateway, http, quic } = this.#ports;
+    const { discord, gateway, http, quic } = this.ports;
     const settings = {
-      'data-dir': join(this.#folder, 'data'),
+      'data-dir': join(this.folder, 'data'),
       'discord-api': `http://127.0.0.1:${discord}/api/v10`,
       'gateway-addr': `127.0.0.1:${gateway}`,
       'http-addr': `127.0.0.1:${http}`,
@@ -62,15 +62,36 @@ export class Stage {
       // Red asks for all intents.
       intents: 'ALL',
     };
-    this.#start('node', ['run', ...Object.entries(settings).map(([name, value]) => `--${name}=${value}`)]);
+    this.start('node', ['run', ...Object.entries(settings).map(([name, value]) => `--${name}=${value}`)]);
     const ask = () => fetch(`http://127.0.0.1:${gateway}/api/v10/gateway`);
-    await this.#until('the node accepts bots', async () => (await ask().catch(() => undefined))?.ok);
+    await this.until('the node accepts bots', async () => (await ask().catch(() => undefined))?.ok);
   }
 
-  async startBot(command) {
-    const variables = { APOLO_GATEWAY_URL: `http://127.0.0.1:${this.#ports.gateway}` };
-    const bot = this.#start('bot', ['exec', '--', ...command], variables);
-    await this.#until('the bot is ready', () => bot.output.includes('the bot is ready'));
+  async startBot(command, variables) {
+    const bot = this.exec(command, variables);
+    await this.until('the bot is ready', () => bot.output.includes('the bot is ready'));
+    return bot;
+  }
+
+  exec(command, variables) {
+    const APOLO_GATEWAY_URL = `http://127.0.0.1:${this.ports.gateway}`;
+    return this.start('bot', ['exec', '--', ...command], { APOLO_GATEWAY_URL, ...variables });
+  }
+
+  /** Starts a bot without apolo, at the simulator. */
+  async startAlone([program, ...args]) {
+    const DIRECT_API = `http://127.0.0.1:${this.ports.discord}/api`;
+    const DIRECT_GATEWAY = (await this.#ask('/api/v10/gateway/bot')).url;
+    const bot = this.start('bot', args, { DIRECT_API, DIRECT_GATEWAY }, { program });
+    await this.until('the bot is ready', () => bot.output.includes('the bot is ready'));
+  }
+
+  /** Waits until a process ends by itself. Returns its exit status and its output. */
+  async ended(name) {
+    const started = this.#running.get(name);
+    await this.until(`the ${name} ends`, () => (started.child.exitCode ?? started.child.signalCode) !== null);
+    await this.kill(name);
+    return { status: started.child.exitCode, output: started.output };
   }
 
   /** Sends SIGKILL to `bot`, `node` or `discord`, and to all processes that it has started. */
@@ -89,7 +110,7 @@ export class Stage {
 
   async close() {
     for (const name of [...this.#running.keys()]) await this.kill(name);
-    rmSync(this.#folder, { recursive: true, force: true });
+    rmSync(this.folder, { recursive: true, force: true });
   }
 
   /** A user writes a message on each shard. */
@@ -105,14 +126,14 @@ export class Stage {
 
   async untilAnswered(messages) {
     for (const { id, channel_id: channel } of messages) {
-      await this.#until(`the bot answers the message ${id}`, async () => {
+      await this.until(`the bot answers the message ${id}`, async () => {
         const answers = await this.#ask(`/api/v10/channels/${channel}/messages`);
         return answers.some(({ content }) => content === `read ${id}`);
       });
     }
     // If the node were killed during a request, the bot would get an error, which these bots do not handle.
     const count = (text) => this.#running.get('bot').output.split(text).length - 1;
-    await this.#until('the bot has no open request', () => {
+    await this.until('the bot has no open request', () => {
       const ended = count('an answer has ended');
       return ended >= messages.length && ended === count('an answer begins');
     });
@@ -123,7 +144,7 @@ export class Stage {
   }
 
   async #ask(path, body) {
-    const response = await fetch(`http://127.0.0.1:${this.#ports.discord}${path}`, {
+    const response = await fetch(`http://127.0.0.1:${this.ports.discord}${path}`, {
       method: body ? 'POST' : 'GET',
       headers: { authorization: `Bot ${TOKEN}`, 'content-type': 'application/json' },
       body: JSON.stringify(body),
@@ -132,10 +153,11 @@ export class Stage {
     return response.json();
   }
 
-  #start(name, args, variables) {
-    const home = this.#folder;
-    const env = { PATH: process.env.PATH, HOME: home, TMPDIR: home, DISCORD_TOKEN: TOKEN, ...variables };
-    const child = spawn(APOLO, args, { cwd: BOTS, env, stdio: ['ignore', 'pipe', 'pipe'] });
+  start(name, args, variables, { program = APOLO, cwd = BOTS } = {}) {
+    const home = this.folder;
+    const folders = { HOME: home, TMPDIR: home, XDG_CACHE_HOME: join(home, 'cache') };
+    const env = { PATH: process.env.PATH, ...folders, DISCORD_TOKEN: TOKEN, ...variables };
+    const child = spawn(program, args, { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] });
     const started = { child, closed: once(child, 'close'), output: '' };
     for (const stream of [child.stdout, child.stderr]) {
       stream.setEncoding('utf8').on('data', (text) => {
@@ -148,7 +170,7 @@ export class Stage {
   }
 
   /** Waits for a condition. Fails at once if a process ends by itself. */
-  async #until(what, condition) {
+  async until(what, condition) {
     const deadline = performance.now() + WAIT_MS_MAX;
     while (!(await condition())) {
       for (const [name, { child }] of this.#running) {

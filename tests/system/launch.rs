@@ -216,3 +216,14 @@ async fn doctor_predicts_that_a_start_refuses_changed_intents() {
     assert_eq!(changed.status().await, Some(1));
     assert!(changed.said().contains("FAIL  start        --intents asks for GUILDS"));
 }
+
+#[test]
+#[ignore = "installs Bun, Deno and pm2, and takes minutes"]
+fn bots_behave_as_they_do_alone_in_the_rarer_cases_too() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frameworks/run");
+    let mut run = std::process::Command::new(script);
+
+    let status = run.arg(apolo().get_program()).env("ALL_CASES", "1").status();
+
+    assert!(status.unwrap().success());
+}

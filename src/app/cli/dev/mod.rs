@@ -24,7 +24,10 @@ use super::{
     CommandFailure,
     client::ApiClient,
     configure::configure,
-    launch::{BotCommand, Supervisor, beside},
+    launch::{
+        BotCommand, Supervisor, beside,
+        bypass::{BypassGuard, guarded},
+    },
     output::{reached, say, thousands},
     run::consumers,
 };
@@ -100,12 +103,15 @@ impl Arguments {
     }
 
     /// The supervisor of the user's bot, if there is one.
-    fn bot(&self, gateway: Option<SocketAddr>) -> Result<Option<Supervisor>, CommandFailure> {
+    fn bot(
+        &self,
+        gateway: Option<SocketAddr>,
+    ) -> Result<Option<(Supervisor, BypassGuard)>, CommandFailure> {
         if self.command.is_empty() {
             return Ok(None);
         }
         let command = BotCommand::local(self.command.clone(), gateway)?;
-        Ok(Some(Supervisor::new(command.with_variable("DISCORD_TOKEN", self.token().expose()))))
+        BypassGuard::around(command, &self.token()).map(Some)
     }
 
     /// The terminal, unless the user's bot writes to it. A table would overwrite its output.
@@ -227,7 +233,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     };
     let node = Node::start(options).await?;
     let run = DevRun { simulator, node, bot, started: Instant::now() };
-    let own_bot = arguments.bot(run.node.gateway_addr())?;
+    let (own_bot, guard) = arguments.bot(run.node.gateway_addr())?.unzip();
     let own_bot = own_bot.map(|bot| bot.at(&run.node, config.deploy));
     introduce(&run, &config, log)?;
     let limit = arguments.run_for.map(|span| run.started + span);
@@ -235,7 +241,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         live::watch(&run, screen, arguments.max_concurrency, &stop, limit).await;
         finish(run, config).await
     };
-    beside(own_bot, &stop, Box::pin(watched)).await
+    beside(own_bot, &stop, guarded(guard, &stop, Box::pin(watched))).await
 }
 
 /// The configuration of a single node.

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use rustix::process::{Pid, Signal, getpgrp, getpid, kill_process, setsid};
 use url::Url;
 
-use super::{BotCommand, caught, not_started, shell_status, silence};
+use super::{BotCommand, caught, failover, not_started, shell_status, silence};
 use crate::cli::{CommandFailure, configure::warn, output::say, tether};
 use crate::config::GATEWAY_URL_VARIABLE;
 use crate::node::free_port;
@@ -29,9 +29,9 @@ const OF_TERMINAL: [Signal; 2] = [Signal::INT, Signal::QUIT];
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(in crate::app::cli) struct Arguments {
-    /// Address of a node's gateway
-    #[arg(long, value_name = "URL", env = GATEWAY_URL_VARIABLE, hide_env_values = true, default_value = "http://127.0.0.1:7420", value_parser = gateway)]
-    gateway: String,
+    /// Address of a node's gateway, or of several with commas between them
+    #[arg(long, value_name = "URL", env = GATEWAY_URL_VARIABLE, hide_env_values = true, default_value = "http://127.0.0.1:7420", value_delimiter = ',', value_parser = gateway)]
+    gateway: Vec<String>,
     /// Become the command, and end as soon as this process does, which must be the parent
     #[arg(long, hide = true, value_name = "PID")]
     end_with: Option<i32>,
@@ -50,6 +50,7 @@ const EXAMPLES: &str = "\
 Examples:
   apolo exec -- node bot.js                                 at the node on this machine
   apolo exec --gateway http://apolo:7420 -- python bot.py   at a node elsewhere
+  apolo exec --gateway node-1,node-2,node-3 -- npm start    at any that answers
 
 The command, and all Node.js and Python processes that it starts, reach the node
 instead of Discord's API and gateway. Signals are passed on, and the exit status
@@ -84,7 +85,10 @@ pub(in crate::app::cli) fn run(arguments: Arguments) -> Result<(), CommandFailur
     }
     match end_with {
         Some(parent) => tether::end_with(parent).and_then(|()| Err(replace_process(&command))),
-        None => crate::cli::wait_for(watch(BotCommand::new(command, gateway)?)),
+        None => crate::cli::wait_for(async {
+            let (gateway, _forwarding) = failover::one_address(gateway).await?;
+            watch(BotCommand::new(command, gateway)?).await
+        }),
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::BotCommand;
 
 /// How long a bot may take to connect. Large frameworks need ten seconds on a small machine.
-const CONNECTS_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const CONNECTS_WITHIN: Duration = Duration::from_secs(30);
 
 /// How long the node may take to answer. One that has no cluster yet says so after 10 s.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(12);
@@ -26,7 +26,8 @@ pub(super) async fn explain(bot: &BotCommand) -> Option<String> {
     tokio::time::sleep(CONNECTS_WITHIN).await;
     let client = reqwest::Client::builder().no_proxy().timeout(ANSWERS_WITHIN).build().ok()?;
     let answer = client.get(format!("{}/api/v10/gateway", bot.gateway)).send().await;
-    let has = |name| bot.folder.path().join(name).exists();
+    // A cleaned folder proves nothing.
+    let has = |name| bot.reports.path().join(name).exists() || !bot.reports.path().exists();
     let signs = Signs {
         node: answer.ok().map(|answer| answer.status().as_u16()),
         has_asked: has("rest"),
@@ -47,7 +48,7 @@ const fn cause(signs: Signs) -> Option<&'static str> {
             "it has sent REST requests, but opened no gateway connection; check that it has the node's token, and that it logs in"
         }
         Signs { node: Some(200), .. } => {
-            "it has sent nothing there, so it may be talking to Discord itself; apolo redirects only Node.js and Python, and only if the command keeps NODE_OPTIONS and PYTHONPATH (no sudo, docker or `python -I`); other bots need their library's setting"
+            "it has sent nothing there, so it may be talking to Discord itself; apolo redirects only Node.js, Bun, Deno and Python, and only if it can set NODE_OPTIONS and PYTHONPATH (no sudo, docker or `python -I`); other bots need their library's setting"
         }
         Signs { node: Some(_), .. } => "this is not a node's gateway, whose usual port is 7420",
     })

@@ -31,6 +31,7 @@ use super::{
     Arguments, TOKEN, bot_token, gateway, listen, logs, picture::DrawnLines, reshard_command,
     verdict::of_live_shards,
 };
+use crate::cli::launch::bypass::{BypassGuard, guarded};
 use crate::cli::{
     CommandFailure, ca,
     client::ApiClient,
@@ -134,7 +135,7 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
     };
     // The nodes are dropped with this future, which ends their processes.
     tokio::select! {
-        result = live(run, arguments, own_bot, &stop) => result,
+        result = live(run, arguments, own_bot.unzip(), &stop) => result,
         () = at_once.cancelled() => Err(CommandFailure::failed("a second signal stopped the run at once")),
     }
 }
@@ -158,7 +159,7 @@ async fn open_gateway(
 async fn live(
     mut run: ClusterRun,
     arguments: &Arguments,
-    own_bot: Option<Supervisor>,
+    (own_bot, guard): (Option<Supervisor>, Option<BypassGuard>),
     stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
     run.come_up(arguments, stop).await?;
@@ -168,7 +169,7 @@ async fn live(
         run.watch(stop, limit).await?;
         finish::finish(run, &last_call).await
     };
-    beside(own_bot, stop, Box::pin(watched)).await
+    beside(own_bot, stop, guarded(guard, stop, Box::pin(watched))).await
 }
 
 /// The nodes with their addresses. Creates the certificate authority if needed.

@@ -1,0 +1,189 @@
+//! Keeps a bot under `apolo dev` from the real Discord, in case it does not load the scripts.
+//!
+//! Each variable with a token gets the simulator's instead; dotenv overwrites no variable. A token in the code or in
+//! another file can't be hidden. So on Linux the bot's processes are watched until the scripts have redirected it.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    future::pending,
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::{
+    net::lookup_host,
+    sync::OnceCell,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{BotCommand, Supervisor, not_started, scripts::is_runtime, silence::CONNECTS_WITHIN};
+use crate::cli::CommandFailure;
+use crate::config::{Environment, dot_env};
+use crate::model::Token;
+
+/// How often the processes are looked at. A login takes two TLS handshakes and a request before its IDENTIFY.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+const DISCORDS_HOSTS: [&str; 2] = ["discord.com", "gateway.discord.gg"];
+const HTTPS_PORT: u16 = 443;
+
+/// Watches the bot of `apolo dev`.
+#[derive(Debug)]
+pub(in crate::app::cli) struct BypassGuard {
+    reports: PathBuf,
+}
+
+impl BypassGuard {
+    /// Replaces the bot's tokens with the simulator's. Returns its supervisor and its guard.
+    pub(in crate::app::cli) fn around(
+        mut command: BotCommand,
+        token: &Token,
+    ) -> Result<(Supervisor, Self), CommandFailure> {
+        let (own, reports) = (Environment::of_process(), command.reports.path().to_owned());
+        // If this folder exists, each process reports there that it has loaded the scripts.
+        fs::create_dir(reports.join("loaded")).map_err(|error| not_started(&error))?;
+        for name in dot_env::names_of_tokens(Path::new("."), &own) {
+            command = command.with_variable(&name, token.expose());
+        }
+        if own.raw("DISCORD_TOKEN_FILE").is_some() {
+            let file = reports.join("simulated-token");
+            fs::write(&file, token.expose()).map_err(|error| not_started(&error))?;
+            command = command.with_variable("DISCORD_TOKEN_FILE", &file.to_string_lossy());
+        }
+        let command = command.with_variable("DISCORD_TOKEN", token.expose());
+        Ok((Supervisor::new(command), Self { reports }))
+    }
+}
+
+/// Runs `node` to its end. If the bot goes past apolo, it is killed, and the run fails.
+pub(in crate::app::cli) async fn guarded<T>(
+    guard: Option<BypassGuard>,
+    stop: &CancellationToken,
+    node: impl Future<Output = Result<T, CommandFailure>>,
+) -> Result<T, CommandFailure> {
+    let Some(BypassGuard { reports }) = guard else { return node.await };
+    let sign = tokio::select! {
+        ended = node => return ended,
+        Some(sign) = stop.run_until_cancelled(sign_of_bypass(&reports)) => sign,
+    };
+    for pid in processes().into_iter().filter_map(Pid::from_raw) {
+        let _ = kill_process(pid, Signal::KILL);
+    }
+    Err(CommandFailure::failed(format!("the bot goes past apolo, and was stopped: {sign}")).help(
+            "apolo redirects Node.js, Bun, Deno and Python. Add to NODE_OPTIONS and PYTHONPATH instead of replacing them, and use neither sudo nor `python -I`. Or set your library's API address to the gateway above.",
+        ))
+}
+
+/// Waits for a sign that the bot goes past apolo. A bot that reaches the node by its own setting shows none.
+async fn sign_of_bypass(reports: &Path) -> &'static str {
+    let (began, discord) = (Instant::now(), OnceCell::new());
+    let (mut runtimes, mut has_local_peer) = (BTreeSet::new(), false);
+    let mut earlier_sockets = [BTreeSet::new(), BTreeSet::new()];
+    let lacks_scripts = |pid: &i32| !reports.join(format!("loaded/{pid}")).exists();
+    // A cleaned folder proves nothing.
+    while reports.join("loaded").exists() && !reports.join("gateway").exists() {
+        // 1. Look at the connections. The kernel's table is slow to read, so only while a socket is new.
+        let processes = processes();
+        let sockets: BTreeSet<_> =
+            processes.iter().copied().filter(lacks_scripts).flat_map(sockets).collect();
+        let peers =
+            if sockets.is_subset(&earlier_sockets[0]) { Vec::new() } else { peers(&sockets) };
+        earlier_sockets[0] = std::mem::replace(&mut earlier_sockets[1], sockets);
+        for peer in peers {
+            if peer.port() == HTTPS_PORT
+                && discord.get_or_init(discords_addresses).await.contains(&peer)
+            {
+                return "it has connected to Discord itself";
+            }
+            has_local_peer |= peer.ip().is_loopback();
+        }
+        // 2. Without a network or behind a proxy, the bot shows no such connection.
+        runtimes.extend(
+            processes
+                .iter()
+                .filter(|it| program(**it).is_some_and(|it| is_runtime(it.as_os_str()))),
+        );
+        runtimes.retain(lacks_scripts);
+        let is_over = processes.is_empty() || began.elapsed() >= CONNECTS_WITHIN;
+        if is_over && !runtimes.is_empty() && !has_local_peer && !reports.join("rest").exists() {
+            return "it has neither loaded apolo's script nor connected to the node";
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    pending().await
+}
+
+async fn discords_addresses() -> Vec<SocketAddr> {
+    let mut addresses = Vec::new();
+    for host in DISCORDS_HOSTS {
+        addresses.extend(lookup_host((host, HTTPS_PORT)).await.into_iter().flatten());
+    }
+    addresses
+}
+
+/// The descendants of this process, without those that run apolo.
+fn processes() -> Vec<i32> {
+    let own = std::process::id().cast_signed();
+    let (mut found, mut parents) = (Vec::new(), vec![own]);
+    while let Some(pid) = parents.pop() {
+        for thread in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
+            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            parents.extend(children.split_whitespace().filter_map(|it| it.parse::<i32>().ok()));
+        }
+        if program(pid) != program(own) {
+            found.push(pid);
+        }
+    }
+    found
+}
+
+fn program(pid: i32) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/exe")).ok()
+}
+
+/// The inodes of a process's sockets.
+fn sockets(pid: i32) -> impl Iterator<Item = u64> {
+    fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten().filter_map(|file| {
+        let target = fs::read_link(file.path()).ok()?;
+        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    })
+}
+
+/// The addresses that these sockets connect to.
+fn peers(sockets: &BTreeSet<u64>) -> Vec<SocketAddr> {
+    let tables =
+        ["/proc/net/tcp", "/proc/net/tcp6"].map(|it| fs::read_to_string(it).unwrap_or_default());
+    let rows = tables.iter().flat_map(|table| table.lines()).filter_map(connection);
+    rows.filter(|(inode, _)| sockets.contains(inode)).map(|(_, peer)| peer).collect()
+}
+
+/// The inode and the peer in a row of `/proc/net/tcp`. An address is written as words in the machine's byte order.
+fn connection(row: &str) -> Option<(u64, SocketAddr)> {
+    let fields: Vec<_> = row.split_whitespace().collect();
+    let (address, port) = fields.get(2)?.split_once(':')?;
+    let word = |at: usize| u32::from_str_radix(address.get(8 * at..8 * at + 8)?, 16).ok();
+    let bytes: Vec<_> = (0..4).map_while(word).flat_map(u32::to_ne_bytes).collect();
+    let short = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    let address = short.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
+    let peer = SocketAddr::new(address.to_canonical(), u16::from_str_radix(port, 16).ok()?);
+    Some((fields.get(9)?.parse().ok()?, peer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_is_read_from_the_tables_of_both_families() {
+        for address in ["010200C0", "0000000000000000FFFF0000010200C0"] {
+            let row = format!("0: {address}:9C40 {address}:01BB 01 0:0 0:0 0 1000 0 77 1");
+
+            assert_eq!(connection(&row), Some((77, "192.0.2.1:443".parse().unwrap())));
+        }
+        assert_eq!(connection("sl local_address rem_address st"), None);
+    }
+}
