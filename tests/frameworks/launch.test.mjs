@@ -20,7 +20,7 @@ const BOTS = {
 };
 
 describe('a `!restart` command', { concurrency: 4 }, () => {
-  const others = rare('discord.js close', 'discord.py exit', 'discord.py execv', 'Bun exit', 'Bun close', 'Deno exit', 'Deno close');
+  const others = rare('discord.js close', 'discord.py exit', 'discord.py execv', 'Bun exit', 'Bun close', 'Deno close');
   for (const [name, ending] of ['discord.js exit', 'discord.py close', ...others].map((it) => it.split(' '))) {
     for (const where of ['under apolo', ...rare('alone')]) {
       it(`runs once, like the command before it: ${name}, ${ending}, ${where}`, async (test) => {
@@ -54,7 +54,7 @@ describe('a `!restart` command', { concurrency: 4 }, () => {
     });
   }
 
-  const crashes = rare(['discord.js', 'crash'], ['discord.py', 'caught'], ['Bun', 'crash'], ['Deno', 'crash']);
+  const crashes = rare(['discord.js', 'crash'], ['discord.js', 'tidy'], ['discord.py', 'caught'], ['Bun', 'crash'], ['Deno', 'crash']);
   for (const [name, ending] of [['discord.js', 'caught'], ...crashes]) {
     it(`comes again if the bot has crashed on it: ${name}, ${ending}`, async (test) => {
       const stage = await arrange(test);

@@ -14,6 +14,7 @@ const ENDINGS = {
   close: () => client.destroy().then(() => process.exit(0)),
   crash,
   caught: () => process.on('unhandledRejection', ENDINGS.exit) && crash(),
+  tidy: () => process.on('uncaughtException', ENDINGS.close) && crash(),
 };
 
 client.once(Events.ClientReady, () => {

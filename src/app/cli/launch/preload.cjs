@@ -25,6 +25,8 @@ const HEAD_BYTES = 128;
 
 /** An exit this soon after an uncaught error is part of the crash. Error reporters take up to two seconds. */
 const CRASH_MS = 3000;
+/** After the usual code 1000, the node would count the events that a crashing bot has read as handled. */
+const CLOSED_BY_CRASH = 4000;
 
 const node = process.env.APOLO_GATEWAY_URL && new URL(process.env.APOLO_GATEWAY_URL);
 const reported = new Set();
@@ -172,8 +174,13 @@ function followEvents(socket) {
   if (socket.prependListener) socket.prependListener('message', note);
   else socket.addEventListener('message', ({ data }) => note(data));
   socket.addEventListener('close', () => connections.delete(socket));
-  // With another code, the library means to resume.
-  before(socket, 'close', (code) => (code === 1000 || code === 1001) && announceEnd(socket, progress.received));
+  const { close } = socket;
+  socket.close = function (...args) {
+    // With another code, the library means to resume.
+    if (args[0] !== 1000 && args[0] !== 1001) return close.apply(this, args);
+    announceEnd(socket, progress.received);
+    return close.apply(this, isCrashing() ? [CLOSED_BY_CRASH] : args);
+  };
 }
 
 function headOf(data) {
@@ -192,9 +199,13 @@ function announceExit() {
   syncBuiltinESMExports();
 }
 
+function isCrashing() {
+  return performance.now() < crashedAt + CRASH_MS;
+}
+
 /** Says that the events up to `sequence` are handled. Older nodes see only a heartbeat. */
 function announceEnd(socket, sequence) {
-  if (socket.readyState !== socket.OPEN || !(sequence >= 0) || performance.now() < crashedAt + CRASH_MS) return;
+  if (socket.readyState !== socket.OPEN || !(sequence >= 0) || isCrashing()) return;
   socket.send(JSON.stringify({ op: 1, d: sequence, ends: true }));
 }
 

@@ -29,6 +29,8 @@ GATEWAY_HOST = r"gateway(-[a-z0-9-]+)?\.discord\.gg"
 # The beginning of an event from a node, which is readable even with compression, and the most bytes that it has.
 EVENT_HEAD = r'\{"t":"\w+","s":(\d+),"op":0,'
 HEAD_BYTES = 128
+# After the usual code 1000, the node would count the events that a crashing bot has read as handled.
+CLOSED_BY_CRASH = 4000
 
 reported: set[str] = set()
 exit_hooks: list[Callable[[], None]] = []
@@ -120,6 +122,15 @@ class Connection:
         self.received = self.started = 0
         # False while the library works on a message, and after it has failed on one.
         self.is_reading = False
+        # The whole bot may run in an `except` block.
+        self.earlier_error = sys.exc_info()[1]
+
+    def is_crashing(self) -> bool:
+        """Whether the caller runs because of an error, as in `except Exception: sys.exit(1)`."""
+        error = sys.exc_info()[1] or getattr(sys, "last_value", None)
+        while error is not None and not isinstance(error, Exception):
+            error = error.__context__
+        return not self.is_reading or error not in (None, self.earlier_error)
 
     def start(self, sequence: int) -> None:
         if not is_exiting():
@@ -127,7 +138,7 @@ class Connection:
 
     def announce_end(self, sequence: int) -> None:
         """Says that the events up to `sequence` are handled. Older nodes see only a heartbeat."""
-        if not self.is_reading or is_crashing() or self.process != os.getpid() or self.transport.is_closing():
+        if self.is_crashing() or self.process != os.getpid() or self.transport.is_closing():
             return
         text = b'{"op":1,"d":%d,"ends":true}' % sequence
         try:
@@ -142,14 +153,6 @@ def is_exiting() -> bool:
     return isinstance(sys.exc_info()[1], (SystemExit, KeyboardInterrupt))
 
 
-def is_crashing() -> bool:
-    """Whether the caller runs because of an error, as in `except Exception: sys.exit(1)`."""
-    error = sys.exc_info()[1] or getattr(sys, "last_value", None)
-    while error is not None and not isinstance(error, Exception):
-        error = error.__context__
-    return error is not None
-
-
 def announce_ends(module: ModuleType) -> None:
     """Follows aiohttp's WebSockets that lead to a node, and announces the end of a session or of the process."""
     import atexit
@@ -158,7 +161,8 @@ def announce_ends(module: ModuleType) -> None:
     from weakref import WeakKeyDictionary
 
     connections: WeakKeyDictionary[Any, Connection] = WeakKeyDictionary()
-    receive, event_head = module.ClientWebSocketResponse.receive, re.compile(EVENT_HEAD)
+    receive, close = module.ClientWebSocketResponse.receive, module.ClientWebSocketResponse.close
+    event_head = re.compile(EVENT_HEAD)
 
     async def receive_and_note(socket: Any, *args: Any, **options: Any) -> Any:
         connection = connections.get(socket)
@@ -177,18 +181,20 @@ def announce_ends(module: ModuleType) -> None:
             connections[socket] = Connection(socket._writer.transport)
         return message
 
-    def on_close(socket: Any, code: int = 1000, **_: Any) -> None:
+    async def announce_and_close(socket: Any, *, code: int = 1000, **options: Any) -> Any:
         connection = connections.pop(socket, None)
         # With another code, the library means to resume.
         if connection and code in (1000, 1001):
             connection.announce_end(connection.started if is_exiting() else connection.received)
+            code = CLOSED_BY_CRASH if connection.is_crashing() else code
+        return await close(socket, code=code, **options)
 
     def on_exit() -> None:
         for connection in list(connections.values()):
             connection.announce_end(connection.started)
 
     module.ClientWebSocketResponse.receive = receive_and_note
-    before(module.ClientWebSocketResponse, "close", on_close)
+    module.ClientWebSocketResponse.close = announce_and_close
     atexit.register(on_exit)
     exit_hooks.append(on_exit)
 
