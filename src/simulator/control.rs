@@ -55,7 +55,9 @@ PUT    /simulator/rest       give the REST API rate limits, or none with null; {
                              {"global":1200,"is_sliding":true,"latency_ms":80,"forbidden_channels":[17]}
 GET    /simulator/rest       these limits with all their fields, and the requests since they were set
 PUT    /simulator/distortions/TOTAL
-                             delay or alter the events of one number of shards: {"delay_ms":10000,"alters":true}
+                             delay or alter the events of one number of shards: {"delay_ms":10000,"alters":true,
+                             "reorders_keys":true,"misses_one_in":1000,"doubles_one_in":1000,"swaps_one_in":1000}
+POST   /simulator/guilds     let the bot grow: {"join":500}; a shard with more than 2,500 guilds is closed with 4011
 GET    /simulator/guilds     ids of the guilds that the bot is in; ?shard=3&total=16 for one shard's
 GET    /simulator/guilds/ID  a guild as it is now: what GUILD_CREATE would say
 POST   /simulator/guilds/ID/events

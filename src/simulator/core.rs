@@ -17,6 +17,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     armed::Armed,
+    distortion::Distortion,
     fault::{Fault, Step, Url},
     identify::IdentifyRecords,
     log::TruthLog,
@@ -25,7 +26,7 @@ use super::{
     rest,
     rules::{Rule, Violation},
     session::SimulatedSession,
-    shard::{Distortion, ShardState, SimulatedShard},
+    shard::{ShardState, SimulatedShard},
     truth::{ConnectionEnd, ConnectionTruth, SessionEnd, Truth},
     wire::Valve,
     world::{ShardWorld, WorldOptions},
@@ -325,6 +326,7 @@ impl SimulatorCore {
             for session in late {
                 self.end_session(state, &session, SessionEnd::TimedOut);
             }
+            state.release_held();
             if state.distortion.delay_ms > 0 {
                 state.wake_writers();
             }

@@ -1,6 +1,6 @@
 //! Lets tests look at guilds, and cause events in them.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use axum::{
     Json, Router,
@@ -15,13 +15,19 @@ use serde_json::json;
 use super::{
     core::SimulatorCore,
     http::error,
-    world::{EventKind, HappenError, WorldEvent},
+    world::{EventKind, HappenError, WorldEvent, snowflakes},
 };
-use crate::model::{GuildId, UnixMillis};
+use crate::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, UnixMillis, shard_count};
+
+/// The most guilds that are joined at once, because all their events wait in memory.
+const JOINS_MAX: u32 = 10_000;
+
+/// Discord recommends a shard for about this many guilds.
+const GUILDS_PER_RECOMMENDED_SHARD: u64 = 1_000;
 
 pub(super) fn router() -> Router<Arc<SimulatorCore>> {
     Router::new()
-        .route("/guilds", get(ids))
+        .route("/guilds", get(ids).post(grows))
         .route("/guilds/{guild}", get(guild))
         .route("/guilds/{guild}/events", post(happens))
 }
@@ -77,6 +83,44 @@ pub(super) fn entitle(core: &SimulatorCore, guild: GuildId) -> Result<(), Happen
         first.lock().announce(event.kind, &data);
     }
     Ok(())
+}
+
+/// Lets the bot join more guilds.
+pub(super) fn grow(core: &SimulatorCore, guilds: u32) {
+    let joins: u64 = core.all_parts().iter().map(|part| part.lock().world.joins()).sum();
+    for guild in snowflakes(!core.options.seed ^ joins, guilds.min(JOINS_MAX).into()) {
+        // A shard that has never identified has no guilds yet.
+        let _ = happen(core, guild, Happening::Event(EventKind::GuildCreate));
+    }
+    let needed = shard_count(list(core, None, None).len() as u64, GUILDS_PER_RECOMMENDED_SHARD);
+    core.recommended_shards.fetch_max(needed.get(), Ordering::Relaxed);
+    for reach in core.reach() {
+        let shard = reach.session.as_ref().and_then(|session| core.session_shard(session));
+        if shard.is_some_and(|it| u64::from(it.truth().guilds) > DISCORD_GUILDS_PER_SHARD_MAX) {
+            reach.close(core, Some(4011));
+        }
+    }
+}
+
+/// The body of `POST /simulator/guilds`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Growth {
+    join: u32,
+}
+
+async fn grows(
+    State(core): State<Arc<SimulatorCore>>,
+    growth: Result<Json<Growth>, JsonRejection>,
+) -> Response {
+    match growth {
+        Ok(Json(Growth { join: guilds @ ..=JOINS_MAX })) => {
+            grow(&core, guilds);
+            StatusCode::NO_CONTENT.into_response()
+        }
+        Ok(_) => error(StatusCode::BAD_REQUEST, 0, "join must be at most 10,000"),
+        Err(rejection) => error(StatusCode::BAD_REQUEST, 0, &rejection.body_text()),
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -23,6 +23,7 @@ mod codec;
 mod connection;
 mod control;
 mod core;
+mod distortion;
 mod fault;
 mod garbage;
 mod guilds;
@@ -52,6 +53,7 @@ mod writer;
 
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
+pub use distortion::Distortion;
 pub use fault::{Fault, Garbage, GatewayBot, Url, When};
 pub use injection::{InjectError, Injection};
 pub use options::Options;
@@ -61,7 +63,6 @@ pub(crate) use rest::{RestAttempt, RestRules};
 pub use rules::Rule;
 pub use scenario::{Scenario, ScenarioError};
 use serde_json::Value;
-pub use shard::Distortion;
 use thiserror::Error;
 use tokio::{net::TcpListener, time::timeout};
 pub use truth::{
@@ -194,6 +195,12 @@ impl Simulator {
     #[must_use]
     pub fn is_on_mobile(&self) -> bool {
         lock(&self.core.log).is_mobile
+    }
+
+    /// Lets the bot join up to 10,000 more guilds, on shards that have identified. The recommended number of shards
+    /// follows. A shard that grows past 2,500 guilds is closed with 4011.
+    pub fn grow(&self, guilds: u32) {
+        guilds::grow(&self.core, guilds);
     }
 
     /// Begins an outage of a guild. [`EventKind::GuildCreate`] ends it.

@@ -125,7 +125,7 @@ impl PartState {
                 state.joins += self.world.joins() - joins;
                 state.leaves += self.world.leaves() - leaves;
                 if is_sent {
-                    state.spread(event, &self.world);
+                    state.spread(event, &self.world, shard.total);
                 }
             }
         }

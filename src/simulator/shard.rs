@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
+    distortion::Distortion,
     part::WorldPart,
     payload,
     session::{Body, SentDispatch, SimulatedSession},
@@ -36,17 +36,8 @@ pub(super) struct ShardState {
     pub joins: u64,
     pub leaves: u64,
     pub distortion: Distortion,
-}
-
-/// How the events of one number of shards differ from those of the others. Discord does not document that they don't.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
-pub struct Distortion {
-    /// Events come this much later.
-    pub delay_ms: u32,
-    /// Whether the data of events has an additional field.
-    pub alters: bool,
+    /// The events that wait to be overtaken, each with its session.
+    held: Vec<(String, Body)>,
 }
 
 /// A session, and the means to wake the writer of its connection.
@@ -93,12 +84,12 @@ impl SimulatedShard {
         max: usize,
     ) -> Option<Vec<WrittenDispatch>> {
         let mut state = self.lock();
-        let Distortion { delay_ms, alters } = state.distortion;
+        let distortion = state.distortion;
         let own = state.session(session).filter(|it| it.connection() == Some(connection))?;
-        let due = own.due(Instant::now(), Duration::from_millis(delay_ms.into()));
+        let due = own.due(Instant::now(), Duration::from_millis(distortion.delay_ms.into()));
         let (batch, view) = (own.pull(max.min(due)), own.view);
         drop(state);
-        Some(batch.into_iter().map(|entry| self.write(entry, view, alters)).collect())
+        Some(batch.into_iter().map(|entry| self.write(entry, view, distortion)).collect())
     }
 
     /// The number of guilds and members.
@@ -128,20 +119,22 @@ impl SimulatedShard {
     /// The last event that the session's connection was given.
     pub(super) fn newest_sent(&self, session: &str) -> Option<WrittenDispatch> {
         let mut state = self.lock();
-        let alters = state.distortion.alters;
+        let distortion = state.distortion;
         let session = state.session(session)?;
         let (entry, view) = (session.newest_sent()?, session.view);
         drop(state);
-        Some(self.write(entry, view, alters))
+        Some(self.write(entry, view, distortion))
     }
 
     /// The shard must not be locked, because this locks parts of the world.
-    fn write(&self, entry: SentDispatch, view: GuildView, alters: bool) -> WrittenDispatch {
+    fn write(
+        &self,
+        entry: SentDispatch,
+        view: GuildView,
+        distortion: Distortion,
+    ) -> WrittenDispatch {
         let (name, data) = match entry.body {
-            Body::Text { name, data } => match data.strip_prefix("{\"").filter(|_| alters) {
-                Some(rest) => (name, format!(r#"{{"altered":true,"{rest}"#).into()),
-                None => (name, data),
-            },
+            Body::Text { name, data } => (name, distortion.rewrite(data)),
             // Any part can write a guild.
             Body::Guild(guild) => {
                 let event = self.parts[0].lock().world.guild_after_ready(&guild, view);
@@ -188,13 +181,24 @@ impl ShardState {
     }
 
     /// Appends an event of `world` to every session whose intents include it.
-    pub(super) fn spread(&mut self, event: &WorldEvent, world: &ShardWorld) {
+    pub(super) fn spread(&mut self, event: &WorldEvent, world: &ShardWorld, total: ShardTotal) {
+        let copies = self.distortion.copies(total, &event.data);
+        let is_held = self.distortion.swaps(total, &event.data);
+        let mut push = |session: &mut SimulatedSession, data: Arc<str>| {
+            for body in std::iter::repeat_n(Body::Text { name: event.name, data }, copies) {
+                if is_held {
+                    self.held.push((session.id.clone(), body));
+                } else {
+                    session.push(body);
+                }
+            }
+        };
         let mut shared: Option<(u64, Arc<str>)> = None;
         for SessionWriter { session, .. } in &mut self.sessions {
             if event.kind.reaches(session.intents)
                 && let Some(data) = world.arrival_as_seen(event, session.view)
             {
-                session.push(Body::Text { name: event.name, data: data.into() });
+                push(session, data.into());
                 continue;
             }
             let data = match &shared {
@@ -205,7 +209,20 @@ impl ShardState {
                 },
             };
             shared = Some((session.intents, data.clone()));
-            session.push(Body::Text { name: event.name, data });
+            push(session, data);
+        }
+        if !is_held {
+            self.release_held();
+        }
+    }
+
+    /// Appends the events that have waited to be overtaken.
+    pub(super) fn release_held(&mut self) {
+        for (id, body) in std::mem::take(&mut self.held) {
+            if let Some(member) = self.member(&id) {
+                member.session.push(body);
+                member.wake.notify_one();
+            }
         }
     }
 
