@@ -164,7 +164,7 @@ groups:
           summary: "only {{ $value }} of today's identifies are left"
           action: "Do not restart what is not broken: apolo keeps a reserve, and waits for the next day. Run `apolo shards` to find shards that identify again and again."
       - alert: ApoloTooFewShards
-        expr: max by (job, namespace) (apolo_shards_recommended) > max by (job, namespace) (apolo_shards_total)
+        expr: max by (job, namespace) (apolo_shards_recommended) > max by (job, namespace) (apolo_shards_total) unless max by (job, namespace) (apolo_reshard_blocked) == 0
         for: 1h
         labels: { severity: ticket }
         annotations:

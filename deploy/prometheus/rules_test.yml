@@ -518,6 +518,15 @@ tests:
               summary: "Discord recommends 24 shards, which is more than the bot has"
               action: "Run `apolo reshard` to see the fullest shard, and `apolo reshard 24` to change the number while the bot runs. Discord closes a shard that has more than 2,500 guilds. See docs/resharding.md."
 
+  - name: ApoloTooFewShards is silent while apolo can add shards
+    interval: 1m
+    input_series:
+      - { series: 'apolo_shards_recommended{instance="a"}', values: "24x100" }
+      - { series: 'apolo_shards_total{instance="a"}', values: "16x100" }
+      - { series: 'apolo_reshard_blocked{instance="a"}', values: "0x100" }
+    alert_rule_test:
+      - { eval_time: 90m, alertname: ApoloTooFewShards, exp_alerts: [] }
+
   - name: ApoloSessionsLost
     interval: 1m
     input_series:

@@ -16,7 +16,7 @@ use super::{
     failure::Again,
     output::{say, say_json, thousands},
 };
-use crate::api::{ReshardPlan, ReshardRequest, ReshardStage, ReshardView};
+use crate::api::{ReshardPlan, ReshardRequest, ReshardStage, ReshardView, StatusView};
 use crate::config::{ClientFlags, Intents};
 use crate::model::{DISCORD_GUILDS_PER_SHARD_MAX, ShardTotal, escaped, whole_millis};
 
@@ -120,6 +120,14 @@ async fn follow(client: &ApiClient, plan: &ReshardPlan) -> Result<(), CommandFai
     loop {
         let view = patiently(async || view(client).await).await?;
         let is_live = Some(view.set) == plan.set;
+        if is_live
+            && let Ok(StatusView { halted: Some(halt), .. }) = client.view().await
+            && view.delivering < view.total as usize
+        {
+            bar.finish_and_clear();
+            let text = format!("Discord has closed a shard with {}", halt.code);
+            return Err(CommandFailure::failed(text).help("`apolo status` says what to do."));
+        }
         match view.side.as_ref().filter(|side| Some(side.set) == plan.set) {
             _ if is_live && view.delivering == view.total as usize => {
                 bar.finish_and_clear();
@@ -204,6 +212,9 @@ fn describe(view: &ReshardView) -> String {
         (None, Some(reason)) => writeln!(text, "resharding   the last one was aborted: {reason}"),
         (None, None) => Ok(()),
     };
+    if let Some(obstacle) = &view.obstacle {
+        let _ = writeln!(text, "automatic    no: {obstacle}");
+    }
     text
 }
 

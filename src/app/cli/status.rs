@@ -111,6 +111,9 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
         let _ = writeln!(text, "resharding: {}", side.summary());
     }
+    if let Some(obstacle) = view.resharding.as_ref().and_then(|it| it.obstacle.as_ref()) {
+        let _ = writeln!(text, "no automatic resharding: {obstacle}");
+    }
     if let Some(rest) = view.rest.as_ref().filter(|rest| !rest.routes.is_empty()) {
         let _ = writeln!(text, "{}", rest::summary(rest));
     }

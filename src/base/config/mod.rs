@@ -109,6 +109,8 @@ pub struct Config {
     pub intents: Intents,
     /// Number of shards of the bot, unless apolo chooses it.
     pub total_shards: Option<ShardTotal>,
+    /// Whether apolo adds shards as the bot grows. It never does for a bot in Rust.
+    pub(crate) auto_reshard: bool,
     /// The bot's status and activity.
     pub presence: Option<Presence>,
     /// Number of shards that one node should run at most.
@@ -222,6 +224,7 @@ impl Default for Config {
             token: None,
             intents: Intents::UNPRIVILEGED,
             total_shards: None,
+            auto_reshard: true,
             presence: None,
             shards_per_pod: None,
             guild_state: true,

@@ -351,7 +351,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "total-shards",
         env: &["TOTAL_SHARDS"],
         placeholder: "COUNT",
-        help: "Number of shards of the bot [default: chosen once, at the first start]",
+        help: "Number of shards of the bot [default: chosen by apolo]",
         expected: "a number from 1 to 65536, or auto",
         default: None,
         scope: Scope::Node,
@@ -359,6 +359,17 @@ pub const SETTINGS: &[Setting] = &[
             value::shard_total_or_auto(text).map(|total| config.total_shards = total)
         },
         show: |config| config.total_shards.map(|total| total.to_string()),
+    },
+    Setting {
+        key: "auto-reshard",
+        env: &["APOLO_AUTO_RESHARD"],
+        placeholder: "WHEN",
+        help: "Add shards as the bot grows, unless --total-shards is set: on or off",
+        expected: "on or off",
+        default: Some("on"),
+        scope: Scope::Node,
+        set: |config, text| value::switch(text).map(|on| config.auto_reshard = on),
+        show: |config| Some(if config.auto_reshard { "on" } else { "off" }.to_owned()),
     },
     Setting {
         key: "users-per-shard",

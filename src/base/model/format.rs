@@ -43,6 +43,8 @@ impl Format {
     pub const VOTER_LEASES: Self = Self(10);
     /// The first format in which the nodes run copies of the bot.
     pub(crate) const COPIES: Self = Self(10);
+    /// The first format in which the shards change by themselves, and a switch tolerates events without a pair.
+    pub(crate) const AUTO_RESHARDING: Self = Self(10);
 }
 
 impl Default for Format {

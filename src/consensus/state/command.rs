@@ -383,6 +383,7 @@ impl Command {
         match self {
             Self::Jobs(_) => Format::JOBS,
             Self::Claims(_) => Format::CLAIMS,
+            Self::Resharding(ReshardCommand::Replace { .. }) => Format::AUTO_RESHARDING,
             Self::Resharding(_) => Format::RESHARDING,
             Self::BeginLoss(_) => Format::VOTER_LEASES,
             Self::Copies(_) => Format::COPIES,

@@ -156,7 +156,7 @@ impl FatalClose {
                 "Discord refused the number of shards: set --total-shards to the one that `apolo doctor` names, start every node again with --new-sessions, then run `apolo unhalt`."
             }
             4011 => {
-                "A shard would see more than 2,500 guilds: raise --total-shards, start every node again with --new-sessions, then run `apolo unhalt`."
+                "A shard would see more than 2,500 guilds: unless apolo adds shards by itself, run `apolo reshard N` with more, which needs no `apolo unhalt`."
             }
             4012 => {
                 "Discord no longer supports this gateway version: update apolo on every node, then run `apolo unhalt`."

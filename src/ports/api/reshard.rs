@@ -91,6 +91,8 @@ pub struct ReshardView {
     pub side: Option<SideSetView>,
     /// Why the last resharding was aborted, if it was.
     pub aborted: Option<String>,
+    /// What keeps the cluster from adding shards by itself, while it has too few.
+    pub obstacle: Option<String>,
 }
 
 /// The shard with the most guilds.
@@ -242,6 +244,7 @@ mod tests {
             fullest: FullestShard { shard: ShardId(1), guilds: 2_100 },
             side: Some(side),
             aborted: None,
+            obstacle: None,
         }
     }
 

@@ -41,7 +41,7 @@ pub use report::live_guild_counts::ShardGuildTotals;
 pub use shard_registry::{ShardNow, ShardRegistry};
 pub(crate) use {
     shard_registry::RegisteredShard,
-    tap::{SentProbe, ShardActivity, ShardTap},
+    tap::{EventTag, SentProbe, ShardActivity, ShardTap},
 };
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{Agent, shard::RunningShard};
+use super::{Agent, shard::RunningShard, tap::ComparedSets};
 use crate::bot::Notice;
 use crate::gateway::{FatalClose, Intents};
 use crate::guilds::OpenSets;
 use crate::log::warn;
-use crate::model::{ShardId, ShardSet, ShardTotal};
+use crate::model::{Format, ShardId, ShardSet, ShardTotal};
 use crate::state::{Command, Shard, State, resharding::ReshardCommand};
 
 /// The sets of shards, as this process has last seen them.
@@ -101,8 +101,9 @@ impl RunningShard {
             return;
         }
         let sets = state.cluster_config().zip(state.resharding().pending());
-        let compared = sets.map(|(old, (new, _))| {
-            [old, new.config].map(|it| Intents::from_bits_truncate(it.intents))
+        let compared = sets.map(|(old, (new, _))| ComparedSets {
+            intents: [old, new.config].map(|it| Intents::from_bits_truncate(it.intents)),
+            is_tagged: state.format() >= Format::AUTO_RESHARDING,
         });
         let pause = state.resharding().pause().filter(|_| !shard.is_side());
         self.tap.orders.send_if_modified(|orders| {

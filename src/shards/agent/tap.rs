@@ -8,7 +8,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::gateway::Intents;
+use crate::gateway::{EventName, Intents};
 use crate::model::{BotShard, Checkpoint, GuildId, LogIndex, Sequence, Unpoisoned as _};
 
 /// How many fingerprints wait for the leader, which asks ten times a second. If more come, it begins again.
@@ -33,22 +33,54 @@ pub(crate) struct SentProbe {
     pub(crate) number: u64,
     /// The count of acknowledged heartbeats that answers it.
     pub(crate) needed: u64,
+    /// Once it is answered: the last event that had arrived by then.
+    pub(crate) received: Option<Sequence>,
 }
 
 /// What a shard has to do for a resharding.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct TapOrders {
-    /// The intents of both sets, while their events are compared.
-    pub(super) compared: Option<[Intents; 2]>,
+    /// Set while the events of both sets are compared.
+    pub(super) compared: Option<ComparedSets>,
     /// The pause that a live shard has to keep.
     pub(super) pause: Option<LogIndex>,
     /// A side shard will never have to deliver its events up to this one.
     pub(super) passed: Checkpoint,
 }
 
+/// How the fingerprints are taken.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct ComparedSets {
+    /// Those of the old shards, and of the new ones.
+    pub(super) intents: [Intents; 2],
+    /// Whether fingerprints have an [`EventTag`], and ignore the order of keys. Older nodes know neither.
+    pub(super) is_tagged: bool,
+}
+
+/// A hash of an event's type, in the highest 16 bits of its fingerprint.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct EventTag(u16);
+
+impl EventTag {
+    pub(crate) fn of_name(name: &str) -> Self {
+        Self(
+            name.bytes().fold(0, |hash: u16, byte| hash.wrapping_mul(31).wrapping_add(byte.into())),
+        )
+    }
+
+    pub(crate) const fn of_fingerprint(fingerprint: u64) -> Self {
+        Self((fingerprint >> 48) as u16)
+    }
+
+    pub(crate) fn put_into(self, hash: u64) -> u64 {
+        u64::from(self.0) << 48 | hash >> 16
+    }
+}
+
 /// An event, as far as both sets get the same.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TappedEvent {
+    pub(crate) name: EventName,
     pub(crate) fingerprint: u64,
     pub(crate) sequence: Sequence,
     pub(crate) at: Instant,

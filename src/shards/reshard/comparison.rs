@@ -3,6 +3,9 @@
 //! ```text
 //!  any problem ──▶ Watching ── 5 s ──▶ Probing ── answered, 10 s in all ──▶ Paused ── settled ──▶ switch
 //! ```
+//!
+//! An event without a pair is missing in the other set, or doubled in its own, or its pair is still on the way. If there
+//! were any, two more probes rule out the last case: one just before the pause, and one when the old shards have settled.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,13 +13,14 @@ use tokio::time::Instant;
 
 use super::{
     guilds::GuildDifference,
-    pairing::Pairing,
+    mismatches::Mismatches,
+    pairing::{OpenEvent, Pairing},
     problem::Problem,
     wire::{NodeSample, SampleRequest, ShardSample},
 };
-use crate::agent::ShardActivity;
+use crate::agent::{EventTag, ShardActivity};
 use crate::hooks::{PlantedFault, is_planted};
-use crate::model::{Checkpoint, LogIndex, Sequence, ShardId, UnixMillis};
+use crate::model::{Checkpoint, Format, LogIndex, Sequence, ShardId, UnixMillis};
 use crate::state::{
     State,
     resharding::{ReshardOptions, ReshardProgress, SkippedEvents, Switch},
@@ -40,6 +44,18 @@ const PROBE_SETTLES_IN: Duration = Duration::from_secs(2);
 /// How long after a late event others without a pair are taken for late too.
 const LATE_FOR: Duration = Duration::from_secs(3);
 
+/// How long the probe just before the pause may take. The checkpoints of the new shards wait meanwhile.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
+
+/// After this many pairs, a pause waits for a pair only twice as long as the slowest has taken, and [`SKEW_MARGIN`].
+const SKEW_KNOWN_FROM: u64 = 1_000;
+
+/// Covers the time that a sample takes, which blurs the ages of its events.
+const SKEW_MARGIN: Duration = Duration::from_millis(200);
+
+/// How many events a new shard may need again. Discord repeats about 3,500, and more come until the RESUME.
+const REPLAYED_MAX: u64 = 3_000;
+
 /// What the leader has to do.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Step {
@@ -62,13 +78,32 @@ pub(super) struct Comparison {
     /// The last problem.
     pub(super) problem: Option<Problem>,
     late_at: Option<Instant>,
+    /// When the pairing began. The pairs of its first events may have come before that.
+    pairs_since: Instant,
+    /// The samples have all events up to this time.
+    sampled: Instant,
+    /// The number of the last probe.
+    probe: u64,
+    names: BTreeMap<EventTag, String>,
 }
 
 #[derive(Debug)]
 enum Stage {
     Watching,
-    Probing { number: u64, guilds: GuildDifference, answered: Option<Instant> },
-    Paused { pause: LogIndex, until: Instant },
+    Probing {
+        guilds: GuildDifference,
+        answered: Option<Instant>,
+    },
+    /// The probe just before the pause. No event is given up from now on.
+    Confirming {
+        guilds: GuildDifference,
+        until: Instant,
+    },
+    Paused {
+        pause: LogIndex,
+        until: Instant,
+        is_probing: bool,
+    },
 }
 
 impl Comparison {
@@ -82,6 +117,10 @@ impl Comparison {
             calm_since: now,
             problem: None,
             late_at: None,
+            pairs_since: now,
+            sampled: now,
+            probe: 0,
+            names: BTreeMap::new(),
         }
     }
 
@@ -99,8 +138,13 @@ impl Comparison {
             )
         });
         let mut request = SampleRequest { passed: passed.collect(), ..SampleRequest::default() };
-        if let Stage::Probing { number, guilds, .. } = &mut self.stage {
-            (request.probe, request.doubted) = (Some(*number), std::mem::take(&mut guilds.doubted));
+        match &mut self.stage {
+            Stage::Probing { guilds, .. } | Stage::Confirming { guilds, .. } => {
+                (request.probe, request.doubted) =
+                    (Some(self.probe), std::mem::take(&mut guilds.doubted));
+            }
+            Stage::Paused { is_probing, .. } => request.probe = is_probing.then_some(self.probe),
+            Stage::Watching => {}
         }
         request
     }
@@ -111,8 +155,18 @@ impl Comparison {
     }
 
     pub(super) fn progress(&self, now: Instant) -> ReshardProgress {
-        let problem = self.problem.filter(|_| now < self.calm_since + CALM_FOR);
-        ReshardProgress { paired: self.pairing.paired, problem: problem.map(|it| it.to_string()) }
+        let problem = self.problem.as_ref().filter(|_| now < self.calm_since + CALM_FOR);
+        ReshardProgress { paired: self.pairing.paired, problem: problem.map(Problem::to_string) }
+    }
+
+    /// How many events without a pair have been tolerated since the last problem.
+    pub(super) const fn tolerated(&self) -> u64 {
+        self.pairing.mismatches.unpaired
+    }
+
+    /// Takes the types of the sampled events.
+    pub(super) fn learn_names(&mut self, names: impl IntoIterator<Item = String>) {
+        self.names.extend(names.into_iter().map(|name| (EventTag::of_name(&name), name)));
     }
 
     /// Takes the answers to a request that was sent at `asked`, each with the time at which it came.
@@ -123,6 +177,8 @@ impl Comparison {
         answers: Vec<(Instant, NodeSample)>,
     ) {
         // 1. Pair the events.
+        let tolerates = state.format() >= Format::AUTO_RESHARDING && !self.options.allows_repeats;
+        self.sampled = asked;
         let (before, mut unpaired) = (std::mem::take(&mut self.shards), None);
         let (mut restarted, mut available) = (None, None);
         for (at, answer) in answers {
@@ -140,6 +196,7 @@ impl Comparison {
                     let taken =
                         at.checked_sub(Duration::from_millis(event.age_ms.into())).unwrap_or(at);
                     if let Some(by) = self.pairing.add(id, event.sequence, event.fingerprint, taken)
+                        && !tolerates
                     {
                         (unpaired, self.late_at) = (Some(Problem::Late(id, by)), Some(asked));
                     }
@@ -150,19 +207,15 @@ impl Comparison {
         }
 
         // 2. Give up on those without a pair. In a pause, the new shards get events that the old ones don't take.
-        let patience = if self.options.allows_repeats { REPEATED_WITHIN } else { PAIRED_WITHIN };
-        if self.pause_ends().is_none()
-            && let Some(shard) = self.pairing.expire(asked, patience)
-        {
-            let is_late = self.late_at.is_some_and(|at| asked < at + LATE_FOR);
-            let late = self.problem.filter(|it| is_late && matches!(it, Problem::Late(..)));
-            unpaired = unpaired.or(late).or(Some(Problem::Unpaired(shard)));
+        if matches!(self.stage, Stage::Watching | Stage::Probing { .. }) {
+            let overdue = self.expire(tolerates, asked);
+            unpaired = unpaired.or(overdue);
         }
 
         // 3. Begin again if anything is wrong. If events were missed, the others can't be trusted either.
         if let Some(problem) = self.shard_problem(state).or(restarted) {
             self.fail(problem, asked);
-            self.pairing = Pairing::default();
+            (self.pairing, self.pairs_since) = (Pairing::default(), asked);
         } else if let Some(problem) =
             unpaired.filter(|it| !self.options.allows_repeats || it.risks_loss())
         {
@@ -174,50 +227,104 @@ impl Comparison {
         }
     }
 
+    /// Gives up on the events that have not found their pair in time. Returns the problem that they show, if any.
+    fn expire(&mut self, tolerates: bool, now: Instant) -> Option<Problem> {
+        let patience = if self.options.allows_repeats { REPEATED_WITHIN } else { PAIRED_WITHIN };
+        let (mut late, mut refused) = (None, None);
+        for event in self.pairing.expire(now, patience) {
+            // Only now is it certain that this is no other event with the same data.
+            if tolerates && event.late_by.is_some() {
+                (late, self.late_at) = (Some(event), Some(now));
+            } else if !tolerates
+                || event.at < self.pairs_since + PAIRED_WITHIN
+                || !self.pairing.mismatches.add_unpaired(event.shard, event.tag, now)
+            {
+                refused = Some(OpenEvent { late_by: None, ..event });
+            }
+        }
+        let is_late = late.is_none() && self.late_at.is_some_and(|at| now < at + LATE_FOR);
+        let problem = self.problem_of(&late.or(refused)?);
+        self.problem
+            .clone()
+            .filter(|it| is_late && matches!(it, Problem::Late(..)))
+            .or(Some(problem))
+    }
+
+    fn problem_of(&self, event: &OpenEvent) -> Problem {
+        match event.late_by {
+            Some(by) => Problem::Late(event.shard, by),
+            None => Problem::Unpaired(event.shard, self.names.get(&event.tag).cloned()),
+        }
+    }
+
     /// What to do after [`Self::take`].
     pub(super) fn decide(&mut self, state: &State, now: Instant) -> Option<Step> {
-        let committed = state.resharding().pause();
+        let (committed, silent) = (state.resharding().pause(), self.unprobed().next());
         match &mut self.stage {
-            &mut Stage::Paused { pause, until } if committed == Some(pause) => {
-                let Some(problem) = self.pause_problem(pause) else {
-                    return Some(Step::Switch(self.switch(pause)));
-                };
-                if now < until {
-                    return None;
+            &mut Stage::Paused { pause, until, .. } if committed == Some(pause) => {
+                match self.pause_problem(pause) {
+                    None => return Some(Step::Switch(self.switch(pause))),
+                    Some(problem) if now >= until || matches!(problem, Problem::TooBusy(_)) => {
+                        self.fail(problem, now)
+                    }
+                    Some(_) => return None,
                 }
-                self.fail(problem, now);
             }
             Stage::Paused { .. } => self.fail(Problem::Interrupted, now),
             _ if committed.is_some() => {}
             Stage::Watching => {
                 return (now >= self.calm_since + PROBED_AFTER).then_some(Step::Probe);
             }
-            Stage::Probing { number, answered, .. } => {
-                let is_silent = |it: &&ShardSample| {
-                    it.probed != Some(*number) && !is_planted(PlantedFault::UnprobedSwitch)
-                };
-                let is_calm = now >= self.calm_since + CALM_FOR;
-                match self.shards.values().find(is_silent).map(|it| it.shard) {
-                    Some(silent) if is_calm => self.fail(Problem::Unprobed(silent), now),
-                    Some(_) => {}
-                    None => {
-                        let is_settled = now >= *answered.get_or_insert(now) + PROBE_SETTLES_IN;
-                        return (is_calm && is_settled).then_some(Step::Pause);
+            Stage::Probing { guilds, answered } => match silent {
+                Some(silent) if now >= self.calm_since + CALM_FOR => {
+                    self.fail(Problem::Unprobed(silent), now)
+                }
+                Some(_) => {}
+                None => {
+                    // The first event without a pair gets the whole time to turn out late.
+                    let first = self.pairing.mismatches.first;
+                    let is_settled = now >= *answered.get_or_insert(now) + PROBE_SETTLES_IN;
+                    if !is_settled || now < first.unwrap_or(self.calm_since) + CALM_FOR {
+                        return None;
                     }
+                    if first.is_none() {
+                        return Some(Step::Pause);
+                    }
+                    let (guilds, until) = (std::mem::take(guilds), now + CONFIRMED_WITHIN);
+                    self.stage = Stage::Confirming { guilds, until };
+                    self.probe = self.probe.wrapping_add(1);
+                }
+            },
+            &mut Stage::Confirming { until, .. } => {
+                let late = self.pairing.open_events().find(|it| it.late_by.is_some());
+                match late.map(|it| self.problem_of(it)).or_else(|| silent.map(Problem::Unprobed)) {
+                    None => return Some(Step::Pause),
+                    Some(problem) if now >= until => self.fail(problem, now),
+                    Some(_) => {}
                 }
             }
         }
         committed.map(Step::Cancel)
     }
 
+    /// The shards that have not answered the last probe.
+    fn unprobed(&self) -> impl Iterator<Item = ShardId> {
+        let silent = self.shards.values().filter(|it| {
+            it.probed != Some(self.probe) && !is_planted(PlantedFault::UnprobedSwitch)
+        });
+        silent.map(|it| it.shard)
+    }
+
     /// Begins the probe with this number.
     pub(super) fn probe(&mut self, number: u64, guilds: GuildDifference) {
-        self.stage = Stage::Probing { number, guilds, answered: None };
+        (self.probe, self.stage) = (number, Stage::Probing { guilds, answered: None });
     }
 
     /// Whether no guild differs that did when the probe began.
     pub(super) fn may_pause(&mut self, again: &GuildDifference, now: Instant) -> bool {
-        let Stage::Probing { guilds, .. } = &self.stage else { return false };
+        let (Stage::Probing { guilds, .. } | Stage::Confirming { guilds, .. }) = &self.stage else {
+            return false;
+        };
         let Some(&guild) = guilds.differing.intersection(&again.differing).next() else {
             return true;
         };
@@ -230,11 +337,13 @@ impl Comparison {
         self.stage = Stage::Paused {
             pause,
             until: asked + Duration::from_millis(self.options.pause_ms_max),
+            is_probing: false,
         };
     }
 
     pub(super) fn fail(&mut self, problem: Problem, now: Instant) {
         (self.stage, self.calm_since, self.problem) = (Stage::Watching, now, Some(problem));
+        self.pairing.mismatches = Mismatches::default();
     }
 
     fn shard_problem(&self, state: &State) -> Option<Problem> {
@@ -249,13 +358,47 @@ impl Comparison {
         })
     }
 
-    /// The switch needs every old shard to have stopped, and a pair for each event that they have delivered.
-    fn pause_problem(&self, pause: LogIndex) -> Option<Problem> {
+    /// The switch needs every old shard to have stopped, and that no event which they have delivered is still on its way
+    /// to a new one.
+    fn pause_problem(&mut self, pause: LogIndex) -> Option<Problem> {
         let mut live = self.shards.values().filter(|it| !it.shard.is_side());
-        let unsettled = live.find(|it| it.activity != ShardActivity::Settled(pause));
-        unsettled.map(|it| Problem::Unsettled(it.shard)).or_else(|| {
-            let unpaired = self.pairing.open().into_keys().find(|id| !id.is_side());
-            unpaired.filter(|_| !self.options.allows_repeats).map(Problem::Unpaired)
+        if let Some(unsettled) = live.find(|it| it.activity != ShardActivity::Settled(pause)) {
+            return Some(Problem::Unsettled(unsettled.shard));
+        }
+        if self.options.allows_repeats {
+            return None;
+        }
+        let unpaired: Vec<_> =
+            self.pairing.open_events().filter(|it| !it.shard.is_side()).collect();
+        if self.tolerated() == 0 {
+            return unpaired.first().map(|it| self.problem_of(it));
+        }
+        let Some(first) = unpaired.first() else { return self.replay_problem() };
+        if let Stage::Paused { is_probing, .. } = &mut self.stage
+            && !std::mem::replace(is_probing, true)
+        {
+            self.probe = self.probe.wrapping_add(1);
+        }
+        let patience = match self.pairing.paired {
+            ..SKEW_KNOWN_FROM => PAIRED_WITHIN,
+            _ => PAIRED_WITHIN.min(self.pairing.skew * 2 + SKEW_MARGIN),
+        };
+        let awaited =
+            unpaired.iter().find(|it| it.late_by.is_some() || self.sampled < it.at + patience);
+        // More than in the whole comparison are no accident.
+        let refused =
+            awaited.or_else(|| (unpaired.len() as u64 > self.tolerated()).then_some(first));
+        refused
+            .map(|it| self.problem_of(it))
+            .or_else(|| self.unprobed().find(|id| id.is_side()).map(Problem::Unprobed))
+            .or_else(|| self.replay_problem())
+    }
+
+    /// A new shard resumes before its first event without a pair, which may be from before the pause.
+    fn replay_problem(&self) -> Option<Problem> {
+        self.pairing.open().into_iter().find_map(|(id, open)| {
+            let replayed = self.shards.get(&id)?.taken.sequence.0.saturating_sub(open[0].0);
+            (id.is_side() && replayed > REPLAYED_MAX).then_some(Problem::TooBusy(id))
         })
     }
 

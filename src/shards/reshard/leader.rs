@@ -14,11 +14,11 @@ use super::{
     comparison::{Comparison, Step},
     guilds::GuildDifference,
     problem::Problem,
-    wire::NodeRequest,
+    wire::{NamedSample, NodeRequest, NodeSample},
 };
 use crate::hooks::{self, PausePoint, spawn_blocking};
 use crate::log::{info, warn};
-use crate::model::{ShardId, ShardSet, UnixMillis};
+use crate::model::{Format, ShardId, ShardSet, UnixMillis};
 use crate::raft::{Leadership, Proposer};
 use crate::state::{
     Command, Outcome, State,
@@ -113,27 +113,20 @@ impl Leading<'_> {
         let asked = Instant::now();
         let mut comparison =
             self.comparison.take().unwrap_or_else(|| Comparison::new(attempt.options, asked));
-        if let Some(reason) = reason_to_abort(state, side, attempt, comparison.problem) {
+        if let Some(reason) = reason_to_abort(state, side, attempt, comparison.problem.as_ref()) {
             warn!(reason, "aborting the resharding");
             self.propose(ReshardCommand::Close(self.set, reason)).await;
             return;
         }
 
         // 1. Sample all shards.
-        let owners: BTreeSet<_> =
-            state.all_shards().filter_map(|(_, it)| Some(it.assignment()?.node)).collect();
         let within = comparison
             .pause_ends()
             .map_or(SAMPLE_WITHIN, |end| (end - asked).clamp(SAMPLE_EVERY, SAMPLE_WITHIN));
         let was_paused = comparison.pause_ends().is_some();
-        let request = NodeRequest::Sample(comparison.request());
-        let answers = self.resharder.ask(owners, &request, within).await;
+        let answers = self.sample(state, &mut comparison, within).await;
         let state = self.resharder.state();
-        comparison.take(
-            &state,
-            asked,
-            answers.into_iter().filter_map(|(_, answer)| answer).collect(),
-        );
+        comparison.take(&state, asked, answers);
 
         // 2. Take the next step.
         match comparison.decide(&state, Instant::now()) {
@@ -153,12 +146,33 @@ impl Leading<'_> {
             None => {}
         }
         if let Some(reason) =
-            comparison.problem.filter(|_| was_paused && comparison.pause_ends().is_none())
+            comparison.problem.as_ref().filter(|_| was_paused && comparison.pause_ends().is_none())
         {
             warn!(%reason, "the pause of the resharding has ended without a switch");
             counter!("apolo_reshard_pauses_total", "outcome" => "cancelled").increment(1);
         }
         self.comparison = Some(comparison);
+    }
+
+    async fn sample(
+        &self,
+        state: &State,
+        comparison: &mut Comparison,
+        within: Duration,
+    ) -> Vec<(Instant, NodeSample)> {
+        let owners: BTreeSet<_> =
+            state.all_shards().filter_map(|(_, it)| Some(it.assignment()?.node)).collect();
+        let request = comparison.request();
+        if state.format() < Format::AUTO_RESHARDING {
+            let answers = self.resharder.ask(owners, &NodeRequest::Sample(request), within).await;
+            return answers.into_iter().filter_map(|(_, answer)| answer).collect();
+        }
+        let answers = self.resharder.ask(owners, &NodeRequest::NamedSample(request), within).await;
+        let without_names = |(at, (sample, names)): (Instant, NamedSample)| {
+            comparison.learn_names(names);
+            (at, sample)
+        };
+        answers.into_iter().filter_map(|(_, answer)| answer).map(without_names).collect()
     }
 
     async fn pause(&mut self, comparison: &mut Comparison, guilds: GuildDifference) {
@@ -180,8 +194,9 @@ impl Leading<'_> {
             // If it is committed after all, the next round finds the side set gone.
             return comparison.fail(Problem::Interrupted, Instant::now());
         }
-        let paused = self.paused.elapsed();
-        info!(paused_ms = paused.as_millis(), "the new shards have taken over");
+        let (paused, unpaired) = (self.paused.elapsed(), comparison.tolerated());
+        info!(paused_ms = paused.as_millis(), unpaired, "the new shards have taken over");
+        counter!("apolo_reshard_unpaired_events_total").increment(unpaired);
         counter!("apolo_reshard_pauses_total", "outcome" => "switched").increment(1);
         histogram!("apolo_reshard_pause_seconds").record(paused);
     }
@@ -219,7 +234,7 @@ fn reason_to_abort(
     state: &State,
     side: &SideSet,
     attempt: &Attempt,
-    last: Option<Problem>,
+    last: Option<&Problem>,
 ) -> Option<String> {
     let timeout = Duration::from_millis(attempt.options.timeout_ms);
     let reason = match state.ledger().halted() {
@@ -233,6 +248,6 @@ fn reason_to_abort(
         }
         None => return None,
     };
-    let last = last.map(|it| it.to_string()).or_else(|| attempt.progress.problem.clone());
+    let last = last.map(Problem::to_string).or_else(|| attempt.progress.problem.clone());
     Some(last.map_or_else(|| reason.clone(), |last| format!("{reason}, because {last}")))
 }

@@ -13,17 +13,20 @@
 //! Why it is safe:
 //!
 //! - **One set delivers at a time**, and the old one finishes first. So each guild keeps its order.
-//! - **No event is lost.** A new shard skips an event only if it is paired, or from before the last ten seconds. The old
-//!   shards have finished every paired event. They have had the older ones too: each has answered a heartbeat since,
-//!   which exposes a dead connection, and every later event has reached both sets within a second.
-//! - **No event comes twice.** The switch needs a pair for every event that the old shards have taken in those seconds.
+//! - **No event that both sets get is lost.** A new shard skips an event only if it is paired, or has had no pair for a
+//!   second. The old shards have finished every paired event. The others are not on their way to them: each has answered
+//!   a heartbeat since, which exposes a dead connection, and no event has come late for ten seconds.
+//! - **No event comes more often than Discord sent it to one set.** Each event of the old shards has a pair, or the new
+//!   ones have answered a heartbeat without getting it. `mismatches` bounds how many such events there may be.
 //!
 //! `state/resharding` has the rules of the log, and `agent/deliver/resharding` a shard's part. Call `Resharder::new`,
-//! and spawn `Resharder::run`. `node/admin/reshard` carries out what an operator asks, on any node.
+//! and spawn `Resharder::run`. `node/admin/reshard` carries out what an operator asks, on any node, and begins a
+//! resharding when a shard is nearly full.
 
 mod comparison;
 mod guilds;
 mod leader;
+mod mismatches;
 mod pairing;
 mod problem;
 mod sampler;
@@ -36,18 +39,21 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use wire::fuzz;
 pub(crate) use {comparison::needs_other_intents, wire::NodeFacts};
 
 use crate::agent::ShardRegistry;
-use crate::model::NodeId;
+use crate::model::{Format, NodeId};
 use crate::raft::RaftHandle;
 use crate::state::{NodePresence, State};
 use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
-use sampler::{ReadFacts, Sampler};
+use sampler::{ReadFacts, ReadObjection, Sampler};
 use wire::{NodeRequest, decode, encode};
 
 /// How long a node may take to measure its disk.
@@ -59,6 +65,8 @@ pub struct Resharder {
     raft: RaftHandle,
     transport: Transport,
     sampler: Sampler,
+    /// What keeps the cluster from adding shards by itself, while it has too few.
+    pub(crate) obstacle: watch::Sender<Option<String>>,
 }
 
 impl Resharder {
@@ -68,8 +76,9 @@ impl Resharder {
         transport: Transport,
         registry: ShardRegistry,
         facts: ReadFacts,
+        objection: ReadObjection,
     ) -> Self {
-        let sampler = Sampler { registry, facts };
+        let sampler = Sampler { registry, facts, objection };
         let serving = sampler.clone();
         let answer = move |_: Peer, request: Bytes| {
             let sampler = serving.clone();
@@ -79,16 +88,42 @@ impl Resharder {
             }
         };
         transport.register(Protocol::Reshard, transport::answer(answer));
-        Self { raft, transport, sampler }
+        Self { raft, transport, sampler, obstacle: watch::Sender::default() }
     }
 
     /// The name of each running node, and its facts if it answers.
     pub(crate) async fn facts(&self, state: &State) -> Vec<(String, Option<NodeFacts>)> {
+        self.ask_running(state, &NodeRequest::Facts).await
+    }
+
+    /// Why the shards must not change by themselves. Every running node has to agree.
+    pub(crate) async fn objection(&self, state: &State) -> Option<String> {
+        if let Some(own) = (self.sampler.objection)() {
+            return Some(format!("this node {own}"));
+        }
+        if state.format() < Format::AUTO_RESHARDING {
+            return Some(format!("the cluster still writes data format {}", state.format()));
+        }
+        let answers = self.ask_running::<Option<String>>(state, &NodeRequest::Objection).await;
+        answers.into_iter().find_map(|(name, answer)| match answer {
+            Some(objection) => Some(format!("{name} {}", objection?)),
+            // A resharding that has begun goes on through a failover.
+            None => {
+                state.resharding().pending().is_none().then(|| format!("{name} does not answer"))
+            }
+        })
+    }
+
+    async fn ask_running<A: DeserializeOwned>(
+        &self,
+        state: &State,
+        request: &NodeRequest,
+    ) -> Vec<(String, Option<A>)> {
         let present =
             state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
-        let answers = self.ask(present.map(|(id, _)| *id), &NodeRequest::Facts, FACTS_WITHIN).await;
-        let named = |(id, answer): (NodeId, Option<(Instant, NodeFacts)>)| {
-            (state.nodes()[&id].name.clone(), answer.map(|(_, facts)| facts))
+        let answers = self.ask(present.map(|(id, _)| *id), request, FACTS_WITHIN).await;
+        let named = |(id, answer): (NodeId, Option<(Instant, A)>)| {
+            (state.nodes()[&id].name.clone(), answer.map(|(_, answer)| answer))
         };
         answers.into_iter().map(named).collect()
     }

@@ -9,6 +9,8 @@ use std::{
 
 use tokio::time::Instant;
 
+use super::mismatches::Mismatches;
+use crate::agent::EventTag;
 use crate::model::{Sequence, ShardId};
 
 /// How long an overdue event is remembered, so that its pair is recognised as late.
@@ -31,13 +33,19 @@ pub(super) struct Pairing {
     last_paired: BTreeMap<ShardId, Sequence>,
     serial: u64,
     pub(super) paired: u64,
+    /// The longest time between the two events of a pair.
+    pub(super) skew: Duration,
+    pub(super) mismatches: Mismatches,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct OpenEvent {
-    shard: ShardId,
-    sequence: Sequence,
-    at: Instant,
+pub(super) struct OpenEvent {
+    pub(super) shard: ShardId,
+    pub(super) tag: EventTag,
+    pub(super) sequence: Sequence,
+    pub(super) at: Instant,
+    /// How long after an equal, overdue event of the other set it has come.
+    pub(super) late_by: Option<Duration>,
 }
 
 impl Pairing {
@@ -50,6 +58,7 @@ impl Pairing {
         at: Instant,
     ) -> Option<Duration> {
         let (own, other) = ((fingerprint, shard.is_side()), (fingerprint, !shard.is_side()));
+        let tag = EventTag::of_fingerprint(fingerprint);
         if let Some((&(key, serial), &pair)) =
             self.open.range((other, 0)..=(other, u64::MAX)).next()
         {
@@ -59,23 +68,27 @@ impl Pairing {
                 if shard.is_side() { (shard, sequence) } else { (pair.shard, pair.sequence) };
             let last = self.last_paired.entry(side).or_default();
             (*last, self.paired) = (sequence.max(*last), self.paired + 1);
+            self.skew = self.skew.max(at.max(pair.at) - at.min(pair.at));
+            self.mismatches.add_paired(shard, tag);
+            self.mismatches.add_paired(pair.shard, tag);
             return None;
         }
         // It stays open in any case, because it may be another event with the same bytes.
         self.serial += 1;
-        self.open.insert((own, self.serial), OpenEvent { shard, sequence, at });
+        let late_by = self.overdue.remove(&other).map(|first| at.saturating_duration_since(first));
+        self.open.insert((own, self.serial), OpenEvent { shard, tag, sequence, at, late_by });
         self.open_by_age.insert((at, own, self.serial));
-        self.overdue.remove(&other).map(|first| at.saturating_duration_since(first))
+        late_by
     }
 
-    /// Gives up on the events that have been open for `patience`. Returns the shard of the last one.
-    pub(super) fn expire(&mut self, now: Instant, patience: Duration) -> Option<ShardId> {
-        let mut last = None;
+    /// Gives up on the events that have been open for `patience`, and returns them.
+    pub(super) fn expire(&mut self, now: Instant, patience: Duration) -> Vec<OpenEvent> {
+        let mut expired = Vec::new();
         while let Some(&(at, key, serial)) =
             self.open_by_age.first().filter(|(at, ..)| *at + patience <= now)
         {
             self.open_by_age.pop_first();
-            last = self.open.remove(&(key, serial)).map(|event| event.shard);
+            expired.extend(self.open.remove(&(key, serial)));
             self.overdue.insert(key, at);
             self.overdue_by_age.push_back((at, key));
         }
@@ -87,7 +100,11 @@ impl Pairing {
                 self.overdue.remove(&key);
             }
         }
-        last
+        expired
+    }
+
+    pub(super) fn open_events(&self) -> impl Iterator<Item = &OpenEvent> {
+        self.open.values()
     }
 
     /// The open events of each shard, in ascending order.

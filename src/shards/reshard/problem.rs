@@ -4,15 +4,17 @@ use std::{fmt, time::Duration};
 
 use crate::model::{BotShard, GuildId, ShardId};
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Problem {
     Unconnected(ShardId),
     Moves(ShardId),
     Restarted(ShardId),
     LacksGuilds(ShardId),
     WaitsForProcess(ShardId),
-    /// An event of this shard has found no pair.
-    Unpaired(ShardId),
+    /// Too many events of this shard and type have found no pair. Below data format 10, the type is unknown.
+    Unpaired(ShardId, Option<String>),
+    /// This new shard would have to resume further back than Discord allows.
+    TooBusy(ShardId),
     /// The events of this shard come that much later than those of the other set.
     Late(ShardId, Duration),
     Unprobed(ShardId),
@@ -25,7 +27,7 @@ pub(crate) enum Problem {
 
 impl Problem {
     /// The new shards skip their old events, so a switch would lose those that the old shards have yet to get.
-    pub(super) const fn risks_loss(self) -> bool {
+    pub(super) const fn risks_loss(&self) -> bool {
         matches!(self, Self::Late(shard, _) if !shard.is_side())
     }
 }
@@ -57,9 +59,15 @@ impl fmt::Display for Problem {
                 "{} waits for a process of the bot that is missing, behind, or still starting",
                 Named(it)
             ),
-            Self::Unpaired(it) => write!(
+            Self::Unpaired(it, ref name) => write!(
                 f,
-                "an event of {} has no equal in the other set within a second: Discord sends the two sets different events, or a shard is behind",
+                "{} of {} has no equal in the other set within a second: Discord sends the two sets different events, or a shard is behind",
+                name.as_deref().unwrap_or("an event"),
+                Named(it)
+            ),
+            Self::TooBusy(it) => write!(
+                f,
+                "{} gets more events during the pause than Discord can repeat; choose more shards",
                 Named(it)
             ),
             Self::Late(it, by) => write!(

@@ -1,12 +1,13 @@
 //! Answers what the leader of a resharding asks about this node and its shards.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::wire::{
-    NodeFacts, NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample, encode,
+    NamedSample, NodeFacts, NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample,
+    encode,
 };
 use crate::agent::{RegisteredShard, SentProbe, ShardActivity, ShardRegistry};
 use crate::gateway::ConnectionPhase;
@@ -23,10 +24,14 @@ const PROBE_HEARTBEATS: u64 = 2;
 /// Reads the facts about a node. It may block.
 pub(crate) type ReadFacts = Arc<dyn Fn() -> NodeFacts + Send + Sync>;
 
+/// Says why the shards must not change by themselves, in words that follow the node's name.
+pub(crate) type ReadObjection = Arc<dyn Fn() -> Option<&'static str> + Send + Sync>;
+
 #[derive(Clone)]
 pub(super) struct Sampler {
     pub(super) registry: ShardRegistry,
     pub(super) facts: ReadFacts,
+    pub(super) objection: ReadObjection,
 }
 
 impl fmt::Debug for Sampler {
@@ -42,30 +47,43 @@ impl Sampler {
                 let facts = Arc::clone(&self.facts);
                 encode(&spawn_blocking(move || facts()).await.unwrap_or_default())
             }
-            NodeRequest::Sample(request) => encode(&self.sample(request).await),
+            NodeRequest::Sample(request) => encode(&self.sample(request).await.0),
+            NodeRequest::NamedSample(request) => encode(&self.sample(request).await),
+            NodeRequest::Objection => encode(&(self.objection)()),
         }
     }
 
-    async fn sample(&self, request: &SampleRequest) -> NodeSample {
+    async fn sample(&self, request: &SampleRequest) -> NamedSample {
         let running = self.registry.running();
         let available = first_available(&running, &request.doubted).await;
-        let mut room = EVENTS_MAX;
+        let (mut room, mut names) = (EVENTS_MAX, BTreeSet::new());
         let sample = |(id, shard): &(ShardId, RegisteredShard)| {
             let passed = request.passed.iter().filter(|(run, _)| *run == shard.tap.run);
             passed.for_each(|(_, position)| shard.tap.pass(*position));
-            let mut sample = sample(*id, shard, request.probe);
+            let mut sample = sample(*id, shard, request.probe, &mut names);
             if sample.events.len() > room {
                 sample.before += std::mem::take(&mut sample.events).len() as u64;
             }
             room -= sample.events.len();
             sample
         };
-        NodeSample { shards: running.iter().map(sample).collect(), available }
+        let shards = running.iter().map(sample).collect();
+        (NodeSample { shards, available }, names)
     }
 }
 
-fn sample(id: ShardId, shard: &RegisteredShard, probe: Option<u64>) -> ShardSample {
+fn sample(
+    id: ShardId,
+    shard: &RegisteredShard,
+    probe: Option<u64>,
+    names: &mut BTreeSet<String>,
+) -> ShardSample {
     let (tapped, now) = (shard.tap.take(), Instant::now());
+    for name in tapped.events.iter().map(|it| it.name.as_str()) {
+        if !names.contains(name) {
+            names.insert(name.to_owned());
+        }
+    }
     let events = tapped.events.iter().map(|it| SampledEvent {
         fingerprint: it.fingerprint,
         sequence: it.sequence,
@@ -86,18 +104,25 @@ fn sample(id: ShardId, shard: &RegisteredShard, probe: Option<u64>) -> ShardSamp
         events: events.collect(),
         taken: tapped.taken,
         activity,
-        probed: probe.filter(|probe| is_probed(shard, *probe)),
+        probed: probe.filter(|probe| is_probed(shard, *probe, tapped.taken.sequence)),
     }
 }
 
-/// Sends the heartbeats of a probe, if that has not been done. Returns whether Discord has answered them. A connection
-/// that is dead can look alive for two heartbeat intervals.
-fn is_probed(shard: &RegisteredShard, probe: u64) -> bool {
+/// Sends the heartbeats of a probe, if that has not been done. Returns whether Discord has answered them, and the
+/// shard has taken the events before the answer. A connection that is dead can look alive for two heartbeat intervals.
+fn is_probed(shard: &RegisteredShard, probe: u64, taken: Sequence) -> bool {
     let (mut sent, answers) = (shard.tap.probe.lock().unpoisoned(), shard.received.heartbeats());
-    match *sent {
-        Some(SentProbe { number, needed }) if number == probe => return answers >= needed,
+    match &mut *sent {
+        Some(SentProbe { number, needed, received }) if *number == probe => {
+            return answers >= *needed
+                && taken >= *received.get_or_insert_with(|| shard.received.sequence());
+        }
         _ if (0..PROBE_HEARTBEATS).all(|_| shard.commands.try_heartbeat()) => {
-            *sent = Some(SentProbe { number: probe, needed: answers + PROBE_HEARTBEATS });
+            *sent = Some(SentProbe {
+                number: probe,
+                needed: answers + PROBE_HEARTBEATS,
+                received: None,
+            });
         }
         _ => {}
     }

@@ -1,5 +1,7 @@
 //! What nodes ask each other during a resharding. New variants are added at the end of each enum.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::agent::ShardActivity;
@@ -14,7 +16,14 @@ pub(super) enum NodeRequest {
     Facts,
     /// The answer is [`NodeSample`].
     Sample(SampleRequest),
+    /// The answer is [`NamedSample`]. Not sent below data format 10.
+    NamedSample(SampleRequest),
+    /// The answer is an `Option<String>`: why the shards must not change by themselves. Not sent below data format 10.
+    Objection,
 }
+
+/// A sample, and the types of its events.
+pub(super) type NamedSample = (NodeSample, BTreeSet<String>);
 
 /// What decides whether a node can take part in a resharding.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -82,4 +91,5 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     codec::fuzz::<NodeRequest>(bytes);
     codec::fuzz::<NodeFacts>(bytes);
     codec::fuzz::<NodeSample>(bytes);
+    codec::fuzz::<NamedSample>(bytes);
 }

@@ -3,6 +3,7 @@
 mod absence;
 pub(crate) mod damage;
 mod deploys;
+mod growth;
 mod handshake;
 mod health;
 mod intents;

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::{Chat, repeated, voice};
 
 /// Checks that a process has had one session, and no event about a guild's coming or going.
-fn assert_undisturbed(process: &Process) {
+pub(super) fn assert_undisturbed(process: &Process) {
     let disturbances = ["op 7", "op 9", "RESUMED", "join", "leave", "outage", "repeated role"];
     assert_eq!(disturbances.map(|it| process.count(it)), [0; 7], "{disturbances:?}");
     let got = process.got();
@@ -85,6 +85,7 @@ async fn refused_altered_or_late_new_shards_never_take_over_and_the_command_name
     let has_problem =
         |text| move |side: SideSetView| side.problem.is_some_and(|it| it.contains(text));
     side_set_is(&nodes, "altered events", has_problem("has no equal")).await;
+    side_set_is(&nodes, "their type", has_problem("GUILD_ROLE_CREATE of")).await;
     (distortion.alters, distortion.delay_ms) = (false, 3_000);
     nodes.discord.distort(total, distortion);
     side_set_is(&nodes, "late events", has_problem("later than the other set")).await;

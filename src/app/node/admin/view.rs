@@ -166,7 +166,7 @@ impl NodeView {
             gateway,
             rest: Some(self.rest.view(&self.name)),
             jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
-            resharding: reshard::view(state),
+            resharding: reshard::view(state, self.resharder.obstacle.borrow().clone()),
             shards: self.rows(state),
             ..self.health.add_to(self.core.pulse()).with_paths(self.paths.problems(state))
         }

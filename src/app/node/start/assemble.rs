@@ -19,6 +19,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     discord::DiscordApi, local_shards::LocalShards, member::ClusterMember, paths, presence,
+    resharder,
 };
 use crate::agent::{self, Agent, ShardRegistry, TokenStanding};
 use crate::api;
@@ -66,7 +67,7 @@ use crate::promises::Voter;
 use crate::proxy;
 use crate::raft::RaftHandle;
 use crate::relay::{Relay, RelayOptions};
-use crate::reshard::{NodeFacts, Resharder};
+use crate::reshard::Resharder;
 use crate::state::{Command, State};
 use crate::telemetry::Metrics;
 use crate::vital::vital;
@@ -232,7 +233,7 @@ impl Parts {
         let registry = ShardRegistry::default();
         let ipc = self.ipc(member, &registry);
         let (kv, jobs, committing) = self.open_kv_and_jobs(member, stop);
-        let resharder = self.start_resharder(member, &registry, discord.renews_sessions(), stop);
+        let resharder = resharder::start(self, member, &registry, discord.renews_sessions(), stop);
         let paths = Paths::serve(&member.transport);
         (Services { registry, ipc, kv, jobs, resharder, paths }, committing)
     }
@@ -254,32 +255,6 @@ impl Parts {
         let (jobs, working) = Jobs::new(options, stop.clone());
         self.workers.start(&jobs, &kv, &runtime::Handle::current());
         (kv, jobs, join(committing, working).map(drop))
-    }
-
-    /// Starts this node's part in reshardings, which runs until `stop`.
-    fn start_resharder(
-        &self,
-        member: &ClusterMember,
-        registry: &ShardRegistry,
-        renews_sessions: bool,
-        stop: &CancellationToken,
-    ) -> Resharder {
-        let (copies, space) = (Guilds::folder_in(&self.config.data_dir), member.space.clone());
-        let processes = self.endpoints.per_node.as_ref().map(|it| it.server.processes());
-        let facts = Arc::new(move || NodeFacts {
-            free_bytes: space.borrow().map(|it| it.free_bytes),
-            copy_bytes: bytes_in(&copies),
-            renews_sessions,
-            processes: processes.as_ref().map(|read| read()).unwrap_or_default(),
-        });
-        let resharder =
-            Resharder::new(member.raft.clone(), member.transport.clone(), registry.clone(), facts);
-        // On the node's own threads, so that a busy bot can't prolong a pause.
-        self.threads.spawn(stop.clone().run_until_cancelled_owned(vital(
-            "the task that leads reshardings",
-            resharder.clone().run(),
-        )));
-        resharder
     }
 
     /// This node's pod, if it may run on Kubernetes.
@@ -584,7 +559,7 @@ async fn upkeep(metrics: Option<Metrics>, directory: PathBuf, stop: Cancellation
 }
 
 /// The size of a data directory. Files that are deleted in the meantime count as empty.
-fn bytes_in(directory: &Path) -> u64 {
+pub(super) fn bytes_in(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {
         Ok(found) if found.is_dir() => bytes_in(&entry.path()),

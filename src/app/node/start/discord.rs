@@ -193,7 +193,7 @@ impl DiscordApi {
         loop {
             let answer = tokio::select! {
                 () = stop.cancelled() => return None,
-                answer = async { sleep(pause).await; self.ask(&raft).await } => answer,
+                answer = async { self.wait(pause, &raft).await; self.ask(&raft).await } => answer,
             };
             let applied = match answer {
                 Ok(answer) => self.apply(&raft, answer).await,
@@ -213,6 +213,20 @@ impl DiscordApi {
                     pause
                 }
             };
+        }
+    }
+
+    /// Waits before the next request. Close code 4011 ends the wait, because the recommendation is outdated then.
+    async fn wait(&self, pause: Duration, raft: &RaftHandle) {
+        let mut states = raft.cluster_states();
+        let outgrown = async {
+            states.wait_for(|state| !state.has_outgrown_shards()).await.map(drop)?;
+            states.wait_for(|state| state.has_outgrown_shards()).await.map(drop)
+        };
+        tokio::select! {
+        () = sleep(pause) => {}
+        // After a failure, the pause may be one that Discord has asked for.
+        Ok(()) = outgrown, if self.failures == 0 => {}
         }
     }
 
@@ -401,15 +415,14 @@ fn state(raft: &RaftHandle) -> Arc<State> {
     Arc::clone(&raft.states().borrow())
 }
 
-/// Logs that Discord recommends another number of shards. Changing it is left to the operator, because that costs
-/// identifies.
+/// Logs that Discord recommends another number of shards. `node/admin/reshard` warns if that needs an operator.
 fn recommend(total: ShardTotal, application: &BotApplication) {
     let recommended = application.recommended;
     metrics::gauge!("apolo_shards_recommended").set(f64::from(recommended.get()));
     if let Err(error) = cluster_config::check_total(total, application) {
         warn!(%error, "Discord would refuse new sessions; change their number with `apolo reshard`");
     } else if recommended > total {
-        warn!(
+        info!(
             %total, %recommended,
             "Discord recommends more shards; `apolo reshard N` changes their number while the bot runs"
         );

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Attempt, CallChanges, ReshardCommand, ReshardOptions, SideSet, Switch};
+use super::{Attempt, CallChanges, ReshardCommand, ReshardOptions, Resharding, SideSet, Switch};
 use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{
     Epoch, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis, shard_for_guild,
@@ -38,6 +38,7 @@ impl State {
             ReshardCommand::Skip(shard, epoch, session, events) => {
                 self.skip_events(shard, epoch, session, &events)
             }
+            ReshardCommand::Replace { from, to } => self.replace(from, to),
         };
         applied.map_or(Outcome::Stale, |()| Outcome::Applied)
     }
@@ -94,9 +95,7 @@ impl State {
         let fits = self.cluster_config == Some(from) && config.application == from.application;
         (fits && self.resharding.side.is_none()).then_some(())?;
         let resharding = &mut *self.resharding;
-        let next = |set: ShardSet| ShardSet(set.0.wrapping_add(1));
-        let set = Some(next(resharding.last)).filter(|set| *set != resharding.live);
-        let set = set.unwrap_or_else(|| next(resharding.live));
+        let set = resharding.next_set();
         let mut shards = CopyOnWrite::<BTreeMap<_, _>>::default();
         shards.extend(config.total.shards().map(|id| (id.side(), Shard::default())));
         let (is_proven, pause, pauses, progress) = Default::default();
@@ -199,8 +198,21 @@ impl State {
             old_shards.map(|((id, shard), last)| (id.side(), shard.set_aside(epoch, last))),
         );
         resharding.side = Some(old).filter(|old| !old.shards.is_empty());
-        resharding.former.push(old_config);
-        resharding.former.drain(..resharding.former.len().saturating_sub(FORMER_MAX));
+        resharding.remember(old_config);
+        Some(())
+    }
+
+    /// Nothing can be compared with a closed shard. To the nodes this looks like a switch, after which every session is lost.
+    fn replace(&mut self, from: ClusterConfig, to: ClusterConfig) -> Option<()> {
+        let fits = self.cluster_config == Some(from) && to.application == from.application;
+        (fits && to.total > from.total && self.has_outgrown_shards()).then_some(())?;
+        self.reshard(from.total, to);
+        self.shards.values_mut().for_each(|shard| *shard = Shard::default());
+        self.ledger.unhalt();
+        let resharding = &mut *self.resharding;
+        let set = resharding.next_set();
+        (resharding.live, resharding.last, resharding.aborted) = (set, set, None);
+        resharding.remember(from);
         Some(())
     }
 
@@ -234,5 +246,17 @@ impl State {
 
     fn attempt_of(&mut self, set: ShardSet) -> Option<&mut Attempt> {
         self.resharding.side.as_mut().filter(|side| side.set == set)?.attempt.as_mut()
+    }
+}
+
+impl Resharding {
+    fn next_set(&self) -> ShardSet {
+        let next = |set: ShardSet| ShardSet(set.0.wrapping_add(1));
+        Some(next(self.last)).filter(|set| *set != self.live).unwrap_or_else(|| next(self.live))
+    }
+
+    fn remember(&mut self, former: ClusterConfig) {
+        self.former.push(former);
+        self.former.drain(..self.former.len().saturating_sub(FORMER_MAX));
     }
 }

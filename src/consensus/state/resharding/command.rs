@@ -39,6 +39,14 @@ pub enum ReshardCommand {
     /// A stopping live shard adds these events of its session to those that it skips. It needs no resharding: during a
     /// deploy, the bot's old process handles events that overtake others.
     Skip(ShardId, Epoch, SessionNumber, Vec<Sequence>),
+    /// Replaces the live set at once by shards without sessions, and ends the halt, after Discord has closed a shard for
+    /// having too many guilds. Not read below data format 10.
+    Replace {
+        /// The configuration that Discord has refused.
+        from: ClusterConfig,
+        /// The configuration of the new shards.
+        to: ClusterConfig,
+    },
 }
 
 /// The operator's settings for a resharding.

@@ -116,6 +116,12 @@ impl State {
         &self.resharding
     }
 
+    /// Whether identifies are halted because a shard has too many guilds.
+    #[must_use]
+    pub fn has_outgrown_shards(&self) -> bool {
+        self.ledger.halted().is_some_and(|halt| halt.code == 4011)
+    }
+
     /// A shard of either set.
     #[must_use]
     pub fn shard(&self, id: ShardId) -> Option<&Shard> {

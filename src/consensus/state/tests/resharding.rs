@@ -124,6 +124,27 @@ fn a_switch_gives_the_new_shards_plain_ids_new_epochs_and_higher_session_numbers
 }
 
 #[test]
+fn only_shards_that_have_too_many_guilds_are_replaced_and_only_once() {
+    let replace = || ReshardCommand::Replace { from: cluster_config(2), to: cluster_config(4) };
+    let mut log = Log::with_side_set();
+    log.ok(Command::RaiseFormat(Format::AUTO_RESHARDING));
+    assert_eq!(encode_command(&Command::Resharding(replace())), [1, 32, 9, 42, 2, 1, 42, 4, 1]);
+    assert_eq!(log.reshard(replace()), Outcome::Stale);
+    log.ok(Command::Halt { code: 4004, shard: ShardId(1) });
+    assert_eq!(log.reshard(replace()), Outcome::Stale);
+    log.ok(Command::Unhalt);
+    log.ok(Command::Halt { code: 4011, shard: ShardId(1) });
+
+    assert_eq!(log.reshard(replace()), Outcome::Applied);
+
+    assert_eq!((log.state.ledger().halted(), log.state.resharding().live), (None, ShardSet(2)));
+    assert!(log.state.all_shards().map(|(_, it)| it).eq([&Shard::default(); 4]));
+    assert_eq!(log.state.last_session(ShardId(3)), SessionNumber(1));
+    log.ok(Command::Halt { code: 4011, shard: ShardId(1) });
+    assert_eq!(log.reshard(replace()), Outcome::Stale);
+}
+
+#[test]
 fn a_switch_is_stale_after_anything_has_ended_its_pause() {
     let ends: [fn(&mut Log); 5] = [
         |log| log.ok(Command::Resharding(ReshardCommand::CancelPause(LogIndex(log.index)))),

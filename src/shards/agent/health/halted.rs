@@ -16,6 +16,7 @@ use crate::agent::{
 use crate::gateway::FatalClose;
 use crate::log::{error, warn};
 use crate::model::{Epoch, ShardId, ShardStatus, UnixMillis};
+use crate::raft::RaftHandle;
 use crate::state::{Command, ShardReport, State};
 
 /// How long to try to commit a halt. The shard stays stopped for at least this long, even if the halt is not committed.
@@ -79,10 +80,14 @@ impl Halts {
 impl Agent {
     /// Handles a fatal close code: stops the shard, and halts identifies in the whole cluster.
     pub(in crate::shards::agent) fn halt(&mut self, shard: ShardId, fatal: FatalClose) {
+        let key = self.running.get(&shard).map(|held| held.key);
+        if is_replaced(&self.raft, key) {
+            return;
+        }
         self.halts.resting.insert(shard);
         self.halts.asked = Some(Instant::now());
         if let Some(abort) = self.abort_for(shard, fatal) {
-            return self.commit_halt(shard, abort);
+            return self.commit_halt(shard, key, abort);
         }
         let shard = shard.number();
         error!(shard = shard.0, code = fatal.0, "{}", fatal.advice());
@@ -91,14 +96,16 @@ impl Agent {
             // Only this node's token is wrong. The node is about to stop, and others will run its shards.
             return;
         }
-        self.commit_halt(shard, Command::Halt { code: fatal.0, shard });
+        self.commit_halt(shard, key, Command::Halt { code: fatal.0, shard });
     }
 
-    fn commit_halt(&self, shard: ShardId, halt: Command) {
+    fn commit_halt(&self, shard: ShardId, key: Option<ShardId>, halt: Command) {
         let raft = self.raft.clone();
         tokio::spawn(async move {
             let until = Instant::now() + HALT_WITHIN;
-            while let Err(error) = raft.propose(halt.clone()).await {
+            while !is_replaced(&raft, key)
+                && let Err(error) = raft.propose(halt.clone()).await
+            {
                 warn!(shard = shard.0, %error, "could not confirm that the halt is committed");
                 if !error.is_retryable() || Instant::now() > until {
                     return;
@@ -146,4 +153,9 @@ impl Agent {
             self.tell_dead(held.shared, fatal.advice());
         }
     }
+}
+
+/// Whether a resharding has closed the shard with this key. Its close code must not halt the shards that replace it.
+fn is_replaced(raft: &RaftHandle, key: Option<ShardId>) -> bool {
+    key.is_some_and(|key| raft.states().borrow().id_of(key).is_none())
 }

@@ -1,5 +1,8 @@
-//! An operator's requests about reshardings: `plan` checks one, and `view` shows its progress.
+//! An operator's requests about reshardings: `plan` checks one, and `view` shows its progress. `automatic` makes
+//! the same request for a growing bot, with the total that `growth` chooses.
 
+mod automatic;
+mod growth;
 mod plan;
 mod view;
 
@@ -25,12 +28,19 @@ impl Resharder {
             (request.total.unwrap_or(from.total), request.intents.unwrap_or(from.intents));
         let to = ClusterConfig { total, intents, ..from };
         let nodes = self.facts(&state).await;
-        let plan = plan::plan(&self.state(), to, &nodes).map_err(RequestError::Conflict)?;
+        let state = self.state();
+        let plan = plan::plan(&state, to, &nodes).map_err(RequestError::Conflict)?;
         if request.dry_run || plan.set.is_some() {
             return Ok(plan);
         }
-        self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() }).await?;
-        tracing::info!(target: "apolo::reshard", from = %from.total, to = %to.total, "a resharding begins");
+        if plan::replaces(&state, to) {
+            self.propose(ReshardCommand::Replace { from, to }).await?;
+            tracing::warn!(target: "apolo::reshard", from = %from.total, to = %to.total, "{}", plan::REPLACED);
+        } else {
+            self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() })
+                .await?;
+            tracing::info!(target: "apolo::reshard", from = %from.total, to = %to.total, "a resharding begins");
+        }
         Ok(ReshardPlan { set: Some(self.state().resharding().last.0), ..plan })
     }
 

@@ -12,6 +12,15 @@ use crate::state::{ClusterConfig, State};
 /// How much of a disk must stay free. With less, a node suspends its copies of guilds.
 const FREE_MIN: u64 = 256 << 20;
 
+/// What an operator must know if [`replaces`] holds.
+pub(super) const REPLACED: &str = "Discord has closed a shard with 4011, so every session and voice call ends, and events are missing until the new shards have identified";
+
+/// Whether the new shards replace the old ones at once, because Discord has closed one of those.
+pub(super) fn replaces(state: &State, to: ClusterConfig) -> bool {
+    let grows = state.cluster_config().is_some_and(|from| to.total > from.total);
+    grows && state.has_outgrown_shards() && state.format() >= Format::AUTO_RESHARDING
+}
+
 /// The plan, or the reason for a refusal. `nodes` has the name of each running node, and its answer.
 pub(super) fn plan(
     state: &State,
@@ -26,7 +35,9 @@ pub(super) fn plan(
         intents: to.intents,
         ..ReshardPlan::default()
     };
+    let replaces = replaces(state, to);
     match &resharding.side {
+        _ if replaces => plan.warnings.push(REPLACED.to_owned()),
         Some(side) if side.attempt.is_some() && side.config == to => {
             return Ok(ReshardPlan { set: Some(side.set.0), ..plan });
         }
@@ -57,11 +68,14 @@ pub(super) fn plan(
         return Err(format!("{problem}; deploy the bot without it first"));
     }
     (plan.identifies, plan.identifies_left, plan.connect_ms) =
-        (needed, identifies_left(state, needed)?, connect_ms(state, needed));
+        (needed, identifies_left(state, needed, replaces)?, connect_ms(state, needed));
     for (name, facts) in nodes {
         let facts = facts
             .as_ref()
             .ok_or_else(|| format!("{name} does not answer; try again when it is back or lost"))?;
+        // The old copies are deleted at once.
+        let facts =
+            &NodeFacts { copy_bytes: if replaces { 0 } else { facts.copy_bytes }, ..facts.clone() };
         check_node(name, facts, to)?;
         plan.disk_bytes = plan.disk_bytes.max(facts.copy_bytes);
         plan.warnings.extend(facts.renews_sessions.then(|| {
@@ -95,16 +109,20 @@ fn check_total(state: &State, total: ShardTotal) -> Result<(), String> {
     Ok(())
 }
 
-fn identifies_left(state: &State, needed: u32) -> Result<u32, String> {
+fn identifies_left(state: &State, needed: u32, replaces: bool) -> Result<u32, String> {
     let ledger = state.ledger();
-    if let Some(halt) = ledger.halted() {
+    if state.has_outgrown_shards() && !replaces {
+        return Err("a shard has too many guilds: choose more shards, or below data format 10, restart with --new-sessions and run `apolo unhalt`".to_owned());
+    }
+    if let Some(halt) = ledger.halted().filter(|_| !replaces) {
         return Err(format!(
             "identifies are halted after close code {}; `apolo status` says what to do",
             halt.code
         ));
     }
     let (left, reserve) = (ledger.limits().map_or(0, |it| it.remaining), ledger.reserve());
-    let sessionless = state.shards().values().filter(|it| it.session().is_none()).count() as u32;
+    let sessionless =
+        state.shards().values().filter(|it| !replaces && it.session().is_none()).count() as u32;
     if needed + sessionless + reserve > left {
         return Err(format!(
             "this takes {} identifies, but only {left} are left today, and {reserve} of them are kept for shards that lose their session",
@@ -114,7 +132,7 @@ fn identifies_left(state: &State, needed: u32) -> Result<u32, String> {
     Ok(left)
 }
 
-fn connect_ms(state: &State, shards: u32) -> u64 {
+pub(super) fn connect_ms(state: &State, shards: u32) -> u64 {
     whole_millis(identify_time(shards, state.ledger().limits().map_or(1, |it| it.max_concurrency)))
 }
 

@@ -5,7 +5,7 @@ use crate::model::ShardStatus;
 use crate::state::{Shard, State, resharding::SideSet};
 
 /// `None` until the number of shards is known.
-pub(crate) fn view(state: &State) -> Option<ReshardView> {
+pub(crate) fn view(state: &State, obstacle: Option<String>) -> Option<ReshardView> {
     let (config, resharding) = (state.cluster_config()?, state.resharding());
     let sizes = state
         .shards()
@@ -22,6 +22,7 @@ pub(crate) fn view(state: &State) -> Option<ReshardView> {
         fullest: sizes.max_by_key(|it| it.guilds)?,
         side: resharding.side.as_ref().map(|side| side_set(state, side)),
         aborted: resharding.aborted.clone(),
+        obstacle,
     })
 }
 

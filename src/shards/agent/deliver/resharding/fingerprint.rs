@@ -1,7 +1,9 @@
 //! Recognises the same event in two sessions. Pure.
 
 use ring::digest::{Context, SHA256};
+use serde_json::Value;
 
+use crate::agent::tap::EventTag;
 use crate::bot::{data_within, field_of, guild_of};
 use crate::gateway::{Intents, intents_needed};
 
@@ -19,8 +21,17 @@ pub(super) fn is_answer(name: &str) -> bool {
 
 /// A hash that is equal in both sessions, whose intents are given. `None` for an event that only one of them gets.
 ///
-/// Nodes of different versions compare these, so the hash of an event must never change.
-pub(super) fn fingerprint(name: &str, json: &str, [old, new]: [Intents; 2]) -> Option<u64> {
+/// Nodes of different versions compare these, so the hash of an event changes only with the data format.
+pub(super) fn fingerprint(name: &str, json: &str, intents: [Intents; 2]) -> Option<u64> {
+    hash_event(name, json, intents, true).map(|hash| EventTag::of_name(name).put_into(hash))
+}
+
+/// The fingerprint below data format 10.
+pub(super) fn untagged_fingerprint(name: &str, json: &str, intents: [Intents; 2]) -> Option<u64> {
+    hash_event(name, json, intents, false)
+}
+
+fn hash_event(name: &str, json: &str, [old, new]: [Intents; 2], sorts_keys: bool) -> Option<u64> {
     if is_answer(name) || matches!(name, "READY" | "RESUMED") {
         return None;
     }
@@ -38,10 +49,19 @@ pub(super) fn fingerprint(name: &str, json: &str, [old, new]: [Intents; 2]) -> O
     let mut hash = Context::new(&SHA256);
     hash.update(name.as_bytes());
     if fields.is_empty() {
-        hash.update(data_within(json).unwrap_or_default().as_bytes());
+        let data = data_within(json).unwrap_or_default();
+        let sorted = sorts_keys.then(|| with_sorted_keys(data)).flatten();
+        hash.update(sorted.as_deref().unwrap_or(data.as_bytes()));
     }
     fields.iter().filter_map(|field| field_of(json, field)).for_each(|value| hash.update(value));
     hash.finish().as_ref().first_chunk().copied().map(u64::from_le_bytes)
+}
+
+/// The same JSON, whatever the order of its keys, its spaces and its escapes.
+fn with_sorted_keys(data: &str) -> Option<Vec<u8>> {
+    let mut value: Value = serde_json::from_str(data).ok()?;
+    value.sort_all_objects();
+    serde_json::to_vec(&value).ok()
 }
 
 #[cfg(test)]
@@ -50,7 +70,26 @@ mod tests {
 
     fn of(name: &str, sequence: u64, data: &str) -> Option<u64> {
         let json = format!(r#"{{"t":"{name}","s":{sequence},"op":0,"d":{data}}}"#);
-        fingerprint(name, &json, [Intents::GUILDS | Intents::GUILD_MESSAGES, Intents::all()])
+        let intents = [Intents::GUILDS | Intents::GUILD_MESSAGES, Intents::all()];
+        fingerprint(name, &json, intents)
+    }
+
+    #[test]
+    fn the_order_of_keys_and_the_spelling_of_json_change_no_fingerprint() {
+        let role = |data| of("GUILD_ROLE_UPDATE", 3, data).unwrap();
+
+        let plain = role(r#"{"guild_id":"1","role":{"id":"2","name":"a"}}"#);
+
+        assert_eq!(plain, role(r#"{"role": {"name":"\u0061", "id":"2"}, "guild_id":"1"}"#));
+        assert_ne!(plain, role(r#"{"guild_id":"1","role":{"id":"a","name":"2"}}"#));
+    }
+
+    #[test]
+    fn a_fingerprint_keeps_its_value_in_each_format() {
+        let values = [untagged_fingerprint, fingerprint]
+            .map(|hash| hash("X", r#"{"d":{"b":1,"a":2}}"#, [Intents::all(); 2]));
+
+        assert_eq!(values, [Some(0x637b_0bf7_6246_7b0d), Some(0x0058_3d24_6a52_695d)]);
     }
 
     #[test]

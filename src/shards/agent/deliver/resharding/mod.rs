@@ -23,14 +23,14 @@ use tokio::{
 
 use self::{
     calls::OldCalls,
-    fingerprint::{fingerprint, is_answer},
+    fingerprint::{fingerprint, is_answer, untagged_fingerprint},
     pause::{Pause, PauseStage},
 };
 use super::{Deliverer, FenceClosed};
 use crate::agent::tap::{ShardActivity, ShardTap, TapOrders, TappedEvent};
 use crate::backlog::{BacklogFeed, BacklogFlow};
 use crate::bot::{Context, EventPosition, Notice, data_within, guild_of};
-use crate::gateway::ReceivedSequence;
+use crate::gateway::{EventName, ReceivedSequence};
 use crate::hooks::{PlantedFault, is_planted};
 use crate::log::warn;
 use crate::model::{Checkpoint, Sequence, SessionNumber, ShardId};
@@ -171,11 +171,13 @@ impl Deliverer {
         sequence: Sequence,
     ) -> bool {
         let role = &mut self.role;
-        if let Some(intents) = role.current.compared {
+        if let Some(sets) = role.current.compared {
             let at = Instant::now();
             role.last_answer = if is_answer(name) { Some(at) } else { role.last_answer };
-            let fingerprint = fingerprint(name, json, intents);
+            let hash = if sets.is_tagged { fingerprint } else { untagged_fingerprint };
+            let fingerprint = hash(name, json, sets.intents);
             role.tapped.extend(fingerprint.map(|fingerprint| TappedEvent {
+                name: EventName::new(name),
                 fingerprint,
                 sequence,
                 at,

@@ -1,5 +1,7 @@
 //! Tests of the comparison, with two old shards and three new ones.
 
+mod mismatches;
+
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -8,10 +10,10 @@ use super::{
     comparison::{Comparison, Step},
     guilds::GuildDifference,
     problem::Problem,
-    wire::{NodeSample, SampledEvent, ShardSample, encode},
+    wire::{NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample, encode},
 };
 use crate::agent::ShardActivity;
-use crate::model::{Checkpoint, LogIndex, Sequence, SessionNumber, ShardId, ShardSet};
+use crate::model::{Checkpoint, Format, LogIndex, Sequence, SessionNumber, ShardId, ShardSet};
 use crate::state::{
     Command, State,
     resharding::{ReshardCommand, ReshardOptions, Switch},
@@ -37,7 +39,12 @@ struct Leader {
 
 impl Leader {
     fn new(allows_repeats: bool) -> Self {
-        let (state, now) = (with_side_set(), Instant::now());
+        Self::in_format(Format::MAX, allows_repeats)
+    }
+
+    fn in_format(format: Format, allows_repeats: bool) -> Self {
+        let (mut state, now) = (with_side_set(), Instant::now());
+        state.apply(LogIndex(state.applied().0 + 1), Command::RaiseFormat(format));
         let sample = |(shard, held): (_, &crate::state::Shard)| ShardSample {
             shard,
             epoch: held.epoch().unwrap(),
@@ -76,7 +83,8 @@ impl Leader {
         self.now += ROUND;
         let (probe, pause) = (self.comparison.request().probe, self.state.resharding().pause());
         for sample in &mut self.shards {
-            sample.probed = probe.filter(|_| self.silent != Some(sample.shard));
+            sample.probed =
+                probe.filter(|_| self.silent != Some(sample.shard) || sample.probed == probe);
             sample.activity = pause
                 .filter(|_| self.settles)
                 .map_or(ShardActivity::Flowing, ShardActivity::Settled);
@@ -212,4 +220,8 @@ fn a_sample_keeps_its_bytes_so_that_nodes_of_two_versions_understand_each_other(
     let sample = NodeSample { shards: leader.shards.split_off(4), available: None };
 
     assert_eq!(encode(&sample), [1, 1, 130, 128, 4, 1, 9, 1, 0, 1, 172, 2, 2, 0, 1, 2, 3, 0, 0]);
+    let named: super::wire::NamedSample = (NodeSample::default(), ["X".to_owned()].into());
+    assert_eq!(encode(&named), [1, 0, 0, 1, 1, b'X']);
+    assert_eq!(encode(&NodeRequest::NamedSample(SampleRequest::default())), [1, 2, 0, 0, 0]);
+    assert_eq!(encode(&NodeRequest::Objection), [1, 3]);
 }

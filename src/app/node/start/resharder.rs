@@ -1,0 +1,61 @@
+//! Starts a node's part in reshardings, and tells it about the node.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    assemble::{Parts, bytes_in},
+    member::ClusterMember,
+};
+use crate::agent::ShardRegistry;
+use crate::guilds::Guilds;
+use crate::reshard::{NodeFacts, Resharder};
+use crate::vital::vital;
+
+/// It runs until `stop`.
+pub(super) fn start(
+    parts: &Parts,
+    member: &ClusterMember,
+    registry: &ShardRegistry,
+    renews_sessions: bool,
+    stop: &CancellationToken,
+) -> Resharder {
+    let (copies, space) = (Guilds::folder_in(&parts.config.data_dir), member.space.clone());
+    let processes = parts.endpoints.per_node.as_ref().map(|it| it.server.processes());
+    let facts = Arc::new(move || NodeFacts {
+        free_bytes: space.borrow().map(|it| it.free_bytes),
+        copy_bytes: bytes_in(&copies),
+        renews_sessions,
+        processes: processes.as_ref().map(|read| read()).unwrap_or_default(),
+    });
+    let (raft, transport) = (member.raft.clone(), member.transport.clone());
+    let resharder =
+        Resharder::new(raft, transport, registry.clone(), facts, Arc::new(objection(parts)));
+    // On the node's own threads, so that a busy bot can't prolong a pause.
+    let leading = vital("the task that leads reshardings", resharder.clone().run());
+    parts.threads.spawn(stop.clone().run_until_cancelled_owned(leading));
+    let growing = vital("the task that adds shards", resharder.clone().follow_growth());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(growing));
+    resharder
+}
+
+/// Only the cluster's gateway hides the real shards from a program.
+fn objection(parts: &Parts) -> impl Fn() -> Option<&'static str> + Send + Sync + use<> {
+    let (is_on, is_fixed) = (parts.config.auto_reshard, parts.config.total_shards.is_some());
+    let processes = parts.endpoints.per_node.as_ref().map(|it| it.server.processes());
+    let consumers = parts.consumers.clone();
+    move || match &consumers {
+        _ if !is_on => Some("was started with --auto-reshard off"),
+        _ if is_fixed => Some("was started with --total-shards"),
+        None => Some("runs a bot in Rust, which sees the shards' numbers"),
+        _ if processes.as_ref().is_some_and(|read| !read().is_empty()) => {
+            Some("has a process on the per-node port, which would lose its session")
+        }
+        Some(consumers) => consumers
+            .groups()
+            .iter()
+            .any(|it| it.consumers > 0)
+            .then_some("has a program on the WebSocket API, which sees the shards' numbers"),
+    }
+}
