@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
@@ -18,6 +17,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     armed::Armed,
     distortion::Distortion,
+    edge::Edge,
     fault::{Fault, Step, Url},
     identify::IdentifyRecords,
     log::TruthLog,
@@ -44,7 +44,7 @@ use crate::model::{
 #[derive(Debug)]
 pub(super) struct SimulatorCore {
     pub options: Options,
-    pub addr: SocketAddr,
+    pub edge: Edge,
     pub recommended_shards: AtomicU32,
     pub replay_ready: AtomicBool,
     pub ledger: Mutex<IdentifyRecords>,
@@ -95,14 +95,14 @@ pub(super) struct ConnectionReach {
 }
 
 impl SimulatorCore {
-    pub(super) fn new(options: Options, addr: SocketAddr) -> Self {
+    pub(super) fn new(options: Options, edge: Edge) -> Self {
         let ledger = IdentifyRecords::new(
             options.session_start_total,
             options.session_start_remaining,
             options.max_concurrency,
         );
         Self {
-            addr,
+            edge,
             recommended_shards: AtomicU32::new(options.recommended_shards.get()),
             replay_ready: AtomicBool::new(options.replay_ready),
             ledger: Mutex::new(ledger),
@@ -145,12 +145,12 @@ impl SimulatorCore {
 
     /// The URL of `GET /gateway/bot`.
     pub(super) fn gateway_url(&self) -> String {
-        format!("ws://{}", self.addr)
+        self.edge.origin("ws")
     }
 
     /// READY's `resume_gateway_url`.
     pub(super) fn resume_url(&self) -> String {
-        format!("ws://{}{}", self.addr, self.options.resume_path)
+        self.gateway_url() + &self.options.resume_path
     }
 
     /// Whether this is the bot's token, and still valid.
@@ -476,7 +476,8 @@ mod tests {
     #[test]
     fn shards_in_use_are_bounded_and_deserted_ones_make_room() {
         let options = Options { guilds: 0, ..Options::default() };
-        let core = SimulatorCore::new(options, SocketAddr::from(([127, 0, 0, 1], 0)));
+        let edge = Edge::new(crate::simulator::EdgeOptions::default(), options.addr).unwrap();
+        let core = SimulatorCore::new(options, edge);
         let total = ShardTotal::new(65_536).unwrap();
         let many: Vec<_> = (0..4_096).map(|id| core.shard(ShardId(id), total).unwrap()).collect();
 

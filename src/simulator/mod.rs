@@ -24,6 +24,7 @@ mod connection;
 mod control;
 mod core;
 mod distortion;
+mod edge;
 mod fault;
 mod garbage;
 mod guilds;
@@ -54,6 +55,7 @@ mod writer;
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
 pub use distortion::Distortion;
+pub use edge::EdgeOptions;
 pub use fault::{Fault, Garbage, GatewayBot, Url, When};
 pub use injection::{InjectError, Injection};
 pub use options::Options;
@@ -72,6 +74,7 @@ pub use truth::{
 
 use self::{
     core::{SimulatorCore, lock},
+    edge::Edge,
     guilds::Happening,
     world::{EventKind, HappenError, WorldEvent},
 };
@@ -103,11 +106,20 @@ impl Simulator {
     ///
     /// [`StartError::Listen`] if the address is in use, or not one of this machine.
     pub async fn start(options: Options) -> Result<Self, StartError> {
+        Self::start_behind(EdgeOptions::default(), options).await
+    }
+
+    /// Starts the simulator under a host name, or with TLS.
+    ///
+    /// # Errors
+    ///
+    /// As [`Simulator::start`], and if no certificate can be made for the name.
+    pub async fn start_behind(edge: EdgeOptions, options: Options) -> Result<Self, StartError> {
         let addr = options.addr;
         let listen = |source| StartError::Listen { addr, source };
         let listener = TcpListener::bind(addr).await.map_err(listen)?;
         let bound = listener.local_addr().map_err(listen)?;
-        let core = Arc::new(SimulatorCore::new(options, bound));
+        let core = Arc::new(SimulatorCore::new(options, Edge::new(edge, bound).map_err(listen)?));
         let router = http::router(&core);
         core.tasks.spawn(server::accept(core.clone(), listener, router));
         core.tasks.spawn(server::sweep(core.clone()));
@@ -117,13 +129,19 @@ impl Simulator {
     /// The address that it listens on.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
-        self.core.addr
+        self.core.edge.addr
+    }
+
+    /// With TLS, the certificate that clients must trust, as PEM. Each start makes a new one.
+    #[must_use]
+    pub fn certificate(&self) -> Option<&str> {
+        self.core.edge.certificate()
     }
 
     /// The value for `DISCORD_API`: `http://127.0.0.1:PORT/api/v10`.
     #[must_use]
     pub fn api_url(&self) -> String {
-        format!("http://{}/api/v10", self.core.addr)
+        self.core.edge.origin("http") + "/api/v10"
     }
 
     /// The URL that `GET /gateway/bot` returns.

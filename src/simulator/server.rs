@@ -18,6 +18,7 @@ use tokio::{
 use super::{
     connection,
     core::{SimulatorCore, lock},
+    edge::TLS_HANDSHAKE,
     fault::{Step, Url},
 };
 use crate::log::debug;
@@ -63,6 +64,14 @@ async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, router: Router) {
         head = timeout(HEAD_TIMEOUT, peek(&stream)) => head.unwrap_or_default(),
         () = core.stopped() => return,
     };
+    if head.first() == Some(&TLS_HANDSHAKE) {
+        return tokio::select! {
+            served = Box::pin(core.edge.serve(stream)) => if let Err(error) = served {
+                debug!(%error, "a TLS connection failed");
+            },
+            () = core.stopped() => {}
+        };
+    }
     let Some((path, upgrade)) = read_head(&head) else { return };
     let is_control = path.starts_with("/simulator");
     if !is_control && core.strike(Step::Down, None, None).is_some() {
@@ -98,13 +107,14 @@ async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, router: Router) {
     }
 }
 
-/// Waits for the head of a request, and leaves it in the stream.
+/// Waits for the head of a request or the start of TLS, and leaves it in the stream.
 async fn peek(stream: &TcpStream) -> Vec<u8> {
     let mut buffer = vec![0; HEAD_MAX];
     loop {
         let Ok(count) = stream.peek(&mut buffer).await else { return Vec::new() };
         let head = &buffer[..count];
-        if count == 0 || count == HEAD_MAX || memchr::memmem::find(head, b"\r\n\r\n").is_some() {
+        let is_all = count == 0 || count == HEAD_MAX || head[0] == TLS_HANDSHAKE;
+        if is_all || memchr::memmem::find(head, b"\r\n\r\n").is_some() {
             return head.to_vec();
         }
         // The bytes that were peeked keep the stream readable, so waiting for it would return at once.

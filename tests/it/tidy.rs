@@ -91,7 +91,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ),
     ("timeline", &["model", "state"]),
     ("api", &["model", "state", "jobs", "timeline"]),
-    ("paths", &["model", "codec", "state", "transport", "api"]),
+    ("paths", &["model", "codec", "state", "transport", "gateway", "api"]),
     ("listener", &["model", "system"]),
     ("http", &["model", "system", "vital", "state", "timeline", "api", "listener"]),
     ("groups", &["model", "gateway", "guilds", "lease", "bot", "api"]),
@@ -262,10 +262,12 @@ const HOMES: &[(&str, &[&str])] = &[
     ("quinn_proto", &["transport"]),
     ("hickory_resolver", &["cluster"]),
     ("croner", &["jobs"]),
-    ("rcgen", &["transport"]),
+    // Outside of `transport`, only for servers that stand in for Discord.
+    ("rcgen", &["transport", "simulator", "gateway"]),
+    ("rustls_native_certs", &["gateway"]),
     ("x509_parser", &["transport"]),
     ("socket2", &["transport"]),
-    ("base64", &["transport", "listener", "simulator"]),
+    ("base64", &["transport", "listener", "simulator", "gateway"]),
     // Only benchmarks use these, for comparison.
     ("redis", &[]),
     ("async_nats", &[]),

@@ -2,18 +2,21 @@
 
 use std::{
     fmt::Write as _,
+    fs::File,
+    io::Write as _,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use indicatif::{ProgressBar, ProgressStyle};
+use tempfile::TempPath;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::model::{ShardTotal, text};
 use crate::node::shutdown_requested;
-use crate::simulator::{Options, Scenario, Simulator, StartError, Truth};
+use crate::simulator::{EdgeOptions, Options, Scenario, Simulator, StartError, Truth};
 
 use super::{
     CommandFailure,
@@ -30,6 +33,12 @@ pub(super) struct Arguments {
     /// Address to listen on; bots are told to connect to it
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     host: IpAddr,
+    /// Host name that bots are told to connect to instead
+    #[arg(long, value_name = "NAME", value_parser = host_name)]
+    host_name: Option<String>,
+    /// Speak TLS, and write the certificate that bots must trust to this new file
+    #[arg(long, value_name = "FILE")]
+    tls: Option<PathBuf>,
     /// Number of guilds
     #[arg(long, value_name = "COUNT", default_value_t = 16_000,
           value_parser = clap::value_parser!(u64).range(0..=10_000_000))]
@@ -121,7 +130,11 @@ const GUILDS_PER_SHARD: u64 = 1_000;
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let scenario = arguments.scenario.as_deref().map(scenario).transpose()?;
-    let simulator = Simulator::start(options(&arguments)?).await.map_err(not_started)?;
+    let edge = EdgeOptions { name: arguments.host_name.clone(), tls: arguments.tls.is_some() };
+    let simulator =
+        Simulator::start_behind(edge, options(&arguments)?).await.map_err(not_started)?;
+    let certificate = arguments.tls.as_deref().zip(simulator.certificate());
+    let _published = certificate.map(|(path, pem)| publish(path, pem)).transpose()?;
     if let Some(scenario) = scenario {
         simulator.play(scenario);
     }
@@ -187,6 +200,21 @@ fn scenario(path: &Path) -> Result<Scenario, CommandFailure> {
     };
     let text = text::read(path, SCENARIO_BYTES_MAX).map_err(wrong)?;
     Scenario::parse(&text::without_fence(&text)).map_err(|error| wrong(error.to_string()))
+}
+
+/// Writes the certificate, and removes it when the result is dropped. An existing file may be a real one, so it stays.
+fn publish(path: &Path, pem: &str) -> Result<TempPath, CommandFailure> {
+    File::create_new(path)
+        .and_then(|mut file| file.write_all(pem.as_bytes()))
+        .and_then(|()| TempPath::try_from_path(path))
+        .map_err(|error| CommandFailure::usage(format!("--tls {}: {error}", path.display())))
+}
+
+fn host_name(text: &str) -> Result<String, &'static str> {
+    match url::Host::parse(text) {
+        Ok(url::Host::Domain(name)) => Ok(name),
+        _ => Err("expected a name without a port, such as localhost"),
+    }
 }
 
 fn not_started(error: StartError) -> CommandFailure {
