@@ -19,6 +19,7 @@ mod libraries;
 mod model;
 mod node;
 mod operate;
+mod outbound;
 mod proxy;
 mod relay;
 mod secrets;

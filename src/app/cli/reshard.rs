@@ -181,7 +181,7 @@ async fn view(client: &ApiClient) -> Result<ReshardView, CommandFailure> {
     })
 }
 
-fn confirm() -> Result<(), CommandFailure> {
+pub(super) fn confirm() -> Result<(), CommandFailure> {
     if !io::stdin().is_terminal() {
         return Err(CommandFailure::usage("there is no terminal to ask on").help("Add --yes."));
     }

@@ -354,7 +354,9 @@ impl<'a> GatewayConnection<'a> {
             }
             // 2. Poll twilight. This also sends what is due, such as a heartbeat or the IDENTIFY.
             let read = self.link.poll_read(cx);
-            self.has_unsent = false;
+            if std::mem::take(&mut self.has_unsent) {
+                self.link.flush(cx);
+            }
             if let Some(sent) = self.permit.as_mut().and_then(|permit| permit.sent.take()) {
                 // The receiver is gone if the leader has changed. The permit is spent in any case.
                 let _ = sent.send(());
@@ -445,7 +447,7 @@ pub(super) fn ended(cause: Cause, reason: impl Into<String>) -> PayloadOutcome {
     ControlFlow::Break(Pumped::Ended(EndedConnection::new(cause, reason)))
 }
 
-fn closed_reason(code: Option<u16>) -> String {
+pub(super) fn closed_reason(code: Option<u16>) -> String {
     match code {
         Some(1006) => "the connection broke, or no heartbeat was acknowledged".to_owned(),
         Some(code) => format!("closed with {code}{}", meaning(code)),

@@ -4,15 +4,13 @@
 //! dropped at the first sign of an end, and [`reconnect`](super::reconnect) decides what happens next.
 //!
 //! If a stream ends without a close frame, twilight starts the next connection within the same poll, before its caller
-//! can notice. This gets no further than the DNS look-up, or the SYN if the host is an IP address, because the shard is
-//! dropped as soon as that poll returns.
+//! can notice. This gets no further than the SYN, because the shard is dropped as soon as that poll returns.
 //!
 //! One thing can't be bounded here: twilight limits neither the size of a WebSocket frame nor what a zstd frame
 //! inflates to. A single hostile message can therefore use much memory before its size is checked. It would have to
 //! come over TLS from a host that is trusted with the token, and the memory is freed with the connection.
 
 use std::{
-    error::Error,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     task::{Context, Poll},
@@ -22,13 +20,16 @@ use std::{
 use futures_util::{Stream, future};
 use tokio::time::{Instant, timeout};
 use twilight_gateway::{
-    CloseFrame, Config, Message, Shard, ShardId, ShardState,
+    CloseFrame, Config, ConfigBuilder, Message, Shard, ShardId, ShardState,
     error::{ReceiveMessageError, ReceiveMessageErrorType},
 };
 
-use super::identify_gate::IdentifyGate;
+use super::{bridge::Bridge, dial::cause_of, identify_gate::IdentifyGate};
 #[cfg(simulation)]
 use {super::twin::TwinLink, crate::hooks::DiscordFrame};
+
+/// The close code that stands for a broken connection (RFC 6455, 7.4.1).
+const BROKEN: u16 = 1006;
 
 /// What a poll of the socket returned.
 #[derive(Debug)]
@@ -49,6 +50,7 @@ pub(super) enum SocketRead {
 #[derive(Debug)]
 pub(super) struct GatewayLink {
     shard: Shard<IdentifyGate>,
+    bridge: Option<Bridge>,
     opened: bool,
     closing: bool,
     ended: bool,
@@ -58,9 +60,18 @@ pub(super) struct GatewayLink {
 }
 
 impl GatewayLink {
-    pub(super) fn new(id: ShardId, config: Config<IdentifyGate>) -> Self {
+    /// Connects to the `proxy_url` of `config`, once it is polled.
+    pub(super) fn new(id: ShardId, mut config: Config<IdentifyGate>) -> Self {
+        let url = config.proxy_url();
+        #[cfg(simulation)]
+        let url = url.filter(|_| crate::hooks::installed().is_none());
+        let (bridge, local) = url.and_then(Bridge::to).unzip();
+        if let Some(local) = local {
+            config = ConfigBuilder::from(config).proxy_url(local).build();
+        }
         Self {
             shard: Shard::with_config(id, config),
+            bridge,
             opened: false,
             closing: false,
             ended: false,
@@ -82,6 +93,30 @@ impl GatewayLink {
             (self.opened, self.ended) = (true, matches!(read, SocketRead::Closed(_)));
             return Poll::Ready(read);
         }
+        if let Some(Err(cause)) = self.bridge.as_mut().map(|bridge| bridge.advance(cx)) {
+            self.ended = true;
+            return Poll::Ready(SocketRead::NotConnected(cause));
+        }
+        let read = self.poll_twilight(cx);
+        let Some(bridge) = &mut self.bridge else { return read };
+        match read {
+            Poll::Pending => bridge.receive(cx),
+            Poll::Ready(SocketRead::Closed(None)) if bridge.is_broken() => {
+                return Poll::Ready(SocketRead::Closed(Some(BROKEN)));
+            }
+            Poll::Ready(_) => {}
+        }
+        read
+    }
+
+    /// Lets what the last poll has sent leave the machine now, while the lease that allowed it still holds.
+    pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+        if let Some(bridge) = &mut self.bridge {
+            bridge.flush(cx);
+        }
+    }
+
+    fn poll_twilight(&mut self, cx: &mut Context<'_>) -> Poll<SocketRead> {
         // Unwind safe, because a shard that panicked is never polled again.
         let polled = catch_unwind(AssertUnwindSafe(|| Pin::new(&mut self.shard).poll_next(cx)));
         let connected = !matches!(self.shard.state(), ShardState::Disconnected { .. });
@@ -139,7 +174,7 @@ impl GatewayLink {
     /// A `wait` of zero polls once, which is enough to write the frame. If the connection was never opened or has
     /// already ended, twilight is not polled, because it would open the next one. The shard is dropped in every case.
     pub(super) async fn close(mut self, wait: Duration, ends_session: bool) {
-        if !self.opened || self.ended {
+        if !self.opened || self.ended || self.is_bridge_down() {
             return;
         }
         self.closing = true;
@@ -151,8 +186,11 @@ impl GatewayLink {
         self.shard.close(frame);
         let answered = future::poll_fn(|cx| {
             loop {
-                let read = match self.poll_read(cx) {
+                let polled = self.poll_read(cx);
+                self.flush(cx);
+                let read = match polled {
                     Poll::Ready(read) => read,
+                    Poll::Pending if self.is_bridge_down() => return Poll::Ready(()),
                     // twilight missed the answer and has reconnected by itself.
                     Poll::Pending if wait.is_zero() || self.has_reconnected() => {
                         return Poll::Ready(());
@@ -168,6 +206,10 @@ impl GatewayLink {
         drop(timeout(wait, answered).await);
     }
 
+    fn is_bridge_down(&self) -> bool {
+        self.bridge.as_ref().is_some_and(|bridge| !bridge.is_open())
+    }
+
     /// Whether twilight has opened another connection after the close frame.
     fn has_reconnected(&self) -> bool {
         self.opened && matches!(self.shard.state(), ShardState::Identifying)
@@ -175,25 +217,13 @@ impl GatewayLink {
 }
 
 fn failed(error: ReceiveMessageError) -> SocketRead {
-    if matches!(error.kind(), ReceiveMessageErrorType::Compression) {
-        return SocketRead::Uninflatable;
+    // `into_parts` drops the source.
+    if matches!(error.kind(), ReceiveMessageErrorType::Reconnect) {
+        return SocketRead::NotConnected(format!("no connection: {}", cause_of(&error)));
     }
-    match error.into_parts() {
-        (ReceiveMessageErrorType::Deserializing { event }, _) => SocketRead::Text(event),
-        (_, source) => {
-            SocketRead::NotConnected(source.map_or_else(String::new, |it| chain(it.as_ref())))
-        }
+    match error.into_parts().0 {
+        ReceiveMessageErrorType::Compression => SocketRead::Uninflatable,
+        ReceiveMessageErrorType::Deserializing { event } => SocketRead::Text(event),
+        other => SocketRead::NotConnected(format!("{other:?}")),
     }
-}
-
-/// An error and its sources in one line.
-fn chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }

@@ -5,7 +5,8 @@
 //! - a back-off after every close,
 //! - deadlines for HELLO, READY, RESUMED and silence,
 //! - the choice between resuming the session and starting a new one,
-//! - limits on the size of what is read.
+//! - limits on the size of what is read,
+//! - proxies, the machine's root certificates, and all addresses of a name (`dial`, `bridge.rs`).
 //!
 //! It promises:
 //!
@@ -31,8 +32,12 @@
 
 mod batch;
 mod between_connections;
+mod bridge;
+#[cfg(feature = "cli")]
+pub(crate) mod checkup;
 mod connection;
 mod control;
+pub(crate) mod dial;
 mod feed;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;

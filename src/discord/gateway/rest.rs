@@ -11,7 +11,7 @@ use tokio::{
 };
 use url::Url;
 
-use super::retry_after::retry_after;
+use super::{dial, retry_after::retry_after};
 use crate::log::warn;
 use crate::model::{ApplicationId, Token, UnixMillis};
 
@@ -190,14 +190,9 @@ impl DiscordRest {
         if !plain {
             return Err(RestError::Base);
         }
-        let client = reqwest::Client::builder()
-            .redirect(reqwest::redirect::Policy::none())
+        let client = dial::client_for(base)
             .timeout(limits.deadline)
-            .user_agent(concat!(
-                "DiscordBot (https://crates.io/crates/apolo, ",
-                env!("CARGO_PKG_VERSION"),
-                ")"
-            ))
+            .user_agent(dial::USER_AGENT)
             .build()
             .map_err(|_| RestError::Base)?;
         Ok(Self { client, base: base.clone(), token, limits, free_at: Mutex::new(None) })
@@ -307,14 +302,8 @@ async fn read(path: &'static str, mut answer: reqwest::Response) -> Result<Vec<u
 }
 
 fn unreachable(path: &'static str, error: &reqwest::Error) -> RestError {
-    let reason = if error.is_timeout() {
-        "no answer in time"
-    } else if error.is_connect() {
-        "no connection"
-    } else {
-        "the connection broke"
-    };
-    RestError::Unreachable { path, reason }
+    let vague = if error.is_connect() { "no connection" } else { "the connection broke" };
+    RestError::Unreachable { path, reason: dial::known_cause(error).unwrap_or(vague) }
 }
 
 /// Parses a snowflake. Discord sends them as strings, because not every language has 64-bit JSON numbers.

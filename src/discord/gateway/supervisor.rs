@@ -264,7 +264,7 @@ impl Supervisor {
             config = config.session(TwilightSession::new(after, session.id.0.clone()));
             if *url == ResumeUrl::Session {
                 match self.options.hosts.admit(&session.resume_url) {
-                    Ok(admitted) => config = config.resume_url(admitted),
+                    Ok(admitted) => config = config.proxy_url(admitted),
                     Err(error) => {
                         metrics::counter!("apolo_gateway_refused_urls_total").increment(1);
                         warn!(shard = self.options.shard.number().0, %error, "resume URL refused");

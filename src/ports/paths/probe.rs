@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use reqwest::{Client, ClientBuilder, redirect::Policy};
+use reqwest::Client;
 use url::Url;
+
+use crate::gateway::dial;
 
 /// The answer does not matter, so the host need not have this file.
 const PATH: &str = "/robots.txt";
@@ -19,27 +21,15 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Takes the way of the shards, which use no proxy.
-    pub(crate) fn of_gateway(mut url: Url) -> Self {
-        let scheme = if url.scheme() == "ws" { "http" } else { "https" };
-        // This succeeds for both schemes that a gateway may have.
-        let _ = url.set_scheme(scheme);
-        Self::new(Client::builder().no_proxy(), url)
-    }
-
-    /// Takes the way of the bot's REST requests.
-    pub(crate) fn of_api(origin: Url) -> Self {
-        Self::new(Client::builder(), origin)
-    }
-
-    fn new(client: ClientBuilder, mut url: Url) -> Self {
+    /// Takes the same way as the shards to a gateway, or as REST requests to the API.
+    pub(crate) fn new(host: &Url) -> Self {
+        let mut url = dial::as_http(host);
         url.set_path(PATH);
         url.set_query(None);
-        let client = client
+        let client = dial::client_for(host)
             .user_agent(concat!("apolo/", env!("CARGO_PKG_VERSION")))
-            .redirect(Policy::none())
             .build()
-            .expect("a client without certificates or proxies of its own can be built");
+            .expect("the roots were checked when they were read");
         Self { client, url }
     }
 

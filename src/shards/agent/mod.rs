@@ -34,6 +34,8 @@ mod start;
 mod survey;
 mod tap;
 
+#[cfg(feature = "cli")]
+pub(crate) use deliver::resharding::fingerprint::fingerprint;
 pub use deliver::{outcome::OutcomeTotals, progress::Progress};
 pub use health::token::TokenStanding;
 pub use lease_renewer::LocalReports;

@@ -33,6 +33,7 @@ pub struct Nodes {
     /// The nodes' data and logs. The directory is kept if the test fails.
     directory: Option<TempDir>,
     settings: Vec<String>,
+    variables: Vec<(String, String)>,
     pub addresses: Vec<Addresses>,
     processes: Vec<Option<NodeProcess>>,
 }
@@ -59,6 +60,19 @@ impl Nodes {
 
     /// Starts the processes, and does not wait for them.
     pub async fn launch(discord: simulator::Options, count: usize, settings: &[&str]) -> Self {
+        let shards = discord.recommended_shards;
+        let discord = Simulator::start(discord).await.expect("the simulator starts");
+        Self::launch_on(discord, shards, count, settings, &[])
+    }
+
+    /// The same with a simulator that runs already, and with more variables in the nodes' environment.
+    pub fn launch_on(
+        discord: Simulator,
+        shards: ShardTotal,
+        count: usize,
+        settings: &[&str],
+        variables: &[(&str, &str)],
+    ) -> Self {
         let directory = TempDir::new().expect("a directory");
         CertificateAuthority::create(&directory.path().join("ca"), UnixMillis::now())
             .expect("an authority");
@@ -67,8 +81,9 @@ impl Nodes {
             Addresses { gateway, per_node, http, quic }
         };
         let mut nodes = Self {
-            shards: discord.recommended_shards,
-            discord: Arc::new(Simulator::start(discord).await.expect("the simulator starts")),
+            shards,
+            discord: Arc::new(discord),
+            variables: variables.iter().map(|&(key, value)| (key.into(), value.into())).collect(),
             directory: Some(directory),
             settings: settings.iter().map(|it| (*it).to_owned()).collect(),
             addresses: (0..count).map(addresses).collect(),
@@ -112,6 +127,7 @@ impl Nodes {
                 ("DISCORD_TOKEN", TOKEN),
                 ("APOLO_API_TOKEN", "test"),
             ])
+            .envs(self.variables.iter().cloned())
             .args(["--name", &name(nth)])
             .args(
                 [("gateway", gateway), ("discord", per_node), ("http", http), ("quic", quic)]

@@ -14,7 +14,9 @@ use apolo::{
         Handles, Hosts, IdentifyProfile, Intents, Permit, PermitError, Permits, RestLimits, Stop,
         Supervisor,
     },
-    simulator::{Injection, Options as SimulatorOptions, Rule, SessionTruth, Simulator, Truth},
+    simulator::{
+        EdgeOptions, Injection, Options as SimulatorOptions, Rule, SessionTruth, Simulator, Truth,
+    },
 };
 use futures_util::{FutureExt as _, future::BoxFuture};
 use harness::holds_within;
@@ -103,7 +105,10 @@ impl Fleet {
         pause: Duration,
     ) -> Self {
         drop(rustls::crypto::ring::default_provider().install_default());
-        let simulator = Simulator::start(options).await.unwrap();
+        // With a name, the shards connect over a bridge, as they do to Discord.
+        let mut edge = EdgeOptions::default();
+        edge.name = Some("localhost".to_owned());
+        let simulator = Simulator::start_behind(edge, options).await.unwrap();
         if let Some(armed) = armed {
             simulator.inject(armed).unwrap();
         }

@@ -6,10 +6,10 @@ use reqwest::header::DATE;
 
 use super::Finding;
 use crate::config::Config;
-use crate::gateway::{ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits};
+use crate::gateway::{ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits, dial};
 use crate::model::{
-    Ahead, ApplicationId, CLOCK_OFF_MIN, ShardTotal, UnixMillis, WrongClock, recommended_total,
-    shard_multiple,
+    Ahead, ApplicationId, CLOCK_OFF_MIN, ShardTotal, Token, UnixMillis, WrongClock,
+    recommended_total, shard_multiple,
 };
 
 /// The time limit of a request.
@@ -29,14 +29,9 @@ pub(super) async fn checks(
     no_token: Option<String>,
 ) -> (Option<ApplicationId>, Vec<Finding>) {
     let clock = clock(config).await;
-    let Ok(token) = config.require_token() else {
-        let fix = "set DISCORD_TOKEN, or set DISCORD_TOKEN_FILE to a file that holds the token";
-        return (None, vec![clock, Finding::failure("token", no_token.unwrap_or_default(), fix)]);
-    };
-    let limits = RestLimits { attempts: 1, deadline: WITHIN, ..RestLimits::default() };
-    let rest = match DiscordRest::new(&config.discord_api, token.clone(), limits) {
-        Ok(rest) => rest,
-        Err(error) => return (None, vec![clock, no_answer("token", &error)]),
+    let (token, rest) = match client(config, no_token) {
+        Ok(client) => client,
+        Err(finding) => return (None, vec![clock, finding]),
     };
     let (application, gateway) = tokio::join!(rest.application(), rest.gateway());
     let mut findings = vec![clock];
@@ -51,6 +46,7 @@ pub(super) async fn checks(
         Ok(gateway) => {
             findings.push(shards(config, application.as_ref().ok(), gateway));
             findings.push(identifies(config, application.as_ref().ok(), gateway));
+            findings.push(super::gateway::hello(config, &gateway.url, token).await);
         }
         // The finding about the token says it already.
         Err(RestError::Unauthorized) => {}
@@ -59,7 +55,21 @@ pub(super) async fn checks(
     (application.ok().map(|application| application.id), findings)
 }
 
-fn no_answer(check: &'static str, error: &RestError) -> Finding {
+/// The token, and a client that tries each request once.
+pub(super) fn client(
+    config: &Config,
+    no_token: Option<String>,
+) -> Result<(&Token, DiscordRest), Finding> {
+    let Ok(token) = config.require_token() else {
+        let fix = "set DISCORD_TOKEN, or set DISCORD_TOKEN_FILE to a file that holds the token";
+        return Err(Finding::failure("token", no_token.unwrap_or_default(), fix));
+    };
+    let limits = RestLimits { attempts: 1, deadline: WITHIN, ..RestLimits::default() };
+    let rest = DiscordRest::new(&config.discord_api, token.clone(), limits);
+    Ok((token, rest.map_err(|error| no_answer("token", &error))?))
+}
+
+pub(super) fn no_answer(check: &'static str, error: &RestError) -> Finding {
     let fix = match error {
         RestError::Unauthorized => "copy the token again from Discord's developer portal",
         _ => "let this machine connect to Discord over HTTPS, or correct --discord-api",
@@ -165,7 +175,7 @@ fn identifies(
 /// Compares this machine's clock with the `Date` header of Discord's answer.
 async fn clock(config: &Config) -> Finding {
     let asked = async {
-        let client = reqwest::Client::builder().timeout(WITHIN).build().ok()?;
+        let client = dial::client_for(&config.discord_api).timeout(WITHIN).build().ok()?;
         // This request needs no token.
         let url = format!("{}/gateway", config.discord_api.as_str().trim_end_matches('/'));
         let answer = client.get(url).send().await.ok()?;

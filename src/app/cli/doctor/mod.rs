@@ -1,10 +1,15 @@
 //! `apolo doctor`: checks whether a node can run here, and says what to fix.
 //!
-//! The node may be running or not. The command changes nothing, and sends the token only to Discord.
+//! The node may be running or not. The command changes nothing, and sends the token only to Discord. Only `--live`
+//! spends identifies.
 
 mod discord;
+mod gateway;
+mod live;
 mod machine;
 mod network;
+
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -26,13 +31,28 @@ exit status is 1 if a check fails; warnings do not count.
 Examples:
   DISCORD_TOKEN=… apolo doctor
   apolo doctor --config /etc/apolo.toml --json
+  DISCORD_TOKEN=… apolo doctor --live
   kubectl exec apolo-bot-0 -- apolo doctor")]
 pub(super) struct Arguments {
     /// Print the checks as JSON
     #[arg(long)]
     json: bool,
+    /// Instead, try with a test bot what Discord does not document; asks, and spends two identifies
+    #[arg(long)]
+    live: bool,
+    /// How long --live compares events
+    #[arg(long, value_name = "TIME", default_value = "30s", requires = "live", value_parser = watch_time)]
+    watch: Duration,
+    /// Do not ask
+    #[arg(long, short, requires = "live")]
+    yes: bool,
     #[command(flatten)]
     flags: NodeFlags,
+}
+
+fn watch_time(text: &str) -> Result<Duration, &'static str> {
+    let time = humantime::parse_duration(text).ok();
+    time.filter(|time| (1..=3_600).contains(&time.as_secs())).ok_or("expected a time from 1s to 1h")
 }
 
 /// The result of a check.
@@ -91,13 +111,18 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         findings.extend(found);
         Ok(())
     };
-    tell(machine::disk(&config).await)?;
-    tell(vec![machine::udp_buffers(), machine::descriptors()])?;
-    tell(network::ports(&config).await)?;
-    tell(network::names(&config).await)?;
-    let (application, found) = discord::checks(&config, no_token).await;
-    tell(found)?;
-    tell(vec![start(&config, application).await])?;
+    if arguments.live {
+        tell(live::checks(&config, no_token, arguments.watch, arguments.yes).await?)?;
+    } else {
+        tell(machine::disk(&config).await)?;
+        tell(vec![machine::udp_buffers(), machine::descriptors()])?;
+        tell(network::ports(&config).await)?;
+        tell(network::names(&config).await)?;
+        tell(Vec::from_iter(gateway::roots(&config)))?;
+        let (application, found) = discord::checks(&config, no_token).await;
+        tell(found)?;
+        tell(vec![start(&config, application).await])?;
+    }
     if arguments.json {
         say_json(&findings)?;
     }

@@ -358,7 +358,7 @@ mod tests {
         for row in &mut own_status.rows {
             row.node = Some("n".repeat(63));
             row.note = Some("w".repeat(120));
-            row.last_disconnect = Some("w".repeat(120));
+            row.last_disconnect = Some("w".repeat(300));
             row.waits_until_ms = Some(UnixMillis(1_795_820_000_000));
         }
 

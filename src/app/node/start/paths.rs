@@ -37,7 +37,7 @@ pub(super) fn start(
         profile: parts.config.profile,
         planner,
     };
-    let gateway = Probe::of_gateway(Url::parse(gateway_url).expect(CHECKED));
-    let watching = vital("the task that watches paths", monitor.run(gateway, Probe::of_api(api)));
+    let gateway = Probe::new(&Url::parse(gateway_url).expect(CHECKED));
+    let watching = vital("the task that watches paths", monitor.run(gateway, Probe::new(&api)));
     parts.threads.spawn(stop.clone().run_until_cancelled_owned(watching));
 }

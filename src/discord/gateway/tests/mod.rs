@@ -1,5 +1,6 @@
 //! The supervisor against a scripted gateway.
 
+mod bridge;
 mod commands;
 mod numbering;
 mod pauses;

@@ -4,17 +4,14 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
 use hyper::body::Body as HttpBody;
-use reqwest::{Body, redirect::Policy, retry};
+use reqwest::{Body, retry};
 use thiserror::Error;
 use tokio::{sync::oneshot, time::sleep};
 use url::Url;
 
 use super::body::{BodyError, ForwardedBody};
-use crate::gateway::{RefusedUrl, api_origin};
-
-/// How long connecting to Discord may take, including TLS. It allows for one lost DNS query, which costs 5 s. After this,
-/// the request takes a detour, or the bot gets an error and tries again.
-pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(7);
+pub(super) use crate::gateway::dial::CONNECT_TIME_MAX;
+use crate::gateway::{RefusedUrl, api_origin, dial};
 
 /// The time limit between the last byte of a request and the beginning of its answer. Discord's proxy gives up after
 /// 100 s with status 524, which is more useful for the bot than an error of the node.
@@ -78,17 +75,15 @@ impl Forward {
     /// If the token must not be sent to `api`.
     pub(super) fn new(api: &Url) -> Result<Self, RefusedUrl> {
         let origin = api_origin(api)?;
-        let client = reqwest::Client::builder()
-            .connect_timeout(CONNECT_TIME_MAX)
+        let client = dial::client_for(&origin)
             // The bot's library handles redirects and errors itself.
-            .redirect(Policy::none())
             .retry(retry::never())
             .no_gzip()
             .no_brotli()
             .no_zstd()
             .no_deflate()
             .build()
-            .expect("a client without certificates or proxies of its own can be built");
+            .expect("the roots were checked when they were read");
         Ok(Self { client, origin })
     }
 
@@ -143,7 +138,8 @@ impl Forward {
 
     fn failed(&self, error: &reqwest::Error) -> ForwardError {
         if error.is_connect() {
-            return ForwardError::Unreachable(self.host());
+            let (way, cause) = (dial::way_to(&self.origin), dial::cause_of(error));
+            return ForwardError::Unreachable(format!("{way} ({cause})"));
         }
         let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
         while let Some(found) = cause {

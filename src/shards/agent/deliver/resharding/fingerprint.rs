@@ -22,7 +22,7 @@ pub(super) fn is_answer(name: &str) -> bool {
 /// A hash that is equal in both sessions, whose intents are given. `None` for an event that only one of them gets.
 ///
 /// Nodes of different versions compare these, so the hash of an event changes only with the data format.
-pub(super) fn fingerprint(name: &str, json: &str, intents: [Intents; 2]) -> Option<u64> {
+pub(crate) fn fingerprint(name: &str, json: &str, intents: [Intents; 2]) -> Option<u64> {
     hash_event(name, json, intents, true).map(|hash| EventTag::of_name(name).put_into(hash))
 }
 

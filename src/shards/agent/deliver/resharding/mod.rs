@@ -10,7 +10,7 @@
 //! finds the voice calls of old sessions.
 
 mod calls;
-mod fingerprint;
+pub(crate) mod fingerprint;
 mod pause;
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};

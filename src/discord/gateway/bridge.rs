@@ -1,0 +1,190 @@
+//! Lets twilight use a connection that [`dial`] has opened.
+//!
+//! twilight opens its own socket, and takes no other. It tries only the first address of a name, knows no proxy, and
+//! can't be given roots. So it connects to a port on the loopback interface, and the bridge copies the bytes:
+//!
+//! ```text
+//! twilight ◀── ws://127.0.0.1 ──▶ Bridge ◀── TLS, perhaps through a proxy ──▶ Discord
+//! ```
+//!
+//! The port accepts one connection, which must know a random path. The bridge has no task: like twilight, it sends only
+//! while it is polled, so a fenced shard sends nothing.
+
+use std::{
+    fmt, io,
+    net::Ipv4Addr,
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf as _, BytesMut};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use reqwest::Upgraded;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite},
+    net::{TcpListener, TcpStream},
+};
+use tokio_websockets::ServerBuilder;
+use url::Url;
+use uuid::Uuid;
+
+use super::dial;
+
+/// The most that is copied at once: one TLS record.
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// Carries one connection.
+pub(super) enum Bridge {
+    Opening(BoxFuture<'static, Result<BridgeEnds, String>>),
+    Open(Box<BridgeEnds>),
+}
+
+/// Both sockets after their handshakes, and the bytes between them.
+pub(super) struct BridgeEnds {
+    twilight: TcpStream,
+    discord: Upgraded,
+    sent: Lane,
+    received: Lane,
+}
+
+/// One direction of a bridge.
+#[derive(Default)]
+struct Lane {
+    waiting: BytesMut,
+    needs_flush: bool,
+    end: Option<io::Result<()>>,
+}
+
+impl Bridge {
+    /// A bridge to this gateway, and the URL for twilight. `None` for `ws://` at an IP address, which needs none.
+    pub(super) fn to(gateway: &str) -> Option<(Self, String)> {
+        let url = Url::parse(gateway).ok()?;
+        if url.scheme() == "ws" && url.domain().is_none() {
+            return None;
+        }
+        let path = format!("/{}", Uuid::new_v4().simple());
+        let listening = listen();
+        // Without a port, the first poll fails before twilight is polled.
+        let port = listening.as_ref().map_or(0, |(_, port)| *port);
+        let (local, gateway) = (format!("ws://127.0.0.1:{port}{path}"), gateway.to_owned());
+        let opening = async move {
+            let failed = |error| format!("no connection on the loopback interface: {error}");
+            let (listener, _) = listening.map_err(failed)?;
+            let (twilight, query) = accept(listener, &path).await.map_err(failed)?;
+            let url = Url::parse(&format!("{gateway}/?{query}")).map_err(|it| it.to_string())?;
+            let discord = dial::websocket(&url).await?;
+            Ok(BridgeEnds { twilight, discord, sent: Lane::default(), received: Lane::default() })
+        };
+        Some((Self::Opening(opening.boxed()), local))
+    }
+
+    /// Goes on connecting, or passes on what twilight has written. It must not be called again after an error.
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), String> {
+        if let Self::Opening(opening) = self
+            && let Poll::Ready(ends) = opening.poll_unpin(cx)
+        {
+            *self = Self::Open(Box::new(ends?));
+        }
+        if let Self::Open(ends) = self {
+            ends.sent.copy(cx, &mut ends.twilight, &mut ends.discord);
+        }
+        Ok(())
+    }
+
+    /// Passes on what twilight has written just now, which tokio would notice only in a later poll.
+    pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+        let Self::Open(ends) = self else { return };
+        let mut chunk = [0; CHUNK_BYTES];
+        if ends.sent.waiting.is_empty()
+            && let Ok(count) = rustix::io::read(&ends.twilight, &mut chunk)
+        {
+            ends.sent.waiting.extend_from_slice(&chunk[..count]);
+        }
+        ends.sent.copy(cx, &mut ends.twilight, &mut ends.discord);
+    }
+
+    /// Passes on what Discord has sent, and at last the end of its stream.
+    pub(super) fn receive(&mut self, cx: &mut Context<'_>) {
+        if let Self::Open(ends) = self {
+            ends.received.copy(cx, &mut ends.discord, &mut ends.twilight);
+        }
+    }
+
+    /// Whether Discord's stream has begun, and has not ended.
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self, Self::Open(ends) if ends.received.end.is_none())
+    }
+
+    /// Whether Discord's stream has ended with an error. Many servers leave out TLS's own farewell, so that is none.
+    pub(super) fn is_broken(&self) -> bool {
+        let Self::Open(ends) = self else { return false };
+        matches!(&ends.received.end, Some(Err(it)) if it.kind() != io::ErrorKind::UnexpectedEof)
+    }
+}
+
+impl fmt::Debug for Bridge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bridge").field("is_open", &self.is_open()).finish()
+    }
+}
+
+fn listen() -> io::Result<(TcpListener, u16)> {
+    let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    listener.set_nonblocking(true)?;
+    let port = listener.local_addr()?.port();
+    Ok((TcpListener::from_std(listener)?, port))
+}
+
+/// Returns twilight's socket and its query. twilight sends nothing before HELLO, so the handshake swallows no bytes.
+async fn accept(listener: TcpListener, path: &str) -> io::Result<(TcpStream, String)> {
+    let (stream, _) = listener.accept().await?;
+    stream.set_nodelay(true)?;
+    let (request, socket) = ServerBuilder::new().accept(stream).await.map_err(io::Error::other)?;
+    if request.uri().path().trim_end_matches('/') != path {
+        return Err(io::Error::other("another process has connected first"));
+    }
+    Ok((socket.into_inner(), request.uri().query().unwrap_or_default().to_owned()))
+}
+
+impl Lane {
+    /// Copies until a socket has to wait. At the end of `from`, or after an error, it ends `to`.
+    fn copy(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut (impl AsyncRead + Unpin),
+        to: &mut (impl AsyncWrite + Unpin),
+    ) {
+        if self.end.is_none()
+            && let Poll::Ready(end) = self.poll_copy(cx, from, Pin::new(to))
+        {
+            self.end = Some(end);
+            // Towards twilight this never waits. Towards Discord, the socket is about to be dropped.
+            let _ = Pin::new(to).poll_shutdown(cx);
+        }
+    }
+
+    fn poll_copy(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut (impl AsyncRead + Unpin),
+        mut to: Pin<&mut impl AsyncWrite>,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            while !self.waiting.is_empty() {
+                match ready!(to.as_mut().poll_write(cx, &self.waiting))? {
+                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                    count => self.waiting.advance(count),
+                }
+                self.needs_flush = true;
+            }
+            if self.needs_flush {
+                ready!(to.as_mut().poll_flush(cx))?;
+                self.needs_flush = false;
+            }
+            self.waiting.reserve(CHUNK_BYTES);
+            if ready!(pin!(from.read_buf(&mut self.waiting)).poll(cx))? == 0 {
+                return Poll::Ready(Ok(()));
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Opens connections to Discord, in the same way for shards, REST requests and probes.
+//!
+//! All trust the same [`roots`], follow `HTTPS_PROXY` and `NO_PROXY`, try each address of a name, and say why they have
+//! failed. Whether a host may get the token is decided elsewhere (`hosts.rs`).
+
+mod cause;
+mod roots;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::OnceLock, time::Duration};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::{StatusCode, header};
+use hyper_util::client::proxy::matcher::Matcher;
+use reqwest::{Client, ClientBuilder, Upgraded, redirect::Policy};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use tokio::time::timeout;
+use url::{Position, Url};
+
+pub(crate) use self::{
+    cause::{cause_of, known_cause},
+    roots::machine_roots,
+};
+
+/// How long connecting may take, including TLS. It allows for one lost DNS query, which costs 5 s. A name's addresses
+/// share it equally, so a silent one leaves time for the next.
+pub(crate) const CONNECT_TIME_MAX: Duration = Duration::from_secs(7);
+
+/// The same, up to the end of the WebSocket handshake.
+const UPGRADE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Has the form that Discord asks for (API reference, "User Agent").
+pub(super) const USER_AGENT: &str =
+    concat!("DiscordBot (https://crates.io/crates/apolo, ", env!("CARGO_PKG_VERSION"), ")");
+
+/// A server proves that it speaks WebSocket by hashing the client's key with this (RFC 6455, 1.3).
+const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+/// Begins a client for URLs with the scheme of `url`. It follows no redirects, so the token reaches no other host.
+pub(crate) fn client_for(url: &Url) -> ClientBuilder {
+    let client = Client::builder().connect_timeout(CONNECT_TIME_MAX).redirect(Policy::none());
+    match url.scheme() {
+        "http" => client,
+        // Without TLS there is no tunnel, and few proxies pass an upgrade on.
+        "ws" => client.no_proxy(),
+        _ => machine_roots().add_to(client),
+    }
+}
+
+/// The URL at which an HTTP client reaches a gateway. Other URLs stay as they are.
+pub(crate) fn as_http(url: &Url) -> Url {
+    let mut http = url.clone();
+    // This succeeds between all four schemes.
+    let _ = http.set_scheme(if matches!(url.scheme(), "ws" | "http") { "http" } else { "https" });
+    http
+}
+
+/// Names the host of `url`, and the proxy on the way if there is one. It has no path and no password.
+pub(crate) fn way_to(url: &Url) -> String {
+    let host = &url[Position::BeforeHost..Position::AfterPort];
+    let target = as_http(url).as_str().parse().ok().filter(|_| url.scheme() != "ws");
+    let proxy = target.and_then(|target| Matcher::from_system().intercept(&target));
+    match proxy.as_ref().and_then(|proxy| proxy.uri().host()) {
+        Some(proxy) => format!("{host} through the proxy {proxy}"),
+        None => host.to_owned(),
+    }
+}
+
+/// Connects to a gateway, and returns the stream after the WebSocket handshake. The error is for the operator.
+pub(super) async fn websocket(url: &Url) -> Result<Upgraded, String> {
+    /// Without and with TLS. All shards share them, because a client holds the roots.
+    static CLIENTS: [OnceLock<Client>; 2] = [const { OnceLock::new() }; 2];
+    let client =
+        CLIENTS[usize::from(url.scheme() == "wss")].get_or_init(|| upgrading(client_for(url)));
+    let upgraded = timeout(UPGRADE_TIME_MAX, upgrade(client, url)).await;
+    upgraded
+        .unwrap_or_else(|_| Err("no answer to the WebSocket handshake in time".to_owned()))
+        .map_err(|cause| format!("no connection to {}: {cause}", way_to(url)))
+}
+
+fn upgrading(client: ClientBuilder) -> Client {
+    client
+        .user_agent(USER_AGENT)
+        .http1_only()
+        .http1_title_case_headers()
+        // After a refusal, the next attempt may reach a healthier server.
+        .pool_max_idle_per_host(0)
+        .build()
+        .expect("the roots were checked when they were read")
+}
+
+async fn upgrade(client: &Client, url: &Url) -> Result<Upgraded, String> {
+    let key = STANDARD.encode(rand::random::<[u8; 16]>());
+    let request = client
+        .get(as_http(url))
+        .header(header::CONNECTION, "Upgrade")
+        .header(header::UPGRADE, "websocket")
+        .header(header::SEC_WEBSOCKET_VERSION, "13")
+        .header(header::SEC_WEBSOCKET_KEY, &key);
+    let answer = request.send().await.map_err(|error| cause_of(&error))?;
+    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(format!("it answered {} instead of a WebSocket", answer.status().as_u16()));
+    }
+    let proof = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, (key + KEY_SUFFIX).as_bytes()));
+    if answer.headers().get(header::SEC_WEBSOCKET_ACCEPT).is_none_or(|sent| *sent != proof) {
+        return Err("its WebSocket handshake is invalid".to_owned());
+    }
+    answer.upgrade().await.map_err(|error| cause_of(&error))
+}
