@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::StreamExt as _;
-use rustix::process::{Pid, Signal, getpgrp, getpid, kill_process, setsid};
+use rustix::process::{Pid, Signal, getpid, kill_process, setsid, test_kill_process_group};
 use url::Url;
 
 use super::{BotCommand, caught, failover, not_started, shell_status, silence};
@@ -106,8 +106,10 @@ async fn watch(bot: BotCommand) -> Result<(), CommandFailure> {
     let kinds = [&PASSED_ON[..], &OF_TERMINAL].concat();
     let mut signals = caught(&kinds).map_err(|error| not_started(&error))?;
     let mut process = bot.process_with(&[]).spawn().map_err(|error| not_started(&error))?;
-    // In a group that another process leads, the bot's children can't be told from the others.
-    let _tether = (getpgrp() == getpid()).then(|| tether::GroupTether::of(getpgrp()));
+    // In a group that another process leads, the bot's children can't be told from the others. `getpgrp` has no
+    // answer if that process is outside the container. All processes end with PID 1 anyway.
+    let leads_group = !getpid().is_init() && test_kill_process_group(getpid()).is_ok();
+    let _tether = leads_group.then(|| tether::GroupTether::of(getpid()));
     let pid = process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     let pass_on = async {
         while let Some(kind) = signals.next().await {
