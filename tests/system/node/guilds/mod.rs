@@ -42,6 +42,13 @@ impl Cache {
     }
 }
 
+/// Stops a node with one shard so late that the next RESUME brings none of its ten guilds again.
+async fn stop_after_its_guilds(node: Node) {
+    let checkpoint = || node.state().shards().get(&ShardId(0)).map(|it| it.checkpoint().sequence.0);
+    until("the guilds are committed", async || checkpoint() > Some(11)).await;
+    node.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_bot_knows_each_guild_before_its_first_event() {
     let discord = discord(2).await;
@@ -76,8 +83,7 @@ async fn a_bot_gets_the_guilds_whose_files_were_lost_although_their_events_came_
     let discord = discord(1).await;
     let directory = TempDir::new().expect("a directory");
     let node = start(&discord, directory.path(), Arc::new(Cache::default()).bot()).await;
-    until("the shard", async || ready(node.as_ref().expect("it starts")) == 1).await;
-    node.expect("it starts").shutdown().await;
+    stop_after_its_guilds(node.expect("it starts")).await;
     std::fs::remove_dir_all(directory.path().join("guilds")).expect("they are there");
 
     let cache = Arc::new(Cache::default());
@@ -95,10 +101,7 @@ async fn a_guild_from_an_outdated_copy_comes_again_after_the_repair() {
     let discord = discord(1).await;
     let directory = TempDir::new().expect("a directory");
     let node = start(&discord, directory.path(), Arc::new(Cache::default()).bot()).await;
-    let node = node.expect("it starts");
-    let checkpoint = || node.state().shards().get(&ShardId(0)).map(|it| it.checkpoint().sequence.0);
-    until("the guilds are committed", async || checkpoint() > Some(11)).await;
-    node.shutdown().await;
+    stop_after_its_guilds(node.expect("it starts")).await;
     crate::relay::damage::cut_in_half(&directory.path().join("guilds/0"));
 
     let (came, again) = (Mutex::new(BTreeSet::new()), Arc::new(AtomicU64::new(0)));
