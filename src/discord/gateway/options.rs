@@ -219,8 +219,8 @@ impl fmt::Debug for IdentifyProfile {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_bots_own_large_threshold_is_used_as_far_as_discord_accepts_it() {
+    #[tokio::test]
+    async fn the_bots_own_large_threshold_is_used_as_far_as_discord_accepts_it() {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let profile = IdentifyProfile::new(&Token::parse("t0ken").unwrap(), Intents::GUILDS);
 
