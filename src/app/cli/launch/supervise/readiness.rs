@@ -27,7 +27,8 @@ impl ProcessClaims {
     pub(super) fn is_ready(&self) -> bool {
         let claims = self.all();
         let is_loaded = |it: &&Arc<Claim>| it.status == ClaimStatus::Connected && it.is_resumable;
-        let needed = claims.total().map(|total| self.shard.map_or(total.get() as usize, |_| 1));
+        let needed =
+            claims.total().map(|it| if self.shard.is_some() { 1 } else { it.get() as usize });
         Some(self.held(&claims).filter(is_loaded).count()) == needed
     }
 
