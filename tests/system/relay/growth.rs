@@ -99,6 +99,7 @@ async fn after_4011_a_fixed_total_waits_for_the_command_and_the_bot_keeps_its_se
 
         is_served(&nodes, &process).await;
         until("the old shard closes", async || nodes.discord.truth().connected(2) == 0).await;
+        assert!(nodes.metric("apolo_sessions_lost_total").await >= 2.0);
     };
     tokio::join!(
         trial("--auto-reshard=off", "--auto-reshard off"),

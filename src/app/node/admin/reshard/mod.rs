@@ -35,6 +35,7 @@ impl Resharder {
         }
         if plan::replaces(&state, to) {
             self.propose(ReshardCommand::Replace { from, to }).await?;
+            metrics::counter!("apolo_sessions_lost_total").increment(from.total.get().into());
             tracing::warn!(target: "apolo::reshard", from = %from.total, to = %to.total, "{}", plan::REPLACED);
         } else {
             self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() })
