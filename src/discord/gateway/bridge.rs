@@ -37,6 +37,8 @@ const CHUNK_BYTES: usize = 16 << 10;
 pub(super) enum Bridge {
     Opening(BoxFuture<'static, Result<BridgeEnds, String>>),
     Open(Box<BridgeEnds>),
+    /// Discord's stream has ended with an error, and twilight's was reset.
+    Broken,
 }
 
 /// Both sockets after their handshakes, and the bytes between them.
@@ -105,20 +107,18 @@ impl Bridge {
 
     /// Passes on what Discord has sent, and at last the end of its stream.
     pub(super) fn receive(&mut self, cx: &mut Context<'_>) {
-        if let Self::Open(ends) = self {
-            ends.received.copy(cx, &mut ends.discord, &mut ends.twilight);
+        let Self::Open(ends) = self else { return };
+        ends.received.copy(cx, &mut ends.discord, &mut ends.twilight);
+        if matches!(ends.received.end, Some(Err(_))) {
+            // After a plain end, twilight would begin a connection of its own.
+            let _ = ends.twilight.set_zero_linger();
+            *self = Self::Broken;
         }
     }
 
     /// Whether Discord's stream has begun, and has not ended.
     pub(super) fn is_open(&self) -> bool {
         matches!(self, Self::Open(ends) if ends.received.end.is_none())
-    }
-
-    /// Whether Discord's stream has ended with an error. Many servers leave out TLS's own farewell, so that is none.
-    pub(super) fn is_broken(&self) -> bool {
-        let Self::Open(ends) = self else { return false };
-        matches!(&ends.received.end, Some(Err(it)) if it.kind() != io::ErrorKind::UnexpectedEof)
     }
 }
 
@@ -147,7 +147,7 @@ async fn accept(listener: TcpListener, path: &str) -> io::Result<(TcpStream, Str
 }
 
 impl Lane {
-    /// Copies until a socket has to wait. At the end of `from`, or after an error, it ends `to`.
+    /// Copies until a socket has to wait. At the end of `from`, it ends `to`.
     fn copy(
         &mut self,
         cx: &mut Context<'_>,
@@ -157,9 +157,11 @@ impl Lane {
         if self.end.is_none()
             && let Poll::Ready(end) = self.poll_copy(cx, from, Pin::new(to))
         {
+            if end.is_ok() {
+                // Towards twilight this never waits. Towards Discord, the socket is about to be dropped.
+                let _ = Pin::new(to).poll_shutdown(cx);
+            }
             self.end = Some(end);
-            // Towards twilight this never waits. Towards Discord, the socket is about to be dropped.
-            let _ = Pin::new(to).poll_shutdown(cx);
         }
     }
 
@@ -182,8 +184,13 @@ impl Lane {
                 self.needs_flush = false;
             }
             self.waiting.reserve(CHUNK_BYTES);
-            if ready!(pin!(from.read_buf(&mut self.waiting)).poll(cx))? == 0 {
-                return Poll::Ready(Ok(()));
+            match ready!(pin!(from.read_buf(&mut self.waiting)).poll(cx)) {
+                Ok(1..) => {}
+                // Many servers close without TLS's `close_notify`.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    return Poll::Ready(Ok(()));
+                }
+                end => return Poll::Ready(end.map(drop)),
             }
         }
     }

@@ -28,9 +28,6 @@ use super::{bridge::Bridge, dial::cause_of, identify_gate::IdentifyGate};
 #[cfg(simulation)]
 use {super::twin::TwinLink, crate::hooks::DiscordFrame};
 
-/// The close code that stands for a broken connection (RFC 6455, 7.4.1).
-const BROKEN: u16 = 1006;
-
 /// What a poll of the socket returned.
 #[derive(Debug)]
 pub(super) enum SocketRead {
@@ -98,13 +95,8 @@ impl GatewayLink {
             return Poll::Ready(SocketRead::NotConnected(cause));
         }
         let read = self.poll_twilight(cx);
-        let Some(bridge) = &mut self.bridge else { return read };
-        match read {
-            Poll::Pending => bridge.receive(cx),
-            Poll::Ready(SocketRead::Closed(None)) if bridge.is_broken() => {
-                return Poll::Ready(SocketRead::Closed(Some(BROKEN)));
-            }
-            Poll::Ready(_) => {}
+        if let (Poll::Pending, Some(bridge)) = (&read, &mut self.bridge) {
+            bridge.receive(cx);
         }
         read
     }
