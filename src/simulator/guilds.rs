@@ -59,6 +59,7 @@ pub(super) fn list(core: &SimulatorCore, shard: Option<u32>, total: Option<u32>)
 pub(super) enum Happening {
     Event(EventKind),
     Outage,
+    Forward,
 }
 
 /// Causes an event in a guild, and sends it to the sessions that see the guild.
@@ -71,6 +72,12 @@ pub(super) fn happen(
     part.lock().cause(|world| match what {
         Happening::Event(kind) => world.happen(id, kind, UnixMillis::now()),
         Happening::Outage => world.begin_outage_of(id),
+        Happening::Forward => {
+            world.forwards = true;
+            let event = world.happen(id, EventKind::MessageCreate, UnixMillis::now());
+            world.forwards = false;
+            event
+        }
     })
 }
 

@@ -200,6 +200,15 @@ impl Simulator {
         guilds::happen(&self.core, guild, Happening::Event(kind))
     }
 
+    /// Lets a user forward a message in a guild. Users never do that by themselves, because Eris can't read it.
+    ///
+    /// # Errors
+    ///
+    /// [`HappenError`] if the bot is not in the guild, or if the guild has an outage.
+    pub fn forward_message(&self, guild: GuildId) -> Result<WorldEvent, HappenError> {
+        guilds::happen(&self.core, guild, Happening::Forward)
+    }
+
     /// Lets a user buy the bot's product for a guild. The ENTITLEMENT_CREATE names the guild, but goes to the first shard.
     ///
     /// # Errors

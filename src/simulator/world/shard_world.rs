@@ -36,6 +36,8 @@ pub struct ShardWorld {
     commands: Arc<[Value]>,
     /// Whether the guilds that the bot joins are tiny.
     has_tiny_guilds: bool,
+    /// Whether new messages forward others.
+    pub(in crate::simulator) forwards: bool,
     joins: u64,
     leaves: u64,
 }
@@ -57,6 +59,7 @@ impl ShardWorld {
             mix: Mix::new(shard == ShardId(0), u64::MAX),
             commands: Arc::default(),
             has_tiny_guilds: false,
+            forwards: false,
             joins: 0,
             leaves: 0,
         }
@@ -240,6 +243,7 @@ impl ShardWorld {
             now,
             bot: self.bot,
             random: &mut self.random,
+            forwards: self.forwards,
             mint: &mut self.mint,
             message,
             commands: &self.commands,

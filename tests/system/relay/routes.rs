@@ -1,12 +1,9 @@
 //! Tests that each process gets the events, and the content, that it gets when it is connected to Discord.
 
-use apolo::{
-    GuildId,
-    simulator::{Options, world::EventKind},
-};
+use apolo::{GuildId, simulator::Options};
 use futures_util::future::join_all;
 use harness::{
-    discord::{happen, small_bot},
+    discord::small_bot,
     nodes::Nodes,
     process::{INTENTS, Process},
 };
@@ -49,13 +46,11 @@ async fn a_process_without_the_intent_sees_no_content_of_a_forwarded_message() {
     let (nodes, processes, guild) = start().await;
     let direct = Process::start(nodes.discord.addr(), [1, 2]).await;
 
-    while direct.got().last["message_snapshots"] == Value::Null {
-        let id = happen(&nodes.discord, guild, EventKind::MessageCreate);
-        for process in [&direct, &processes[1]] {
-            process.until("the message", |got| got.messages.contains(&id)).await;
-        }
-    }
+    nodes.discord.forward_message(guild).unwrap();
 
+    for process in [&direct, &processes[1]] {
+        process.until("the message", |got| got.last["message_snapshots"] != Value::Null).await;
+    }
     assert_eq!(direct.got().last["message_snapshots"][0]["message"]["content"], "");
     assert_eq!(processes[1].got().last, direct.got().last);
 }

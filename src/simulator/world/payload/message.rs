@@ -9,12 +9,9 @@ use crate::simulator::world::{
     names,
     profile::{Facet, User},
     recent::SentMessage,
-    snowflake::{scramble, time_of},
+    snowflake::time_of,
     write::Json,
 };
-
-/// How rarely a message forwards another one. Its id decides, so that its updates do so too.
-const FORWARDS_ONE_IN: u64 = 40;
 
 /// MESSAGE_CREATE in a guild.
 pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
@@ -46,7 +43,7 @@ pub(super) fn update(json: &mut Json, scene: &mut Scene<'_>) {
 }
 
 fn body(json: &mut Json, scene: &mut Scene<'_>, message: SentMessage) {
-    let replies = scene.one_in(9);
+    let replies = !scene.forwards && scene.one_in(9);
     json.number("type", if replies { 19 } else { 0 });
     json.constant("\"tts\":false,\"pinned\":false,\"mention_everyone\":false,\"flags\":0");
     json.id("id", message.id);
@@ -61,6 +58,8 @@ fn body(json: &mut Json, scene: &mut Scene<'_>, message: SentMessage) {
     content(json, scene, is_bot(message.author));
     if replies {
         reply(json, scene, message);
+    } else if scene.forwards {
+        forward(json, message);
     } else if scene.one_in(40) {
         let sticker = scene.any();
         json.open_list("sticker_items");
@@ -70,8 +69,6 @@ fn body(json: &mut Json, scene: &mut Scene<'_>, message: SentMessage) {
         json.constant("\"format_type\":1");
         json.close();
         json.close_list();
-    } else if scramble(message.id).is_multiple_of(FORWARDS_ONE_IN) {
-        forward(json, message);
     }
 }
 

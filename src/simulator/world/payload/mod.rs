@@ -43,6 +43,8 @@ pub(super) struct Scene<'a> {
     pub(super) guild: Guild,
     pub(super) now: UnixMillis,
     pub(super) bot: u64,
+    /// Whether a message forwards another one.
+    pub(super) forwards: bool,
     pub(super) random: &'a mut Random,
     pub(super) mint: &'a mut Mint,
     /// The message that the event is about. A new message is stored here.
