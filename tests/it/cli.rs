@@ -124,6 +124,18 @@ fn the_version_is_the_packages() {
 }
 
 #[test]
+fn a_low_soft_limit_on_open_files_is_raised() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let script = r#"ulimit -Sn 256; ulimit -Hn 1000; "$0" doctor --discord-api http://127.0.0.1:1"#;
+
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_apolo")]).env_clear().current_dir(&folder);
+
+    let said = stdout(&shell.output().expect("there is a shell"));
+    assert!(said.contains("1000 open files"), "{said}");
+}
+
+#[test]
 fn a_reader_that_hangs_up_is_no_failure() {
     let script = format!("{} completions zsh | head -1", env!("CARGO_BIN_EXE_apolo"));
 

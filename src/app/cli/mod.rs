@@ -210,6 +210,9 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
     if runs_bot && std::process::id() == 1 {
         return wait_for(launch::init::run());
     }
+    if matches!(command, Command::Run(_) | Command::Join(_) | Command::Doctor(_)) {
+        allow_more_descriptors();
+    }
     match command {
         Command::Run(arguments) => wait_for(run::run(arguments)),
         Command::Join(arguments) => wait_for(join::run(arguments)),
@@ -263,6 +266,18 @@ fn wait_for(
         .build()
         .map_err(|error| CommandFailure::failed(format!("can't start the runtime: {error}")))?
         .block_on(command)
+}
+
+/// Raises the limit on open files, as Node.js and Go do. A shard has three, so the usual 1,024 would soon be used up.
+fn allow_more_descriptors() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    /// The most that macOS accepts.
+    const WANTED: u64 = 10_240;
+    let mut limit = getrlimit(Resource::Nofile);
+    let wanted = limit.maximum.map_or(WANTED, |maximum| maximum.min(WANTED));
+    limit.current = limit.current.map(|current| current.max(wanted));
+    // `apolo doctor` warns of a limit that stays low.
+    let _ = setrlimit(Resource::Nofile, limit);
 }
 
 #[cfg(test)]
