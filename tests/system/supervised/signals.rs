@@ -58,7 +58,9 @@ async fn a_bot_under_nohup_ignores_a_logout_and_reads_its_input() {
 async fn a_bot_reads_from_a_terminal_and_gets_its_ctrl_c_once() {
     for way in BOTH_WAYS.into_iter().filter(|_| works("script -V")) {
         let bot = BotFolder::new().await;
-        let mut line = bot.start(&format!("script -qec 'exec {way} sh bot.sh' /dev/null >screen"));
+        // Tests that a shell has started in the background ignore SIGINT, unlike a user's terminal.
+        let terminal = "env --default-signal=INT script -qec";
+        let mut line = bot.start(&format!("{terminal} 'exec {way} sh bot.sh' /dev/null >screen"));
         bot.pid("pid", 0).await;
 
         line.type_in("hello\n");
