@@ -9,6 +9,7 @@ use harness::{
     discord::{happen, quiet_discord},
     nodes::{Nodes, PATIENT},
     process::Process,
+    until,
 };
 
 use super::{Chat, repeated};
@@ -17,19 +18,28 @@ use super::{Chat, repeated};
 async fn any_number_of_bot_shards_gets_each_guild_and_message_once_by_discords_formula() {
     let nodes = Nodes::start(3, &[PATIENT]).await;
 
-    let mut earlier = Vec::new();
+    let mut earlier = Vec::<Process>::new();
     for total in [1, 3, 5, 16] {
         let start = |index| Process::start(nodes.gateway(index as usize % 3), [index, total]);
         let processes = join_all((0..total).map(start)).await;
         let said = |guild| (guild, happen(&nodes.discord, guild, EventKind::MessageCreate));
+        // The earlier processes serve a guild until its shard has heard that the new one is ready.
+        let all: Vec<_> = earlier.iter().chain(&processes).collect();
+        let have_taken_over = async || {
+            let ids: Vec<_> = nodes.guilds().into_iter().map(|guild| said(guild).1).collect();
+            assert_eq!(repeated(&all, &ids).await, 0);
+            earlier.iter().all(|it| it.got().messages.iter().all(|id| !ids.contains(id)))
+        };
+        until("the new processes serve", have_taken_over).await;
+        let before: Vec<_> = processes.iter().map(|it| it.got().messages.len()).collect();
         let messages: Vec<_> = nodes.guilds().into_iter().map(said).collect();
 
-        for (index, process) in (0..).zip(&processes) {
+        for ((index, process), before) in (0..).zip(&processes).zip(before) {
             let own =
                 messages.iter().filter(|(guild, _)| (guild.0 >> 22) % u64::from(total) == index);
             let (guilds, mut ids): (Vec<GuildId>, Vec<String>) = own.cloned().unzip();
-            process.until("its messages", |got| got.messages.len() >= ids.len()).await;
-            let mut got = process.got().messages.clone();
+            process.until("its messages", |got| got.messages.len() >= before + ids.len()).await;
+            let mut got = process.got().messages[before..].to_vec();
             got.sort();
             ids.sort();
             assert_eq!(
@@ -40,7 +50,7 @@ async fn any_number_of_bot_shards_gets_each_guild_and_message_once_by_discords_f
             assert_eq!(process.count("join"), 0);
         }
         // The successor of a killed process would get its last messages again.
-        earlier.push(processes);
+        earlier.extend(processes);
     }
     assert_eq!(nodes.identifies_spent(), 0);
 }
