@@ -28,6 +28,7 @@
 //!
 //! - [`Apolo`] starts a node with a closure or a [`Bot`]; [`bot`] has what handlers get: [`Event`], [`Context`], [`Notice`].
 //! - [`ipc`] sends requests and broadcasts between shards, wherever they run.
+//! - [`lookup`] finds any guild of the bot, its members and their permissions.
 //! - [`kv`] is a replicated key-value store with counters, leaderboards, locks and watches.
 //! - [`config`] has all settings, and reads them from flags, environment and file.
 //! - [`simulator`] is a Discord gateway for tests, which enforces Discord's rules and causes faults on request.
@@ -62,7 +63,7 @@ pub use app::fuzz;
 pub use app::node;
 pub use base::{config, model, telemetry};
 pub use services::{ipc, jobs, kv};
-pub use shards::bot;
+pub use shards::{bot, lookup};
 
 // Hidden modules are public only for the tests, the benchmarks and `chaos`. They may change in any release.
 #[doc(hidden)]

@@ -8,6 +8,7 @@
 //! | `bot` | the interface for bots in Rust |
 //! | `backlog` | a shard's events that wait for processes on the cluster's gateway |
 //! | `standby` | copies of guilds on other nodes; `agent/survey` opens a second session if there is none |
+//! | `lookup` | answers queries about any guild at any node |
 //! | `identify` | the identify rate limiter of the whole cluster |
 //! | `reshard` | the leader's comparison, pause and switch |
 
@@ -19,6 +20,7 @@ pub mod bot;
 pub mod control;
 #[doc(hidden)]
 pub mod identify;
+pub mod lookup;
 #[doc(hidden)]
 pub mod reshard;
 pub(crate) mod standby;

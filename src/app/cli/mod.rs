@@ -90,7 +90,7 @@ enum Command {
     Status(status::Arguments),
     /// Show where each shard runs and what it is doing
     Shards(shards::Arguments),
-    /// Show a guild of this node's shards, as Discord would send it now
+    /// Show any guild of the bot, as Discord would send it now
     Guild(guild::Arguments),
     /// Show what happened in the cluster, such as failovers and how long they took
     Events(events::Arguments),

@@ -73,6 +73,7 @@ pub const PEERS: Target = Target {
         invite::fuzz(bytes);
         ipc::fuzz(bytes);
         lease::fuzz(bytes);
+        crate::lookup::fuzz(bytes);
         crate::promises::fuzz(bytes);
         node::fuzz(bytes);
         paths::fuzz(bytes);

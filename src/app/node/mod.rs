@@ -75,6 +75,7 @@ use crate::jobs::{Jobs, Workers};
 use crate::kubernetes::Pod;
 use crate::kv::Kv;
 use crate::log::error;
+use crate::lookup::GuildLookup;
 use crate::model::{NodeId, SystemHealth};
 use crate::state::State;
 use crate::telemetry::Metrics;
@@ -229,6 +230,12 @@ impl Node {
     #[must_use]
     pub const fn ipc(&self) -> &Ipc {
         &self.services.ipc
+    }
+
+    /// Finds any guild of the bot, its members and their permissions.
+    #[must_use]
+    pub const fn lookup(&self) -> &GuildLookup {
+        &self.services.queries.lookup
     }
 
     /// The key-value store: values, counters, leaderboards and locks that the whole bot shares.

@@ -41,6 +41,10 @@ impl Format {
     pub(crate) const FORMER_PROCESSES: Self = Self(10);
     /// The first format in which a majority of the voters grants leases, instead of the leader.
     pub const VOTER_LEASES: Self = Self(10);
+    /// The first format with messages between bot shards.
+    pub(crate) const MAILBOXES: Self = Self(10);
+    /// The first format in which nodes ask each other about guilds.
+    pub(crate) const LOOKUPS: Self = Self(10);
     /// The first format in which the nodes run copies of the bot.
     pub(crate) const COPIES: Self = Self(10);
     /// The first format in which the shards change by themselves, and a switch tolerates events without a pair.

@@ -134,9 +134,9 @@ fn writable(state: State) -> Result<State, CodecError> {
 const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     /// The nodes that are gone, the tokens, the guild counts, the key-value data with a restore under way, the format,
     /// the jobs, the session numbers that may have been used, the claims, the notes about backlogs, resharding,
-    /// the losses that have begun, the copies of the bot, and the fields of its IDENTIFY.
-    const END: [u8; 41] = {
-        let mut end = [0; 41];
+    /// the losses that have begun, the copies of the bot, the fields of its IDENTIFY, and its mailboxes.
+    const END: [u8; 42] = {
+        let mut end = [0; 42];
         end[11] = Format::MIN.0;
         end
     };

@@ -109,6 +109,8 @@ pub struct State {
     copies: Arc<copies::Copies>,
     /// Not part of version 9.
     identify_fields: Option<Arc<IdentifyFields>>,
+    /// By the index of the bot shard. Not part of version 9.
+    mailboxes: CopyOnWrite<BTreeMap<u32, claims::Mailbox>>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -246,6 +248,7 @@ impl State {
             losing: self.losing.clone(),
             copies: Arc::clone(&self.copies),
             identify_fields: self.identify_fields.clone(),
+            mailboxes: self.mailboxes.clone(),
         }
     }
 

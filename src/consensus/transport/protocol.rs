@@ -51,6 +51,14 @@ pub enum Protocol {
     Paths = 19,
     /// A stream of the relay or a REST request, on its way around a broken path.
     Detour = 20,
+    /// Messages between bot shards.
+    BotIpc = 21,
+    /// Messages between bot shards, many on one stream.
+    BotIpcShared = 22,
+    /// Queries about guilds.
+    Lookup = 23,
+    /// Queries about guilds, many on one stream.
+    LookupShared = 24,
 }
 
 /// Streams of one class share a limit, and don't count towards that of another class.
@@ -65,7 +73,7 @@ pub(super) enum Class {
 
 impl Protocol {
     /// Every protocol, in the order of its number.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 24] = [
         Self::Raft,
         Self::Lease,
         Self::Permit,
@@ -86,6 +94,10 @@ impl Protocol {
         Self::Promise,
         Self::Paths,
         Self::Detour,
+        Self::BotIpc,
+        Self::BotIpcShared,
+        Self::Lookup,
+        Self::LookupShared,
     ];
 
     /// The protocol's label in metrics and log lines.
@@ -112,6 +124,10 @@ impl Protocol {
             Self::Promise => "promise",
             Self::Paths => "paths",
             Self::Detour => "detour",
+            Self::BotIpc => "bot_ipc",
+            Self::BotIpcShared => "bot_ipc_shared",
+            Self::Lookup => "lookup",
+            Self::LookupShared => "lookup_shared",
         }
     }
 
@@ -138,7 +154,11 @@ impl Protocol {
             | Self::Appends
             | Self::Promise
             | Self::Paths
-            | Self::Detour => limits::FRAME_MAX,
+            | Self::Detour
+            | Self::BotIpc
+            | Self::BotIpcShared
+            | Self::Lookup
+            | Self::LookupShared => limits::FRAME_MAX,
         }
     }
 
@@ -154,8 +174,13 @@ impl Protocol {
             | Self::Rest
             | Self::Reshard
             | Self::Paths => 5,
-            Self::Ipc | Self::IpcShared | Self::Relay | Self::Detour => 0,
-            Self::Neighbour | Self::RelayGuilds => -5,
+            Self::Ipc
+            | Self::IpcShared
+            | Self::Relay
+            | Self::Detour
+            | Self::BotIpc
+            | Self::BotIpcShared => 0,
+            Self::Neighbour | Self::RelayGuilds | Self::Lookup | Self::LookupShared => -5,
             Self::Snapshot => -10,
             Self::Guilds => -15,
         }
@@ -173,7 +198,13 @@ impl Protocol {
             | Self::Rest
             | Self::Reshard
             | Self::Paths => Class::Control,
-            Self::Ipc | Self::IpcShared | Self::Detour => Class::Messages,
+            Self::Ipc
+            | Self::IpcShared
+            | Self::Detour
+            | Self::BotIpc
+            | Self::BotIpcShared
+            | Self::Lookup
+            | Self::LookupShared => Class::Messages,
             Self::Appends | Self::Promise => Class::Vital,
             Self::Snapshot | Self::Neighbour | Self::Guilds => Class::Bulk,
             Self::Relay | Self::RelayGuilds => Class::Relay,
@@ -218,6 +249,10 @@ pub const fn allowed(role: CertificateRole, protocol: Protocol) -> bool {
                 | Protocol::Promise
                 | Protocol::Paths
                 | Protocol::Detour
+                | Protocol::BotIpc
+                | Protocol::BotIpcShared
+                | Protocol::Lookup
+                | Protocol::LookupShared
         ) | (CertificateRole::Joiner, Protocol::Join)
     )
 }
@@ -227,7 +262,7 @@ mod tests {
     use super::*;
 
     /// The whole table, written out, so that each new role or protocol needs a decision here.
-    const TABLE: [(CertificateRole, Protocol, bool); 40] = [
+    const TABLE: [(CertificateRole, Protocol, bool); 48] = [
         (CertificateRole::Server, Protocol::Raft, true),
         (CertificateRole::Server, Protocol::Lease, true),
         (CertificateRole::Server, Protocol::Permit, true),
@@ -248,6 +283,10 @@ mod tests {
         (CertificateRole::Server, Protocol::Promise, true),
         (CertificateRole::Server, Protocol::Paths, true),
         (CertificateRole::Server, Protocol::Detour, true),
+        (CertificateRole::Server, Protocol::BotIpc, true),
+        (CertificateRole::Server, Protocol::BotIpcShared, true),
+        (CertificateRole::Server, Protocol::Lookup, true),
+        (CertificateRole::Server, Protocol::LookupShared, true),
         (CertificateRole::Joiner, Protocol::Raft, false),
         (CertificateRole::Joiner, Protocol::Lease, false),
         (CertificateRole::Joiner, Protocol::Permit, false),
@@ -268,6 +307,10 @@ mod tests {
         (CertificateRole::Joiner, Protocol::Promise, false),
         (CertificateRole::Joiner, Protocol::Paths, false),
         (CertificateRole::Joiner, Protocol::Detour, false),
+        (CertificateRole::Joiner, Protocol::BotIpc, false),
+        (CertificateRole::Joiner, Protocol::BotIpcShared, false),
+        (CertificateRole::Joiner, Protocol::Lookup, false),
+        (CertificateRole::Joiner, Protocol::LookupShared, false),
     ];
 
     #[test]
@@ -296,7 +339,7 @@ mod tests {
         let numbers = Protocol::ALL.map(|protocol| protocol as u8);
         assert_eq!(
             numbers,
-            [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20]
+            [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24]
         );
     }
 }

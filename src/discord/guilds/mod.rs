@@ -85,6 +85,7 @@ use tokio::{sync::watch, time::Instant};
 pub(crate) use availability::{Availability, availability, named_by_ready};
 pub use change::table::changes_guilds;
 pub use copy::GuildCopy;
+pub(crate) use file::pack::{pack, unpack};
 pub use filler::GuildFiller;
 pub(crate) use joins::RecentJoins;
 pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot};

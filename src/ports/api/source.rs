@@ -161,16 +161,16 @@ pub struct ChangeResult {
 /// Why a node can't return a guild.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum GuildProblem {
-    /// Another node runs the guild's shard.
+    /// Another node runs the guild's shard, and the cluster's format is too old to ask it.
     Elsewhere {
         /// The shard.
         shard: ShardId,
         /// The node's name. `None` if no node runs the shard.
         node: Option<String>,
     },
-    /// The shard runs here, but the bot is not in the guild, or this node has no copy of it yet.
+    /// The bot is not in the guild.
     Unknown(ShardId),
-    /// This node keeps no copies of guilds.
+    /// The guild can't be reached.
     Unavailable(String),
 }
 

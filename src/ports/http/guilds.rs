@@ -1,4 +1,4 @@
-//! Guilds, from the node's copies.
+//! Guilds, from the nodes' copies.
 
 use axum::{
     Router,
@@ -40,7 +40,7 @@ async fn guild(
         ),
         Err(GuildProblem::Unknown(shard)) => problem(
             StatusCode::NOT_FOUND,
-            &format!("shard {shard} has no guild {guild}, or this node has no copy of it yet"),
+            &format!("shard {shard} has no guild {guild}: the bot is not in it"),
         ),
         Err(GuildProblem::Unavailable(why)) => problem(StatusCode::SERVICE_UNAVAILABLE, &why),
     }

@@ -8,6 +8,7 @@ use crate::model::{GuildId, ShardTotal};
 
 /// Reads a frame. A command goes to shards that exist, as JSON.
 pub(crate) fn payload(text: &str) {
+    super::own_api::fuzz(text);
     let _ = MemberRequest::read(GuildId(1), text);
     let Some(BotPayload::Command(command)) = BotPayload::read(text) else { return };
     for (shard, frame) in command.by_shard(ShardTotal::new(3).expect("a valid total")) {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::IntentVerdict;
 use crate::gateway::Interactions;
 use crate::lease::OwnLease;
+use crate::lookup::GuildLookup;
 use crate::model::{Format, ShardTotal, Token};
 use crate::relay::Relay;
 
@@ -15,6 +16,8 @@ use crate::relay::Relay;
 #[derive(Debug)]
 pub(crate) struct GatewayPort {
     pub(crate) relay: Relay,
+    pub(crate) lookup: GuildLookup,
+    pub(crate) messages: super::BotMessages,
     pub(crate) interactions: Interactions,
     pub(crate) ending: super::EndingSessions,
     /// Events are sent only while the node has a lease, because its claims may move without one.

@@ -11,6 +11,7 @@
 //! ```text
 //!  bot ── HTTP ──▶ server ── upgrade ──▶ connection ── claim ──▶ session ◀──▶ relay ◀──▶ the shards' owners
 //!                    │                                             └── guilds (what the process knows)
+//!                    ├── /apolo/ ──▶ own_api: guilds, and messages between bot shards
 //!                    └── other requests ──▶ rest ──▶ Discord's API, with a permit of `rest_limit`
 //! ```
 //!
@@ -23,6 +24,7 @@ pub(crate) mod fuzz;
 mod gateway;
 mod guilds;
 mod last_refusal;
+mod own_api;
 mod per_node;
 mod rest;
 mod server;
@@ -38,7 +40,8 @@ pub(crate) use {
     connection::admission::IntentVerdict,
     gateway::GatewayPort,
     last_refusal::LastRefusal,
+    own_api::BotMessages,
     per_node::Hub,
-    rest::{PortKind, RestPort, serve_rest_detours},
+    rest::{PortKind, RestPort, discord_reader, serve_rest_detours},
     session::ending::{EndingSessions, HeldEvents},
 };

@@ -28,6 +28,7 @@ use super::{
         frames,
         serve::{Accepted, GatewayConnection},
     },
+    own_api,
     per_node::{Hub, PerNodeConnection},
     rest::{NO_HOST, NOT_READY, PortKind, Rest, RestPort, gateway_url, refuse},
     traffic,
@@ -268,6 +269,9 @@ impl EndpointState {
         mut request: Request<Incoming>,
         from: IpAddr,
     ) -> Response<Body> {
+        if self.rest.port.kind == PortKind::Gateway && request.uri().path().starts_with("/apolo/") {
+            return Box::pin(self.answer_own(request)).await;
+        }
         let has_gateway = self.rest.port.kind != PortKind::RestOnly;
         let Some(accept) = accept_upgrade(&request).filter(|_| has_gateway) else {
             return self.rest.answer(request).await;
@@ -302,6 +306,39 @@ impl EndpointState {
                 place.must_go.run_until_cancelled(served).await;
             }
         });
+        switch_to_websocket(&accept)
+    }
+
+    /// Answers a request for apolo's own routes.
+    async fn answer_own(self: &Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
+        if !self.rest.is_bot(request.headers()) {
+            let why = "send the bot's token, as `Authorization: Bot TOKEN`";
+            return refuse(StatusCode::UNAUTHORIZED, why);
+        }
+        let mut is_member = self.is_member.subscribe();
+        drop(timeout(MEMBER_WITHIN, is_member.wait_for(|is_member| *is_member)).await);
+        let Some(Behind::Cluster(gateway)) = self.behind.get() else {
+            return refuse(StatusCode::SERVICE_UNAVAILABLE, NOT_READY);
+        };
+        if request.uri().path() != own_api::SOCKET_PATH {
+            return own_api::respond(&gateway.lookup, request.method(), request.uri()).await;
+        }
+        let Some(accept) = accept_upgrade(&request) else {
+            return refuse(StatusCode::UPGRADE_REQUIRED, "this path takes only WebSockets");
+        };
+        let place = match gateway.messages.admit() {
+            Ok(place) => place,
+            Err(why) => return refuse(StatusCode::SERVICE_UNAVAILABLE, why),
+        };
+        let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            if let (Ok(upgraded), Some(Behind::Cluster(gateway))) =
+                (upgrade.await, shared.behind.get())
+            {
+                Box::pin(own_api::serve(gateway, TokioIo::new(upgraded))).await;
+            }
+            drop(place);
+        }));
         switch_to_websocket(&accept)
     }
 

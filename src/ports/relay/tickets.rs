@@ -13,11 +13,16 @@ use crate::log::debug;
 use crate::model::{Format, IdentifyFields, SessionId, Unpoisoned as _};
 use crate::state::{
     Command, Outcome, State,
-    claims::{BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Claims, Ticket, Waiter},
+    claims::{
+        BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Claims, Mailbox, Ticket, Waiter,
+    },
 };
 
 /// The pause between two attempts while the cluster has no leader.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// This many mailboxes fit well into one entry of the log.
+const MAILBOXES_AT_ONCE: usize = 512;
 
 /// A connection's wait for a bot shard, and then its claim. When it is dropped, the wait ends, and so does a claim that
 /// was not released.
@@ -52,6 +57,19 @@ impl Relay {
         };
         if is_new(&self.state()) {
             self.commit(ClaimCommand::NoteIdentify(fields)).await;
+        }
+    }
+
+    /// Commits that one `connection` to this node takes the messages for these bot shards, which have these sessions.
+    pub(crate) async fn open_mailboxes(&self, sessions: &[(u32, SessionId)], connection: u64) {
+        let mut states = self.0.states.clone();
+        drop(states.wait_for(|state| state.format() >= Format::MAILBOXES).await);
+        for some in sessions.chunks(MAILBOXES_AT_ONCE) {
+            let opened = some
+                .iter()
+                .cloned()
+                .map(|(index, session)| (index, Mailbox { session, node: self.0.me, connection }));
+            self.commit(ClaimCommand::OpenMailboxes(opened.collect())).await;
         }
     }
 

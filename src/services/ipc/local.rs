@@ -22,16 +22,13 @@ use super::{
     deduplication::{DeduplicationWindow, Key},
     handlers::{Answer, Call, Handlers},
     message::Receiver,
+    plane::Plane,
     route::ReceiverEpoch,
     traffic,
     wire::{Address, Failure},
 };
 use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{BootEpoch, Epoch, NodeId, ShardId, Unpoisoned as _};
-
-/// How many handlers may run for one receiver at once. Further messages for it wait, and other receivers are not
-/// affected.
-pub(super) const HANDLERS_MAX: usize = 64;
 
 /// The most bytes of messages whose handlers are running or waiting.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -56,6 +53,7 @@ struct Arrival {
 
 /// The part of a node that receives messages.
 pub(super) struct Local {
+    pub(super) plane: Plane,
     pub(super) me: NodeId,
     boot: BootEpoch,
     pub(super) handlers: Handlers,
@@ -149,12 +147,14 @@ impl StartedJob {
 
 impl Local {
     pub(super) fn new(
+        plane: Plane,
         me: NodeId,
         boot: BootEpoch,
         handlers: Handlers,
         residents: Arc<dyn Residents>,
     ) -> Self {
         Self {
+            plane,
             me,
             boot,
             handlers,
@@ -299,7 +299,9 @@ impl Local {
         if !window.begin(key, arrival, *deadline) {
             return Err(Failure::Overloaded);
         }
-        traffic::received();
+        if self.plane != Plane::Guilds {
+            traffic::received();
+        }
         Ok(None)
     }
 
@@ -315,7 +317,7 @@ impl Local {
     fn handler_slots(&self, receiver: Receiver) -> Arc<Semaphore> {
         let mut slots = self.handler_slots.lock().unpoisoned();
         let slots = slots.entry(receiver);
-        Arc::clone(slots.or_insert_with(|| Arc::new(Semaphore::new(HANDLERS_MAX))))
+        Arc::clone(slots.or_insert_with(|| Arc::new(Semaphore::new(self.plane.handlers_max()))))
     }
 
     fn window(&self) -> MutexGuard<'_, DeduplicationWindow<Arc<Arrival>>> {

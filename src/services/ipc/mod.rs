@@ -11,6 +11,8 @@
 //!                          ▲ moved: try the next └─ on another ─ request frame ─▶ server ─▶ local over there
 //! ```
 //!
+//! Messages between bot shards and queries about guilds use the same code, each with an instance of its own (`plane.rs`).
+//!
 //! A message for one receiver, from the call to the answer:
 //!
 //! 1. `client` encodes the data, reserves room, and waits for a slot at the receiver (`client/slots.rs`).
@@ -29,6 +31,7 @@ mod error;
 mod handlers;
 mod local;
 mod message;
+mod plane;
 mod route;
 mod server;
 mod shared_stream;
@@ -46,5 +49,6 @@ pub(crate) use handlers::Answer;
 pub use handlers::{Call, Handlers};
 pub use local::Residents;
 pub use message::{DATA_MAX, MessageId, MessageKind, Receiver, Sender};
+pub(crate) use plane::Plane;
 pub use route::{Everyone, Target};
 pub(crate) use wire::Failure;

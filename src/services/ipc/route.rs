@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{error::IpcError, message::Receiver};
-use crate::model::{BootEpoch, Epoch, GuildId, NodeId, ShardId, ShardTotal, shard_for_guild};
+use super::{error::IpcError, message::Receiver, plane::Plane};
+use crate::model::{BootEpoch, Epoch, GuildId, NodeId, ShardId, shard_for_guild};
 use crate::state::{NodePresence, State};
 
 /// The receiver of a request.
@@ -47,13 +47,13 @@ pub(super) enum ReceiverEpoch {
 
 impl Target {
     /// The receiver.
-    pub(super) fn receiver(self, state: &State) -> Result<Receiver, IpcError> {
+    pub(super) fn receiver(self, plane: Plane, state: &State) -> Result<Receiver, IpcError> {
         match self {
             Self::Shard(shard) => Ok(Receiver::Shard(shard)),
             Self::Node(node) => Ok(Receiver::Node(node)),
             Self::Guild(guild) => {
-                let config = state.cluster_config().ok_or(IpcError::Unsharded)?;
-                Ok(Receiver::Shard(shard_for_guild(guild, config.total)))
+                let total = plane.total(state).ok_or(IpcError::Unsharded)?;
+                Ok(Receiver::Shard(shard_for_guild(guild, total)))
             }
         }
     }
@@ -61,10 +61,16 @@ impl Target {
 
 impl Everyone {
     /// The receivers as of now.
-    pub(super) fn receivers(self, state: &State) -> Result<BTreeSet<Receiver>, IpcError> {
+    pub(super) fn receivers(
+        self,
+        plane: Plane,
+        state: &State,
+    ) -> Result<BTreeSet<Receiver>, IpcError> {
         Ok(match self {
-            Self::Shards if state.cluster_config().is_none() => return Err(IpcError::Unsharded),
-            Self::Shards => state.shards().keys().copied().map(Receiver::Shard).collect(),
+            Self::Shards => {
+                let total = plane.total(state).ok_or(IpcError::Unsharded)?;
+                total.shards().map(Receiver::Shard).collect()
+            }
             Self::Nodes => {
                 let present = state.nodes().iter();
                 let present = present.filter(|(_, node)| node.presence == NodePresence::Present);
@@ -75,9 +81,22 @@ impl Everyone {
 }
 
 /// Where the receiver runs, or `None` if no node currently runs it.
-pub(super) fn locate(state: &State, receiver: Receiver) -> Result<Option<Location>, IpcError> {
+pub(super) fn locate(
+    plane: Plane,
+    state: &State,
+    receiver: Receiver,
+) -> Result<Option<Location>, IpcError> {
     match receiver {
-        Receiver::Shard(_) if state.cluster_config().is_none() => Err(IpcError::Unsharded),
+        Receiver::Shard(_) if plane.total(state).is_none() => Err(IpcError::Unsharded),
+        Receiver::Shard(shard) if plane == Plane::BotShards => {
+            if plane.total(state).is_some_and(|total| shard.0 >= total.get()) {
+                return Err(IpcError::UnknownShard(shard));
+            }
+            Ok(state.mailbox(shard.0).and_then(|(mailbox, epoch)| {
+                let boot = state.nodes().get(&mailbox.node)?.boot;
+                Some(Location { node: mailbox.node, boot, epoch: ReceiverEpoch::Shard(epoch) })
+            }))
+        }
         Receiver::Shard(shard) => {
             let known = state.shards().get(&shard).ok_or(IpcError::UnknownShard(shard))?;
             Ok(known.assignment().and_then(|held| {
@@ -106,9 +125,4 @@ pub(super) fn is_running(state: &State, location: Location) -> bool {
 pub(super) fn is_lost(state: &State, location: Location) -> bool {
     let node = state.nodes().get(&location.node);
     node.is_some_and(|node| node.presence == NodePresence::Lost && node.boot == location.boot)
-}
-
-/// The bot's number of shards, once it is known.
-pub(super) fn total_of(state: &State) -> Option<ShardTotal> {
-    state.cluster_config().map(|config| config.total)
 }

@@ -29,7 +29,7 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// Serves other nodes' messages. Handlers run on the caller's runtime, because the transport's threads must stay free.
 pub(super) fn serve(transport: &Transport, local: &Arc<Local>) {
     let (local, here) = (Arc::clone(local), Handle::current());
-    transport.register(Protocol::Ipc, move |peer: Peer, _: Protocol, stream: Stream| {
+    transport.register(local.plane.protocol(), move |peer: Peer, _: Protocol, stream: Stream| {
         let (local, opened_at) = (Arc::clone(&local), Instant::now());
         let received = here.spawn(async move { receive(&local, peer, stream, opened_at).await });
         async move {

@@ -66,6 +66,7 @@ use crate::jobs::Jobs;
 use crate::kv::Kv;
 use crate::lease::OwnLease;
 use crate::log::{info, warn};
+use crate::lookup::GuildLookup;
 use crate::model::{BootEpoch, NodeId, ShardId, UnixMillis};
 use crate::promises::Voter;
 use crate::raft::RaftHandle;
@@ -126,6 +127,8 @@ pub struct AgentOptions {
     pub registry: ShardRegistry,
     /// Messages between shards.
     pub ipc: Ipc,
+    /// Queries about guilds, for handlers.
+    pub lookup: GuildLookup,
     /// The runtime for shards and the bot's code, separate from the node's own. A busy bot therefore delays neither the
     /// node's loops nor its lease.
     pub bots: runtime::Handle,

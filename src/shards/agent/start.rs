@@ -177,6 +177,7 @@ impl Agent {
             lapsed: CancellationToken::new(),
             totals: Arc::default(),
             ipc: self.options.ipc.of_shard(shard),
+            lookup: self.options.lookup.clone(),
             kv: self.options.kv.clone(),
             jobs: self.options.jobs.clone(),
             guilds,

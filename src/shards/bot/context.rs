@@ -13,6 +13,7 @@ use crate::ipc::Ipc;
 use crate::jobs::{JobQueue, Jobs};
 use crate::kv::Kv;
 use crate::lease::Fence;
+use crate::lookup::GuildLookup;
 use crate::model::{
     ClusterId, Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, SystemHealth,
     Unpoisoned as _, shard_for_guild,
@@ -44,6 +45,7 @@ pub(crate) struct ShardContext {
     /// The totals that the bot has reported. They replace the node's own.
     pub(crate) totals: Arc<Mutex<Option<GuildTotals>>>,
     pub(crate) ipc: Ipc,
+    pub(crate) lookup: GuildLookup,
     pub(crate) kv: Kv,
     pub(crate) jobs: Jobs,
     /// The node's copy of the shard's guilds.
@@ -180,6 +182,12 @@ impl Context {
     #[must_use]
     pub fn ipc(&self) -> &Ipc {
         &self.shared.ipc
+    }
+
+    /// Finds any guild of the bot, also those of other shards and nodes.
+    #[must_use]
+    pub fn lookup(&self) -> &GuildLookup {
+        &self.shared.lookup
     }
 
     /// The key-value store: values, counters, leaderboards and locks that the whole bot shares.

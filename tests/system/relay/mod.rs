@@ -9,6 +9,7 @@ mod health;
 mod intents;
 mod lapses;
 mod long_absence;
+mod lookup;
 mod moves;
 mod reshard;
 mod rest;

@@ -13,7 +13,7 @@ use harness::{
 };
 use serde_json::json;
 
-use super::{Chat, repeated, voice};
+use super::{Chat, lookup::Website, repeated, voice};
 
 /// Checks that a process has had one session, and no event about a guild's coming or going.
 pub(super) fn assert_undisturbed(process: &Process) {
@@ -34,9 +34,11 @@ async fn events_and_calls_go_on_through_a_resharding_and_a_node_restarts_with_it
     let calls = &voice::guilds(&nodes)[..3];
     voice::join(&process, calls).await;
     let (chat, before) = (Chat::start(&nodes), nodes.discord.truth().identifies_accepted);
+    let website = Website::start(&nodes, 2);
 
     nodes.shards = nodes.change_total(1, 8).await;
 
+    website.finish().await;
     // The calls keep their old sessions, through which they learn of another server.
     assert_eq!(nodes.discord.truth().identifies_accepted - before, 8);
     assert!(nodes.discord.change_voice_server(calls[0], "other"));

@@ -29,6 +29,7 @@ use crate::api::{
 use crate::control::AdminServer;
 use crate::kv::{Kv, TOTAL_BYTES_MAX};
 use crate::lease::OwnLease;
+use crate::lookup::GuildLookup;
 use crate::model::{GuildId, NodeId, ShardId, UnixMillis, whole_millis};
 use crate::node::{
     consumers::ShownPort,
@@ -63,6 +64,7 @@ pub(in crate::app::node) struct NodeView {
     pub(in crate::app::node) jobs: JobsApi,
     pub(in crate::app::node) credentials: Arc<Credentials>,
     pub(in crate::app::node) registry: ShardRegistry,
+    pub(in crate::app::node) lookup: GuildLookup,
     pub(in crate::app::node) peer_status: PeerStatus,
     pub(in crate::app::node) paths: Paths,
     pub(in crate::app::node) metrics: Option<Metrics>,
@@ -276,7 +278,7 @@ impl Operations for NodeView {
     }
 
     fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
-        guilds::show(self.state(), &self.registry, guild).boxed()
+        guilds::show(self.state(), &self.registry, &self.lookup, guild).boxed()
     }
 
     fn backup(

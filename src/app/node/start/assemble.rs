@@ -18,8 +18,8 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    discord::DiscordApi, local_shards::LocalShards, member::ClusterMember, paths, presence,
-    resharder,
+    discord::DiscordApi, local_shards::ipc_options, member::ClusterMember, paths, presence,
+    queries::Queries, resharder,
 };
 use crate::agent::{self, Agent, ShardRegistry, TokenStanding};
 use crate::api;
@@ -33,7 +33,7 @@ use crate::gateway::{self, Hosts, IdentifyProfile, Intents};
 use crate::guilds::Guilds;
 use crate::http;
 use crate::identify::ClusterPermits;
-use crate::ipc::{self, Handlers, Ipc};
+use crate::ipc::{Handlers, Ipc};
 use crate::jobs::{self, Jobs, Workers};
 use crate::kubernetes::Pod;
 use crate::kv::Kv;
@@ -96,6 +96,7 @@ pub(in crate::app::node) struct Parts {
 pub(in crate::app::node) struct Services {
     pub(in crate::app::node) registry: ShardRegistry,
     pub(in crate::app::node) ipc: Ipc,
+    pub(in crate::app::node) queries: Queries,
     pub(in crate::app::node) kv: Kv,
     pub(in crate::app::node) jobs: Jobs,
     pub(in crate::app::node) resharder: Resharder,
@@ -231,11 +232,12 @@ impl Parts {
         stop: &CancellationToken,
     ) -> (Services, impl Future<Output = ()> + Send + use<>) {
         let registry = ShardRegistry::default();
-        let ipc = self.ipc(member, &registry);
+        let ipc = Ipc::new(ipc_options(member, &registry, self.handlers.clone()));
+        let queries = Queries::start(self, member, &registry);
         let (kv, jobs, committing) = self.open_kv_and_jobs(member, stop);
         let resharder = resharder::start(self, member, &registry, discord.renews_sessions(), stop);
         let paths = Paths::serve(&member.transport);
-        (Services { registry, ipc, kv, jobs, resharder, paths }, committing)
+        (Services { registry, ipc, queries, kv, jobs, resharder, paths }, committing)
     }
 
     /// Opens the key-value store and the job queue. The returned future must run until `stop`.
@@ -298,7 +300,7 @@ impl Parts {
     fn view(
         &self,
         member: &ClusterMember,
-        Services { registry, kv, jobs, resharder, paths, .. }: &Services,
+        Services { registry, queries, kv, jobs, resharder, paths, .. }: &Services,
         admin: AdminHandles,
         links: &BotLinks,
     ) -> NodeView {
@@ -313,6 +315,7 @@ impl Parts {
             jobs: JobsApi::new(jobs, kv, member.raft.clone()),
             credentials: Arc::clone(&member.credentials),
             registry: registry.clone(),
+            lookup: queries.lookup.clone(),
             peer_status: PeerStatus::new(member.me, member.transport.clone()),
             paths: paths.clone(),
             metrics: self.metrics.clone(),
@@ -402,6 +405,8 @@ impl Parts {
         let presence = self.config.presence.as_ref().and_then(presence::json);
         let gateway = proxy::GatewayPort {
             relay,
+            lookup: services.queries.lookup.clone(),
+            messages: services.queries.messages.clone(),
             interactions: self.endpoints.rest.interactions.clone(),
             lease: member.lease.clone(),
             token: self.token.clone(),
@@ -465,22 +470,6 @@ impl Parts {
         }
     }
 
-    fn ipc(&self, member: &ClusterMember, registry: &ShardRegistry) -> Ipc {
-        Ipc::new(ipc::Options {
-            me: member.me,
-            boot: member.boot,
-            handlers: self.handlers.clone(),
-            residents: Arc::new(LocalShards {
-                me: member.me,
-                registry: registry.clone(),
-                lease: member.lease.clone(),
-                states: member.raft.states(),
-            }),
-            states: member.raft.states(),
-            transport: Some(member.transport.clone()),
-        })
-    }
-
     /// The copies of the shards' guilds, if the bot wants them.
     fn guilds(&self) -> Option<Guilds> {
         let wanted = self.config.guild_state && self.bot.introductions().is_some();
@@ -508,6 +497,7 @@ impl Parts {
             local,
             registry: services.registry.clone(),
             ipc: services.ipc.clone(),
+            lookup: services.queries.lookup.clone(),
             bots: runtime::Handle::current(),
             kv: services.kv.clone(),
             jobs: services.jobs.clone(),

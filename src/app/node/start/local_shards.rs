@@ -4,20 +4,42 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use super::member::ClusterMember;
 use crate::agent::ShardRegistry;
-use crate::ipc::Residents;
+use crate::ipc::{self, Handlers, Residents};
 use crate::lease::OwnLease;
 use crate::model::{Epoch, NodeId, ShardId};
 use crate::state::State;
 
+/// The options for messages to this node's shards.
+pub(super) fn ipc_options(
+    member: &ClusterMember,
+    registry: &ShardRegistry,
+    handlers: Handlers,
+) -> ipc::Options {
+    ipc::Options {
+        me: member.me,
+        boot: member.boot,
+        handlers,
+        residents: Arc::new(LocalShards {
+            me: member.me,
+            registry: registry.clone(),
+            lease: member.lease.clone(),
+            states: member.raft.states(),
+        }),
+        states: member.raft.states(),
+        transport: Some(member.transport.clone()),
+    }
+}
+
 /// The shards that run on this node.
-pub(super) struct LocalShards {
-    pub(in crate::app::node) me: NodeId,
-    pub(in crate::app::node) registry: ShardRegistry,
-    pub(in crate::app::node) lease: OwnLease,
+struct LocalShards {
+    me: NodeId,
+    registry: ShardRegistry,
+    lease: OwnLease,
     /// Only the state, because Raft's handle would keep the port open. A bot may hold on to its IPC client after the
     /// node has stopped.
-    pub(in crate::app::node) states: watch::Receiver<Arc<State>>,
+    states: watch::Receiver<Arc<State>>,
 }
 
 impl Residents for LocalShards {

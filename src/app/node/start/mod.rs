@@ -4,7 +4,7 @@
 //!    The result is a `member`.
 //! 2. `discord` asks Discord about the bot. `cluster_config` and `budget` decide on shards, intents and identifies, and
 //!    `commit` commits that.
-//! 3. `assemble` starts everything else, with the help of `presence`, `resharder` and `local_shards`.
+//! 3. `assemble` starts everything else, with the help of `presence`, `queries`, `resharder` and `local_shards`.
 //!
 //! `preview` predicts whether the data directory would be refused.
 
@@ -21,6 +21,7 @@ pub(super) mod member;
 mod paths;
 mod presence;
 pub(super) mod preview;
+mod queries;
 mod resharder;
 mod steps;
 

@@ -14,6 +14,7 @@ pub(super) mod signals;
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -142,6 +143,7 @@ impl Node {
         // 1. Stop the shards and the jobs, and then a bot that runs beside the node.
         self.draining.cancel();
         self.member.make_room_for_the_stop();
+        self.services.queries.messages.send_processes_away().await;
         self.stop.agent.cancel();
         if timeout(STOP_WITHIN, self.agent).await.is_err() {
             warn!("the shards did not stop in time");
@@ -149,7 +151,8 @@ impl Node {
         }
         self.endpoints.last_call.make().await;
         // 2. Finish the messages of other shards, and disconnect the bots.
-        if timeout(MESSAGES_WITHIN, self.services.ipc.close()).await.is_err() {
+        let closed = join(self.services.ipc.close(), self.services.queries.close());
+        if timeout(MESSAGES_WITHIN, closed).await.is_err() {
             warn!("handlers of messages are still running, and end with the process");
         }
         let requests = self.endpoints.requests_finished();

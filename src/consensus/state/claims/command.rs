@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BacklogNote, TakeoverPause, Ticket, Waiter};
+use super::{BacklogNote, Mailbox, TakeoverPause, Ticket, Waiter};
 use crate::model::{BootEpoch, Epoch, GuildId, IdentifyFields, NodeId, SessionId, ShardId};
 
 /// A change of the claims. Each may be proposed twice. New variants go to the end.
@@ -42,6 +42,8 @@ pub enum ClaimCommand {
     NoteBacklogs(Vec<(ShardId, Epoch, Option<BacklogNote>)>),
     /// The cluster's next sessions identify with these fields. Needs format 10.
     NoteIdentify(IdentifyFields),
+    /// A process takes the messages for the bot shards with these indexes. Needs format 10.
+    OpenMailboxes(Vec<(u32, Mailbox)>),
 }
 
 /// What an entry node reports about a claim.

@@ -11,11 +11,13 @@
 mod claim;
 mod command;
 mod grant;
+mod mailbox;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use claim::{BotProcess, Claim, ClaimOrigin, ClaimRequest, ClaimStatus, Ticket, Waiter};
 pub use command::{ClaimChange, ClaimCommand};
+pub use mailbox::Mailbox;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -271,6 +273,7 @@ impl State {
         let mut admitted = None;
         let outcome = match command {
             ClaimCommand::NoteBacklogs(notes) => return self.note_backlogs(notes),
+            ClaimCommand::OpenMailboxes(opened) => return self.open_mailboxes(opened),
             ClaimCommand::NoteIdentify(_) if self.format < Format::IDENTIFY_FIELDS => {
                 return Outcome::Stale;
             }

@@ -264,6 +264,47 @@ fn the_fields_of_an_identify_keep_their_bytes_and_are_stored_from_format_10_on()
     assert_eq!(decode_state(&encode_state(&cluster.0)).unwrap().identify_fields(), Some(&fields));
 }
 
+fn open_mailbox(of: u64, node: u64, connection: u64) -> ClaimCommand {
+    let mailbox = Mailbox { session: SessionId(of.to_string()), node: NodeId(node), connection };
+    ClaimCommand::OpenMailboxes(vec![(0, mailbox)])
+}
+
+#[test]
+fn a_mailbox_keeps_its_bytes_and_is_stored_from_format_10_on() {
+    let (mut cluster, open) = (Cluster::new(), open_mailbox(1, 2, 3));
+    cluster.identify(1, (0, 1), ClaimRequest::Takeover);
+    assert_eq!(crate::codec::encode(1, &open), b"\x01\x09\x01\x00\x011\x02\x03");
+    assert_eq!(cluster.claims(open.clone()), Outcome::Stale);
+
+    cluster.apply(Command::RaiseFormat(Format::MAILBOXES));
+
+    assert_eq!(cluster.claims(open), Outcome::Applied);
+    assert_eq!(decode_state(&encode_state(&cluster.0)), Ok(cluster.0));
+}
+
+#[test]
+fn messages_go_to_the_latest_connection_of_the_process_that_has_the_claim_and_its_guilds() {
+    let mut cluster = Cluster::new();
+    let node = |cluster: &Cluster| cluster.0.mailbox(0).map(|(mailbox, _)| mailbox.node.0);
+    cluster.apply(Command::RaiseFormat(Format::MAILBOXES));
+    cluster.identify(1, (0, 1), ClaimRequest::Takeover);
+    cluster.claims(open_mailbox(1, 2, 5));
+    assert_eq!(node(&cluster), None, "it has no guilds yet");
+
+    cluster.change(1, ClaimChange::Resumable);
+    cluster.claims(open_mailbox(1, 1, 4));
+    assert_eq!(node(&cluster), Some(2), "the command of an earlier connection came late");
+
+    cluster.identify(2, (0, 1), ClaimRequest::Takeover);
+    cluster.change(1, ClaimChange::HandOver);
+    cluster.change(2, ClaimChange::Resumable);
+    assert_eq!(node(&cluster), None, "the former process gets no more");
+
+    cluster.claims(open_mailbox(2, 1, 1));
+    cluster.claims(open_mailbox(1, 2, 6));
+    assert_eq!(node(&cluster), Some(1), "the former process has only connected again");
+}
+
 proptest! {
     #[test]
     fn a_claim_never_moves_while_its_entry_node_may_send_events(

@@ -14,7 +14,7 @@ thread_local! {
         RefCell::new((CCtx::create(), DCtx::create()));
 }
 
-pub(in crate::discord::guilds) fn pack(text: &str) -> io::Result<Vec<u8>> {
+pub(crate) fn pack(text: &str) -> io::Result<Vec<u8>> {
     let mut packed = Vec::with_capacity(zstd_safe::compress_bound(text.len()));
     CONTEXTS
         .with_borrow_mut(|(context, _)| context.compress(&mut packed, text.as_bytes(), LEVEL))
@@ -22,7 +22,7 @@ pub(in crate::discord::guilds) fn pack(text: &str) -> io::Result<Vec<u8>> {
     Ok(packed)
 }
 
-pub(in crate::discord::guilds) fn unpack(packed: &[u8]) -> io::Result<String> {
+pub(crate) fn unpack(packed: &[u8]) -> io::Result<String> {
     let length = zstd_safe::get_frame_content_size(packed).ok().flatten();
     let length = length.and_then(|length| usize::try_from(length).ok());
     let length = length.filter(|length| *length <= BODY_MAX).ok_or_else(unreadable)?;

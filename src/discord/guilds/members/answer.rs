@@ -3,8 +3,12 @@
 use metrics::counter;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
-use super::MemberRequest;
-use crate::guilds::{GuildReader, queue::CopyWork};
+use super::{MemberRequest, block::user_of};
+use crate::guilds::{
+    GuildReader,
+    change::json::{elements, field},
+    queue::CopyWork,
+};
 use crate::model::{GuildId, Sequence};
 
 /// Guilds with more blocks of members are sent without their members. This is the size of 5,000 members, or two
@@ -36,6 +40,25 @@ impl GuildReader {
                 Some(alone)
             }
         }
+    }
+
+    /// A member of the guild that was just read as `guild`, if the copy has it. Discord reports changes of other members
+    /// than the bot only with their intent, so without it their roles may be outdated.
+    pub(crate) async fn member(
+        &self,
+        (id, guild): (GuildId, &str),
+        user: u64,
+        has_members_intent: bool,
+    ) -> Option<String> {
+        if !has_members_intent && user_of(&self.ready().await?) != Some(user) {
+            return None;
+        }
+        let listed = field(guild, "members").and_then(elements).unwrap_or_default();
+        if let Some(member) = listed.into_iter().find(|it| user_of(it) == Some(user)) {
+            return Some(member.to_owned());
+        }
+        let list = self.members(id, Sequence(u64::MAX)).await?;
+        spawn_blocking(move || list.read(list.block_of(user)).ok()?.remove(&user)).await.ok()?
     }
 
     /// Sends the data of each GUILD_MEMBERS_CHUNK that answers a request, after `wrap`. Returns `false` if the node does

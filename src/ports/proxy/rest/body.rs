@@ -9,7 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, SizeHint};
+use http_body_util::{Either, Empty};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use thiserror::Error;
 use tokio::{
     sync::oneshot,
@@ -19,6 +20,9 @@ use tokio::{
 /// The longest pause between two parts of a body. The sender already has all of it, so a longer pause means that the
 /// connection is dead.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The body of a bot's request, or of the node's own.
+pub(super) type RequestBody = Either<Incoming, Empty<Bytes>>;
 
 /// Why a body ended early.
 #[derive(Debug, Error)]

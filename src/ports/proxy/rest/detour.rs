@@ -17,13 +17,13 @@ use futures_util::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header::AUTHORIZATION};
 use http_body_util::BodyExt as _;
-use hyper::body::{Body as HttpBody, Frame, Incoming};
+use hyper::body::{Body as HttpBody, Frame};
 use reqwest::Body;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::{
-    body::{BodyError, ForwardedBody},
+    body::{BodyError, ForwardedBody, RequestBody},
     forward::{Forward, ForwardError},
     route::Route,
     way::Answer,
@@ -70,7 +70,7 @@ enum AnswerHead {
 /// Sends a request over a detour. `host` is Discord's, for errors.
 pub(super) async fn send(
     Stream { mut sender, mut receiver, .. }: Stream,
-    request: Request<ForwardedBody<Incoming>>,
+    request: Request<ForwardedBody<RequestBody>>,
     is_bot: bool,
     host: String,
 ) -> Answer {

@@ -7,14 +7,13 @@ use std::{
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use reqwest::Body;
 use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
     Rest,
-    body::ForwardedBody,
+    body::{ForwardedBody, RequestBody},
     forward::ForwardError,
     is_oauth, reply,
     route::{segments, wait_unit},
@@ -61,7 +60,7 @@ impl Rest {
     /// Returns Discord's answer, or the node's own if the request gets no permit.
     pub(super) async fn send(
         &self,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
     ) -> Result<Response<Body>, ForwardError> {
         let caller = match request.headers().get(header::AUTHORIZATION) {
             _ if !self.port.needs_permits => None,

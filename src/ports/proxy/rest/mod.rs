@@ -5,6 +5,7 @@ mod detour;
 mod forward;
 mod lent_body;
 mod limit;
+mod reader;
 mod route;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ mod way;
 use std::{fmt, time::Duration};
 
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use reqwest::Body;
 use serde_json::{Value, json};
@@ -33,6 +35,7 @@ use crate::{
 pub(crate) use detour::fuzz_detour;
 pub(crate) use detour::serve_rest_detours;
 pub(crate) use limit::{PortKind, RestPort};
+pub(crate) use reader::discord_reader;
 use {
     forward::Forward,
     route::{Route, answered_interaction},
@@ -161,7 +164,7 @@ impl Rest {
         if let Some(id) = interaction {
             self.port.interactions.note(id, InteractionStage::Answered);
         }
-        match self.send(request).await {
+        match self.send(request.map(Either::Left)).await {
             Ok(answer) => {
                 if let Some(id) = interaction.filter(|_| answer.status().is_success()) {
                     self.port.interactions.note(id, InteractionStage::Accepted);
@@ -186,7 +189,7 @@ impl Rest {
     }
 
     /// Whether the request has the bot's token, and no other one.
-    fn is_bot(&self, headers: &HeaderMap) -> bool {
+    pub(super) fn is_bot(&self, headers: &HeaderMap) -> bool {
         let mut shown = headers.get_all(header::AUTHORIZATION).iter().peekable();
         shown.peek().is_some() && shown.all(|value| self.is_own_token(value))
     }

@@ -6,13 +6,13 @@
 use std::{pin::pin, time::Duration};
 
 use http::{Request, Response};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 use reqwest::Body;
 use tokio::time::{Instant, timeout};
 
 use super::{
     Rest,
-    body::ForwardedBody,
+    body::{ForwardedBody, RequestBody},
     detour,
     forward::{CONNECT_TIME_MAX, ForwardError},
     lent_body::lend,
@@ -29,7 +29,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// has failed before that, and has taken the detour itself.
 const ABANDON_AFTER: Duration = CONNECT_TIME_MAX.saturating_add(Duration::from_secs(1));
 
-type BotRequest = Request<ForwardedBody<Incoming>>;
+type BotRequest = Request<ForwardedBody<RequestBody>>;
 
 pub(super) type Answer = Result<Response<ForwardedBody<Body>>, ForwardError>;
 

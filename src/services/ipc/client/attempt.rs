@@ -11,12 +11,13 @@ use crate::ipc::{
     handlers::Call,
     local::{Job, Local},
     message::{MessageId, MessageKind, Receiver, Sender},
+    plane::Plane,
     route::ReceiverEpoch,
     shared_stream::SharedRequest,
     wire::{self, Address, Failure, Json, ReplyFrame, RequestFrame},
 };
 use crate::model::{NodeId, UnixMillis};
-use crate::transport::{Protocol, StreamError, StreamRefused, Transport};
+use crate::transport::{StreamError, StreamRefused, Transport};
 
 /// How long a stream to a node may take to open. After that, the receiver is looked up again, because it may have
 /// moved.
@@ -25,6 +26,7 @@ const OPEN_WITHIN: Duration = Duration::from_secs(2);
 /// A message without its receivers.
 #[derive(Clone)]
 pub(super) struct Header {
+    pub(super) plane: Plane,
     pub(super) id: MessageId,
     pub(super) kind: MessageKind,
     pub(super) event: Arc<str>,
@@ -150,7 +152,8 @@ async fn exchange(
     outcomes: &mpsc::Sender<(Receiver, Outcome)>,
 ) -> Arrived {
     // 1. Open a stream. If that fails, nothing was sent.
-    let opened = transport.open(node, Protocol::Ipc, header.time_left().min(OPEN_WITHIN)).await;
+    let opened =
+        transport.open(node, header.plane.protocol(), header.time_left().min(OPEN_WITHIN)).await;
     let Ok(mut stream) = opened else {
         return Arrived::No;
     };

@@ -70,7 +70,8 @@ impl Delivery {
         receiver_slots: Arc<ReceiverSlots>,
         closed: CancellationToken,
     ) -> Self {
-        let mut progress = DeliveryProgress::new(local.handlers.is_idempotent(&header.event));
+        let mut progress =
+            DeliveryProgress::new(header.plane, local.handlers.is_idempotent(&header.event));
         if header.kind == MessageKind::Broadcast {
             progress.ask_lost_nodes();
         }

@@ -16,13 +16,13 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::route::{Location, total_of};
 use super::{
     error::IpcError,
     handlers::{Call, Handlers},
     local::{Local, Residents},
     message::{DATA_MAX, MessageId, MessageKind, Receiver, Sender},
-    route::{Everyone, Target, locate},
+    plane::Plane,
+    route::{Everyone, Location, Target, locate},
     server,
     shared_stream::{self, SharedStreams},
     traffic,
@@ -147,8 +147,13 @@ impl Ipc {
     /// Starts messaging for a node. With a transport, it also serves the messages of other nodes.
     #[must_use]
     pub fn new(options: Options) -> Self {
+        Self::on(Plane::Shards, options)
+    }
+
+    /// The same for any plane.
+    pub(crate) fn on(plane: Plane, options: Options) -> Self {
         let Options { me, boot, handlers, residents, states, transport } = options;
-        let local = Arc::new(Local::new(me, boot, handlers, residents));
+        let local = Arc::new(Local::new(plane, me, boot, handlers, residents));
         if let Some(transport) = &transport {
             server::serve(transport, &local);
             shared_stream::serve(transport, &local);
@@ -160,7 +165,7 @@ impl Ipc {
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             broadcasts: Arc::new(Semaphore::new(RECEIVERS_MAX)),
             slots: Arc::default(),
-            streams: SharedStreams::on_this_runtime(),
+            streams: SharedStreams::on_this_runtime(plane.shared_protocol()),
             closed: CancellationToken::new(),
         };
         Self { shared: Arc::new(shared), shard: None }
@@ -225,32 +230,42 @@ impl Ipc {
         data: &impl Serialize,
     ) -> Result<A, IpcError> {
         let began = Instant::now();
-        let answer = self.send_request(options, target, event, data).await;
+        let header = self.header(MessageKind::Request, options, event, json(data));
+        let answer = self.send_request(target, header).await.and_then(|bytes| read(&bytes));
         traffic::answered(began.elapsed(), &answer);
         answer
     }
 
-    async fn send_request<A: DeserializeOwned>(
+    /// A request whose data and answer need not be JSON. The caller counts it.
+    pub(crate) async fn request_bytes(
         &self,
         options: RequestOptions,
         target: Target,
         event: &str,
-        data: &impl Serialize,
-    ) -> Result<A, IpcError> {
-        let header = self.header(MessageKind::Request, options, event, data);
+        data: Vec<u8>,
+    ) -> Result<Bytes, IpcError> {
+        self.send_request(target, self.header(MessageKind::Request, options, event, Ok(data))).await
+    }
+
+    async fn send_request(
+        &self,
+        target: Target,
+        header: Result<Header, IpcError>,
+    ) -> Result<Bytes, IpcError> {
+        let plane = self.shared.local.plane;
         loop {
             let (receiver, location, total) = {
                 let state = self.shared.states.borrow();
-                let receiver = target.receiver(&state)?;
-                (receiver, locate(&state, receiver)?, total_of(&state))
+                let receiver = target.receiver(plane, &state)?;
+                (receiver, locate(plane, &state, receiver)?, plane.total(&state))
             };
             let header = header.as_ref().map_err(Clone::clone)?;
             match self.send_to(header, receiver, location, total).await {
                 // The guild has another shard now. This repeats only once for each resharding.
                 Err(IpcError::OwnerLost { may_have_run: false })
                     if matches!(target, Target::Guild(_))
-                        && total != total_of(&self.shared.states.borrow()) => {}
-                answer => return read(&answer?),
+                        && total != plane.total(&self.shared.states.borrow()) => {}
+                answer => return answer,
             }
         }
     }
@@ -307,8 +322,9 @@ impl Ipc {
         data: &impl Serialize,
     ) -> Result<Answers<A>, IpcError> {
         let (receivers, total) = self.receivers(everyone)?;
-        let delivery =
-            self.delivery(self.header(MessageKind::Request, options, event, data)?).keep_to(total);
+        let delivery = self
+            .delivery(self.header(MessageKind::Request, options, event, json(data))?)
+            .keep_to(total);
         let _room =
             reserve(&self.shared.broadcasts, receivers.len().clamp(RECEIVERS_MIN, RECEIVERS_MAX))?;
         traffic::broadcast(receivers.len());
@@ -347,7 +363,7 @@ impl Ipc {
         let (receivers, total) = self.receivers(everyone)?;
         let options = RequestOptions::default();
         let delivery = self
-            .delivery(self.header(MessageKind::Broadcast, options, event, data)?)
+            .delivery(self.header(MessageKind::Broadcast, options, event, json(data))?)
             .keep_to(total);
         let room =
             reserve(&self.shared.broadcasts, receivers.len().clamp(RECEIVERS_MIN, RECEIVERS_MAX))?;
@@ -393,8 +409,8 @@ impl Ipc {
     }
 
     fn receivers(&self, everyone: Everyone) -> Result<(Receivers, Option<ShardTotal>), IpcError> {
-        let state = self.shared.states.borrow();
-        Ok((everyone.receivers(&state)?, total_of(&state)))
+        let (plane, state) = (self.shared.local.plane, self.shared.states.borrow());
+        Ok((everyone.receivers(plane, &state)?, plane.total(&state)))
     }
 
     fn header(
@@ -402,10 +418,9 @@ impl Ipc {
         kind: MessageKind,
         options: RequestOptions,
         event: &str,
-        data: &impl Serialize,
+        data: Result<Vec<u8>, IpcError>,
     ) -> Result<Header, IpcError> {
-        let data = serde_json::to_vec(data);
-        let data = data.map_err(|error| IpcError::Undecodable(error.to_string()))?;
+        let data = data?;
         if data.len() > DATA_MAX {
             return Err(IpcError::TooLarge { bytes: data.len() });
         }
@@ -413,6 +428,7 @@ impl Ipc {
             return Err(IpcError::NoHandler { event: event.chars().take(EVENT_MAX).collect() });
         }
         Ok(Header {
+            plane: self.shared.local.plane,
             id: MessageId::random(),
             kind,
             event: event.into(),
@@ -458,6 +474,10 @@ fn report_missed(event: &str, results: &Results) {
 fn reserve(under_way: &Arc<Semaphore>, count: usize) -> Result<OwnedSemaphorePermit, IpcError> {
     let count = u32::try_from(count).map_err(|_| IpcError::Overloaded)?;
     Arc::clone(under_way).try_acquire_many_owned(count).map_err(|_| IpcError::Overloaded)
+}
+
+fn json(data: &impl Serialize) -> Result<Vec<u8>, IpcError> {
+    serde_json::to_vec(data).map_err(|error| IpcError::Undecodable(error.to_string()))
 }
 
 fn read<A: DeserializeOwned>(bytes: &[u8]) -> Result<A, IpcError> {

@@ -54,6 +54,7 @@ pub(in crate::services::ipc) enum Reply {
 /// This node's streams to others.
 #[derive(Debug)]
 pub(in crate::services::ipc) struct SharedStreams {
+    protocol: Protocol,
     open: Mutex<OpenStreams>,
     /// Runs the drivers. A caller's own runtime might stand still while other callers wait.
     runtime: Option<Handle>,
@@ -117,8 +118,8 @@ struct CancelOnDrop<'a> {
 }
 
 impl SharedStreams {
-    pub(in crate::services::ipc) fn on_this_runtime() -> Self {
-        Self { open: Mutex::default(), runtime: Handle::try_current().ok() }
+    pub(in crate::services::ipc) fn on_this_runtime(protocol: Protocol) -> Self {
+        Self { protocol, open: Mutex::default(), runtime: Handle::try_current().ok() }
     }
 
     /// Returns the stream for a receiver on another node, and opens it if necessary. Returns `None` if that node is not
@@ -145,11 +146,11 @@ impl SharedStreams {
         }
         let stream = Arc::new(SharedStream::default());
         while drivers.try_join_next().is_some() {}
-        let closes = CloseOnDrop(Arc::clone(&stream));
+        let (closes, protocol) = (CloseOnDrop(Arc::clone(&stream)), self.protocol);
         let _runtime = self.runtime.as_ref().map(Handle::enter);
         drivers.spawn(async move {
             tokio::select! {
-                () = closes.0.run(transport, node) => {}
+                () = closes.0.run(transport, node, protocol) => {}
                 () = closes.0.keep_time() => {}
             }
         });
@@ -204,8 +205,8 @@ impl SharedStream {
     }
 
     /// Opens the stream, and reads and writes until it ends.
-    async fn run(&self, transport: Transport, node: NodeId) {
-        let opened = transport.open(node, Protocol::IpcShared, OPEN_WITHIN).await;
+    async fn run(&self, transport: Transport, node: NodeId, protocol: Protocol) {
+        let opened = transport.open(node, protocol, OPEN_WITHIN).await;
         drop(transport);
         match opened {
             Ok(Stream { sender, mut receiver, retired }) => {

@@ -53,19 +53,22 @@ struct Answering {
 /// free.
 pub(in crate::services::ipc) fn serve(transport: &Transport, local: &Arc<Local>) {
     let (local, here) = (Arc::clone(local), Handle::current());
-    transport.register(Protocol::IpcShared, move |peer: Peer, _: Protocol, stream: Stream| {
-        let local = Arc::clone(&local);
-        let served = here.spawn(async move {
-            let (open, batch, answered) = (Mutex::default(), Mutex::default(), Notify::new());
-            let answering = Arc::new(Answering { local, peer, open, batch, answered });
-            answering.run(stream).await;
-        });
-        async move {
-            if let Err(error) = AbortOnDropHandle::new(served).await {
-                debug!(%error, "a shared stream was interrupted");
+    transport.register(
+        local.plane.shared_protocol(),
+        move |peer: Peer, _: Protocol, stream: Stream| {
+            let local = Arc::clone(&local);
+            let served = here.spawn(async move {
+                let (open, batch, answered) = (Mutex::default(), Mutex::default(), Notify::new());
+                let answering = Arc::new(Answering { local, peer, open, batch, answered });
+                answering.run(stream).await;
+            });
+            async move {
+                if let Err(error) = AbortOnDropHandle::new(served).await {
+                    debug!(%error, "a shared stream was interrupted");
+                }
             }
-        }
-    });
+        },
+    );
 }
 
 impl Answering {

@@ -15,10 +15,10 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::ipc::route::total_of;
 use crate::ipc::{
     error::IpcError,
     message::Receiver,
+    plane::Plane,
     route::{Location, is_lost, is_running, locate},
     wire::Address,
 };
@@ -52,6 +52,7 @@ pub(super) enum Outcome {
 /// A message's receivers: those without an answer yet, and the answers of the others.
 #[derive(Debug)]
 pub(super) struct DeliveryProgress {
+    plane: Plane,
     /// Whether the handler may run twice for the message.
     idempotent: bool,
     /// Whether a node that counts as lost is still asked about a message that it may have got.
@@ -77,8 +78,9 @@ enum ReceiverStage {
 }
 
 impl DeliveryProgress {
-    pub(super) const fn new(idempotent: bool) -> Self {
+    pub(super) const fn new(plane: Plane, idempotent: bool) -> Self {
         Self {
+            plane,
             idempotent,
             asks_lost_nodes: false,
             total: None,
@@ -146,7 +148,7 @@ impl DeliveryProgress {
     ) -> BTreeMap<NodeId, Vec<Address>> {
         let mut attempts: BTreeMap<_, Vec<_>> = BTreeMap::new();
         let idempotent = self.idempotent;
-        let is_resharded = self.total.is_some() && self.total != total_of(state);
+        let is_resharded = self.total.is_some() && self.total != self.plane.total(state);
         self.open.retain(|&receiver, stage| {
             // 1. Find out where to send the message.
             let earlier = match stage {
@@ -168,7 +170,7 @@ impl DeliveryProgress {
                     let may_have_run = matches!(stage, ReceiverStage::Ready { doubt: Some(_), .. });
                     Err(IpcError::OwnerLost { may_have_run })
                 }
-                None => next_location(state, receiver, earlier),
+                None => next_location(self.plane, state, receiver, earlier),
             };
             let to = match to {
                 Ok(Some(to)) => to,
@@ -223,7 +225,7 @@ impl DeliveryProgress {
             Outcome::InDoubt => (false, doubt.or(Some(to))),
             // While the receiver is still assigned to that node, an earlier copy may yet arrive there and run.
             Outcome::Moved => {
-                let is_there = || locate(state, receiver) == Ok(Some(to));
+                let is_there = || locate(self.plane, state, receiver) == Ok(Some(to));
                 (false, doubt.filter(|earlier| *earlier != to || is_there()))
             }
         };
@@ -297,6 +299,7 @@ impl ReceiverStage {
 /// Where to send the message next. If it may already have arrived somewhere, it goes there again, even if the receiver
 /// has moved. Only that start of that node knows whether the handler has run.
 fn next_location(
+    plane: Plane,
     state: &State,
     receiver: Receiver,
     doubt: Option<Location>,
@@ -304,6 +307,6 @@ fn next_location(
     match doubt {
         Some(earlier) if is_running(state, earlier) => Ok(Some(earlier)),
         Some(_) => Err(IpcError::OwnerLost { may_have_run: true }),
-        None => locate(state, receiver),
+        None => locate(plane, state, receiver),
     }
 }

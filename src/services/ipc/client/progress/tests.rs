@@ -69,7 +69,7 @@ struct World {
 
 impl World {
     fn new(idempotent: bool) -> Self {
-        let mut progress = DeliveryProgress::new(idempotent);
+        let mut progress = DeliveryProgress::new(Plane::Shards, idempotent);
         progress.add([RECEIVER].into());
         let mut world = Self {
             state: State::default(),
@@ -105,7 +105,7 @@ impl World {
     }
 
     fn owner(&self) -> Option<Location> {
-        locate(&self.state, RECEIVER).unwrap()
+        locate(Plane::Shards, &self.state, RECEIVER).unwrap()
     }
 
     fn apply_attempt(&mut self, outcome: Outcome) {
@@ -197,7 +197,7 @@ proptest! {
         let mut world = World::new(idempotent);
 
         events.into_iter().for_each(|event| world.happen(event));
-        let progress = mem::replace(&mut world.progress, DeliveryProgress::new(idempotent));
+        let progress = mem::replace(&mut world.progress, DeliveryProgress::new(Plane::Shards, idempotent));
         let mut results = progress.finish();
         for (address, node, _) in mem::take(&mut world.copies) {
             world.arrive(address, node);

@@ -23,6 +23,7 @@ use crate::ipc::{self, Handlers, Ipc, Residents};
 use crate::jobs::Jobs;
 use crate::kv::Kv;
 use crate::lease::Fence;
+use crate::lookup::GuildLookup;
 use crate::model::{
     ApplicationId, BootEpoch, ClusterId, Epoch, LogIndex, NodeId, SessionId, ShardHealth, ShardId,
     ShardTotal, UnixMillis,
@@ -30,7 +31,7 @@ use crate::model::{
 use crate::state::{ClusterConfig, Command, Outcome, ShardMove, ShardReport};
 
 /// Messages to other shards, of which there are none.
-fn nobody(states: &watch::Receiver<Arc<State>>) -> Ipc {
+fn nobody(states: &watch::Receiver<Arc<State>>) -> ipc::Options {
     struct Nowhere;
 
     impl Residents for Nowhere {
@@ -45,7 +46,7 @@ fn nobody(states: &watch::Receiver<Arc<State>>) -> Ipc {
 
     let (me, boot, states) = (NodeId(1), BootEpoch(1), states.clone());
     let (handlers, residents) = (Handlers::default(), Arc::new(Nowhere));
-    Ipc::new(ipc::Options { me, boot, handlers, residents, states, transport: None })
+    ipc::Options { me, boot, handlers, residents, states, transport: None }
 }
 
 fn shared(
@@ -58,7 +59,8 @@ fn shared(
         total: ShardTotal::ONE,
         epoch: EPOCH,
         commands: test_commands(),
-        ipc: nobody(&states),
+        ipc: Ipc::new(nobody(&states)),
+        lookup: GuildLookup::new(nobody(&states), |_| None, Default::default()),
         kv: Kv::stopped(states.clone()),
         jobs: Jobs::stopped(states.clone()),
         states,

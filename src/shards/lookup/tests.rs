@@ -1,0 +1,198 @@
+//! Tests with one node, whose state, copy and Discord the test controls.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use futures_util::FutureExt as _;
+use serde_json::json;
+use tempfile::TempDir;
+use twilight_model::{gateway::Intents, guild::Permissions as P};
+
+use super::*;
+use crate::guilds::{GuildCopy, Guilds};
+use crate::model::{
+    ApplicationId, BootEpoch, Checkpoint, ClusterId, Epoch, LogIndex, NodeId, Sequence, Session,
+    SessionId, SessionNumber, ShardTotal,
+};
+use crate::state::{ClusterConfig, Command, GuildCountReport, GuildSize, Outcome, ShardMove};
+
+const GUILD: GuildId = GuildId(5);
+
+/// For a query that can't succeed.
+const BRIEFLY: Duration = Duration::from_millis(100);
+
+struct OneShard {
+    epoch: Epoch,
+    has_lease: AtomicBool,
+}
+
+impl Residents for OneShard {
+    fn runs(&self, _: ShardId) -> Option<Epoch> {
+        self.has_quorum().then_some(self.epoch)
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.has_lease.load(SeqCst)
+    }
+}
+
+/// The bot is user 1. Its READY has named [`GUILD`], which has not arrived.
+struct World {
+    lookup: GuildLookup,
+    copy: GuildCopy,
+    node: Arc<OneShard>,
+    _kept: (Arc<DiscordReader>, TempDir),
+}
+
+fn counted_state(node: NodeId, intents: Intents) -> (State, Epoch) {
+    let (mut state, shard, number) = (State::default(), ShardId(0), SessionNumber(1));
+    let apply = |state: &mut State, command| {
+        assert_eq!(state.apply(LogIndex(state.applied().0 + 1), command), Outcome::Applied);
+    };
+    let config = ClusterConfig {
+        application: ApplicationId(1),
+        total: ShardTotal::ONE,
+        intents: intents.bits(),
+    };
+    apply(&mut state, Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(1)) });
+    apply(&mut state, Command::RaiseFormat(Format::LOOKUPS));
+    apply(&mut state, Command::StartNode { node, name: "a".to_owned(), boot: BootEpoch(1) });
+    apply(&mut state, Command::FixClusterConfig(config));
+    apply(&mut state, Command::Assign(vec![ShardMove { shard, from: None, to: node }]));
+    assert_eq!((list::among(&state, &[GUILD]), list::page(&state, None, 1)), (None, None));
+    let epoch = state.shards()[&shard].epoch().unwrap();
+    let session = Session { number, id: SessionId("a".to_owned()), resume_url: "wss://a".into() };
+    apply(&mut state, Command::StartSession { shard, epoch, session });
+    let counted = Checkpoint { session: number, sequence: Sequence(1) };
+    let here = vec![GuildSize { guild: GUILD, members: Some(3) }];
+    let report = GuildCountReport { shard, epoch, counted, whole: true, here, gone: vec![] };
+    apply(&mut state, Command::CountGuilds(vec![report]));
+    (state, epoch)
+}
+
+impl World {
+    /// Discord answers each request with this status and a member.
+    fn new(intents: Intents, status: StatusCode) -> Self {
+        let (me, directory) = (NodeId(1), TempDir::new().unwrap());
+        let (state, epoch) = counted_state(me, intents);
+        std::fs::create_dir(Guilds::folder_in(directory.path())).unwrap();
+        let copy = Guilds::open(directory.path()).shard(ShardId(0), None, Sequence(0));
+        let (node, reader) = (Arc::new(OneShard { epoch, has_lease: true.into() }), copy.reader());
+        let discord: Arc<DiscordReader> = Arc::new(Box::new(move |_| {
+            async move { Ok((status, Bytes::from(r#"{"nick":"discord"}"#))) }.boxed()
+        }));
+        let options = ipc::Options {
+            me,
+            boot: BootEpoch(1),
+            handlers: ipc::Handlers::default(),
+            residents: node.clone(),
+            states: watch::channel(Arc::new(state)).1,
+            transport: None,
+        };
+        let lookup =
+            GuildLookup::new(options, move |_| Some(reader.clone()), Arc::downgrade(&discord));
+        let mut world = Self { lookup, copy, node, _kept: (discord, directory) };
+        world.copy.begin_session(&SessionId("a".to_owned()));
+        world.take("READY", 1, &json!({ "user": { "id": "1" }, "guilds": [{ "id": "5" }] }));
+        world
+    }
+
+    fn take(&mut self, name: &str, sequence: u64, data: &Value) {
+        self.copy.take(name, Sequence(sequence), &Arc::new(json!({ "d": data }).to_string()));
+    }
+}
+
+#[track_caller]
+fn assert_unavailable<T: fmt::Debug>(answer: &Result<T, LookupError>) {
+    assert!(matches!(answer, Err(LookupError::Unavailable(_))), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_guild_that_has_not_arrived_is_waited_for_and_one_in_an_outage_is_unavailable() {
+    let mut world = World::new(Intents::GUILDS, StatusCode::OK);
+    let lookup = world.lookup.clone();
+    assert_eq!(lookup.guild_json(GuildId(6)).await, Err(LookupError::UnknownGuild));
+    assert_eq!(lookup.guild_json(GuildId(0)).await, Err(LookupError::UnknownGuild));
+
+    let (waited, ()) = tokio::join!(lookup.guild_json(GUILD), async {
+        assert_unavailable(&lookup.stored_guild(GUILD, BRIEFLY).await);
+        world.take("GUILD_CREATE", 2, &json!({ "id": "5" }));
+    });
+    world.take("GUILD_DELETE", 3, &json!({ "id": "5", "unavailable": true }));
+
+    assert!(waited.is_ok());
+    assert_unavailable(&lookup.guild_json(GUILD).await);
+    assert_unavailable(&lookup.member_json(GUILD, 1).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_lease_does_not_say_that_the_bot_is_not_in_a_guild() {
+    let world = World::new(Intents::GUILDS, StatusCode::OK);
+    assert_eq!(world.lookup.guilds(None, 9).await.map(|page| page.total_members), Ok(3));
+
+    world.node.has_lease.store(false, SeqCst);
+
+    assert_unavailable(&world.lookup.guild_json(GuildId(6)).await);
+    assert_unavailable(&world.lookup.guilds_among(&[GuildId(6)]).await);
+}
+
+#[tokio::test]
+async fn a_guild_may_be_larger_than_a_message() {
+    let mut world = World::new(Intents::GUILDS, StatusCode::OK);
+    let guild = json!({ "id": "5", "name": "x".repeat(2 * ipc::DATA_MAX), "unavailable": false });
+
+    world.take("GUILD_CREATE", 2, &guild);
+
+    assert!(
+        world.lookup.guild_json(GUILD).await.unwrap() == serde_json::to_string(&guild).unwrap()
+    );
+}
+
+#[tokio::test]
+async fn a_member_comes_from_the_copy_only_if_discord_reports_its_changes() {
+    let members = ["1", "2"].map(|id| json!({ "user": { "id": id }, "nick": "copy" }));
+    let guild = json!({ "id": "5", "members": members, "voice_states": [{ "user_id": "2" }] });
+    for (intents, status, sources) in [
+        (Intents::GUILDS, StatusCode::OK, ["copy", "discord", "discord"]),
+        (Intents::GUILD_MEMBERS, StatusCode::OK, ["copy", "copy", "discord"]),
+        (Intents::GUILD_MEMBERS, StatusCode::NOT_FOUND, ["copy", "copy", "Unavailable"]),
+    ] {
+        let mut world = World::new(intents, status);
+        world.take("GUILD_CREATE", 2, &guild);
+
+        for (user, source) in (1..).zip(sources) {
+            let member = format!("{:?}", world.lookup.member_json(GUILD, user).await);
+            assert!(member.contains(source), "{intents:?}, user {user}: {member}");
+        }
+    }
+}
+
+#[test]
+fn hidden_channels_threads_and_timeouts_follow_discords_implicit_rules() {
+    let writing = P::SEND_MESSAGES | P::ATTACH_FILES;
+    let all = P::VIEW_CHANNEL | P::SEND_MESSAGES_IN_THREADS | P::BAN_MEMBERS | writing;
+    let denies = |id: &str, role: &str, deny: P| json!({ "id": id, "permission_overwrites": [{ "id": role, "type": 0, "allow": "0", "deny": deny }] });
+    let guild = json!({
+        "id": "5", "owner_id": "1",
+        "roles": [{ "id": "5", "permissions": all }, { "id": "6", "permissions": "0" }],
+        "channels": [
+            { "id": "10", "type": 2 },
+            denies("11", "5", P::VIEW_CHANNEL),
+            denies("12", "6", P::SEND_MESSAGES),
+            denies("13", "5", P::SEND_MESSAGES_IN_THREADS),
+        ],
+        "threads": [{ "id": "22", "parent_id": "12" }, { "id": "23", "parent_id": "13" }],
+    });
+    let guild = typed(&guild.to_string()).unwrap();
+    let of = |user: &str, channel, now| {
+        let until = "1970-01-01T00:00:05.000000+00:00";
+        let member = json!({ "user": { "id": user }, "roles": ["6"], "communication_disabled_until": until });
+        permissions::of(&guild, &typed(&member.to_string()).unwrap(), channel, UnixMillis(now))
+            .unwrap()
+    };
+
+    assert_eq!(
+        [10, 11, 12, 22, 23].map(|channel| of("2", Some(channel), 5_000)),
+        [all, P::empty(), all - writing, all, P::VIEW_CHANNEL | P::BAN_MEMBERS]
+    );
+    assert_eq!([of("2", None, 4_999), of("1", Some(11), 4_999)], [P::VIEW_CHANNEL, P::all()]);
+}

@@ -1,0 +1,95 @@
+//! Tests of the queries about guilds. `tests/libraries/cluster.test.mjs` has those through a failover.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::SeqCst},
+};
+
+use apolo::{
+    Apolo, GuildId, ShardId, ShardTotal, lookup::LookupError, simulator::Simulator,
+    twilight_model::guild::Permissions,
+};
+use harness::{
+    discord::small_bot,
+    embedded::config,
+    nodes::{Nodes, PATIENT, TOKEN},
+    until,
+};
+use tokio::time::{Duration, interval};
+use tokio_util::task::AbortOnDropHandle;
+
+/// Asks a node for one guild after the other, and panics at any answer but 200.
+pub(super) struct Website {
+    answered: Arc<AtomicUsize>,
+    task: AbortOnDropHandle<()>,
+}
+
+impl Website {
+    pub(super) fn start(nodes: &Nodes, nth: usize) -> Self {
+        let (address, guilds) = (nodes.gateway(nth), nodes.guilds());
+        let answered = Arc::<AtomicUsize>::default();
+        let count = Arc::clone(&answered);
+        let task = tokio::spawn(async move {
+            let (client, mut ticks) = (reqwest::Client::new(), interval(Duration::from_millis(50)));
+            for guild in guilds.iter().cycle().step_by(11) {
+                ticks.tick().await;
+                for rest in [format!("/{guild}"), format!("?ids={guild}")] {
+                    let request = client.get(format!("http://{address}/apolo/v1/guilds{rest}"));
+                    let answer = request.bearer_auth(TOKEN).send().await.expect("an answer");
+                    let (status, text) = (answer.status(), answer.text().await.expect("a body"));
+                    assert!(status == 200 && text.contains(&guild.to_string()), "{status} {text}");
+                }
+                count.fetch_add(1, SeqCst);
+            }
+        });
+        Self { answered, task: AbortOnDropHandle::new(task) }
+    }
+
+    /// Checks that all queries so far were answered, and some more.
+    pub(super) async fn finish(self) {
+        let enough = self.answered.load(SeqCst) + 10;
+        let is_over = async || self.task.is_finished() || self.answered.load(SeqCst) >= enough;
+        until("more answers", is_over).await;
+        assert!(!self.task.is_finished(), "a query has failed");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_in_rust_gets_typed_guilds_members_and_permissions() {
+    let discord = Simulator::start(small_bot(1, 0.0)).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let bot = Apolo::new(config(&discord, directory.path())).on_guild(|_, _| async {});
+    let node = bot.start().await.unwrap();
+    until("the shard is connected", async || discord.truth().connected(1) == 1).await;
+    let (lookup, id) = (node.lookup(), discord.guild_ids(ShardId(0), ShardTotal::ONE)[0]);
+    until("the guild is there", async || lookup.guild_json(id).await.is_ok()).await;
+
+    let guild = lookup.guild(id).await.unwrap();
+
+    let owner = guild.owner_id.get();
+    assert_eq!(guild.name, discord.guild(id).unwrap()["name"]);
+    assert_eq!(lookup.member(id, owner).await.unwrap().user.id, guild.owner_id);
+    assert_eq!(lookup.permissions(id, owner, None).await, Ok(Permissions::all()));
+    assert_eq!(lookup.member(id, 7).await, Err(LookupError::UnknownMember));
+    assert_eq!(lookup.guild(GuildId(7)).await, Err(LookupError::UnknownGuild));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for the deadline of a query"]
+async fn below_format_10_a_node_answers_for_its_own_guilds_and_asks_no_other() {
+    let nodes = Nodes::start(3, &[PATIENT, "--format-max=9"]).await;
+    let (guild, owner) = (nodes.guilds()[0], nodes.owner(ShardId(0)).await);
+    let status = async |url: String, token: &str| {
+        reqwest::Client::new().get(url).bearer_auth(token).send().await.unwrap().status().as_u16()
+    };
+
+    for (nth, expected) in [(owner, [200, 200]), ((owner + 1) % 3, [503, 421])] {
+        let at = nodes.addresses[nth];
+        let for_bot = status(format!("http://{}/apolo/v1/guilds/{guild}", at.gateway), TOKEN).await;
+        let for_operator =
+            status(format!("http://{}/api/v1/guilds/{guild}", at.http), "test").await;
+
+        assert_eq!([for_bot, for_operator], expected);
+    }
+}
