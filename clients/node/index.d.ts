@@ -279,3 +279,104 @@ export class UnrecoverableError extends Error {}
 
 /** Connects to a node, and tries until there is one. Rejects if the node refuses this client, with its reason. */
 export function connect(options?: ConnectOptions): Promise<Apolo>;
+
+export interface ClusterOptions {
+  /** A client of discord.js, Eris or Oceanic. This process then gets the messages for its bot shards. */
+  client?: object;
+  /** For other libraries, in place of `client`: returns each bot shard of this process with the `session_id` of its READY. */
+  sessions?: () => Iterable<[number, string | null | undefined]>;
+  /** Any node's gateway. Default: `APOLO_GATEWAY_URL`, which apolo sets for its bot, or `http://127.0.0.1:7420`. */
+  url?: string;
+  /** The bot's token. Default: that of `client`, `DISCORD_TOKEN`, or the file that `DISCORD_TOKEN_FILE` names. */
+  token?: string;
+  /** Takes lines about lost connections and failed handlers. Default: `console.warn`. */
+  log?: (line: string) => void;
+}
+
+/** One of Discord's ids. */
+export type Snowflake = string | bigint;
+
+/** A bot shard by its number, or by one of its guilds. */
+export type BotShard = number | { shard: number } | { guild: Snowflake };
+
+export interface ShardRequestOptions {
+  /** How long to wait, also for a bot shard without a process. Default: 30 s; at most 300 s. */
+  timeout?: number;
+  /** The handler may run twice. The request is then repeated if a process or a node fails before the answer. */
+  idempotent?: boolean;
+}
+
+export interface ShardMessage {
+  event: string;
+  /** The bot shard that this call of the handler is for. */
+  shard: number;
+  /** The sender's first bot shard, if it has one. */
+  sender: number | null;
+  sentAt: Date;
+  /** The answer to a broadcast is sent to nobody. */
+  isBroadcast: boolean;
+}
+
+/** Returns the answer: anything that JSON can express. */
+export type ShardHandler = (data: any, message: ShardMessage) => unknown;
+
+/** The data of Discord's `GUILD_CREATE`. Only the usual fields are named here. */
+export interface Guild {
+  id: string;
+  name: string;
+  icon: string | null;
+  owner_id: string;
+  member_count: number;
+  channels: { id: string; type: number; name: string; position: number; parent_id?: string | null; [field: string]: unknown }[];
+  roles: { id: string; name: string; position: number; permissions: string; managed: boolean; [field: string]: unknown }[];
+  [field: string]: unknown;
+}
+
+/** Discord's guild member object. */
+export interface Member {
+  user: { id: string; username: string; avatar: string | null; [field: string]: unknown };
+  nick?: string | null;
+  roles: string[];
+  [field: string]: unknown;
+}
+
+export interface ListedGuild {
+  id: string;
+  /** `null` until Discord has sent the guild. */
+  memberCount: number | null;
+}
+
+export interface GuildPage {
+  guilds: ListedGuild[];
+  /** The value of `after` for the next page, unless this is the last one. */
+  next: string | null;
+  totalGuilds: number;
+  totalMembers: number;
+}
+
+/** All bot shards and guilds, through any node. A guild that can't be reached is an error with the code `unavailable`. */
+export interface Cluster {
+  /** Handles messages of this name, once for each bot shard of this process. Call it right after connecting. */
+  registerHandler(event: string, handler: ShardHandler): void;
+  /** Returns the answer of the process that has the bot shard. */
+  request<T = any>(receiver: BotShard, event: string, data?: unknown, options?: ShardRequestOptions): Promise<T>;
+  /** Asks all bot shards. Each is either in `answers` or in `failed`. */
+  requestAll<T = any>(event: string, data?: unknown, options?: ShardRequestOptions): Promise<Answers<T>>;
+  /** Tells all bot shards, and waits for none. Those that are `missing` get the message if they return within 30 s. */
+  broadcast(event: string, data?: unknown): Promise<{ missing: number[] }>;
+  /** `null` if the bot is not in the guild. */
+  guild(guild: Snowflake): Promise<Guild | null>;
+  /** Those of up to 200 guilds that the bot is in. */
+  guildsAmong(guilds: Iterable<Snowflake>): Promise<ListedGuild[]>;
+  /** All guilds, in the order of their ids. A page has 200 by default, and at most 1,000. */
+  guilds(options?: { after?: Snowflake | null; limit?: number }): Promise<GuildPage>;
+  /** `null` if the user or the bot is not in the guild. */
+  member(guild: Snowflake, user: Snowflake): Promise<Member | null>;
+  /** What a member may do in a guild or a channel, as Discord's bits. `null` if one of them is unknown. */
+  permissions(guild: Snowflake, user: Snowflake, channel?: Snowflake): Promise<bigint | null>;
+  /** Lets running handlers finish, for at most 10 s, and closes the connection. */
+  close(): Promise<void>;
+}
+
+/** Connects to the cluster's gateway, and tries until a node answers. Rejects if the token is wrong. */
+export function connectCluster(options?: ClusterOptions): Promise<Cluster>;

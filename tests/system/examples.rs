@@ -191,3 +191,11 @@ fn the_python_package_passes_its_tests() {
     let tests = root().join("clients/python/tests");
     passes(python.args(["-m", "unittest", "discover", "--start-directory"]).arg(tests));
 }
+
+#[test]
+fn bot_shards_of_both_libraries_ask_each_other_and_about_guilds() {
+    let packages = ["clients/node", "examples/node", "tests/libraries"];
+    if python().is_some() && packages.iter().all(|folder| skips::installs("npm", folder)) {
+        passes(Command::new("node").arg(root().join("tests/libraries/cluster.test.mjs")));
+    }
+}

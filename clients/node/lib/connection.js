@@ -16,6 +16,9 @@ const URL_DEFAULT = "ws://127.0.0.1:3001/bot/v1";
 const FRAME_BYTES_MAX = 528 * 1024;
 const ASKED_MAX = 1024;
 
+/** A batch of frames is sent once it has this many characters. The node can then work while the next one is made. */
+const BATCH_LENGTH_MAX = 4 * 1024;
+
 /** The node answers late requests itself, and knows more. So much later an answer is no longer waited for. */
 const GRACE_MS = 2_000;
 const HANDSHAKE_MS_MAX = 10_000;
@@ -33,6 +36,8 @@ const ABOUT_JOBS = ["work", "done", "failed", "jobs"];
 /** @param {Frame} frame */
 function encode(frame) {
   const text = stringify(frame);
+  // No character has more than three bytes.
+  if (3 * text.length <= FRAME_BYTES_MAX) return text;
   const bytes = Buffer.byteLength(text);
   if (bytes <= FRAME_BYTES_MAX) return text;
   throw new ApoloError("tooLarge", `the message has ${bytes} bytes as JSON; the maximum is ${FRAME_BYTES_MAX}`);
@@ -55,6 +60,11 @@ export class Connection {
   /** @type {Map<number, Asked>} */
   #asked = new Map();
   #lastId = 0;
+  /** Whether a WebSocket message has several frames, one on each line. The gateway's port takes these. */
+  #hasBatches;
+  #batch = "";
+  /** The node is about to stop, so requests wait for the next connection. */
+  #isLeaving = false;
   /** How many connections have ended. */
   ended = 0;
   #stopping = new AbortController();
@@ -63,12 +73,12 @@ export class Connection {
   #running;
 
   /**
-   * @param {import("../index.js").ConnectOptions & { log: (line: string) => void }} options
+   * @param {import("../index.js").ConnectOptions & { log: (line: string) => void, hasBatches?: boolean }} options
    * @param {() => void} greet Is called on each new connection.
    * @param {(frame: Frame, send: Send) => void} hear Takes the frames that answer no request. `send` answers on the
    * connection that brought them.
    */
-  constructor({ url, token, tokenFile, log }, greet, hear) {
+  constructor({ url, token, tokenFile, log, hasBatches = false }, greet, hear) {
     const { APOLO_BOT_URL, APOLO_BOT_TOKEN, APOLO_BOT_TOKEN_FILE } = process.env;
     if (!token && !tokenFile) [token, tokenFile] = [APOLO_BOT_TOKEN, APOLO_BOT_TOKEN_FILE];
     if (!token && !tokenFile) {
@@ -77,6 +87,7 @@ export class Connection {
     }
     this.#url = url ?? APOLO_BOT_URL ?? URL_DEFAULT;
     this.#log = log;
+    this.#hasBatches = hasBatches;
     this.#greet = greet;
     this.#hear = hear;
     // A file is read each time: its token may have been replaced.
@@ -93,7 +104,7 @@ export class Connection {
 
   /**
    * Sends a request and resolves with the frame that answers it. While there is no connection, the request waits.
-   * @param {Frame} frame
+   * @param {Frame} frame Gets an `id`.
    * @param {{ timeout?: number, repeats?: boolean, changes?: boolean }} options A request that `repeats` is sent again
    * if the connection ends before the answer. If it also `changes` something, the first one may have counted.
    * @returns {Promise<Frame>}
@@ -106,7 +117,8 @@ export class Connection {
         throw new ApoloError("overloaded", message);
       }
       const id = ++this.#lastId;
-      const text = encode({ ...frame, id });
+      frame.id = id;
+      const text = encode(frame);
       const timer = setTimeout(() => this.#expire(id, timeout), timeout);
       const asked = { type: frame.type, text, repeats, changes, isSent: false, isInDoubt: false, timer, resolve, reject };
       this.#asked.set(id, asked);
@@ -123,6 +135,7 @@ export class Connection {
 
   async close() {
     this.stopReconnecting();
+    this.#flush();
     this.#socket?.close(1000);
     await this.#running;
   }
@@ -179,20 +192,28 @@ export class Connection {
     }, SILENCE_MS_MAX);
 
     socket.on("ping", () => silence.refresh());
-    socket.on("message", (text) => {
-      silence.refresh();
-      const frame = parse(text.toString());
-      if (frame.type !== "hello") {
+    /** @param {string} text */
+    const take = (text) => {
+      const frame = parse(text);
+      if (frame.type === undefined) {
+        reason = "it answers like Discord's gateway: the node is an older one, or this is the wrong port";
+        socket.terminate();
+      } else if (frame.type !== "hello") {
         this.#receive(frame, socket);
       } else if (this.#stopping.signal.aborted) {
         socket.close();
       } else {
-        [this.#socket, this.#hello] = [socket, frame];
+        [this.#socket, this.#hello, this.#isLeaving] = [socket, frame, false];
         const waiting = [...this.#asked];
         this.#greet();
         for (const [id, asked] of waiting) this.#send(id, asked);
         connected();
       }
+    };
+    socket.on("message", (bytes) => {
+      silence.refresh();
+      if (this.#hasBatches) bytes.toString().split("\n").forEach(take);
+      else take(bytes.toString());
     });
     socket.on("unexpected-response", async (_, response) => {
       isFinal = REFUSED_FOR_GOOD.includes(response.statusCode ?? 0);
@@ -200,7 +221,8 @@ export class Connection {
       try {
         let text = "";
         for await (const chunk of response) text += chunk;
-        reason = JSON.parse(text).error ?? reason;
+        const { error, message } = JSON.parse(text);
+        reason = error ?? message ?? reason;
       } catch {
         // It is not a node that answers.
       }
@@ -231,6 +253,7 @@ export class Connection {
   /** @param {Frame} frame @param {WebSocket} socket */
   #receive(frame, socket) {
     if (frame.type === "response") this.#settle(frame.id)?.resolve(frame);
+    else if (frame.type === "leaving") this.#leave();
     else if (frame.type !== "error") this.#hear(frame, (answer) => this.#write(socket, answer));
     else if (frame.id === undefined) this.#log(frame.error.message);
     else if (frame.error.code === "unavailable") this.#refuse(frame.id, errorFrom(frame.error));
@@ -240,18 +263,37 @@ export class Connection {
   /** @param {WebSocket} socket @param {Frame} frame */
   #write(socket, frame) {
     const text = encode(frame);
-    if (socket.readyState === WebSocket.OPEN) socket.send(text);
+    if (socket.readyState === WebSocket.OPEN) this.#transmit(socket, text);
+  }
+
+  /** @param {WebSocket} socket @param {string} text */
+  #transmit(socket, text) {
+    if (!this.#hasBatches) return socket.send(text);
+    // After all promises that can go on now, and before any other event.
+    if (!this.#batch) queueMicrotask(() => process.nextTick(this.#flush));
+    this.#batch += `${text}\n`;
+    if (this.#batch.length >= BATCH_LENGTH_MAX) this.#flush();
+  }
+
+  #flush = () => {
+    if (this.#batch) this.#socket?.send(this.#batch);
+    this.#batch = "";
+  };
+
+  #leave() {
+    this.#isLeaving = true;
+    this.tell({ type: "left" });
   }
 
   /** @param {number} id @param {Asked} asked */
   #send(id, asked) {
-    if (this.#socket?.readyState !== WebSocket.OPEN) return;
+    if (this.#socket?.readyState !== WebSocket.OPEN || this.#isLeaving) return;
     if (!this.#hello?.jobs && ABOUT_JOBS.includes(asked.type)) {
       const { name, version } = this.#hello?.node ?? {};
       const message = `node ${name} runs apolo ${version}, which has no job queue; update it`;
       return void this.#settle(id)?.reject(new ApoloError("oldNode", message));
     }
-    this.#socket.send(asked.text);
+    this.#transmit(this.#socket, asked.text);
     asked.isSent = true;
   }
 

@@ -6,6 +6,7 @@ import { Queue, Workers, handledEvent } from "./jobs.js";
 import { Namespace } from "./kv.js";
 import { count, millis, only, text } from "./options.js";
 
+export { connectCluster } from "./cluster.js";
 export { ApoloError, ConflictError, HandlerError, InDoubtError, UnrecoverableError };
 
 /** @import * as Api from "../index.js" */

@@ -63,3 +63,9 @@ export function text(name, value) {
   if (typeof value === "string" && !/\p{Surrogate}/u.test(value)) return value;
   throw wrong(name, "a string of whole characters", value);
 }
+
+/** One of Discord's ids. A `number` would have lost digits. @param {string} name @param {unknown} value */
+export function snowflake(name, value) {
+  if ((typeof value === "string" || typeof value === "bigint") && /^\d+$/.test(String(value))) return String(value);
+  throw wrong(name, "an id, as a string of digits", value);
+}

@@ -7,7 +7,7 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-const APOLO = process.env.APOLO ?? fileURLToPath(new URL("../../../target/debug/apolo", import.meta.url));
+export const APOLO = process.env.APOLO ?? fileURLToPath(new URL("../../../target/debug/apolo", import.meta.url));
 
 /** Below the ports that the system gives to outgoing connections. */
 const PORTS = { first: 20_000, count: 12_000 };

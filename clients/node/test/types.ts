@@ -16,3 +16,11 @@ export async function use(): Promise<number> {
   for await (const { key, value } of apolo.kv("economy").list("user/")) console.log(key, value);
   return Object.values(answers).reduce((sum, { guilds }) => sum + guilds, one.guilds) + Object.keys(failed).length;
 }
+
+export async function useCluster(client: object): Promise<string | undefined> {
+  const cluster = await api.connectCluster({ client });
+  cluster.registerHandler("count", (_, { shard }) => shard);
+  const { answers } = await cluster.requestAll<number>("count", null, { idempotent: true });
+  const mayManage = ((await cluster.permissions("1", "2")) ?? 0n) & 32n;
+  return mayManage ? (await cluster.guild("1"))?.channels[answers[0]].name : undefined;
+}

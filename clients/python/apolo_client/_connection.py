@@ -7,6 +7,7 @@ import json
 import os
 import random
 import time
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -108,12 +109,16 @@ class Connection:
         token_file: str | os.PathLike[str] | None,
         greet: Callable[[], None],
         hear: Callable[[Frame, Send], None],
+        has_batches: bool = False,
     ) -> None:
         """`greet` is called on each new connection. `hear` gets the frames that answer no request, and a function that
-        answers on the connection that brought them."""
+        answers on the connection that brought them. With `has_batches`, each line of a WebSocket message is a frame."""
         self._url = url or os.environ.get("APOLO_BOT_URL") or URL_DEFAULT
         self._greet = greet
         self._hear = hear
+        self._has_batches = has_batches
+        # The node is about to stop, so requests wait for the next connection.
+        self._is_leaving = False
         if not token and not token_file:
             token = os.environ.get("APOLO_BOT_TOKEN")
             token_file = os.environ.get("APOLO_BOT_TOKEN_FILE")
@@ -235,7 +240,8 @@ class Connection:
         except InvalidStatus as refused:
             status, reason = refused.response.status_code, str(refused)
             with contextlib.suppress(ValueError, KeyError, TypeError):
-                reason = json.loads(refused.response.body or b"")["error"]
+                body = json.loads(refused.response.body or b"")
+                reason = body["error" if "error" in body else "message"]
             if status in REFUSED_FOR_GOOD and not self._connected.is_set():
                 raise ApoloError("refused", reason) from None
             return reason
@@ -251,15 +257,21 @@ class Connection:
                 outbox.put_nowait(encode(frame))
 
         reason = "the client stopped"
+        lines: deque[str] = deque()
         try:
             while True:
-                frame = decode(await socket.recv(decode=True))
+                if not lines:
+                    text = await socket.recv(decode=True)
+                    lines.extend(text.split("\n") if self._has_batches else [text])
+                frame = decode(lines.popleft())
+                if "type" not in frame:
+                    return "it answers like Discord's gateway: the node is an older one, or this is the wrong port"
                 if frame["type"] != "hello":
                     self._receive(frame, send)
                 elif self._stopping.is_set():
                     return reason
                 else:
-                    self._outbox, self._hello = outbox, frame
+                    self._outbox, self._hello, self._is_leaving = outbox, frame, False
                     waiting = list(self._asked.values())
                     self._greet()
                     for asked in waiting:
@@ -276,7 +288,10 @@ class Connection:
 
     def _receive(self, frame: Frame, send: Send) -> None:
         kind, asked = frame["type"], self._asked.get(frame.get("id", 0))
-        if kind not in ("response", "error"):
+        if kind == "leaving":
+            self._is_leaving = True
+            send({"type": "left"})
+        elif kind not in ("response", "error"):
             self._hear(frame, send)
         elif kind == "error" and "id" not in frame:
             log.warning("%s", frame["error"]["message"])
@@ -293,7 +308,7 @@ class Connection:
             name, version = self._hello["node"]["name"], self._hello["node"]["version"]
             message = f"node {name} runs apolo {version}, which has no job queue; update it"
             settle(asked, ApoloError("oldNode", message))
-        elif self._outbox:
+        elif self._outbox and not self._is_leaving:
             self._outbox.put_nowait(asked.text)
             asked.is_sent = True
 

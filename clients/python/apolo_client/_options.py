@@ -43,3 +43,10 @@ def text(name: str, value: str) -> str:
     if not isinstance(value, str) or value.encode(errors="replace").decode() != value:
         raise wrong(name, "a string of whole characters", value)
     return value
+
+
+def snowflake(name: str, value: int | str) -> str:
+    digits = str(value)
+    if not (digits.isascii() and digits.isdigit()):
+        raise wrong(name, "an id", value)
+    return digits
