@@ -1,5 +1,6 @@
 // Several nodes with a simulated Discord, for `tests/libraries/cluster.test.mjs` and `benches/ask`.
 import { execFileSync, spawn } from "node:child_process";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { connect, createServer } from "node:net";
@@ -63,12 +64,22 @@ export class Stage {
       const voters = nodes.filter((it) => !it.lost && it.role !== "learner");
       return lease && voters.length === 3 && health.readyShards === 6 && !lacks;
     };
-    for (const node of this.nodes) await until("the cluster is whole", () => isWhole(node).catch(() => {}));
+    try {
+      // The pause leaves a starting node its processor time.
+      for (const node of this.nodes) await until("the cluster is whole", async () => (await isWhole(node).catch(() => {})) || sleep(250));
+    } catch (error) {
+      for (const { exitCode, output } of this.#children) console.error(`exit code ${exitCode}:\n${output.slice(-4_000)}`);
+      throw error;
+    }
   }
 
   async port() {
     const port = await freePort();
-    return this.#ports.has(port) ? this.port() : this.#ports.add(port) && port;
+    // Nodes need it for UDP too.
+    const socket = createSocket("udp4");
+    const isFree = await once(socket.bind(port, "127.0.0.1"), "listening").catch(() => false);
+    await once(socket.close(), "close");
+    return isFree && !this.#ports.has(port) ? this.#ports.add(port) && port : this.port();
   }
 
   /** Starts a program, and collects what it prints in `output`. @param {string} program @param {string[]} words */
