@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU8, AtomicUsize, Ordering},
+        atomic::{AtomicU8, Ordering},
     },
     time::Duration,
 };
@@ -32,21 +32,24 @@ const TOLD_WITHIN: Duration = Duration::from_secs(600);
 struct Runs {
     shards: usize,
     counts: Vec<AtomicU8>,
-    all: AtomicUsize,
 }
 
 impl Runs {
     fn of(shards: u32, broadcasts: usize) -> Arc<Self> {
         let shards = usize::try_from(shards).expect("few");
         let counts = (0..shards * broadcasts).map(|_| AtomicU8::new(0)).collect();
-        Arc::new(Self { shards, counts, all: AtomicUsize::new(0) })
+        Arc::new(Self { shards, counts })
+    }
+
+    fn is_finished(&self, broadcast: usize) -> bool {
+        let counts = &self.counts[broadcast * self.shards..][..self.shards];
+        counts.iter().all(|times| times.load(Ordering::Relaxed) > 0)
     }
 
     fn count(&self, broadcast: usize, receiver: Receiver) {
         let Receiver::Shard(shard) = receiver else { panic!("{receiver} is no shard") };
         let shard = usize::try_from(shard.0).expect("few");
         self.counts[broadcast * self.shards + shard].fetch_add(1, Ordering::Relaxed);
-        self.all.fetch_add(1, Ordering::Relaxed);
     }
 
     fn with(&self, runs: impl Fn(u8) -> bool) -> usize {
@@ -75,7 +78,7 @@ async fn tell(from: Vec<Ipc>, runs: Arc<Runs>) {
     let mut ticks = interval(BROADCAST_EVERY);
     for (broadcast, ipc) in (0..BROADCASTS).zip(from.iter().cycle()) {
         ticks.tick().await;
-        while broadcast > BEHIND_MAX + runs.all.load(Ordering::Relaxed) / runs.shards {
+        while broadcast.checked_sub(BEHIND_MAX).is_some_and(|it| !runs.is_finished(it)) {
             ticks.tick().await;
         }
         ipc.broadcast("count", &broadcast).expect("few are under way");
@@ -84,6 +87,7 @@ async fn tell(from: Vec<Ipc>, runs: Arc<Runs>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_broadcast_runs_once_for_each_shard_while_nodes_are_drained() {
+    let _load = crate::LOAD.lock().await;
     // These warnings say why a broadcast was missed.
     let reasons = "apolo::ipc=warn,apolo::node::monitors::story=warn";
     let _ = tracing_subscriber::fmt().with_env_filter(reasons).with_test_writer().try_init();
