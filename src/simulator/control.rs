@@ -35,8 +35,20 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
         .merge(guilds::router())
 }
 
-const HELP: &str = r#"The control API of the Discord simulator. Requests and answers are JSON.
+pub(super) const HELP: &str = r#"The control API of the Discord simulator. Requests and answers are JSON.
 
+GET    /simulator/chat       a page on which you talk to the bot
+POST   /simulator/say        the same for scripts; it returns the bot's "answers", and any "modal" or "choices":
+                             {"content":"!ping"}                                 write a message
+                             {"command":"tag add","options":{"name":"a"}}        use a command; users, roles and
+                                                                                 channels by their id or name
+                             {"command":"tag show","focused":"name"}             ask for autocomplete
+                             {"command":"Report","target":"ID"}                  use a context menu
+                             {"custom_id":"next"}                                press a button
+                             {"custom_id":"colour","values":["red"]}             choose in a select menu
+                             {"custom_id":"form","fields":{"text":"hi"}}         submit a modal
+                             Optional: "channel_id", "message_id", "wait_ms" for the first answer (5000),
+                             and "quiet_ms" for each further one (300).
 GET    /simulator/truth      everything that happened, and every rule that a client broke
 GET    /simulator/faults     the active faults
 POST   /simulator/faults     cause a fault, for example:

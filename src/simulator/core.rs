@@ -16,6 +16,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     armed::Armed,
+    chat::Chat,
     distortion::Distortion,
     edge::Edge,
     fault::{Fault, Step, Url},
@@ -51,6 +52,7 @@ pub(super) struct SimulatorCore {
     pub armed: Mutex<Armed>,
     pub log: Mutex<TruthLog>,
     pub rest: rest::RestMemory,
+    pub chat: Chat,
     /// When all members of a guild were last requested.
     pub members_asked: Mutex<BTreeMap<GuildId, Instant>>,
     pub tasks: TaskTracker,
@@ -109,6 +111,7 @@ impl SimulatorCore {
             armed: Mutex::default(),
             log: Mutex::default(),
             rest: rest::RestMemory::default(),
+            chat: Chat::default(),
             members_asked: Mutex::default(),
             tasks: TaskTracker::new(),
             cut: Notify::new(),
@@ -245,9 +248,11 @@ impl SimulatorCore {
         if self.options.tiny_guilds {
             world.make_guilds_tiny();
         }
-        world.learn_commands(rest::offer(self));
+        self.chat.prepare(&mut world);
         let part = Arc::new(WorldPart::new(id, total, world));
-        Some(lock(&self.parts).entry(id).or_insert(part).clone())
+        let part = lock(&self.parts).entry(id).or_insert(part).clone();
+        part.lock().world.learn_commands(rest::offer(self));
+        Some(part)
     }
 
     /// The part of the world that a guild belongs to. It exists once a shard that can have its guilds has identified.

@@ -46,6 +46,13 @@ impl Edge {
         format!("{scheme}{}://{}", if self.tls.is_some() { "s" } else { "" }, self.authority)
     }
 
+    /// Whether a `Host` header names this machine. Any other name could belong to a site that points it here.
+    pub(super) fn is_own_host(&self, host: &str) -> bool {
+        let url = url::Url::parse(&format!("http://{host}"));
+        host == self.authority
+            || url.is_ok_and(|it| matches!(it.domain(), None | Some("localhost")))
+    }
+
     pub(super) fn certificate(&self) -> Option<&str> {
         self.tls.as_ref().map(|(_, pem)| &**pem)
     }

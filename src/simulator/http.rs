@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    control,
+    chat, control,
     core::{SimulatorCore, lock},
     fault::{Fault, GatewayBot, Step},
     payload, rest,
@@ -39,8 +39,10 @@ pub(super) fn router(core: &Arc<SimulatorCore>) -> Router {
         .nest("/api/v10", api.clone())
         .nest("/api/v9", api.clone())
         .nest("/api", api)
-        .nest("/simulator", control::router())
-        .fallback(async || error(StatusCode::NOT_FOUND, 0, "404: Not Found"))
+        .nest("/simulator", control::router().merge(chat::router(core)))
+        .route("/simulator/", get(async || control::HELP))
+        .fallback(rest::no_route)
+        .layer(from_fn_with_state(core.clone(), rest::name_gaps))
         .layer(DefaultBodyLimit::max(BODY_MAX))
         .with_state(core.clone())
 }

@@ -15,10 +15,11 @@
 //! ```
 //!
 //! Events change the guilds: a later GUILD_CREATE and the REST API show the new state. The simulator keeps the latest
-//! messages, and those that the bot sends. Its REST API has the calls that a small bot needs, but can't change guilds.
+//! messages. Its REST API has the calls that a small bot needs. In `chat`, the bot's author talks to it.
 //! If Discord's documentation leaves something open that a client could depend on, [`Options`] has a setting for it.
 
 mod armed;
+mod chat;
 mod codec;
 mod connection;
 mod control;
@@ -28,6 +29,7 @@ mod edge;
 mod fault;
 mod garbage;
 mod guilds;
+mod history;
 mod http;
 mod identify;
 mod inject;
@@ -54,6 +56,8 @@ mod writer;
 
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
+#[cfg(feature = "cli")]
+pub(crate) use chat::ChatLink;
 pub use distortion::Distortion;
 pub use edge::EdgeOptions;
 pub use fault::{Fault, Garbage, GatewayBot, Url, When};

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{
     core::SimulatorCore,
+    history::MessageHistory,
     pace::Pace,
     shard::SimulatedShard,
     voice::BotVoice,
@@ -36,6 +37,7 @@ pub(super) struct WorldPart {
 pub(super) struct PartState {
     pub world: ShardWorld,
     pub voice: BotVoice,
+    pub history: MessageHistory,
     /// Whether an event generator runs. It does while there are sessions.
     pub generating: bool,
     place: (ShardId, ShardTotal),
@@ -46,7 +48,9 @@ pub(super) struct PartState {
 impl WorldPart {
     pub(super) fn new(id: ShardId, total: ShardTotal, world: ShardWorld) -> Self {
         let (voice, place) = (BotVoice::default(), (id, total));
-        let state = PartState { world, voice, generating: false, place, shards: Vec::new() };
+        let history = MessageHistory::new(total);
+        let state =
+            PartState { world, voice, history, generating: false, place, shards: Vec::new() };
         Self { id, total, state: Mutex::new(state) }
     }
 
@@ -83,6 +87,7 @@ impl PartState {
         let event = happen(&mut self.world)?;
         self.spread(&event, before, shards.iter().map(|shard| (&**shard, true)));
         shards.iter().for_each(|shard| shard.lock().wake_writers());
+        self.history.note(event.clone());
         Ok(event)
     }
 
@@ -96,6 +101,7 @@ impl PartState {
             let event = self.world.next_event_for(intents, now);
             let is_sent = withheld.iter().map(|names| !names.contains(event.name));
             self.spread(&event, before, shards.iter().map(|shard| &**shard).zip(is_sent));
+            self.history.note(event);
         }
         shards.iter().for_each(|shard| shard.lock().wake_writers());
         shards.iter().flat_map(|shard| shard.lock().overrun()).collect()

@@ -4,7 +4,7 @@ use std::{fmt::Write as _, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::session::SimulatedSession;
+use super::{session::SimulatedSession, world};
 use crate::model::{ApplicationId, GuildId, whole_millis};
 
 /// Op 10.
@@ -107,7 +107,7 @@ pub(super) fn application(bot: ApplicationId, guilds: u64) -> Value {
         "approximate_user_install_count": 0,
         "redirect_uris": [],
         "interactions_endpoint_url": null,
-        "owner": user(bot),
+        "owner": world::user(world::owner_id()),
         "team": null,
     })
 }

@@ -89,6 +89,21 @@ fn whichever_node_is_killed_first_had_shards_which_the_others_resume() {
 }
 
 #[test]
+fn a_node_that_is_killed_while_the_shards_start_is_restarted() {
+    let said = tempfile::NamedTempFile::new().expect("a file");
+    let mut child = dev(&["--nodes=3", "--shards=1", "--guilds=1", "--event-rate=0", "--for=1ms"])
+        .stdout(said.reopen().expect("a file"))
+        .spawn()
+        .expect("the binary was built for this test");
+
+    kill_process(wait_for_pids(said.path(), 3)[2], Signal::KILL).expect("it runs");
+
+    let status = child.wait().expect("it was started here");
+    let said = std::fs::read_to_string(said.path()).expect("a file");
+    assert!(status.success() && said.contains("nodes      1 died"), "{said}");
+}
+
+#[test]
 fn a_flag_that_would_change_nothing_is_refused_with_what_to_use_instead() {
     for (words, instead) in [
         (["--total-shards=4", "--nodes=1"], "Use --shards"),

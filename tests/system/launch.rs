@@ -184,6 +184,45 @@ async fn dev_serves_a_bot_with_any_token_and_privileged_intents() {
 }
 
 #[tokio::test]
+async fn dev_fails_if_its_bot_never_connects() {
+    for script in ["exit 3", "exit 0"] {
+        let folder = TempDir::new().unwrap();
+
+        let mut dev =
+            Launched::node(folder.path(), "dev", &["--for=1s", "--", "sh", "-c", script], &[]);
+
+        assert_eq!(dev.status().await, Some(1));
+        let said = dev.said();
+        assert!(said.contains("never connected") && !said.contains("nothing was lost"), "{said}");
+        assert!(said.contains("/simulator/chat") && !said.contains("new Client"), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn dev_keeps_the_commands_of_a_script_and_names_each_missing_route_once() {
+    let Some(_) = bot() else { return };
+    let folder = TempDir::new().unwrap();
+    let script = "const call = (method, path, body) =>
+            fetch(`${process.env.APOLO_GATEWAY_URL}/api/v10/${path}`, { method, body: JSON.stringify(body),
+                headers: { authorization: 'Bot any', 'content-type': 'application/json' } });
+        console.log('found ' + (await (await call('GET', 'applications/1/commands')).json()).length);
+        await call('PUT', 'applications/1/commands', [{ name: 'ping', description: 'Answers' }]);
+        for (const path of ['guilds/1/widget', 'guilds/2/widget', 'webhooks/1/s3cret']) await call('GET', path);";
+    fs::write(folder.path().join("deploy.mjs"), script).unwrap();
+    let cache = [("XDG_CACHE_HOME", folder.path().to_str().unwrap())];
+
+    for found in ["0", "1"] {
+        let mut dev = Launched::node(folder.path(), "dev", &["--", "node", "deploy.mjs"], &cache);
+
+        assert_eq!(dev.status().await, Some(0));
+        assert_eq!(dev.reported("found"), [found]);
+        let gaps = dev.reported("the simulator lacks GET");
+        let routes: Vec<_> = gaps.iter().filter_map(|it| it.split(';').next()).collect();
+        assert_eq!(routes, ["/guilds/:id/widget", "/webhooks/:id/:token"]);
+    }
+}
+
+#[tokio::test]
 async fn a_bot_behind_a_wrapper_has_time_to_end_in_an_orderly_way() {
     let folder = TempDir::new().unwrap();
     let bot =

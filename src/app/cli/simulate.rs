@@ -16,10 +16,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::model::{ShardTotal, text};
 use crate::node::shutdown_requested;
-use crate::simulator::{EdgeOptions, Options, Scenario, Simulator, StartError, Truth};
+use crate::simulator::{ChatLink, EdgeOptions, Options, Scenario, Simulator, StartError, Truth};
 
 use super::{
     CommandFailure,
+    configure::warn,
     output::{say, say_json, thousands},
 };
 
@@ -100,6 +101,7 @@ A bot in another library needs the address of the API. Any token works:
                discord.gateway.DiscordWebSocket.DEFAULT_GATEWAY = yarl.URL(\"ws://127.0.0.1:9900\")
   hikari       GatewayBot(rest_url=\"http://127.0.0.1:9900/api/v10\", token=…)
 Simulated users call the slash commands that the bot registers.
+Talk to it yourself at http://127.0.0.1:9900/simulator/chat.
 
 A scenario is a TOML file, or JSON with the same names. Each step has a time
 since the start, and a fault, new settings, or `clear`, which ends all faults.
@@ -146,6 +148,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let end = arguments.time.and_then(|time| Instant::now().checked_add(time));
     let stop = CancellationToken::new();
     let asked = tokio::spawn(shutdown_requested(stop.clone()));
+    let mut chat = ChatLink::of(&simulator);
     while !stop.is_cancelled() && end.is_none_or(|end| Instant::now() < end) {
         counters.set_message(counts(&simulator.truth()));
         counters.tick();
@@ -154,6 +157,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
             () = stop.cancelled() => {}
             () = sleep_until(end.map_or(look, |end| look.min(end))) => {}
         }
+        chat.take_warnings().iter().for_each(|text| counters.suspend(|| warn(text)));
     }
     asked.abort();
     counters.finish_and_clear();

@@ -1,6 +1,12 @@
 //! The slash commands that the bot registers. Simulated users then use them.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{self, Write as _},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use axum::{
     Json, Router,
@@ -10,6 +16,7 @@ use axum::{
     routing::get,
 };
 use serde_json::{Value, json};
+use tempfile::NamedTempFile;
 
 use super::{invalid, no_content, ok, unknown};
 use crate::model::UnixMillis;
@@ -26,9 +33,14 @@ type Scope = Option<u64>;
 
 /// The commands, by scope and id.
 #[derive(Debug, Default)]
-pub(super) struct Commands {
+pub(in crate::simulator) struct Commands {
     made: u64,
     all: BTreeMap<(Scope, u64), Value>,
+    /// The file that keeps them for the next run.
+    file: Option<PathBuf>,
+    /// Whether a request has changed them in this run.
+    #[cfg(feature = "cli")]
+    pub are_changed: bool,
 }
 
 /// Any application id is accepted, as any token is, because a bot's settings contain its real one.
@@ -53,6 +65,32 @@ fn key(ids: &BTreeMap<String, String>) -> (Scope, u64) {
 }
 
 impl Commands {
+    /// Reads the commands of earlier runs from this file, and writes all changes to it.
+    #[cfg(feature = "cli")]
+    pub(in crate::simulator) fn keep_in(&mut self, file: PathBuf) -> io::Result<()> {
+        use crate::simulator::world::id_of;
+        let kept: Vec<Value> = match fs::read(self.file.insert(file)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            bytes => serde_json::from_slice(&bytes?)?,
+        };
+        let keyed = |it: Value| Some(((id_of(&it["guild_id"]), id_of(&it["id"])?), it));
+        self.all.extend(kept.into_iter().filter_map(keyed));
+        Ok(())
+    }
+
+    fn save(&mut self) -> io::Result<()> {
+        #[cfg(feature = "cli")]
+        {
+            self.are_changed = true;
+        }
+        let Some(path) = &self.file else { return Ok(()) };
+        let folder = path.parent().unwrap_or(path);
+        fs::create_dir_all(folder)?;
+        let mut file = NamedTempFile::new_in(folder)?;
+        file.write_all(&serde_json::to_vec(&Vec::from_iter(self.all.values()))?)?;
+        Ok(file.into_temp_path().persist(path)?)
+    }
+
     fn of(&self, scope: Scope) -> Value {
         let here = self.all.iter().filter(|((of, _), _)| *of == scope);
         here.map(|(_, command)| command.clone()).collect()
@@ -104,8 +142,13 @@ fn wrong(command: &Value) -> Option<Response> {
         .then(|| invalid("description", "BASE_TYPE_REQUIRED", "This field is required"))
 }
 
-/// Tells every shard which commands users can use.
+/// Saves the commands, and offers them in the chat and to the users of every shard.
 fn publish(core: &SimulatorCore) {
+    let saved = lock(&core.rest.commands).save();
+    if let Err(error) = saved {
+        core.chat.warn_once(format!("can't keep the commands for the next run: {error}"));
+    }
+    core.chat.refresh();
     for part in core.all_parts() {
         part.lock().world.learn_commands(offer(core));
     }

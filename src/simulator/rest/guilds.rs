@@ -16,7 +16,7 @@ use crate::model::GuildId;
 use crate::simulator::{
     core::SimulatorCore,
     payload,
-    world::{MembersQuery, bot_id, direct_channel, user},
+    world::{MembersQuery, bot_id, direct_channel, elements, id_of, user},
 };
 
 /// The fields that only GUILD_CREATE has, and `GET /guilds/{id}` does not.
@@ -50,8 +50,9 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
         .route("/guilds/{guild}/members", get(members))
         .route("/guilds/{guild}/members/search", get(search))
         .route("/guilds/{guild}/members/{user}", get(member))
-        // An edit is accepted, and changes nothing.
-        .route("/channels/{channel}", get(channel).patch(channel))
+        .route("/channels/{channel}", get(channel))
+        .route("/soundboard-default-sounds", get(async || ok(json!([]))))
+        .route("/applications/{application}/emojis", get(async || ok(json!({ "items": [] }))))
         .route("/invites/{code}", get(async || unknown(10_006, "Invite")))
         .route("/users/{user}", get(other_user))
         .route("/users/@me/guilds", get(own_guilds))
@@ -59,8 +60,7 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
 
 /// A guild, as the data of GUILD_CREATE.
 fn whole(core: &SimulatorCore, id: GuildId) -> Option<Value> {
-    let event = part_with(core, id)?.lock().world.guild_by_id(id)?;
-    serde_json::from_str(&event.data).ok()
+    part_with(core, id)?.lock().world.guild_value(id)
 }
 
 /// One of the lists in GUILD_CREATE.
@@ -99,37 +99,26 @@ async fn emojis(State(core): State<Arc<SimulatorCore>>, Path(id): Path<u64>) -> 
 }
 
 async fn channel(State(core): State<Arc<SimulatorCore>>, Path(id): Path<u64>) -> Response {
-    let guild = match place(&core, id) {
-        Some(ChannelPlace::Guild(guild)) => guild,
-        Some(ChannelPlace::Direct(user)) => return ok(direct(user)),
-        Some(ChannelPlace::Unknown) | None => return unknown_channel(),
+    channel_value(&core, id).map_or_else(unknown_channel, ok)
+}
+
+pub(super) fn channel_value(core: &SimulatorCore, id: u64) -> Option<Value> {
+    let whole = match place(core, id)? {
+        ChannelPlace::Guild(guild) => whole(core, guild)?,
+        ChannelPlace::Direct(user) => return Some(direct(user)),
+        ChannelPlace::Unknown => return None,
     };
-    let Some(mut whole) = whole(&core, guild) else { return unknown_channel() };
-    let wanted = Value::from(id.to_string());
-    let [channels, threads] = ["channels", "threads"].map(|key| whole[key].take());
-    let mut all = [channels, threads].into_iter().filter_map(|list| match list {
-        Value::Array(list) => Some(list),
-        _ => None,
-    });
-    let found = all.find_map(|list| list.into_iter().find(|channel| channel["id"] == wanted));
-    match found {
-        Some(mut channel) => {
-            channel["guild_id"] = guild.to_string().into();
-            ok(channel)
-        }
-        None => unknown_channel(),
-    }
+    let mut all = elements(&whole["channels"]).iter().chain(elements(&whole["threads"]));
+    let mut channel = all.find(|channel| id_of(channel) == Some(id))?.clone();
+    channel["guild_id"] = whole["id"].clone();
+    Some(channel)
 }
 
 /// The direct message channel of the bot and this user.
-pub(super) fn direct(user: u64) -> Value {
-    let id = direct_channel(user).unwrap_or_default().to_string();
-    let recipients = user_value(user).into_iter().collect::<Vec<_>>();
+pub(in crate::simulator) fn direct(recipient: u64) -> Value {
+    let id = direct_channel(recipient).unwrap_or_default().to_string();
+    let recipients = Vec::from_iter(user(recipient));
     json!({ "id": id, "type": 1, "flags": 0, "last_message_id": null, "recipients": recipients })
-}
-
-fn user_value(id: u64) -> Option<Value> {
-    serde_json::from_str(&user(id)?).ok()
 }
 
 async fn other_user(State(core): State<Arc<SimulatorCore>>, Path(id): Path<u64>) -> Response {
@@ -137,7 +126,7 @@ async fn other_user(State(core): State<Arc<SimulatorCore>>, Path(id): Path<u64>)
     if id == bot.0 {
         return ok(payload::user(bot));
     }
-    user_value(id).map_or_else(|| unknown(10_013, "User"), ok)
+    user(id).map_or_else(|| unknown(10_013, "User"), ok)
 }
 
 async fn member(

@@ -7,18 +7,20 @@ use axum::{
     body::Bytes,
     extract::{Path, RawQuery, State},
     http::{HeaderMap, StatusCode},
-    response::Response,
     routing::{get, post},
 };
 use serde_json::{Value, json};
 
 use super::{
-    ChannelPlace, body, malformed,
-    messages::{self, EPHEMERAL},
+    Answer, ChannelPlace, Core, Refusal,
+    body::Sent,
+    compose::{EPHEMERAL, LOADING, flags, number_components},
+    messages::{self, unknown_message},
     no_content, ok, unknown,
 };
 use crate::model::GuildId;
 use crate::simulator::{
+    chat::EntryKind,
     core::{SimulatorCore, lock},
     http::error,
     truth::InteractionTruth,
@@ -32,10 +34,8 @@ mod answer {
     pub(super) const UPDATE_LATER: u64 = 6;
     pub(super) const UPDATE: u64 = 7;
     pub(super) const AUTOCOMPLETE: u64 = 8;
+    pub(super) const MODAL: u64 = 9;
 }
-
-/// The `flags` bit of a message whose content follows later.
-const LOADING: u64 = 1 << 7;
 
 pub(super) fn router() -> Router<Arc<SimulatorCore>> {
     Router::new()
@@ -48,45 +48,59 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
 }
 
 async fn callback(
-    State(core): State<Arc<SimulatorCore>>,
+    State(core): Core,
     Path((id, token)): Path<(String, String)>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
     bytes: Bytes,
-) -> Response {
-    if id.parse::<u64>().is_err() {
-        return unknown(10_062, "interaction");
-    }
-    let (answer, files) = body(&headers, &bytes).unwrap_or_default();
-    let Some(kind) = answer["type"].as_u64() else {
-        return error(StatusCode::BAD_REQUEST, 50_035, "Invalid Form Body");
+) -> Answer {
+    id.parse::<u64>().map_err(|_| unknown(10_062, "interaction"))?;
+    let Sent { mut json, files } = Sent::read(&headers, &bytes).unwrap_or_default();
+    let Some(kind) = json["type"].as_u64() else {
+        return Err(error(StatusCode::BAD_REQUEST, 50_035, "Invalid Form Body").into());
     };
-    let data = &answer["data"];
-    let message = match kind {
-        answer::MESSAGE => match messages::send(&core, place(&token), data, &files) {
-            Ok(message) => message,
-            Err(refused) => return refused,
-        },
-        answer::MESSAGE_LATER | answer::UPDATE_LATER | answer::UPDATE => {
-            // A deferred answer sends no event yet. Its first edit does.
-            let flags = data["flags"].as_u64().unwrap_or(0) | LOADING;
-            let later = json!({ "content": "…", "flags": flags });
-            messages::send(&core, (place(&token).0, ChannelPlace::Unknown), &later, &[])
-                .unwrap_or_default()
-        }
-        _ => Value::Null,
-    };
-    if let Some(message) = message["id"].as_str().and_then(|id| id.parse().ok()) {
-        lock(&core.rest.messages).answers(&token, message);
+    if core.chat.set_acknowledged(&token, true) {
+        let text = "Interaction has already been acknowledged.";
+        return Err(error(StatusCode::BAD_REQUEST, 40_060, text).into());
     }
+    let message = act(&core, &token, kind, Sent { json: json["data"].take(), files })
+        .inspect_err(|_| _ = core.chat.set_acknowledged(&token, false))?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let truth = InteractionTruth { at_ms: core.now_ms(), id: id.clone(), kind, body: text };
     lock(&core.log).answered(truth);
     let wants_answer = |pair: &str| matches!(pair, "with_response=true" | "with_response=1");
-    if !query.is_some_and(|query| query.split('&').any(wants_answer)) {
-        return no_content();
+    if !query.is_some_and(|query| query.to_lowercase().split('&').any(wants_answer)) {
+        return Ok(no_content());
     }
-    ok(response(&id, kind, &message))
+    Ok(ok(response(&id, kind, &message)))
+}
+
+/// Carries out the first answer to an interaction. Returns its message, or `null`.
+fn act(core: &SimulatorCore, token: &str, kind: u64, mut sent: Sent) -> Result<Value, Refusal> {
+    let turn = core.chat.turn(token);
+    let shown = match (kind, turn.as_ref().and_then(|turn| turn.source)) {
+        (answer::MESSAGE, _) => {
+            return messages::send(core, place(token), &sent, Some(token), true);
+        }
+        (answer::UPDATE, Some(source)) => return messages::edit(core, source, &sent, Some(token)),
+        (answer::UPDATE_LATER, _) if turn.is_some() => EntryKind::Deferred,
+        // The message of an invented button is not kept, so a new one stands in for it.
+        (answer::MESSAGE_LATER | answer::UPDATE_LATER | answer::UPDATE, _) => {
+            sent.json = json!({ "flags": flags(&sent.json) | LOADING });
+            return messages::send(core, place(token), &sent, Some(token), true);
+        }
+        (answer::AUTOCOMPLETE, _) => EntryKind::Choices,
+        (answer::MODAL, _) => EntryKind::Modal,
+        _ => {
+            sent.json = json!({ "type": kind, "data": sent.json });
+            EntryKind::Other
+        }
+    };
+    if turn.is_some() {
+        number_components(&mut sent.json, &mut 0);
+        core.chat.answer(shown, sent.json, Some(token));
+    }
+    Ok(Value::Null)
 }
 
 /// The answer to a callback ("Interaction Callback Response Object").
@@ -98,9 +112,9 @@ fn response(id: &str, kind: u64, message: &Value) -> Value {
     };
     let mut interaction = json!({ "id": id, "type": of });
     if message.is_null() {
-        return json!({ "interaction": interaction });
+        return json!({ "interaction": interaction, "resource": { "type": kind } });
     }
-    let flags = message["flags"].as_u64().unwrap_or(0);
+    let flags = flags(message);
     interaction["response_message_id"] = message["id"].clone();
     interaction["response_message_loading"] = (flags & LOADING != 0).into();
     interaction["response_message_ephemeral"] = (flags & EPHEMERAL != 0).into();
@@ -119,51 +133,41 @@ fn place(token: &str) -> (u64, ChannelPlace) {
 }
 
 async fn follow_up(
-    State(core): State<Arc<SimulatorCore>>,
+    State(core): Core,
     Path((_, token)): Path<(String, String)>,
-    headers: HeaderMap,
-    bytes: Bytes,
-) -> Response {
-    let Some((payload, files)) = body(&headers, &bytes) else { return malformed() };
-    match messages::send(&core, place(&token), &payload, &files) {
-        Ok(message) => ok(message),
-        Err(refused) => refused,
+    sent: Sent,
+) -> Answer {
+    let is_loading =
+        |id: &u64| lock(&core.rest.messages).find(*id).is_some_and(|it| flags(&it) & LOADING != 0);
+    // The first follow-up takes the place of a deferred answer.
+    match named(&core, &token, "@original").ok().filter(is_loading) {
+        Some(id) => messages::edit(&core, id, &sent, Some(&token)).map(ok),
+        None => messages::send(&core, place(&token), &sent, Some(&token), false).map(ok),
     }
 }
 
-#[expect(clippy::result_large_err, reason = "the error is the response that is sent")]
-fn named(core: &SimulatorCore, token: &str, message: &str) -> Result<u64, Response> {
-    let named = lock(&core.rest.messages).named(message, token);
-    named.ok_or_else(|| unknown(10_008, "Message"))
+/// The id of a message. `@original` is the first answer, or else the message whose component was used.
+fn named(core: &SimulatorCore, token: &str, name: &str) -> Result<u64, Refusal> {
+    let original = lock(&core.rest.messages).original(token);
+    let id = match name {
+        "@original" => original.or_else(|| core.chat.turn(token)?.source),
+        _ => name.parse().ok(),
+    };
+    Ok(id.ok_or_else(unknown_message)?)
 }
 
-async fn read(
-    State(core): State<Arc<SimulatorCore>>,
-    Path((_, token, message)): Path<(String, String, String)>,
-) -> Response {
-    named(&core, &token, &message).map_or_else(|refused| refused, |id| messages::kept(&core, id))
+/// The application, the token and the message.
+type MessagePath = Path<(String, String, String)>;
+
+async fn read(State(core): Core, Path((_, token, name)): MessagePath) -> Answer {
+    let id = named(&core, &token, &name)?;
+    Ok(lock(&core.rest.messages).find(id).map_or_else(unknown_message, ok))
 }
 
-async fn change(
-    State(core): State<Arc<SimulatorCore>>,
-    Path((_, token, message)): Path<(String, String, String)>,
-    headers: HeaderMap,
-    bytes: Bytes,
-) -> Response {
-    let Some((mut payload, _)) = body(&headers, &bytes) else { return malformed() };
-    match named(&core, &token, &message) {
-        Ok(id) => {
-            // The message is no longer loading.
-            payload["flags"] = messages::flags(&core, id).map(|flags| flags & !LOADING).into();
-            messages::edit(&core, id, &payload)
-        }
-        Err(refused) => refused,
-    }
+async fn change(State(core): Core, Path((_, token, name)): MessagePath, sent: Sent) -> Answer {
+    messages::edit(&core, named(&core, &token, &name)?, &sent, Some(&token)).map(ok)
 }
 
-async fn remove(
-    State(core): State<Arc<SimulatorCore>>,
-    Path((_, token, message)): Path<(String, String, String)>,
-) -> Response {
-    named(&core, &token, &message).map_or_else(|refused| refused, |id| messages::delete(&core, id))
+async fn remove(State(core): Core, Path((_, token, name)): MessagePath) -> Answer {
+    Ok(messages::delete(&core, place(&token).0, named(&core, &token, &name)?))
 }

@@ -1,70 +1,83 @@
-//! The messages that the bot sends.
+//! Sends, reads, edits and deletes messages.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use axum::{
     Router,
-    body::{Body, Bytes},
-    extract::{Path, State},
-    http::{HeaderMap, StatusCode},
+    body::Body,
+    extract::{Path, Query, State},
+    http::StatusCode,
     response::Response,
     routing::{get, post, put},
 };
 use http_body_util::BodyExt as _;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    ChannelPlace, body, guilds::direct, invalid, malformed, no_content, ok, part_with, place,
-    unknown, unknown_channel,
+    Answer, ChannelPlace, Core, Refusal,
+    body::Sent,
+    compose::{self, EPHEMERAL, LOADING, flags},
+    guilds::direct,
+    no_content, ok, part_with, place, unknown, unknown_channel,
 };
 use crate::model::{ShardId, UnixMillis};
 use crate::simulator::{
+    chat::EntryKind,
     core::{SimulatorCore, lock},
     http::error,
     payload,
-    world::{EventKind, bot_id, new_id, text_of_time},
+    world::{EventKind, WorldEvent, bot_id, elements, id_of, text_of_time, user},
 };
 
-/// How many messages are kept. Bots mostly edit messages that they have just sent.
+/// How many messages are kept of the chat, and how many of other channels. Bots mostly edit their latest messages.
 const KEPT_MAX: usize = 1_000;
 
-/// The maximum length of a message's content, in characters (API docs, "Create Message").
-const CONTENT_CHARS_MAX: usize = 2_000;
+/// The most messages that one request reads or deletes (API docs, "Message").
+const AT_ONCE_MAX: usize = 100;
 
-/// The `flags` bit of a message that only one user sees.
-pub(super) const EPHEMERAL: u64 = 1 << 6;
-
-/// The type of a message that replies to another one.
-const REPLY: u8 = 19;
-
-/// The bot's latest messages.
+/// The latest messages of the bot and of the chat's user.
 #[derive(Debug, Default)]
-pub(super) struct Messages {
-    made: u64,
-    by_id: BTreeMap<u64, Value>,
+pub(in crate::simulator) struct Messages {
+    by_id: BTreeMap<u64, (Value, ChannelPlace)>,
+    /// Their ids, with the token of those in `originals`. The chat has its own queue, so that it outlasts busy guilds.
+    queues: [VecDeque<(u64, Option<String>)>; 2],
     /// The first answer to each interaction, by its token.
-    answers: BTreeMap<String, u64>,
+    originals: BTreeMap<String, u64>,
 }
 
 impl Messages {
-    fn keep(&mut self, id: u64, message: Value) {
-        self.by_id.insert(id, message);
-        while self.by_id.len() > KEPT_MAX {
-            self.by_id.pop_first();
-        }
-        if let Some((first, _)) = self.by_id.first_key_value() {
-            self.answers.retain(|_, id| *id >= *first);
+    pub(in crate::simulator) fn keep(
+        &mut self,
+        message: &Value,
+        place: ChannelPlace,
+        original_of: Option<&str>,
+    ) {
+        let (id, token) = (id_of(message).unwrap_or(0), original_of.map(str::to_owned));
+        self.by_id.insert(id, (message.clone(), place));
+        self.originals.extend(token.clone().map(|token| (token, id)));
+        let queue = &mut self.queues[usize::from(place.is_in_chat())];
+        queue.push_back((id, token));
+        if queue.len() > KEPT_MAX
+            && let Some((id, token)) = queue.pop_front()
+        {
+            self.by_id.remove(&id);
+            self.originals.remove(&token.unwrap_or_default());
         }
     }
 
-    /// Records that this message is the answer to the interaction with this token.
-    pub(super) fn answers(&mut self, token: &str, message: u64) {
-        self.answers.insert(token.to_owned(), message);
+    pub(in crate::simulator) fn find(&self, id: u64) -> Option<Value> {
+        self.by_id.get(&id).map(|(message, _)| message.clone())
     }
 
-    /// Finds a message by its id, or by the name `@original` and the interaction's token.
-    pub(super) fn named(&self, name: &str, token: &str) -> Option<u64> {
-        if name == "@original" { self.answers.get(token).copied() } else { name.parse().ok() }
+    /// The chat's messages, the newest first.
+    pub(in crate::simulator) fn in_chat(&self) -> impl Iterator<Item = &Value> {
+        self.by_id.values().rev().filter(|(_, place)| place.is_in_chat()).map(|(it, _)| it)
+    }
+
+    pub(super) fn original(&self, token: &str) -> Option<u64> {
+        self.originals.get(token).copied()
     }
 }
 
@@ -72,8 +85,9 @@ pub(super) fn router() -> Router<Arc<SimulatorCore>> {
     let reaction = "/channels/{channel}/messages/{message}/reactions/{emoji}/@me";
     Router::new()
         .route("/channels/{channel}/messages", get(latest).post(create))
+        .route("/channels/{channel}/messages/bulk-delete", post(remove_many))
         .route("/channels/{channel}/messages/{message}", get(read).patch(change).delete(remove))
-        .route(reaction, put(async || no_content()).delete(async || no_content()))
+        .route(reaction, put(react).delete(async || no_content()))
         .route("/channels/{channel}/typing", post(typing))
         .route("/users/@me/channels", post(open_direct))
 }
@@ -84,132 +98,65 @@ async fn typing(mut body: Body) -> Response {
     no_content()
 }
 
-async fn create(
-    State(core): State<Arc<SimulatorCore>>,
-    Path(channel): Path<u64>,
-    headers: HeaderMap,
-    bytes: Bytes,
+async fn react(
+    State(core): Core,
+    Path((_, id, emoji)): Path<(String, String, String)>,
 ) -> Response {
-    let Some(place) = place(&core, channel) else { return unknown_channel() };
-    let Some((payload, files)) = body(&headers, &bytes) else { return malformed() };
-    match send(&core, (channel, place), &payload, &files) {
-        Ok(message) => ok(message),
-        Err(refused) => refused,
+    let place =
+        id.parse().ok().and_then(|id: u64| Some(lock(&core.rest.messages).by_id.get(&id)?.1));
+    if place.is_some_and(ChannelPlace::is_in_chat) {
+        core.chat.answer(EntryKind::Reaction, json!({ "id": id, "emoji": emoji }), None);
     }
+    no_content()
 }
 
-/// Creates a message from the bot's request, keeps it, and sends the event to the sessions that see the channel.
-#[expect(clippy::result_large_err, reason = "the error is the response that is sent")]
+async fn create(State(core): Core, Path(channel): Path<u64>, sent: Sent) -> Answer {
+    let place = place(&core, channel).ok_or_else(unknown_channel)?;
+    send(&core, (channel, place), &sent, None, false).map(ok)
+}
+
+/// Creates a message of the bot, keeps it, and sends its event. `token` is that of the interaction that it answers.
 pub(super) fn send(
     core: &SimulatorCore,
     (channel, place): (u64, ChannelPlace),
-    payload: &Value,
-    files: &[(String, usize)],
-) -> Result<Value, Response> {
-    check(payload, files)?;
-    let now = UnixMillis::now();
-    let mut messages = lock(&core.rest.messages);
-    messages.made += 1;
-    let id = new_id(now, messages.made);
-    let message = write(core, (id, channel), payload, files);
-    messages.keep(id, message.clone());
-    drop(messages);
-    if message["flags"].as_u64().unwrap_or(0) & EPHEMERAL == 0 {
-        send_to_sessions(
-            core,
-            place,
-            [EventKind::MessageCreate, EventKind::DirectMessageCreate],
-            &message,
-        );
+    sent: &Sent,
+    token: Option<&str>,
+    is_original: bool,
+) -> Result<Value, Refusal> {
+    let author = payload::user(bot_id(core.options.seed));
+    let mut message = compose::blank((core.rest.new_id(), channel), &author, UnixMillis::now());
+    compose::fill(&mut message, sent)?;
+    if let Some(turn) = token.and_then(|token| core.chat.turn(token)) {
+        turn.mark(&mut message);
     }
+    lock(&core.rest.messages).keep(&message, place, token.filter(|_| is_original));
+    if place.is_in_chat() {
+        let mut shown = message.clone();
+        for key in ["poll", "sticker_ids"].into_iter().filter(|key| !sent.json[*key].is_null()) {
+            shown[key] = sent.json[key].clone();
+        }
+        core.chat.answer(EntryKind::Message, shown, token);
+    }
+    announce(core, place, [EventKind::MessageCreate, EventKind::DirectMessageCreate], &message);
     Ok(message)
 }
 
-#[expect(clippy::result_large_err, reason = "the error is the response that is sent")]
-fn check(payload: &Value, files: &[(String, usize)]) -> Result<(), Response> {
-    let content = payload["content"].as_str().unwrap_or_default();
-    if content.chars().count() > CONTENT_CHARS_MAX {
-        let message = "Must be 2000 or fewer in length.";
-        return Err(invalid("content", "BASE_TYPE_MAX_LENGTH", message));
-    }
-    let holds = |key: &str| payload[key].as_array().is_some_and(|list| !list.is_empty());
-    let something = ["embeds", "components", "sticker_ids", "attachments"].into_iter().any(holds)
-        || payload["poll"].is_object()
-        || payload["message_reference"]["type"] == 1;
-    if content.is_empty() && files.is_empty() && !something {
-        return Err(error(StatusCode::BAD_REQUEST, 50_006, "Cannot send an empty message"));
-    }
-    Ok(())
-}
-
-fn write(
-    core: &SimulatorCore,
-    (id, channel): (u64, u64),
-    payload: &Value,
-    files: &[(String, usize)],
-) -> Value {
-    let list = |key: &str| payload[key].as_array().cloned().unwrap_or_default();
-    let attachments: Vec<Value> = (1..)
-        .zip(files)
-        .map(|(nth, (name, size))| {
-            let url = format!("https://cdn.discordapp.com/attachments/{channel}/{id}/{name}");
-            json!({ "id": (id + nth).to_string(), "filename": name, "size": size, "url": url, "proxy_url": url })
-        })
-        .collect();
-    let reference = &payload["message_reference"];
-    let mut message = json!({
-        "id": id.to_string(),
-        "channel_id": channel.to_string(),
-        "type": if reference.is_object() { REPLY } else { 0 },
-        "author": payload::user(bot_id(core.options.seed)),
-        "content": payload["content"].as_str().unwrap_or_default(),
-        "timestamp": text_of_time(UnixMillis::now()),
-        "edited_timestamp": null,
-        "tts": payload["tts"].as_bool().unwrap_or(false),
-        "pinned": false,
-        "mention_everyone": false,
-        "mentions": [],
-        "mention_roles": [],
-        "attachments": attachments,
-        "embeds": embeds(list("embeds")),
-        "components": list("components"),
-        "flags": payload["flags"].as_u64().unwrap_or(0),
-    });
-    if !payload["nonce"].is_null() {
-        message["nonce"] = payload["nonce"].clone();
-    }
-    if reference.is_object() {
-        let mut reference = reference.clone();
-        reference["type"] = reference["type"].as_u64().unwrap_or(0).into();
-        if reference["channel_id"].is_null() {
-            reference["channel_id"] = channel.to_string().into();
-        }
-        message["message_reference"] = reference;
-    }
-    message
-}
-
-fn embeds(mut embeds: Vec<Value>) -> Vec<Value> {
-    for embed in embeds.iter_mut().filter(|embed| embed.is_object()) {
-        embed["type"] = "rich".into();
-    }
-    embeds
-}
-
-/// Sends an event about a message to the sessions that see its channel.
-fn send_to_sessions(
+/// Sends an event to the sessions that see a channel. Ephemeral and deferred messages have none.
+pub(in crate::simulator) fn announce(
     core: &SimulatorCore,
     place: ChannelPlace,
     [in_guild, direct]: [EventKind; 2],
-    message: &Value,
+    data: &Value,
 ) {
-    let mut data = message.clone();
     match place {
+        _ if flags(data) & (EPHEMERAL | LOADING) != 0 => {}
         ChannelPlace::Guild(guild) => {
+            let Some(part) = part_with(core, guild) else { return };
+            let mut data = data.clone();
             data["guild_id"] = guild.to_string().into();
-            if let Some(part) = part_with(core, guild) {
-                part.lock().announce(guild, in_guild, &data.to_string().into());
-            }
+            let (event, mut part) = (WorldEvent::of(in_guild, &data), part.lock());
+            part.announce(guild, in_guild, &event.data.as_str().into());
+            part.history.note(event);
         }
         ChannelPlace::Direct(_) => {
             let first = core.all_shards().into_iter().filter(|shard| shard.id == ShardId(0));
@@ -219,101 +166,122 @@ fn send_to_sessions(
     }
 }
 
-async fn latest(State(core): State<Arc<SimulatorCore>>, Path(channel): Path<u64>) -> Response {
-    if place(&core, channel).is_none() {
-        return unknown_channel();
-    }
-    let channel = Value::from(channel.to_string());
-    let messages = lock(&core.rest.messages);
-    let here = messages.by_id.values().rev().filter(|message| message["channel_id"] == channel);
-    ok(here.take(50).cloned().collect())
-}
-
-async fn read(
-    State(core): State<Arc<SimulatorCore>>,
-    Path((_, message)): Path<(u64, u64)>,
-) -> Response {
-    kept(&core, message)
-}
-
-/// One of the bot's latest messages.
-pub(super) fn kept(core: &SimulatorCore, message: u64) -> Response {
-    let message = lock(&core.rest.messages).by_id.get(&message).cloned();
-    message.map_or_else(unknown_message, ok)
-}
-
-/// The flags of one of the bot's latest messages.
-pub(super) fn flags(core: &SimulatorCore, message: u64) -> Option<u64> {
-    lock(&core.rest.messages).by_id.get(&message)?["flags"].as_u64()
-}
-
-async fn change(
-    State(core): State<Arc<SimulatorCore>>,
-    Path((_, message)): Path<(u64, u64)>,
-    headers: HeaderMap,
-    bytes: Bytes,
-) -> Response {
-    match body(&headers, &bytes) {
-        Some((payload, _)) => edit(&core, message, &payload),
-        None => malformed(),
-    }
-}
-
-/// Edits one of the bot's messages. Fields that the request leaves out stay the same.
-pub(super) fn edit(core: &SimulatorCore, id: u64, payload: &Value) -> Response {
-    let mut messages = lock(&core.rest.messages);
-    let Some(message) = messages.by_id.get_mut(&id) else { return unknown_message() };
-    for key in ["content", "components", "flags"] {
-        if !payload[key].is_null() {
-            message[key] = payload[key].clone();
+/// The latest messages of all authors in a channel.
+fn in_channel(core: &SimulatorCore, channel: u64) -> Option<BTreeMap<u64, Value>> {
+    let part = match place(core, channel)? {
+        ChannelPlace::Guild(guild) => core.part_of(guild),
+        ChannelPlace::Direct(_) | ChannelPlace::Unknown => core.all_parts().into_iter().next(),
+    };
+    let mut all = part.map(|part| part.lock().history.of(channel)).unwrap_or_default();
+    for (id, (message, _)) in &lock(&core.rest.messages).by_id {
+        if id_of(&message["channel_id"]) == Some(channel) && flags(message) & EPHEMERAL == 0 {
+            all.insert(*id, message.clone());
         }
     }
-    if let Some(changed) = payload["embeds"].as_array() {
-        message["embeds"] = embeds(changed.clone()).into();
+    Some(all)
+}
+
+#[derive(Debug, Deserialize)]
+struct MessagePage {
+    limit: Option<usize>,
+    before: Option<u64>,
+    after: Option<u64>,
+    around: Option<u64>,
+}
+
+async fn latest(
+    State(core): Core,
+    Path(channel): Path<u64>,
+    Query(page): Query<MessagePage>,
+) -> Answer {
+    let mut all = Vec::from_iter(in_channel(&core, channel).ok_or_else(unknown_channel)?);
+    all.retain(|(id, _)| Some(*id) > page.after && page.before.is_none_or(|end| *id < end));
+    all.sort_by_key(|(id, _)| id.abs_diff(page.around.or(page.after).unwrap_or(u64::MAX)));
+    all.truncate(page.limit.unwrap_or(AT_ONCE_MAX / 2).min(AT_ONCE_MAX));
+    Ok(ok(BTreeMap::from_iter(all).into_values().rev().collect()))
+}
+
+async fn read(State(core): Core, Path((channel, id)): Path<(u64, u64)>) -> Response {
+    let kept = lock(&core.rest.messages).find(id);
+    kept.or_else(|| in_channel(&core, channel)?.remove(&id)).map_or_else(unknown_message, ok)
+}
+
+async fn change(State(core): Core, Path((_, id)): Path<(u64, u64)>, sent: Sent) -> Answer {
+    edit(&core, id, &sent, None).map(ok)
+}
+
+/// Edits one of the bot's messages.
+pub(super) fn edit(
+    core: &SimulatorCore,
+    id: u64,
+    sent: &Sent,
+    token: Option<&str>,
+) -> Result<Value, Refusal> {
+    let mut messages = lock(&core.rest.messages);
+    let (message, place) = messages.by_id.get_mut(&id).ok_or_else(unknown_message)?;
+    if message["author"]["bot"] != true && sent.json.get("content").is_some() {
+        let text = "Cannot edit a message authored by another user";
+        return Err(error(StatusCode::FORBIDDEN, 50_005, text).into());
     }
-    message["edited_timestamp"] = text_of_time(UnixMillis::now()).into();
-    let message = message.clone();
+    let was_loading = flags(message) & LOADING != 0;
+    compose::change(message, sent)?;
+    if !was_loading {
+        message["edited_timestamp"] = text_of_time(UnixMillis::now()).into();
+    }
+    let (message, place) = (message.clone(), *place);
     drop(messages);
-    announce(core, [EventKind::MessageUpdate, EventKind::DirectMessageUpdate], &message);
-    ok(message)
+    if place.is_in_chat() {
+        core.chat.answer(EntryKind::Edit, message.clone(), token);
+    }
+    announce(core, place, [EventKind::MessageUpdate, EventKind::DirectMessageUpdate], &message);
+    Ok(message)
 }
 
-async fn remove(
-    State(core): State<Arc<SimulatorCore>>,
-    Path((_, message)): Path<(u64, u64)>,
-) -> Response {
-    delete(&core, message)
+async fn remove(State(core): Core, Path((channel, id)): Path<(u64, u64)>) -> Response {
+    delete(&core, channel, id)
 }
 
-/// Deletes one of the bot's messages. Messages of other users are not kept, so deleting one always succeeds, as it does
-/// for a moderator.
-pub(super) fn delete(core: &SimulatorCore, id: u64) -> Response {
-    let message = lock(&core.rest.messages).by_id.remove(&id);
-    if let Some(message) = message {
-        let gone = json!({ "id": message["id"], "channel_id": message["channel_id"] });
-        announce(core, [EventKind::MessageDelete, EventKind::DirectMessageDelete], &gone);
+/// Deletes a message. This succeeds for an unknown one too, because old messages are not kept.
+pub(super) fn delete(core: &SimulatorCore, channel: u64, id: u64) -> Response {
+    let is_hidden = forget(core, id).is_some_and(|message| flags(&message) & EPHEMERAL != 0);
+    if let Some(place) = place(core, channel).filter(|_| !is_hidden) {
+        let gone = json!({ "id": id.to_string(), "channel_id": channel.to_string() });
+        announce(core, place, [EventKind::MessageDelete, EventKind::DirectMessageDelete], &gone);
     }
     no_content()
 }
 
-fn announce(core: &SimulatorCore, kinds: [EventKind; 2], message: &Value) {
-    let channel = message["channel_id"].as_str().and_then(|id| id.parse().ok());
-    let hidden = message["flags"].as_u64().unwrap_or(0) & EPHEMERAL != 0;
-    if let Some(place) = channel.and_then(|channel| place(core, channel)).filter(|_| !hidden) {
-        send_to_sessions(core, place, kinds, message);
+async fn remove_many(State(core): Core, Path(channel): Path<u64>, sent: Sent) -> Answer {
+    let place = place(&core, channel).ok_or_else(unknown_channel)?;
+    let ids: Vec<u64> = elements(&sent.json["messages"]).iter().filter_map(id_of).collect();
+    if !(2..=AT_ONCE_MAX).contains(&ids.len()) {
+        let text = "A bulk delete needs 2 to 100 messages.";
+        return Err(error(StatusCode::BAD_REQUEST, 50_016, text).into());
     }
+    for id in &ids {
+        forget(&core, *id);
+    }
+    let ids: Value = ids.iter().map(u64::to_string).collect();
+    let gone = json!({ "ids": ids, "channel_id": channel.to_string() });
+    announce(&core, place, [EventKind::MessageDeleteBulk; 2], &gone);
+    Ok(no_content())
 }
 
-async fn open_direct(headers: HeaderMap, bytes: Bytes) -> Response {
-    let Some((payload, _)) = body(&headers, &bytes) else { return malformed() };
-    let user = &payload["recipient_id"];
-    let user = user.as_u64().or_else(|| user.as_str()?.parse().ok());
-    match user.filter(|user| crate::simulator::world::user(*user).is_some()) {
+fn forget(core: &SimulatorCore, id: u64) -> Option<Value> {
+    let (message, place) = lock(&core.rest.messages).by_id.remove(&id)?;
+    if place.is_in_chat() {
+        core.chat.answer(EntryKind::Delete, json!({ "id": message["id"] }), None);
+    }
+    Some(message)
+}
+
+async fn open_direct(sent: Sent) -> Response {
+    match id_of(&sent.json["recipient_id"]).filter(|id| user(*id).is_some()) {
         Some(user) => ok(direct(user)),
         None => unknown(10_013, "User"),
     }
 }
 
-fn unknown_message() -> Response {
+pub(super) fn unknown_message() -> Response {
     unknown(10_008, "Message")
 }

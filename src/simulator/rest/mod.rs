@@ -2,58 +2,96 @@
 //! and answers to interactions.
 //!
 //! It answers the calls of a small bot as Discord does, whichever library sends them, and the bot's messages come back
-//! to it as events. It keeps the bot's latest messages and its slash commands. Everything else shows the simulated
-//! guilds as they are now, and can't be changed over REST: no call creates a channel or bans a member.
+//! to it as events. It keeps the latest messages and the slash commands. `moderation` changes guilds, and `gaps` names
+//! the routes that are missing.
 //!
 //! It has no rate limits until they are set: `limits` and `hidden` have the rules, and `gate` applies them.
 
+mod body;
 mod commands;
+pub(super) mod compose;
+mod gaps;
 mod gate;
 mod guilds;
 mod hidden;
 mod interactions;
 mod limits;
 mod messages;
+mod moderation;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use axum::{
     Json, Router,
     extract::{Request, State},
-    http::{HeaderMap, StatusCode, header},
+    http::StatusCode,
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse, Response},
 };
-use memchr::memmem;
 use serde_json::{Value, json};
 
 use super::{
     core::{SimulatorCore, lock},
     http::{authorize, error},
     part::WorldPart,
-    world::{direct_recipient, is_recent},
+    world::{HOME, direct_recipient, is_recent, new_id, owner_id},
 };
-use crate::model::GuildId;
+use crate::model::{GuildId, UnixMillis};
 
 pub(super) use commands::offer;
+pub(super) use gaps::{name_gaps, no_route};
 pub use gate::RestRecord;
 pub(super) use gate::limit;
+pub(super) use guilds::direct;
 pub use hidden::{HiddenLimit, LimitSign};
 pub use limits::RestLimits;
 #[cfg(test)]
 pub(crate) use limits::{RestAttempt, RestRules};
+pub(super) use messages::announce;
 
 /// The state of the REST API.
 #[derive(Debug, Default)]
 pub(super) struct RestMemory {
     pub(super) gate: Mutex<gate::RestGate>,
-    messages: Mutex<messages::Messages>,
-    commands: Mutex<commands::Commands>,
+    pub(super) messages: Mutex<messages::Messages>,
+    ids_made: AtomicU64,
+    pub(super) commands: Mutex<commands::Commands>,
     /// The guilds of channels that were requested before. Finding a channel's guild means searching all guilds.
     channels: Mutex<BTreeMap<u64, GuildId>>,
+}
+
+impl RestMemory {
+    /// An id with the current time.
+    pub(super) fn new_id(&self) -> u64 {
+        new_id(UnixMillis::now(), self.ids_made.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+/// The argument by which a handler gets the simulator.
+pub(super) type Core = State<Arc<SimulatorCore>>;
+
+type Answer = Result<Response, Refusal>;
+
+/// The response to a request that is refused. It is boxed to keep results small.
+#[derive(Debug)]
+struct Refusal(Box<Response>);
+
+impl From<Response> for Refusal {
+    fn from(response: Response) -> Self {
+        Self(Box::new(response))
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        *self.0
+    }
 }
 
 /// The maximum size of `channels`.
@@ -64,6 +102,7 @@ pub(super) fn router(core: &Arc<SimulatorCore>) -> Router<Arc<SimulatorCore>> {
     guilds::router()
         .merge(messages::router())
         .merge(commands::router())
+        .merge(moderation::router())
         .route_layer(from_fn_with_state(core.clone(), only_the_bot))
         .merge(interactions::router())
 }
@@ -81,12 +120,19 @@ async fn only_the_bot(
 
 /// Where a channel is.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum ChannelPlace {
+pub(super) enum ChannelPlace {
     Guild(GuildId),
     /// In a direct message channel with this user.
     Direct(u64),
     /// An event has just created the channel, but no guild lists it: an archived thread, or a deleted channel.
     Unknown,
+}
+
+impl ChannelPlace {
+    /// Whether the chat shows the channel.
+    fn is_in_chat(self) -> bool {
+        self == Self::Guild(HOME) || self == Self::Direct(owner_id())
+    }
 }
 
 /// Where a channel is. `None` if it does not exist.
@@ -119,28 +165,6 @@ fn part_with(core: &SimulatorCore, guild: GuildId) -> Option<Arc<WorldPart>> {
     core.part_of(guild).filter(|part| part.lock().world.has_guild(guild))
 }
 
-/// The request's JSON, and the names and sizes of uploaded files.
-fn body(headers: &HeaderMap, bytes: &[u8]) -> Option<(Value, Vec<(String, usize)>)> {
-    let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    let Some((_, boundary)) = kind.and_then(|kind| kind.split_once("boundary=")) else {
-        return Some((serde_json::from_slice(bytes).ok()?, Vec::new()));
-    };
-    let boundary = format!("--{}", boundary.trim_matches('"'));
-    let starts: Vec<usize> = memmem::find_iter(bytes, boundary.as_bytes()).collect();
-    let (mut payload, mut files) = (Value::Null, Vec::new());
-    for part in starts.windows(2).map(|ends| &bytes[ends[0] + boundary.len()..ends[1]]) {
-        let Some(end) = memmem::find(part, b"\r\n\r\n") else { continue };
-        let head = String::from_utf8_lossy(&part[..end]);
-        let data = part[end + 4..].strip_suffix(b"\r\n").unwrap_or_default();
-        if head.contains("name=\"payload_json\"") {
-            payload = serde_json::from_slice(data).ok()?;
-        } else if let Some((_, name)) = head.split_once("filename=\"") {
-            files.push((name.split('"').next().unwrap_or_default().to_owned(), data.len()));
-        }
-    }
-    Some((payload, files))
-}
-
 fn ok(value: Value) -> Response {
     Json(value).into_response()
 }
@@ -171,24 +195,4 @@ fn invalid(field: &str, code: &str, message: &str) -> Response {
 
 fn malformed() -> Response {
     error(StatusCode::BAD_REQUEST, 50_109, "The request body contains invalid JSON.")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_form_with_files_is_read_like_json() {
-        let mut headers = HeaderMap::new();
-        headers.insert(header::CONTENT_TYPE, "multipart/form-data; boundary=x-1".parse().unwrap());
-        let form = concat!(
-            "--x-1\r\nContent-Disposition: form-data; name=\"payload_json\"\r\n\r\n{\"content\":\"hi\"}\r\n",
-            "--x-1\r\nContent-Disposition: form-data; name=\"files[0]\"; filename=\"a.txt\"\r\n\r\nabc\r\n--x-1--\r\n"
-        );
-
-        let (payload, files) = body(&headers, form.as_bytes()).unwrap();
-
-        assert_eq!(payload, json!({ "content": "hi" }));
-        assert_eq!(files, [("a.txt".to_owned(), 3)]);
-    }
 }

@@ -4,6 +4,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use super::{
+    edits::Edits,
     lists::{ChangedMember, Channel, Listed, Lists},
     profile::{Facet, Guild, User},
     snowflake::scramble,
@@ -20,6 +21,7 @@ pub(super) struct Changes {
     /// When the bot joined the guild, if that was while the simulator ran.
     joined: Option<UnixMillis>,
     lists: Lists,
+    edits: Option<Box<Edits>>,
 }
 
 impl Guild {
@@ -95,6 +97,15 @@ impl Guild {
         let changed = self.changes.as_ref().and_then(|own| ChangedMember::changed(&own.lists));
         let changed = changed.and_then(|list| list.iter().find(|member| member.user == user));
         changed.map_or_else(|| self.first_member_look(user), |member| member.look)
+    }
+
+    /// What the bot has changed over REST.
+    pub(super) fn edits(&self) -> Option<&Edits> {
+        self.changes.as_ref()?.edits.as_deref()
+    }
+
+    pub(super) fn edits_mut(&mut self) -> &mut Edits {
+        self.change().edits.get_or_insert_default()
     }
 
     fn change(&mut self) -> &mut Changes {

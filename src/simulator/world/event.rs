@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, ops::Range};
 
+use serde_json::Value;
 use twilight_model::gateway::Intents;
 
 use super::{kind::EventKind, payload::Arrival, profile::Guild, write::Json};
@@ -19,12 +20,26 @@ pub struct WorldEvent {
     content: Vec<Range<usize>>,
     /// The guild of a GUILD_CREATE, which looks different to each session.
     pub(super) arrived: Option<(Guild, Arrival)>,
+    /// Whether it is an interaction that the bot has not offered.
+    pub(super) is_invented: bool,
 }
 
 impl WorldEvent {
     pub(super) fn new(kind: EventKind, json: Json) -> Self {
         let (data, content) = json.finish();
-        Self { kind, name: kind.name(), data, content, arrived: None }
+        Self { kind, name: kind.name(), data, content, arrived: None, is_invented: false }
+    }
+
+    /// An event with this data.
+    pub(in crate::simulator) fn of(kind: EventKind, data: &Value) -> Self {
+        Self { data: data.to_string(), ..Self::new(kind, Json::default()) }
+    }
+
+    /// Shows a message's content only to sessions with the intent for it.
+    pub(in crate::simulator) fn protect(&mut self, content: &Value) {
+        let (key, value) = ("\"content\":", content.to_string());
+        let start = self.data.find(&format!("{key}{value}")).map(|at| at + key.len());
+        self.content.extend(start.map(|start| start..start + value.len()));
     }
 
     /// The data for a session with these intents. `None` if no intent includes the event. Without `MESSAGE_CONTENT`, a

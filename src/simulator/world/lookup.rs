@@ -1,10 +1,12 @@
 //! Lookups for the REST API: guilds, channels and users by their ids.
 
+use serde_json::Value;
+
 use super::{
-    GuildView,
+    EditedList, GuildView, MembersQuery,
     event::WorldEvent,
     lists::{Channel, Thread},
-    payload::{self, Arrival, interaction, member, message},
+    payload::{self, Arrival, member, message},
     profile::{Guild, User},
     shard_world::ShardWorld,
     snowflake::{WORLD_END, snowflake_at, time_of},
@@ -22,6 +24,19 @@ impl ShardWorld {
         let guild = &self.population().guilds()[self.population().find(id)?];
         let arrival = if guild.unavailable { Arrival::Unavailable } else { Arrival::Available };
         Some(self.render_guild(guild, Some(arrival), GuildView::default()))
+    }
+
+    /// The same, parsed.
+    pub(in crate::simulator) fn guild_value(&self, id: GuildId) -> Option<Value> {
+        serde_json::from_str(&self.guild_by_id(id)?.data).ok()
+    }
+
+    /// These members of a guild, or without any `users` its first thousand.
+    pub(in crate::simulator) fn members(&self, guild: GuildId, users: Vec<u64>) -> Vec<Value> {
+        let query = MembersQuery { guild, prefix: String::new(), limit: 0, users, nonce: None };
+        let chunk = self.members_chunk(&query, 0);
+        let chunk: Option<Value> = chunk.and_then(|it| serde_json::from_str(&it.data).ok());
+        elements(&chunk.unwrap_or_default()["members"]).to_vec()
     }
 
     /// Whether the bot is in a guild.
@@ -50,6 +65,9 @@ impl ShardWorld {
 }
 
 fn has_channel(guild: &Guild, id: u64) -> bool {
+    if let Some((list, object)) = guild.edits().and_then(|edits| edits.objects.get(&id)) {
+        return *list == EditedList::Channels && object.is_some();
+    }
     if guild.changes.is_none() {
         // This runs for thousands of guilds, so it compares ids and does not build the lists.
         let threads = || (0..guild.threads()).map(|n| Thread::nth(guild, n).id);
@@ -74,13 +92,13 @@ impl ShardWorld {
 }
 
 /// The user with this id, as JSON.
-pub(in crate::simulator) fn user(id: u64) -> Option<String> {
+pub(in crate::simulator) fn user(id: u64) -> Option<Value> {
     let user = User::find(id)?;
     let mut json = Json::default();
     json.open();
     member::user_members(&mut json, user);
     json.close();
-    Some(json.finish().0)
+    serde_json::from_str(&json.finish().0).ok()
 }
 
 /// The direct message channel of this user and the bot.
@@ -111,7 +129,16 @@ pub(in crate::simulator) fn text_of_time(time: UnixMillis) -> String {
     text
 }
 
-/// The channel and the guild of an interaction, which its token contains.
-pub(in crate::simulator) fn place_of_token(token: &str) -> Option<(u64, u64)> {
-    interaction::place_of_token(token)
+/// An id that is given as a text or a number, or the id of an object or a member.
+pub(in crate::simulator) fn id_of(value: &Value) -> Option<u64> {
+    match value {
+        Value::Object(fields) => id_of(fields.get("id").or_else(|| fields.get("user"))?),
+        Value::String(digits) => digits.parse().ok(),
+        _ => value.as_u64(),
+    }
+}
+
+/// The elements of a list. Any other value has none.
+pub(in crate::simulator) fn elements(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
 }

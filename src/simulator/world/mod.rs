@@ -10,7 +10,8 @@
 //!   exceptions are presences and the last message of a channel, which stay as they began.
 //!
 //! A guild takes 32 bytes. Its channels, roles and members are derived from its id when they are written. Changes by
-//! events are stored separately, only for changed guilds, and in lists of limited length.
+//! events are stored separately, only for changed guilds, and in lists of limited length. `edits` has the bot's own changes,
+//! which random events leave alone.
 //!
 //! ```text
 //! kind ─▶ mix ─▶ instead ─▶ payload ── changes the guild and writes the event
@@ -22,8 +23,10 @@
 //! [`WorldEvent::data_for`] to get the part that a session's intents allow.
 
 mod changes;
+mod edits;
 mod event;
 mod happen;
+mod home;
 mod instead;
 mod kind;
 mod lists;
@@ -40,16 +43,22 @@ mod snowflake;
 mod text;
 mod write;
 
+pub(super) use edits::{EditedList, Edits};
 pub use event::WorldEvent;
 /// The former name of [`WorldEvent`].
 pub use event::WorldEvent as Event;
 pub use happen::HappenError;
+pub(super) use home::{HOME, HOME_CHANNEL, owner_id};
 pub use kind::EventKind;
 pub(super) use lookup::{
-    direct_channel, direct_recipient, is_recent, new_id, place_of_token, text_of_time, user,
+    direct_channel, direct_recipient, elements, id_of, is_recent, new_id, text_of_time, user,
 };
 pub use members::MembersQuery;
-pub(super) use payload::GuildView;
+pub(super) use payload::{
+    GuildView,
+    interaction::{place_of_token, token_of},
+    option_type,
+};
 pub use profile::{Guild, bot_id};
 pub use shard_world::ShardWorld;
 pub use snowflake::snowflakes;

@@ -4,6 +4,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::{
     WorldOptions,
+    home::HOME,
     profile::Guild,
     snowflake::{Random, guild_of_shard, scramble},
 };
@@ -80,6 +81,16 @@ impl Population {
     pub(super) fn busy(&self, random: &mut Random) -> Option<usize> {
         let total = prefix_sum(&self.activity, self.activity.len());
         (total > 0).then(|| descend(&self.activity, random.random_range(0..total)))
+    }
+
+    /// Whether [`Self::busy`] finds a guild.
+    pub(super) fn has_activity(&self) -> bool {
+        prefix_sum(&self.activity, self.activity.len()) > 0
+    }
+
+    /// The caller must not change its members or its outage.
+    pub(super) fn guild_mut(&mut self, place: usize) -> &mut Guild {
+        &mut self.guilds[place]
     }
 
     /// The index of the first guild in an outage.
@@ -225,7 +236,7 @@ fn activity(guild: &Guild) -> u64 {
         reason = "at most 16 times a million to the power of 0.7"
     )]
     let weight = (16.0 * f64::from(guild.members).powf(ACTIVITY_EXPONENT)) as u64;
-    if guild.unavailable { 0 } else { weight.max(1) }
+    if guild.unavailable || guild.id == HOME { 0 } else { weight.max(1) }
 }
 
 const fn lowest_bit(place: usize) -> usize {

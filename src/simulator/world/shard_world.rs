@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::{
     WorldOptions,
+    edits::Edits,
     event::WorldEvent,
     instead::instead,
     kind::EventKind,
@@ -34,6 +35,8 @@ pub struct ShardWorld {
     mix: Mix,
     /// The slash commands that the bot has registered. If there are any, users use these.
     commands: Arc<[Value]>,
+    /// Whether users make up interactions while the bot has registered no command.
+    invents: bool,
     /// Whether the guilds that the bot joins are tiny.
     has_tiny_guilds: bool,
     /// Whether new messages forward others.
@@ -58,6 +61,7 @@ impl ShardWorld {
             recent: Recent::default(),
             mix: Mix::new(shard == ShardId(0), u64::MAX),
             commands: Arc::default(),
+            invents: true,
             has_tiny_guilds: false,
             forwards: false,
             joins: 0,
@@ -160,9 +164,18 @@ impl ShardWorld {
         if self.mix.wanted() != intents {
             self.mix = Mix::new(self.shard == ShardId(0), intents);
         }
+        // Every mix has kinds that are not interactions, so this ends.
+        loop {
+            let event = self.draw_event(intents, now);
+            if !event.is_invented || (self.invents && self.commands.is_empty()) {
+                return event;
+            }
+        }
+    }
+
+    fn draw_event(&mut self, intents: u64, now: UnixMillis) -> WorldEvent {
         let kind = self.mix.draw(&mut self.random);
-        let up = self.guild_count() - self.unavailable_count();
-        if up > 0 || kind.is_direct() {
+        if self.population.has_activity() || kind.is_direct() {
             return self.event_of(kind, now);
         }
         if self.unavailable_count() > 0 && EventKind::GuildCreate.reaches(intents) {
@@ -218,9 +231,12 @@ impl ShardWorld {
     ) -> WorldEvent {
         let guild = self.population.lend(place);
         let kind = instead(kind, &guild);
-        let (event, guild, message) = self.write(kind, guild, message, now);
+        let (event, guild, message) = match guild.edits() {
+            Some(edits) => self.write_around(edits, kind, &guild, message, now),
+            None => self.write(kind, guild, message, now),
+        };
         self.population.give_back(place, guild);
-        match (kind, message) {
+        match (event.kind, message) {
             (EventKind::MessageCreate, Some(message)) => self.recent.remember(message),
             (EventKind::MessageDelete | EventKind::MessageDeleteBulk, Some(message)) => {
                 self.recent.forget(message.id);
@@ -228,6 +244,24 @@ impl ShardWorld {
             _ => {}
         }
         event
+    }
+
+    /// Like [`Self::write`], but leaves the bot's changes alone. If that fails, an event without an effect happens.
+    fn write_around(
+        &mut self,
+        edits: &Edits,
+        kind: EventKind,
+        guild: &Guild,
+        mut message: Option<SentMessage>,
+        now: UnixMillis,
+    ) -> (WorldEvent, Guild, Option<SentMessage>) {
+        for _ in 0..EVENTS_TRIED {
+            let written = self.write(kind, guild.clone(), message.take(), now);
+            if !edits.contradicts(&written.0, self.bot) {
+                return written;
+            }
+        }
+        self.write(EventKind::GuildIntegrationsUpdate, guild.clone(), None, now)
     }
 
     /// The event, the guild after it, and the message that it is about.
@@ -247,6 +281,7 @@ impl ShardWorld {
             mint: &mut self.mint,
             message,
             commands: &self.commands,
+            is_invented: false,
         };
         let event = payload::write(kind, &mut scene);
         (event, scene.guild, scene.message)
@@ -255,6 +290,17 @@ impl ShardWorld {
     /// Sets the slash commands that the bot has registered.
     pub(in crate::simulator) fn learn_commands(&mut self, commands: Arc<[Value]>) {
         self.commands = commands;
+    }
+
+    /// Lets users cause no interaction before the bot has registered a command.
+    pub(in crate::simulator) const fn stop_inventing(&mut self) {
+        self.invents = false;
+    }
+
+    /// The bot's changes to a guild that it is in.
+    pub(in crate::simulator) fn edits_mut(&mut self, guild: GuildId) -> Option<&mut Edits> {
+        let place = self.population.find(guild)?;
+        Some(self.population.guild_mut(place).edits_mut())
     }
 
     /// The shard, and the total number of shards.
@@ -308,7 +354,7 @@ impl ShardWorld {
             json.string("nonce", nonce);
         }
         json.close();
-        Some(WorldEvent::new(EventKind::MemberChunk, json))
+        Some(with_edits(guild, WorldEvent::new(EventKind::MemberChunk, json)))
     }
 
     /// Ends an outage. If there is none, the bot joins a guild.
@@ -331,7 +377,7 @@ impl ShardWorld {
     }
 
     pub(super) fn join(&mut self, mut guild: Guild, now: UnixMillis) -> WorldEvent {
-        if self.has_tiny_guilds {
+        if self.has_tiny_guilds && !guild.is_tiny {
             guild = guild.tiny();
         }
         guild.set_joined(now);
@@ -373,10 +419,17 @@ impl ShardWorld {
             }
         }
         json.close();
-        let mut event = WorldEvent::new(EventKind::GuildCreate, json);
+        let mut event = with_edits(guild, WorldEvent::new(EventKind::GuildCreate, json));
         event.arrived = arrival.map(|arrival| (guild.clone(), arrival));
         event
     }
+}
+
+fn with_edits(guild: &Guild, mut event: WorldEvent) -> WorldEvent {
+    if let Some(edits) = guild.edits() {
+        edits.apply(&mut event.data);
+    }
+    event
 }
 
 /// GUILD_DELETE. It has the field `unavailable` only in an outage.
@@ -396,3 +449,6 @@ const GUILD_ROOM: usize = 16_384;
 
 /// How many guilds are tried to find one in which an event is possible.
 const GUILDS_TRIED: u32 = 8;
+
+/// How many events are tried to find one that leaves the bot's changes alone.
+const EVENTS_TRIED: u32 = 8;

@@ -14,7 +14,12 @@ use serde_json::{Value, json};
 
 use super::client::{Client, identify, start};
 
-async fn ask(simulator: &Simulator, method: Method, path: &str, body: Value) -> Response {
+pub(super) async fn ask(
+    simulator: &Simulator,
+    method: Method,
+    path: &str,
+    body: Value,
+) -> Response {
     let url = format!("http://{}{path}", simulator.addr());
     let request = Http::new().request(method, url).header("authorization", "Bot t");
     request.json(&body).send().await.unwrap()
@@ -25,7 +30,7 @@ async fn get(simulator: &Simulator, path: &str) -> Value {
 }
 
 /// The data of the next dispatch with this name.
-async fn next(client: &mut Client, name: &str) -> Value {
+pub(super) async fn next(client: &mut Client, name: &str) -> Value {
     loop {
         let mut payload = client.json().await;
         if payload["t"] == name {
@@ -44,7 +49,7 @@ async fn arrival(client: &mut Client, guild: GuildId) -> Value {
     }
 }
 
-fn first_guild(simulator: &Simulator) -> GuildId {
+pub(super) fn first_guild(simulator: &Simulator) -> GuildId {
     simulator.guild_ids(ShardId(0), ShardTotal::ONE)[0]
 }
 

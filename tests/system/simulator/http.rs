@@ -158,8 +158,10 @@ async fn faults_can_be_injected_listed_and_cleared_over_http() {
     http.delete(&faults).send().await.unwrap();
     let listed: Value = http.get(&faults).send().await.unwrap().json().await.unwrap();
     assert_eq!(listed, json!([]));
-    let help = reqwest::get(control(&simulator, "")).await.unwrap().text().await.unwrap();
-    assert!(help.contains("POST   /simulator/faults"), "{help}");
+    for path in ["", "/"] {
+        let help = reqwest::get(control(&simulator, path)).await.unwrap().text().await.unwrap();
+        assert!(help.contains("POST   /simulator/faults"), "{help}");
+    }
     let truth: Value =
         reqwest::get(control(&simulator, "/truth")).await.unwrap().json().await.unwrap();
     assert_eq!(truth["connections_opened"], 0);

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
+use super::Arguments;
 use crate::api::BacklogView;
 use crate::cli::{
     CommandFailure,
     output::{reached, say, thousands},
 };
 use crate::config::{Config, Origin};
-use crate::model::Token;
 
 /// Whether the user has set the gateway's address. It is then an error if the port is in use.
 pub(super) fn is_given(config: &Config) -> bool {
@@ -21,9 +21,13 @@ pub(super) fn wanted(config: &Config) -> Option<SocketAddr> {
     config.gateway_addr.filter(|_| is_on)
 }
 
-/// Prints the gateway's address, and the lines to put into a bot.
-pub(super) fn introduce(address: SocketAddr, token: &Token) -> Result<(), CommandFailure> {
-    let (address, token) = (reached(address), token.expose());
+/// Prints the gateway's address, and the lines to put into a bot that `apolo dev` does not start itself.
+pub(super) fn introduce(address: SocketAddr, arguments: &Arguments) -> Result<(), CommandFailure> {
+    let (address, token) = (reached(address), arguments.token());
+    if !arguments.command.is_empty() {
+        return say(format_args!("gateway    http://{address}/api"));
+    }
+    let token = token.expose();
     say(format_args!(
         "\
 gateway    http://{address}/api (for a bot in any library, with any token)

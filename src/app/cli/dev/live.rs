@@ -7,7 +7,11 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::{DevRun, picture::DrawnLines};
+use super::{
+    DevRun,
+    panel::{Panel, PanelNode},
+    picture::DrawnLines,
+};
 use crate::agent::ShardNow;
 use crate::cli::output::{say, table, thousands};
 use crate::model::{ShardId, ShardStatus};
@@ -25,6 +29,7 @@ const OTHER_LINES: usize = 14;
 /// Shows the progress of the start and then the table, until `stop` or until the time limit.
 pub(super) async fn watch(
     run: &DevRun,
+    panel: &mut Panel,
     screen: Option<Term>,
     max_concurrency: u32,
     stop: &CancellationToken,
@@ -43,6 +48,11 @@ pub(super) async fn watch(
                 if limit.is_some_and(|limit| now >= limit) {
                     break;
                 }
+                tend(run, panel);
+                for warning in panel.chat.take_warnings() {
+                    view.picture.clear();
+                    let _ = say(warning);
+                }
                 let shards = run.node.registry().shards();
                 let ready = ready(&shards);
                 bar.set_position(ready);
@@ -53,7 +63,8 @@ pub(super) async fn watch(
                     // If the terminal is gone, the process gets a signal, which ends the run.
                     let _ = say(format_args!("ready      {ready} shards in {took:.1} s"));
                 }
-                if now >= next_draw && (bar.is_finished() || screen.is_none()) {
+                // A bot's own output matters more than the counts.
+                if now >= next_draw && !panel.has_bot() && (bar.is_finished() || screen.is_none()) {
                     next_draw = now + every;
                     view.draw(run, &shards, now);
                 }
@@ -62,6 +73,13 @@ pub(super) async fn watch(
     }
     bar.finish_and_clear();
     view.picture.clear();
+}
+
+fn tend(run: &DevRun, panel: &mut Panel) {
+    let seen = run.seen.borrow();
+    let name = seen.view.as_ref().and_then(|view| view.leader.as_deref()).unwrap_or("node");
+    let dashboard = run.node.own_bot_link().http_addr();
+    panel.tend(seen.view.as_ref(), &[PanelNode { name, dashboard, is_running: true }]);
 }
 
 fn start_bar(run: &DevRun, screen: Option<&Term>, max_concurrency: u32) -> ProgressBar {

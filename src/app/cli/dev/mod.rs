@@ -5,7 +5,9 @@ mod bot;
 mod cluster;
 mod gateway;
 mod live;
+mod panel;
 mod picture;
+mod poll;
 mod recorder;
 mod verdict;
 
@@ -16,6 +18,7 @@ use console::Term;
 use tempfile::TempDir;
 use tokio::{
     net::TcpListener,
+    sync::watch,
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
@@ -40,6 +43,8 @@ use crate::simulator::{self, Simulator, Truth};
 use crate::telemetry;
 
 use bot::DevBot;
+use panel::Panel;
+use poll::PolledNodes;
 use recorder::{RecordedCounts, Recorder};
 use verdict::{DeliveryVerdict, judge, of_live_shards};
 
@@ -51,6 +56,9 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often this is checked.
 const SETTLE_EVERY: Duration = Duration::from_millis(50);
+
+/// The simulator's port in a run with a bot, if it is free. So an open chat finds the next run.
+const CHAT_PORT: u16 = 9_901;
 
 /// The log file of a run on a terminal, where log lines would disturb the table.
 const LOG_FILE: &str = "dev.log";
@@ -123,7 +131,7 @@ impl Arguments {
 const EXAMPLES: &str = "\
 Examples:
   apolo dev                                    16 shards, 500 events a second, until Ctrl-C
-  apolo dev -- node bot.js                     with your own bot, unchanged
+  apolo dev -- node bot.js                     with your own bot, and a page to talk to it
   apolo dev --for 30s                          for 30 s; the exit status is 0 if no event was lost
   apolo dev --shards 64 --event-rate 5000      with more shards and events
   apolo dev --nodes 3                          a cluster: kill -9 a node and watch
@@ -183,6 +191,8 @@ struct DevRun {
     node: Node,
     bot: Recorder,
     started: Instant,
+    /// The node is asked only in a run with a bot.
+    seen: watch::Receiver<PolledNodes>,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
@@ -190,11 +200,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         ShardTotal::new(arguments.shards).map_err(|e| CommandFailure::usage(e.to_string()))?;
     check_guilds(&arguments)?;
     check_flags(&arguments.flags, arguments.nodes)?;
-    let simulator = Simulator::start(simulated(&arguments, total))
-        .await
-        .map_err(|error| CommandFailure::failed(error.to_string()))?;
+    let simulator = start_simulator(&arguments, total).await?;
+    let mut panel = Panel::open(&simulator, &arguments);
     if arguments.nodes > 1 {
-        return cluster::run(&arguments, simulator).await;
+        return cluster::run(&arguments, simulator, panel).await;
     }
     let screen = arguments.screen();
     let temporary = TempDir::with_prefix("apolo-dev-").map_err(|error| {
@@ -232,16 +241,24 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         ..Options::new(config.clone(), Arc::new(both))
     };
     let node = Node::start(options).await?;
-    let run = DevRun { simulator, node, bot, started: Instant::now() };
+    let (sender, seen) = watch::channel(PolledNodes::default());
+    if panel.has_bot() {
+        // By its socket, because the HTTP port gives way to a bot that wants it.
+        let client = ApiClient::new(&Config { endpoint: None, ..config.clone() })?;
+        tokio::spawn(poll::poll(vec![client], sender));
+    }
+    let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
     let (own_bot, guard) = arguments.bot(run.node.gateway_addr())?.unzip();
     let own_bot = own_bot.map(|bot| bot.at(&run.node, config.deploy));
-    introduce(&run, &config, log)?;
+    panel.introduce()?;
+    introduce(&run, &arguments, &config, log)?;
+    let started = panel.bot.clone();
     let limit = arguments.run_for.map(|span| run.started + span);
     let watched = async {
-        live::watch(&run, screen, arguments.max_concurrency, &stop, limit).await;
-        finish(run, config).await
+        live::watch(&run, &mut panel, screen, arguments.max_concurrency, &stop, limit).await;
+        finish(run, panel, config).await
     };
-    beside(own_bot, &stop, guarded(guard, &stop, Box::pin(watched))).await
+    beside(own_bot, &started, &stop, guarded(guard, &stop, Box::pin(watched))).await
 }
 
 /// The configuration of a single node.
@@ -305,6 +322,21 @@ fn check_guilds(arguments: &Arguments) -> Result<(), CommandFailure> {
     .help(format!("Use --shards {needed} or more, or --guilds {most} or fewer.")))
 }
 
+async fn start_simulator(
+    arguments: &Arguments,
+    total: ShardTotal,
+) -> Result<Simulator, CommandFailure> {
+    let options = simulated(arguments, total);
+    let addr = SocketAddr::new(options.addr.ip(), CHAT_PORT);
+    if !arguments.command.is_empty()
+        && let Ok(simulator) =
+            Simulator::start(simulator::Options { addr, ..options.clone() }).await
+    {
+        return Ok(simulator);
+    }
+    Simulator::start(options).await.map_err(|error| CommandFailure::failed(error.to_string()))
+}
+
 fn simulated(arguments: &Arguments, total: ShardTotal) -> simulator::Options {
     // Discord allows a large bot more than the thousand identifies a day of a small one (Gateway docs, "Session Start
     // Limit").
@@ -340,12 +372,17 @@ fn logs(
     Ok(Some(path))
 }
 
-fn introduce(run: &DevRun, config: &Config, log: Option<PathBuf>) -> Result<(), CommandFailure> {
+fn introduce(
+    run: &DevRun,
+    arguments: &Arguments,
+    config: &Config,
+    log: Option<PathBuf>,
+) -> Result<(), CommandFailure> {
     let http = reached(run.node.http_addr());
     say(format_args!("dashboard  http://{http}/ (also /health /ready /metrics /api/v1/shards)"))?;
     say(format_args!("simulator  {}", run.simulator.api_url()))?;
     if let Some(address) = run.node.gateway_addr() {
-        gateway::introduce(address, config.require_token()?)?;
+        gateway::introduce(address, arguments)?;
     }
     if let Some(address) = run.node.bot_addr() {
         say(format_args!("bots       ws://{}{PATH} ({})", reached(address), bot_token(config)))?;
@@ -372,7 +409,7 @@ fn bot_token(config: &Config) -> String {
 }
 
 /// Stops the events, waits for the last ones, stops the node, and prints the summary.
-async fn finish(run: DevRun, mut config: Config) -> Result<(), CommandFailure> {
+async fn finish(run: DevRun, mut panel: Panel, mut config: Config) -> Result<(), CommandFailure> {
     let ran = run.started.elapsed();
     run.simulator.set_event_rate(0.0);
     let settled = Instant::now() + SETTLE_WITHIN;
@@ -387,6 +424,7 @@ async fn finish(run: DevRun, mut config: Config) -> Result<(), CommandFailure> {
     config.endpoint =
         format!("http://{}", reached(run.node.own_bot_link().http_addr())).parse().ok();
     let view = ApiClient::new(&config)?.view().await.ok();
+    panel.observe(view.as_ref());
     let backlog = view.and_then(|view| view.gateway).unwrap_or_default().backlog;
     let draining = Instant::now();
     run.node.shutdown().await;
@@ -396,7 +434,7 @@ async fn finish(run: DevRun, mut config: Config) -> Result<(), CommandFailure> {
     run.simulator.stop().await;
     summarise(&truth, &counts, &verdict, ran, drained)?;
     if verdict.is_good() {
-        return say(gateway::conclusion(backlog));
+        return panel.conclude(&gateway::conclusion(backlog));
     }
     Err(CommandFailure::failed(complaint(&verdict)))
 }

@@ -27,7 +27,7 @@ mod supervise;
 
 pub(super) use copies::CopyRunner;
 #[cfg(feature = "simulator")]
-pub(super) use supervise::beside;
+pub(super) use supervise::{BotEnd, BotState, SupervisedBot, beside};
 pub(super) use supervise::{BotSignals, Supervisor, bot_then_node, caught};
 
 use std::{

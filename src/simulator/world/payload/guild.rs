@@ -6,6 +6,7 @@ use super::{
     role, scheduled, stage, thread, undocumented, voice,
 };
 use crate::simulator::world::{
+    home::HOME,
     lists::{Channel, Scheduled, Stage, Thread, VoiceState},
     names::{self, pick},
     profile::{Facet, Guild, User},
@@ -162,7 +163,9 @@ fn base(json: &mut Json, guild: &Guild) {
 /// Writes the guild's name, for every payload that has it.
 pub(super) fn name(json: &mut Json, guild: &Guild) {
     let look = guild.look(Facet::Name);
-    if look.is_multiple_of(4) {
+    if guild.id == HOME {
+        json.string("name", "Test Server");
+    } else if look.is_multiple_of(4) {
         json.strings(
             "name",
             &[pick(&names::USERS, look >> 16), "'s ", pick(&names::GUILDS, look >> 8)],
@@ -174,6 +177,9 @@ pub(super) fn name(json: &mut Json, guild: &Guild) {
 
 /// The guild's language.
 pub(super) fn locale(guild: &Guild) -> &'static str {
+    if guild.id == HOME {
+        return "en-US";
+    }
     pick(&names::LOCALES, guild.look(Facet::Name) >> 20)
 }
 

@@ -49,6 +49,11 @@ pub(super) fn create(json: &mut Json, scene: &mut Scene<'_>) {
     json.string("permissions", PERMISSIONS);
     member_members(json, &scene.guild, user);
     json.close();
+    if let Some(data) = registered::data(scene) {
+        json.constant("\"type\":2");
+        return json.value("data", &data);
+    }
+    scene.is_invented = true;
     match scene.below(10) {
         0..7 => command(json, scene),
         7 => autocomplete(json, scene),
@@ -71,6 +76,7 @@ pub(super) fn create_direct(json: &mut Json, scene: &mut Scene<'_>) {
     json.open_field("authorizing_integration_owners");
     json.id("1", user.id());
     json.close();
+    scene.is_invented = true;
     command(json, scene);
 }
 
@@ -78,22 +84,19 @@ fn common(json: &mut Json, scene: &mut Scene<'_>, (channel, guild): (u64, u64)) 
     let (id, look) = (scene.new_id(), scene.any());
     json.id("id", id);
     json.id("application_id", scene.bot);
-    // Discord's tokens have about 200 characters of base 64, which begin with "interaction:" and the id. The
-    // simulator's also contain the channel and the guild, because answers need them ([`place_of_token`]).
-    json.format(
-        "token",
-        format_args!(
-            "aW50ZXJhY3Rpb246{id}{channel:016x}{guild:016x}{look:016x}{:016x}{:016x}{:016x}{:016x}{:016x}",
-            look.rotate_left(23),
-            look.rotate_left(31),
-            look.rotate_left(41),
-            look.rotate_left(47),
-            look.rotate_left(59),
-        ),
-    );
+    json.string("token", &token_of(id, (channel, guild), look));
     json.string("locale", pick(&names::LOCALES, look));
     json.string("app_permissions", PERMISSIONS);
     json.constant("\"version\":1,\"attachment_size_limit\":10485760,\"entitlements\":[],\"entitlement_sku_ids\":[]");
+}
+
+/// Discord's tokens have about 200 characters of base 64, which begin with "interaction:" and the id. The simulator's
+/// also contain the channel and the guild, because answers need them ([`place_of_token`]).
+pub(in crate::simulator) fn token_of(id: u64, (channel, guild): (u64, u64), look: u64) -> String {
+    let [a, b, c, d, e] = [23, 31, 41, 47, 59].map(|bits| look.rotate_left(bits));
+    format!(
+        "aW50ZXJhY3Rpb246{id}{channel:016x}{guild:016x}{look:016x}{a:016x}{b:016x}{c:016x}{d:016x}{e:016x}"
+    )
 }
 
 /// How many hexadecimal digits a number has in a token.
@@ -104,7 +107,7 @@ const TOKEN_NUMBER: usize = 16;
 const TOKEN_NUMBERS: usize = 8;
 
 /// The channel and the guild of the interaction with this token. The guild is 0 in a direct message channel.
-pub(in crate::simulator::world) fn place_of_token(token: &str) -> Option<(u64, u64)> {
+pub(in crate::simulator) fn place_of_token(token: &str) -> Option<(u64, u64)> {
     let start = token.len().checked_sub(TOKEN_NUMBERS * TOKEN_NUMBER)?;
     let number = |nth: usize| {
         let begin = start + nth * TOKEN_NUMBER;
@@ -115,11 +118,8 @@ pub(in crate::simulator::world) fn place_of_token(token: &str) -> Option<(u64, u
 
 /// A slash command with options, among them a user whose object is in `resolved`.
 fn command(json: &mut Json, scene: &mut Scene<'_>) {
-    if let Some(data) = registered::data(scene) {
-        json.constant("\"type\":2");
-        json.value("data", &data);
-        return;
-    }
+    // This draw keeps the events of each seed as they are in earlier releases.
+    scene.any();
     let (look, target) = (scene.any(), scene.someone());
     json.constant("\"type\":2");
     json.open_field("data");
@@ -154,9 +154,6 @@ fn command(json: &mut Json, scene: &mut Scene<'_>) {
 }
 
 fn autocomplete(json: &mut Json, scene: &mut Scene<'_>) {
-    if !scene.commands.is_empty() {
-        return command(json, scene);
-    }
     let look = scene.any();
     json.constant("\"type\":4");
     json.open_field("data");

@@ -22,6 +22,7 @@ pub(super) use expression::sounds;
 pub(super) use guild::Arrival;
 pub(in crate::simulator) use guild::GuildView;
 pub(super) use misc::ready;
+pub(in crate::simulator) use registered::option_type;
 
 use rand::RngExt as _;
 use serde_json::Value;
@@ -51,6 +52,8 @@ pub(super) struct Scene<'a> {
     pub(super) message: Option<SentMessage>,
     /// The slash commands that the bot has registered.
     pub(super) commands: &'a [Value],
+    /// Set for an interaction that the bot has not offered.
+    pub(super) is_invented: bool,
 }
 
 impl Scene<'_> {
@@ -152,7 +155,9 @@ pub(super) fn write(kind: EventKind, scene: &mut Scene<'_>) -> WorldEvent {
     json.open();
     members(kind, &mut json, scene);
     json.close();
-    WorldEvent::new(kind, json)
+    let mut event = WorldEvent::new(kind, json);
+    event.is_invented = scene.is_invented;
+    event
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm for each kind, so that none can be forgotten")]

@@ -1,4 +1,4 @@
-//! Interactions with the slash commands that the bot has registered. All of their options have values.
+//! Interactions with the slash commands that the bot has registered. Their options have valid values.
 
 use serde_json::{Map, Value, json};
 
@@ -8,37 +8,45 @@ use super::{
     role,
 };
 use crate::simulator::world::{
-    lists::Role,
+    elements,
+    lists::{Channel, Role},
     names::{self, pick},
     profile::{Guild, User},
     write::Json,
 };
 
 /// Discord's numbers for the types of options.
-mod option_type {
-    pub(super) const SUB_COMMAND: u64 = 1;
-    pub(super) const SUB_COMMAND_GROUP: u64 = 2;
-    pub(super) const STRING: u64 = 3;
-    pub(super) const INTEGER: u64 = 4;
-    pub(super) const BOOLEAN: u64 = 5;
-    pub(super) const USER: u64 = 6;
-    pub(super) const CHANNEL: u64 = 7;
-    pub(super) const ROLE: u64 = 8;
-    pub(super) const MENTIONABLE: u64 = 9;
-    pub(super) const NUMBER: u64 = 10;
-    pub(super) const ATTACHMENT: u64 = 11;
+pub(in crate::simulator) mod option_type {
+    pub(in crate::simulator) const SUB_COMMAND: u64 = 1;
+    pub(in crate::simulator) const SUB_COMMAND_GROUP: u64 = 2;
+    pub(in crate::simulator) const STRING: u64 = 3;
+    pub(in crate::simulator) const INTEGER: u64 = 4;
+    pub(in crate::simulator) const BOOLEAN: u64 = 5;
+    pub(in crate::simulator) const USER: u64 = 6;
+    pub(in crate::simulator) const CHANNEL: u64 = 7;
+    pub(in crate::simulator) const ROLE: u64 = 8;
+    pub(in crate::simulator) const MENTIONABLE: u64 = 9;
+    pub(in crate::simulator) const NUMBER: u64 = 10;
+    pub(in crate::simulator) const ATTACHMENT: u64 = 11;
 }
+
+/// The longest text of an option (API docs, "Application Command Option Structure").
+const TEXT_CHARS_MAX: u64 = 6_000;
 
 /// The objects that options refer to, by kind and id.
 type Resolved = Map<String, Value>;
 
-/// The `data` of an interaction with one of the registered slash commands. `None` if there are none.
+/// The `data` of an interaction with one of the registered slash commands. `None` if there are none, or if the guild
+/// lacks what the chosen one needs.
 pub(super) fn data(scene: &mut Scene<'_>) -> Option<Value> {
     let typed = |command: &&Value| command["type"].as_u64().unwrap_or(1) == 1;
     let commands: Vec<&Value> = scene.commands.iter().filter(typed).collect();
-    let command = *commands.get(scene.any() as usize % commands.len().max(1))?;
+    if commands.is_empty() {
+        return None;
+    }
+    let command = commands[scene.any() as usize % commands.len()];
     let mut resolved = Resolved::new();
-    let options = options(scene, &command["options"], &mut resolved);
+    let options = options(scene, &command["options"], &mut resolved)?;
     let mut data =
         json!({ "id": command["id"], "name": command["name"], "type": 1, "options": options });
     if !command["guild_id"].is_null() {
@@ -50,43 +58,48 @@ pub(super) fn data(scene: &mut Scene<'_>) -> Option<Value> {
     Some(data)
 }
 
-fn options(scene: &mut Scene<'_>, declared: &Value, resolved: &mut Resolved) -> Vec<Value> {
-    let Some(declared) = declared.as_array() else { return Vec::new() };
+fn options(scene: &mut Scene<'_>, declared: &Value, resolved: &mut Resolved) -> Option<Vec<Value>> {
+    let declared = elements(declared);
     let kind = |option: &Value| option["type"].as_u64().unwrap_or(option_type::STRING);
     let is_nested =
         |kind| matches!(kind, option_type::SUB_COMMAND | option_type::SUB_COMMAND_GROUP);
     if declared.first().is_some_and(|first| is_nested(kind(first))) {
         // One of the subcommands is used, with its own options.
         let chosen = &declared[scene.any() as usize % declared.len()];
-        let inner = options(scene, &chosen["options"], resolved);
-        return vec![json!({ "name": chosen["name"], "type": chosen["type"], "options": inner })];
+        let inner = options(scene, &chosen["options"], resolved)?;
+        return Some(vec![
+            json!({ "name": chosen["name"], "type": chosen["type"], "options": inner }),
+        ]);
     }
     let answer = |option: &Value| {
         let kind = kind(option);
-        let value = value(scene, option, kind, resolved);
-        json!({ "name": option["name"], "type": kind, "value": value })
+        let value = value(scene, option, kind, resolved)?;
+        Some(json!({ "name": option["name"], "type": kind, "value": value }))
     };
     declared.iter().map(answer).collect()
 }
 
-fn value(scene: &mut Scene<'_>, option: &Value, kind: u64, resolved: &mut Resolved) -> Value {
+fn value(
+    scene: &mut Scene<'_>,
+    option: &Value,
+    kind: u64,
+    resolved: &mut Resolved,
+) -> Option<Value> {
     let look = scene.any();
     if let Some(choices) = option["choices"].as_array().filter(|choices| !choices.is_empty()) {
-        return choices[look as usize % choices.len()]["value"].clone();
+        return Some(choices[look as usize % choices.len()]["value"].clone());
     }
-    let number = |scale: f64| {
-        let least = option["min_value"].as_f64().unwrap_or(0.0);
-        let most = option["max_value"].as_f64().unwrap_or(least + 100.0).max(least);
-        (least + (look % 100) as f64 / 100.0 * (most - least)) / scale
-    };
+    let most = option["max_value"].as_f64();
+    let least = option["min_value"].as_f64().unwrap_or_else(|| most.unwrap_or(1.0).min(1.0));
+    let number = least + (look % 100) as f64 / 100.0 * most.map_or(100.0, |most| most - least);
     let mut resolve = |kind: &str, id: u64, object: Value| {
         let of_kind = resolved.entry(kind).or_insert_with(|| Value::Object(Map::new()));
         of_kind[id.to_string()] = object;
         Value::from(id.to_string())
     };
-    match kind {
-        option_type::INTEGER => Value::from(number(1.0) as i64),
-        option_type::NUMBER => Value::from(number(1.0)),
+    Some(match kind {
+        option_type::INTEGER => Value::from(number as i64),
+        option_type::NUMBER => Value::from(number),
         option_type::BOOLEAN => Value::from(look.is_multiple_of(2)),
         option_type::USER | option_type::MENTIONABLE => {
             let user = scene.someone();
@@ -94,11 +107,16 @@ fn value(scene: &mut Scene<'_>, option: &Value, kind: u64, resolved: &mut Resolv
             resolve("users", user.id(), object(|json| user_members(json, user)))
         }
         option_type::CHANNEL => {
-            let place = scene.text_channel();
-            let channel = scene.guild.first_channel(place);
-            let name = channel::name(&channel);
-            let partial = json!({ "id": channel.id.to_string(), "name": name, "type": 0, "permissions": "0" });
-            resolve("channels", channel.id, partial)
+            let (types, guild) = (elements(&option["channel_types"]), &scene.guild);
+            let whole = |it: &Channel| (it.id, object(|json| channel::fields(json, guild, it)));
+            let mut channels: Vec<_> = guild.list::<Channel>().iter().map(whole).collect();
+            channels.retain(|(_, it)| {
+                types.contains(&it["type"]) || (types.is_empty() && it["type"] == 0)
+            });
+            let (id, mut channel) = channels.get(look as usize % channels.len().max(1))?.clone();
+            (channel["permissions"], channel["guild_id"]) =
+                ("0".into(), guild.id.to_string().into());
+            resolve("channels", id, channel)
         }
         option_type::ROLE => {
             // The complete role, because libraries put it into their cache.
@@ -116,10 +134,13 @@ fn value(scene: &mut Scene<'_>, option: &Value, kind: u64, resolved: &mut Resolv
             resolve("attachments", id, file)
         }
         _ => {
-            let most = option["max_length"].as_u64().unwrap_or(100) as usize;
-            Value::from(pick(&names::PHRASES, look).chars().take(most).collect::<String>())
+            let phrase = pick(&names::PHRASES, look).chars();
+            let least = option["min_length"].as_u64().unwrap_or(1).min(TEXT_CHARS_MAX) as usize;
+            let most = option["max_length"].as_u64().unwrap_or(TEXT_CHARS_MAX) as usize;
+            let length = phrase.clone().count().min(most).max(least);
+            Value::from(phrase.chain(['.']).cycle().take(length).collect::<String>())
         }
-    }
+    })
 }
 
 /// A member as it appears in `resolved`: with its permissions, and without its user.

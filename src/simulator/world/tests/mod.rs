@@ -1,5 +1,6 @@
 //! Tests of the simulated guilds and events, as a client sees them.
 
+mod chat;
 mod client;
 mod memory;
 mod payloads;

@@ -138,12 +138,12 @@ impl Child {
         Some(status)
     }
 
-    /// Asks the process to drain and end.
-    pub(super) fn terminate(&self) {
+    /// Sends a signal to the process. [`Self::ended`] tells if that ends it.
+    pub(super) fn signal(&self, signal: Signal) {
         let pid = self.pid().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
         if let Some(pid) = pid {
             // The process has not been waited for, so its id can't belong to another process.
-            let _ = kill_process(pid, Signal::TERM);
+            let _ = kill_process(pid, signal);
         }
     }
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{child::Child, table::held, verdict::connected};
 use crate::api::StatusView;
 use crate::cli::CommandFailure;
-use crate::simulator::Truth;
+use crate::simulator::{ChatLink, Truth};
 
 /// How long a dead node stays down. The other nodes take over its shards well before this time is over.
 pub(super) const START_AGAIN_AFTER: Duration = Duration::from_secs(10);
@@ -21,6 +21,8 @@ pub(super) struct Deaths {
     pub(super) count: u64,
     /// The longest time until all shards were connected again.
     pub(super) worst: Option<Duration>,
+    /// Why a node has ended with an error of its own. A killed node has none.
+    pub(super) failure: Option<CommandFailure>,
     again: BTreeMap<String, Instant>,
     outage: Option<Outage>,
 }
@@ -45,20 +47,25 @@ impl Deaths {
         view: Option<&StatusView>,
         truth: &Truth,
         total: usize,
+        chat: &ChatLink,
     ) -> Result<Vec<String>, CommandFailure> {
         let now = Instant::now();
         let mut lines = Vec::new();
         while let Some((child, status)) = first_ended(children) {
+            let how = if status.code().is_some() { "has ended" } else { "was killed" };
+            chat.note("down", &format!("{} {how}", child.name));
             lines.push(self.died(child, status, held(view, &child.name), truth, now));
         }
         for child in children {
             if self.again.get(&child.name).is_some_and(|at| *at <= now) {
                 self.again.remove(&child.name);
                 let pid = child.start()?;
+                chat.note("resuming", &format!("{} was restarted", child.name));
                 lines.push(format!("{} was restarted as pid {pid}  kill -9 {pid}", child.name));
             }
         }
-        lines.extend(self.recovered(truth, connected(truth) == total, now));
+        let recovered = self.recovered(truth, connected(truth) == total, now);
+        lines.extend(recovered.inspect(|line| chat.note("ready", line)));
         Ok(lines)
     }
 
@@ -71,6 +78,10 @@ impl Deaths {
         now: Instant,
     ) -> String {
         self.count += 1;
+        if status.code().is_some_and(|code| code != 0) {
+            let failure = CommandFailure::failed(format!("{} ended: {status}", child.name));
+            self.failure = Some(failure.help(child.log_tail()));
+        }
         self.again.insert(child.name.clone(), now + START_AGAIN_AFTER);
         let outage = self.outage.get_or_insert_with(|| Outage {
             name: child.name.clone(),
@@ -112,7 +123,7 @@ impl Deaths {
 }
 
 /// A node whose process has ended since the last call, and its exit status.
-pub(super) fn first_ended(children: &mut [Child]) -> Option<(&Child, ExitStatus)> {
+fn first_ended(children: &mut [Child]) -> Option<(&Child, ExitStatus)> {
     children.iter_mut().find_map(|child| {
         let status = child.ended()?;
         Some((&*child, status))

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -46,7 +47,7 @@ pub(super) async fn finish(mut run: ClusterRun, bot: &LastCall) -> Result<(), Co
     // The number of events is from before the drain, which causes events of its own. Rules that were broken during the
     // drain do count.
     let verdict = DeliveryVerdict { sent: settled.sent, missing: settled.missing, ..run.judge() };
-    let ClusterRun { simulator, deaths, children, .. } = run;
+    let ClusterRun { simulator, deaths, children, panel, .. } = run;
     simulator.stop().await;
     say("")?;
     say(format_args!(
@@ -64,7 +65,7 @@ pub(super) async fn finish(mut run: ClusterRun, bot: &LastCall) -> Result<(), Co
         say(format_args!("           {killed} did not drain in time and were killed"))?;
     }
     if verdict.is_good() {
-        return say(conclusion(backlog));
+        return panel.conclude(&conclusion(backlog));
     }
     Err(CommandFailure::failed(complaint(&verdict)))
 }
@@ -93,7 +94,7 @@ async fn drain(children: &mut [Child]) -> usize {
 }
 
 async fn end(children: &mut [Child]) -> usize {
-    children.iter().for_each(Child::terminate);
+    children.iter().for_each(|child| child.signal(Signal::TERM));
     let deadline = Instant::now() + DRAIN_WITHIN;
     loop {
         for child in children.iter_mut() {

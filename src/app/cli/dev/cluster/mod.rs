@@ -11,7 +11,6 @@ mod balancer;
 mod child;
 mod deaths;
 mod finish;
-mod poll;
 mod table;
 mod verdict;
 
@@ -28,9 +27,14 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    Arguments, TOKEN, bot_token, gateway, listen, logs, picture::DrawnLines, reshard_command,
+    Arguments, TOKEN, bot_token, gateway, listen, logs,
+    panel::{Panel, PanelNode},
+    picture::DrawnLines,
+    poll::{PolledNodes, poll},
+    reshard_command,
     verdict::of_live_shards,
 };
+use crate::api::StatusView;
 use crate::cli::launch::bypass::{BypassGuard, guarded};
 use crate::cli::{
     CommandFailure, ca,
@@ -51,7 +55,6 @@ use crate::transport::CertificateAuthority;
 
 use child::{Child, free_addresses};
 use deaths::Deaths;
-use poll::{PolledNodes, poll};
 use verdict::{connected, judge};
 
 /// How often the processes and the simulator are checked. This is also the precision of the measured outages.
@@ -75,13 +78,20 @@ struct ClusterRun {
     simulator: Simulator,
     children: Vec<Child>,
     seen: watch::Receiver<PolledNodes>,
+    /// On a busy machine, there are rounds in which no node answers in time.
+    last_view: Option<StatusView>,
     deaths: Deaths,
+    panel: Panel,
     total: usize,
     picture: DrawnLines,
     started: Instant,
 }
 
-pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(), CommandFailure> {
+pub(super) async fn run(
+    arguments: &Arguments,
+    simulator: Simulator,
+    panel: Panel,
+) -> Result<(), CommandFailure> {
     let temporary = TempDir::with_prefix("apolo-dev-").map_err(|error| {
         CommandFailure::failed(format!("can't make a temporary directory: {error}"))
     })?;
@@ -101,7 +111,9 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
         clients.push(ApiClient::new(&config)?);
     }
     let (sender, seen) = watch::channel(PolledNodes::default());
-    let balancer = open_gateway(&config, &children, seen.clone(), &arguments.token()).await?;
+    panel.introduce()?;
+    say(format_args!("dashboard  http://{}/", children[0].addr))?;
+    let balancer = open_gateway(&config, &children, seen.clone(), arguments).await?;
     let own_bot = arguments.bot(balancer.as_ref().map(|(address, _)| *address))?;
     say(format_args!("simulator  {}", simulator.api_url()))?;
     say(format_args!("data       {}", root.display()))?;
@@ -128,7 +140,9 @@ pub(super) async fn run(arguments: &Arguments, simulator: Simulator) -> Result<(
         simulator,
         children,
         seen,
+        last_view: None,
         deaths: Deaths::default(),
+        panel,
         total: arguments.shards as usize,
         picture: DrawnLines::new(screen),
         started: Instant::now(),
@@ -145,12 +159,12 @@ async fn open_gateway(
     config: &Config,
     children: &[Child],
     seen: watch::Receiver<PolledNodes>,
-    token: &Token,
+    arguments: &Arguments,
 ) -> Result<Option<(SocketAddr, AbortOnDropHandle<()>)>, CommandFailure> {
     let Some(address) = gateway::wanted(config) else { return Ok(None) };
     let listener = listen(Port::Gateway, address, gateway::is_given(config)).await?;
     let address = listener.local_addr().map_err(NodeError::Socket)?;
-    gateway::introduce(address, token)?;
+    gateway::introduce(address, arguments)?;
     let gateways = children.iter().filter_map(|child| child.gateway).collect();
     let balancing = tokio::spawn(balancer::balance(listener, gateways, seen));
     Ok(Some((address, AbortOnDropHandle::new(balancing))))
@@ -165,11 +179,12 @@ async fn live(
     run.come_up(arguments, stop).await?;
     let limit = arguments.run_for.map(|span| Instant::now() + span);
     let last_call = own_bot.as_ref().map(Supervisor::last_call).unwrap_or_default();
+    let started = run.panel.bot.clone();
     let watched = async {
         run.watch(stop, limit).await?;
         finish::finish(run, &last_call).await
     };
-    beside(own_bot, stop, guarded(guard, stop, Box::pin(watched))).await
+    beside(own_bot, &started, stop, guarded(guard, stop, Box::pin(watched))).await
 }
 
 /// The nodes with their addresses. Creates the certificate authority if needed.
@@ -265,10 +280,12 @@ impl ClusterRun {
                 bar.set_message(message);
             }
             bar.set_position(up as u64);
-            if let Some((child, status)) = deaths::first_ended(&mut self.children) {
+            for line in self.tend_nodes()? {
+                bar.suspend(|| say(line))?;
+            }
+            if let Some(failure) = self.deaths.failure.take() {
                 bar.finish_and_clear();
-                return Err(CommandFailure::failed(format!("{} ended: {status}", child.name))
-                    .help(child.log_tail()));
+                return Err(failure);
             }
             if up == self.total && self.all_kept() {
                 bar.finish_and_clear();
@@ -329,7 +346,8 @@ impl ClusterRun {
             }
             self.tend()?;
             let now = Instant::now();
-            if now >= next_draw {
+            // A bot's own output matters more than the counts.
+            if now >= next_draw && !self.panel.has_bot() {
                 next_draw = now + every;
                 last = Some(self.draw(last, now)?);
             }
@@ -342,13 +360,34 @@ impl ClusterRun {
         of_live_shards(self.simulator.truth(), self.total as u32)
     }
 
-    /// Restarts dead nodes, and prints what has happened.
+    /// Acts on the chat's buttons, restarts dead nodes, and returns the lines to print.
+    fn tend_nodes(&mut self) -> Result<Vec<String>, CommandFailure> {
+        if let Some(view) = &self.seen.borrow().view {
+            self.last_view = Some(view.clone());
+        }
+        let (truth, view) = (self.truth(), &self.last_view);
+        let chat = &mut self.panel.chat;
+        let mut lines =
+            self.deaths.tend(&mut self.children, view.as_ref(), &truth, self.total, chat)?;
+        lines.extend(chat.take_warnings());
+        let nodes = self.children.iter().map(|child| PanelNode {
+            name: &child.name,
+            dashboard: child.addr,
+            is_running: child.pid().is_some(),
+        });
+        let doomed = self.panel.tend(view.as_ref(), &nodes.collect::<Vec<_>>());
+        for child in self.children.iter().filter(|child| doomed.contains(&child.name)) {
+            child.signal(Signal::KILL);
+        }
+        Ok(lines)
+    }
+
+    /// Follows a resharding, tends the nodes, and prints what has happened.
     fn tend(&mut self) -> Result<(), CommandFailure> {
-        let truth = self.truth();
-        let view = self.seen.borrow().view.clone();
-        let live = view.as_ref().and_then(|view| view.resharding.as_ref());
-        self.total = live.map_or(self.total, |live| live.total as usize);
-        let lines = self.deaths.tend(&mut self.children, view.as_ref(), &truth, self.total)?;
+        let live =
+            self.seen.borrow().view.as_ref().and_then(|it| Some(it.resharding.as_ref()?.total));
+        self.total = live.map_or(self.total, |total| total as usize);
+        let lines = self.tend_nodes()?;
         if !lines.is_empty() {
             self.picture.clear();
         }

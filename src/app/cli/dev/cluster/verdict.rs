@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use super::poll::Checkpoints;
+use crate::cli::dev::poll::Checkpoints;
 use crate::cli::dev::verdict::{DeliveryVerdict, broken};
 use crate::model::ShardId;
 use crate::simulator::{SessionTruth, Truth};

@@ -48,10 +48,11 @@ pub(in crate::app::cli) struct CopyOptions {
 }
 
 /// Runs `nodes` to their end, and the bot until then, or until its [`Supervisor::last_call`]. If the bot ends for good,
-/// `stop` is cancelled.
+/// `stop` is cancelled. `started` gets the bot.
 #[cfg(feature = "simulator")]
 pub(in crate::app::cli) async fn beside<T>(
     bot: Option<Supervisor>,
+    started: &std::sync::OnceLock<SupervisedBot>,
     stop: &CancellationToken,
     nodes: impl Future<Output = Result<T, CommandFailure>>,
 ) -> Result<T, CommandFailure> {
@@ -64,12 +65,13 @@ pub(in crate::app::cli) async fn beside<T>(
     };
     let running = async {
         let _ended = (stop.drop_guard_ref(), holding);
-        // There are no deploys, so SIGHUP ends the run.
+        // Only the chat deploys, so SIGHUP ends the run.
         let hangup = async {
             signals.deploy_requested().await;
             stop.cancel();
         };
-        bot.start(CopyOptions::default()).run_until(&bot.last_call.begun, hangup).await
+        let started = started.get_or_init(|| bot.start(CopyOptions::default()));
+        started.run_until(&bot.last_call.begun, hangup).await
     };
     let (nodes, bot) = tokio::join!(nodes, Box::pin(running));
     bot.and(nodes)
@@ -105,7 +107,8 @@ impl Supervisor {
         Self {
             command: Arc::new(command),
             node: None,
-            order: DeployOrder::default(),
+            // Only a node can tell when a new process has taken over.
+            order: DeployOrder::StopFirst,
             signals: BotSignals::default(),
             last_call: LastCall::default(),
         }

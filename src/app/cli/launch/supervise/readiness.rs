@@ -50,6 +50,9 @@ impl ProcessClaims {
 
     /// Waits until the condition holds.
     pub(super) async fn until(&self, holds: impl Fn(&Self) -> bool) {
+        if holds(self) {
+            return;
+        }
         let Some(node) = &self.node else { return pending().await };
         let mut states = node.states();
         while !holds(self) {

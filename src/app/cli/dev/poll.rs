@@ -87,6 +87,9 @@ fn merge(views: Vec<StatusView>) -> Option<StatusView> {
     let mut views = views.into_iter().filter(|view| view.waiting.is_none());
     let mut merged = views.next()?;
     for view in views {
+        if let Some((all, own)) = merged.consumers.as_mut().zip(view.consumers) {
+            all.groups.extend(own.groups);
+        }
         for row in view.shards.into_iter().filter(|row| row.here) {
             let known = merged.shards.iter_mut().find(|known| known.shard == row.shard);
             if let Some(known) = known.filter(|known| known.epoch == row.epoch) {

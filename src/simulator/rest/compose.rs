@@ -1,0 +1,129 @@
+//! Makes message objects from what the bot sends. Pure.
+
+use axum::http::StatusCode;
+use serde_json::{Value, json};
+
+use super::{Refusal, body::Sent, invalid};
+use crate::model::UnixMillis;
+use crate::simulator::{
+    http::error,
+    world::{elements, id_of, text_of_time},
+};
+
+/// The maximum length of a message's content, in characters (API docs, "Create Message").
+pub(in crate::simulator) const CONTENT_CHARS_MAX: usize = 2_000;
+
+/// The `flags` bit of a message that only one user sees.
+pub(super) const EPHEMERAL: u64 = 1 << 6;
+
+/// The `flags` bit of a message whose content follows later.
+pub(in crate::simulator) const LOADING: u64 = 1 << 7;
+
+/// The type of a message that replies to another one.
+const REPLY: u8 = 19;
+
+pub(in crate::simulator) fn flags(message: &Value) -> u64 {
+    message["flags"].as_u64().unwrap_or(0)
+}
+
+/// A message without content.
+pub(in crate::simulator) fn blank(
+    (id, channel): (u64, u64),
+    author: &Value,
+    now: UnixMillis,
+) -> Value {
+    json!({
+        "id": id.to_string(), "channel_id": channel.to_string(), "type": 0, "author": author, "content": "",
+        "timestamp": text_of_time(now), "edited_timestamp": null, "tts": false, "pinned": false, "flags": 0,
+        "mention_everyone": false, "mentions": [], "mention_roles": [], "attachments": [], "embeds": [], "components": [],
+    })
+}
+
+/// Fills a blank message.
+pub(super) fn fill(message: &mut Value, sent: &Sent) -> Result<(), Refusal> {
+    change(message, sent)?;
+    let Sent { json, files } = sent;
+    let holds = |key: &str| !elements(&json[key]).is_empty();
+    let something = ["embeds", "components", "sticker_ids", "attachments"].into_iter().any(holds)
+        || json["poll"].is_object()
+        || json["message_reference"]["type"] == 1
+        || flags(json) & LOADING != 0;
+    if message["content"] == "" && files.is_empty() && !something {
+        return Err(error(StatusCode::BAD_REQUEST, 50_006, "Cannot send an empty message").into());
+    }
+    message["flags"] = flags(json).into();
+    message["tts"] = (json["tts"] == true).into();
+    if !json["nonce"].is_null() {
+        message["nonce"] = json["nonce"].clone();
+    }
+    let mut reference = json["message_reference"].clone();
+    if reference.is_object() {
+        reference["type"] = reference["type"].as_u64().unwrap_or(0).into();
+        if reference["channel_id"].is_null() {
+            reference["channel_id"] = message["channel_id"].clone();
+        }
+        for key in ["message_id", "channel_id", "guild_id"] {
+            if let Some(id) = id_of(&reference[key]) {
+                reference[key] = id.to_string().into();
+            }
+        }
+        (message["type"], message["message_reference"]) = (REPLY.into(), reference);
+    }
+    Ok(())
+}
+
+/// Applies an edit. A field that is left out stays the same, and `null` empties it.
+pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result<(), Refusal> {
+    if let Some(content) = json.get("content").map(|it| it.as_str().unwrap_or_default()) {
+        if content.chars().count() > CONTENT_CHARS_MAX {
+            let text = "Must be 2000 or fewer in length.";
+            return Err(invalid("content", "BASE_TYPE_MAX_LENGTH", text).into());
+        }
+        message["content"] = content.into();
+    }
+    for key in ["embeds", "components"] {
+        if let Some(list) = json.get(key) {
+            message[key] = elements(list).iter().filter(|it| it.is_object()).cloned().collect();
+        }
+    }
+    for embed in message["embeds"].as_array_mut().into_iter().flatten() {
+        embed["type"] = "rich".into();
+    }
+    number_components(message, &mut 0);
+    if !files.is_empty() {
+        let [id, channel] = ["id", "channel_id"].map(|key| id_of(&message[key]).unwrap_or(0));
+        let file = |(nth, (name, size)): (u64, &(String, usize))| {
+            attachment((id + nth, channel), name, *size)
+        };
+        message["attachments"] = (1..).zip(files).map(file).collect();
+    }
+    let (old, new) = (flags(message), json["flags"].as_u64());
+    message["flags"] = (new.unwrap_or(old) & !(LOADING | EPHEMERAL) | old & EPHEMERAL).into();
+    Ok(())
+}
+
+/// A file's description. Its bytes are not kept.
+pub(in crate::simulator) fn attachment(
+    (id, channel): (u64, u64),
+    name: &str,
+    size: usize,
+) -> Value {
+    let url = format!("https://cdn.discordapp.com/attachments/{channel}/{id}/{name}");
+    json!({ "id": id.to_string(), "filename": name, "size": size, "url": url, "proxy_url": url })
+}
+
+/// Gives an id to each component that has none, as Discord does.
+pub(super) fn number_components(parent: &mut Value, last: &mut u64) {
+    for key in ["components", "component", "accessory"] {
+        let children = match parent.get_mut(key) {
+            Some(Value::Array(list)) => list.as_mut_slice(),
+            Some(child) => std::slice::from_mut(child),
+            None => continue,
+        };
+        for child in children.iter_mut().filter(|child| child.is_object()) {
+            let id = child["id"].as_u64().unwrap_or_else(|| last.saturating_add(1));
+            (child["id"], *last) = (id.into(), id.max(*last));
+            number_components(child, last);
+        }
+    }
+}
