@@ -9,6 +9,6 @@ export default [
     linterOptions: { reportUnusedDisableDirectives: 'error' },
     rules: { eqeqeq: 'error', 'no-var': 'error', 'prefer-const': 'error' },
   },
-  // Functions that puppeteer runs in the page.
-  { files: ['tests/dashboard/*.test.mjs'], languageOptions: { globals: globals.browser } },
+  // The chat's page, and functions that puppeteer runs in the page.
+  { files: ['src/simulator/chat/page/*.js', 'tests/dashboard/*.test.mjs'], languageOptions: { globals: globals.browser } },
 ];
