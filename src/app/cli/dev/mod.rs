@@ -256,7 +256,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let limit = arguments.run_for.map(|span| run.started + span);
     let watched = async {
         live::watch(&run, &mut panel, screen, arguments.max_concurrency, &stop, limit).await;
-        finish(run, panel, config).await
+        Box::pin(finish(run, panel, config)).await
     };
     beside(own_bot, &started, &stop, guarded(guard, &stop, Box::pin(watched))).await
 }
