@@ -185,6 +185,7 @@ impl BotSession<'_, '_> {
         self.subscriptions.loaded(shard, after, needs);
         if self.phase == Phase::Live {
             self.subscriptions.start_loaded();
+            self.release_commands(|it| it == shard);
         }
         true
     }

@@ -73,10 +73,21 @@ impl BotSession<'_, '_> {
         self.subscriptions.switch_to(shards.filter(|_| self.phase != Phase::Assisting));
         let before = state.resharding().former.last().map_or(config.intents, |it| it.intents);
         if self.claim.process.intents & config.intents & !before & CACHED.bits() != 0 {
-            self.subscriptions.ask_for_guilds();
-            std::mem::take(&mut self.connection.commands)
-                .into_iter()
-                .for_each(|it| self.command(it));
+            let loading = self.subscriptions.ask_for_guilds();
+            self.release_commands(|shard| !loading.contains(&shard));
+        }
+    }
+
+    /// Passes on the held commands for some shards. A shard must have sent its guilds first, because it takes earlier
+    /// answers for those of another process.
+    pub(super) fn release_commands(&mut self, is_loaded: impl Fn(ShardId) -> bool) {
+        for command in std::mem::take(&mut self.connection.commands) {
+            match command {
+                Command::Guild { guild, .. } if !is_loaded(shard_for_guild(guild, self.shards)) => {
+                    self.connection.commands.push(command);
+                }
+                _ => self.command(command),
+            }
         }
     }
 

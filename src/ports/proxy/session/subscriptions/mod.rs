@@ -118,9 +118,11 @@ impl Subscriptions {
     }
 
     /// Lets the next subscriptions ask for the guilds, unless the session has yet to learn which ones its process has.
-    pub(super) fn ask_for_guilds(&mut self) {
+    /// Returns the shards that will send them.
+    pub(super) fn ask_for_guilds(&mut self) -> Vec<ShardId> {
         let known = self.feeds.values_mut().filter(|feed| feed.needs == Needs::Nothing);
         known.for_each(|feed| feed.needs = Needs::Guilds);
+        self.feeds.iter().filter(|(_, it)| it.needs == Needs::Guilds).map(|(id, _)| *id).collect()
     }
 
     /// Subscribes to each shard that has another owner than its channel, or no channel. Returns the shards whose
