@@ -235,14 +235,7 @@ impl GuildLookup {
     }
 
     async fn ask_owner(&self, query: GuildQuery, within: Duration) -> Result<String, LookupError> {
-        self.0.pace.in_turn(Box::pin(self.keep_asking(query, within))).await
-    }
-
-    async fn keep_asking(
-        &self,
-        query: GuildQuery,
-        within: Duration,
-    ) -> Result<String, LookupError> {
+        self.0.pace.wait(1).await?;
         let (deadline, target) = (Instant::now() + within, Target::Guild(query.guild));
         loop {
             let options = RequestOptions { timeout: deadline - Instant::now() };

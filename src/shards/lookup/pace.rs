@@ -1,11 +1,8 @@
 //! Spreads a flood of queries over time. Events share the node's threads with them, and would otherwise queue behind.
 
-use std::{pin::pin, sync::Mutex, thread::available_parallelism, time::Duration};
+use std::{sync::Mutex, thread::available_parallelism, time::Duration};
 
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep_until};
 
 use super::error::{LookupError, unavailable};
 use crate::model::Unpoisoned as _;
@@ -22,17 +19,7 @@ const BURST: Duration = Duration::from_millis(10);
 /// A query that would have to wait longer is refused.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How many queries have their turn at once, for each core. If the machine is too busy for the rate, only these are
-/// ahead of an event.
-const TURNS_A_CORE: usize = 8;
-
-/// A query that takes longer waits for the network or a failover, and must not hold up the others.
-const TURN_MAX: Duration = Duration::from_millis(3);
-
-const TOO_MANY: &str = "this node gets too many queries";
-
 pub(super) struct Pace {
-    turns: Semaphore,
     step: Duration,
     /// When the time of all admitted queries is used up.
     free_at: Mutex<Instant>,
@@ -41,41 +28,22 @@ pub(super) struct Pace {
 impl Pace {
     pub(super) fn of_this_machine() -> Self {
         let cores = available_parallelism().map_or(1, usize::from).min(CORES_MAX);
-        Self::new(RATE_A_CORE * cores as u32, TURNS_A_CORE * cores, Instant::now())
+        Self::new(RATE_A_CORE * cores as u32, Instant::now())
     }
 
-    fn new(rate: u32, turns: usize, now: Instant) -> Self {
-        Self {
-            turns: Semaphore::new(turns),
-            step: Duration::from_secs(1) / rate,
-            free_at: Mutex::new(now),
-        }
+    fn new(rate: u32, now: Instant) -> Self {
+        Self { step: Duration::from_secs(1) / rate, free_at: Mutex::new(now) }
     }
 
-    /// Waits until the rate allows a query that counts as `cost` plain ones.
+    /// Waits for the turn of a query that counts as `cost` plain ones.
     pub(super) async fn wait(&self, cost: u32) -> Result<(), LookupError> {
         let now = Instant::now();
-        let wait = self.admit(cost, now).ok_or_else(|| unavailable(TOO_MANY))?;
+        let wait =
+            self.admit(cost, now).ok_or_else(|| unavailable("this node gets too many queries"))?;
         if !wait.is_zero() {
             sleep_until(now + wait).await;
         }
         Ok(())
-    }
-
-    /// Runs a query that needs other tasks and nodes, once it has a turn.
-    pub(super) async fn in_turn<T>(
-        &self,
-        query: impl Future<Output = Result<T, LookupError>>,
-    ) -> Result<T, LookupError> {
-        self.wait(1).await?;
-        let turn =
-            timeout(WAIT_MAX, self.turns.acquire()).await.map_err(|_| unavailable(TOO_MANY))?;
-        let mut query = pin!(query);
-        if let Ok(answer) = timeout(TURN_MAX, &mut query).await {
-            return answer;
-        }
-        drop(turn);
-        query.await
     }
 
     fn admit(&self, cost: u32, now: Instant) -> Option<Duration> {
@@ -93,25 +61,10 @@ impl Pace {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_query_holds_up_the_next_for_one_turn() {
-        let began = Instant::now();
-        let pace = Pace::new(1_000, 1, began);
-        let slow = async {
-            sleep_until(began + 10 * WAIT_MAX).await;
-            Ok(())
-        };
-
-        let (slow, next) =
-            tokio::join!(pace.in_turn(slow), pace.in_turn(async { Ok(began.elapsed()) }));
-
-        assert_eq!((slow.ok(), next.ok()), (Some(()), Some(TURN_MAX)));
-    }
-
     #[test]
     fn a_flood_waits_and_then_is_refused_without_a_debt() {
         let now = Instant::now();
-        let pace = Pace::new(1_000, 1, now);
+        let pace = Pace::new(1_000, now);
 
         let waits: Vec<_> = (0..9_000).filter_map(|_| pace.admit(1, now)).collect();
 
