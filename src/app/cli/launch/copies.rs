@@ -75,8 +75,8 @@ impl CopyRunner {
         }
     }
 
-    /// Shows the bot of `apolo run` in the status, and lets `apolo deploy` reach it. That bot runs whatever the leader
-    /// plans, so only a single node does this.
+    /// Shows the bot of `apolo run` in the status, and lets `apolo deploy` reach it. That bot ignores the leader's
+    /// plan, so only a single node does this.
     async fn adopt(&self, bot: &SupervisedBot) -> Infallible {
         if !self.host.is_alone() {
             return pending().await;

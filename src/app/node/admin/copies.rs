@@ -70,7 +70,7 @@ pub(super) fn publish(copies: &CopiesView) {
     }
 }
 
-/// Begins a deploy. The hosts then take their turns, whatever becomes of this node.
+/// Begins a deploy. The hosts then take their turns, even if this node is lost.
 pub(in crate::app::node) async fn deploy(raft: &RaftHandle) -> Result<ChangeResult, String> {
     let state = raft.states().borrow().without_user();
     if state.staying_hosts().next().is_none() {

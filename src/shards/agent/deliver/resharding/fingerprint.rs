@@ -57,7 +57,7 @@ fn hash_event(name: &str, json: &str, [old, new]: [Intents; 2], sorts_keys: bool
     hash.finish().as_ref().first_chunk().copied().map(u64::from_le_bytes)
 }
 
-/// The same JSON, whatever the order of its keys, its spaces and its escapes.
+/// The JSON with sorted keys, without spaces, and with uniform escapes.
 fn with_sorted_keys(data: &str) -> Option<Vec<u8>> {
     let mut value: Value = serde_json::from_str(data).ok()?;
     value.sort_all_objects();

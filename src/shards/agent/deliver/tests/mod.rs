@@ -31,7 +31,7 @@ use crate::model::{
 use crate::state::{ClusterConfig, Command, Outcome, ShardMove, ShardReport};
 
 /// Messages to other shards, of which there are none.
-fn nobody(states: &watch::Receiver<Arc<State>>) -> ipc::Options {
+fn ipc_without_shards(states: &watch::Receiver<Arc<State>>) -> ipc::Options {
     struct Nowhere;
 
     impl Residents for Nowhere {
@@ -59,8 +59,8 @@ fn shared(
         total: ShardTotal::ONE,
         epoch: EPOCH,
         commands: test_commands(),
-        ipc: Ipc::new(nobody(&states)),
-        lookup: GuildLookup::new(nobody(&states), |_| None, Default::default()),
+        ipc: Ipc::new(ipc_without_shards(&states)),
+        lookup: GuildLookup::new(ipc_without_shards(&states), |_| None, Default::default()),
         kv: Kv::stopped(states.clone()),
         jobs: Jobs::stopped(states.clone()),
         states,
