@@ -6,7 +6,6 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
     time::{Duration, Instant},
 };
@@ -15,24 +14,15 @@ use apolo::{
     GuildId, ShardTotal,
     simulator::{Options, Simulator, world::EventKind},
 };
-use futures_util::{SinkExt as _, StreamExt as _, future::try_join_all};
-use serde_json::{Value, json};
-use tokio::{
-    runtime::Runtime,
-    sync::oneshot,
-    task::JoinHandle,
-    time::{interval, sleep, timeout},
-};
-use tokio_websockets::{ClientBuilder, CloseCode, Limits, Message};
-use zstd_safe::DCtx;
+use futures_util::future::try_join_all;
+use tokio::{runtime::Runtime, time::sleep};
 
 use crate::{
     Failure,
     child::processor_time,
     cluster::Cluster,
-    recording::INTENTS,
+    gateway_client::{Arrivals, Client, PATIENCE},
     report::{Goal, Report, quantile},
-    transcoder::inflate,
 };
 
 /// The guilds of the bot. It is also the most that Discord allows on one shard.
@@ -47,17 +37,11 @@ const PACES: [u32; 2] = [200, 5_000];
 /// How many events may be on their way while the throughput is measured. The simulator can repeat this many.
 const UNREAD_MAX: usize = 3_000;
 
-/// The time limit of each wait.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// The shards of the node whose memory is measured, and the memory limit of the manifests, in MiB.
 const FULL_NODE: (u32, f64) = (150, 1_024.0);
 
 /// The events a second that fill the backlogs, and for how long. Together they are several times what a node may keep.
 const FILLS: (f64, Duration) = (15_000.0, Duration::from_secs(90));
-
-/// Both the simulator and the gateway ask for no more.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(10);
 
 /// How long the gateway may take to learn what a client has read. The next client would get the rest again.
 const PINGED_WITHIN: Duration = Duration::from_millis(500);
@@ -224,16 +208,6 @@ async fn fill(report: &mut Report) -> Result<(), Failure> {
     Ok(())
 }
 
-/// When the clients have parsed each message.
-#[derive(Clone, Debug, Default)]
-struct Arrivals(Arc<Mutex<Vec<Instant>>>);
-
-impl Arrivals {
-    fn lock(&self) -> MutexGuard<'_, Vec<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Causes a message in one guild after the other. It blocks its thread.
 struct Chat<'a> {
     discord: &'a Simulator,
@@ -286,78 +260,4 @@ impl Chat<'_> {
         latencies.sort_by(f64::total_cmp);
         Ok(latencies)
     }
-}
-
-/// One connection of a bot.
-struct Client {
-    close: oneshot::Sender<()>,
-    task: JoinHandle<Result<(), Failure>>,
-}
-
-impl Client {
-    /// Identifies, and waits for all guilds. Afterwards the client needs `pause` for each event.
-    async fn start(
-        url: &str,
-        shard: [u32; 2],
-        arrivals: &Arrivals,
-        pause: Duration,
-    ) -> Result<Self, Failure> {
-        let builder = ClientBuilder::from_uri(url.parse()?).limits(Limits::unlimited());
-        let (mut socket, _) = builder.connect().await?;
-        let ((close, mut closes), (loaded, has_loaded)) = (oneshot::channel(), oneshot::channel());
-        let (arrivals, mut loaded) = (arrivals.clone(), Some(loaded));
-        let task = tokio::spawn(async move {
-            let (mut inflater, mut awaited) = (DCtx::create(), 0);
-            let mut heartbeats = interval(HEARTBEAT_EVERY);
-            heartbeats.reset();
-            loop {
-                let message = tokio::select! {
-                    message = socket.next() => message.ok_or("the connection has ended")??,
-                    _ = heartbeats.tick() => {
-                        socket.send(Message::text(r#"{"op":1,"d":null}"#)).await?;
-                        continue;
-                    }
-                    _ = &mut closes => break,
-                };
-                let payload: Value = match message.as_text() {
-                    Some(text) => serde_json::from_str(text)?,
-                    None if message.is_binary() => {
-                        serde_json::from_slice(&inflate(&mut inflater, message.as_payload())?)?
-                    }
-                    None => continue,
-                };
-                match payload["t"].as_str() {
-                    None if payload["op"] == 10 => socket.send(identify(shard)).await?,
-                    Some("READY") => {
-                        awaited = payload["d"]["guilds"].as_array().map_or(0, Vec::len)
-                    }
-                    Some("GUILD_CREATE") if awaited > 1 => awaited -= 1,
-                    Some("GUILD_CREATE") => drop(loaded.take().map(|loaded| loaded.send(()))),
-                    Some("MESSAGE_CREATE") => arrivals.lock().push(Instant::now()),
-                    _ => {}
-                }
-                if loaded.is_none() && !pause.is_zero() {
-                    sleep(pause).await;
-                }
-            }
-            socket.send(Message::close(Some(CloseCode::NORMAL_CLOSURE), "")).await?;
-            while let Some(Ok(_)) = socket.next().await {}
-            Ok(())
-        });
-        match timeout(PATIENCE, has_loaded).await.map_err(|_| "the guilds have not come")? {
-            Ok(()) => Ok(Self { close, task }),
-            Err(_) => Err(task.await?.err().unwrap_or_else(|| "the client has ended".into())),
-        }
-    }
-
-    async fn close(self) -> Result<(), Failure> {
-        let _ = self.close.send(());
-        self.task.await?
-    }
-}
-
-fn identify(shard: [u32; 2]) -> Message {
-    let properties = json!({ "os": "linux" });
-    let data = json!({ "token": "a.benchmark.token", "properties": properties, "shard": shard, "intents": INTENTS });
-    Message::text(json!({ "op": 2, "d": data }).to_string())
 }

@@ -15,6 +15,7 @@ mod cluster;
 mod commits;
 mod etcd;
 mod gateway;
+mod gateway_client;
 mod group;
 mod guilds;
 mod ipc;
