@@ -45,7 +45,7 @@ use futures_util::{
 use tokio::{
     sync::{Notify, mpsc, watch},
     task::JoinSet,
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -441,7 +441,7 @@ impl Deliverer {
             open: self.tracker.open(),
             outcomes: self.outcomes.totals(),
         });
-        if self.window.needs_early_report(handled, self.window_size()) {
+        if self.window.take_early_report(handled, self.window_size(), Instant::now()) {
             self.report_early.notify_one();
         }
     }

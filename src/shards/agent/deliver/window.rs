@@ -6,6 +6,10 @@
 //! On the cluster's gateway, events do not wait for commits, so the window has no end. There, the next owner marks all
 //! that Discord replays.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use crate::hooks::{PlantedFault, is_planted};
 use crate::model::{Checkpoint, Format, Sequence, SessionNumber};
 
@@ -30,6 +34,10 @@ const AHEAD_STALLED: u64 = 4 * AHEAD_MAX;
 /// delivery has to wait.
 const AHEAD_REPORT: u64 = AHEAD_MAX / 4;
 
+/// The least time between two early reports if no event waits for them. A shard that needs them more often exhausts
+/// Discord's replay within a second, which is sooner than any failover.
+const ENDLESS_REPORT_EVERY: Duration = Duration::from_millis(100);
+
 /// A shard's positions in its session.
 #[derive(Debug)]
 pub(super) struct DeliveryWindow {
@@ -50,6 +58,7 @@ pub(super) struct DeliveryWindow {
     /// Whether the cluster does not know yet that the shard runs. Nothing is delivered before that. Otherwise, after a
     /// crash, the next owner would assume that the shard had stopped in an orderly way.
     unreported: bool,
+    reported_early_at: Option<Instant>,
 }
 
 /// What a replay lacks to be over. RESUMED alone does not show that, because the replay may contain an earlier one.
@@ -107,6 +116,7 @@ impl DeliveryWindow {
             replayed: None,
             open_replay: None,
             unreported: true,
+            reported_early_at: None,
         }
     }
 
@@ -201,8 +211,23 @@ impl DeliveryWindow {
         self.ahead() >= AHEAD_REPORT
     }
 
-    /// Whether the checkpoint `handled` should be reported before its turn.
-    pub(super) const fn needs_early_report(&self, handled: Sequence, size: WindowSize) -> bool {
+    /// Whether to report the checkpoint `handled` now, before its turn.
+    pub(super) fn take_early_report(
+        &mut self,
+        handled: Sequence,
+        size: WindowSize,
+        now: Instant,
+    ) -> bool {
+        let is_too_soon = size == WindowSize::Endless
+            && self.reported_early_at.is_some_and(|last| now < last + ENDLESS_REPORT_EVERY);
+        let is_due = !is_too_soon && self.needs_early_report(handled, size);
+        if is_due {
+            self.reported_early_at = Some(now);
+        }
+        is_due
+    }
+
+    const fn needs_early_report(&self, handled: Sequence, size: WindowSize) -> bool {
         self.is_filling()
             && self.ahead() < AHEAD_STALLED
             && handled.0 >= self.committed.0 + size.report_step()
@@ -388,6 +413,20 @@ mod tests {
             window.note_taken(Sequence(522));
             assert!(window.needs_early_report(Sequence(enough), size));
             assert!(!window.needs_early_report(Sequence(enough - 1), size));
+        }
+    }
+
+    #[test]
+    fn early_reports_are_spaced_unless_events_wait_for_them() {
+        for (size, is_spaced) in [(Plain, false), (WithBacklog, false), (WindowSize::Endless, true)]
+        {
+            let (mut window, now) = (running(), Instant::now());
+            window.note_taken(Sequence(1_000));
+
+            let times = [0, 99, 100].map(|millis| now + Duration::from_millis(millis));
+            let reports = times.map(|at| window.take_early_report(Sequence(1_000), size, at));
+
+            assert_eq!(reports, [true, !is_spaced, true]);
         }
     }
 
