@@ -16,6 +16,7 @@ pub(crate) mod fuzz;
 mod health;
 mod id;
 mod identify_fields;
+mod json_scan;
 mod panic;
 mod poison;
 mod profile;
@@ -45,6 +46,7 @@ pub use id::{
 };
 #[doc(hidden)]
 pub use identify_fields::IdentifyFields;
+pub(crate) use json_scan::{data_within, field_of, fields_of};
 pub(crate) use panic::panic_text;
 pub(crate) use poison::Unpoisoned;
 pub use profile::{NoProfile, Profile};

@@ -14,7 +14,7 @@ use super::{
     queue::{CopyWork, Fill},
     shard::id,
 };
-use crate::model::{GuildId, Sequence};
+use crate::model::{GuildId, Sequence, fields_of};
 
 /// The most bytes that the presences of a node's shards take together: about 60,000 with an activity.
 const PRESENCE_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -74,14 +74,14 @@ impl VolatileParts {
     }
 
     fn replace_guild(&mut self, payload: &str) -> Option<()> {
-        let [guild, presences] = data_fields(payload, ["id", "presences"]);
+        let [guild, presences] = fields_of(payload, ["id", "presences"]);
         let guild = GuildId(number(guild)?);
         self.forget_presences(guild);
         self.put_all(guild, presences?)
     }
 
     fn take_chunk(&mut self, payload: &str) -> Option<()> {
-        let [guild, presences] = data_fields(payload, ["guild_id", "presences"]);
+        let [guild, presences] = fields_of(payload, ["guild_id", "presences"]);
         self.put_all(GuildId(number(guild)?), presences?)
     }
 
@@ -228,18 +228,9 @@ fn place_of_message(payload: &str) -> Option<((GuildId, u64), u64)> {
     const EPHEMERAL: u64 = 1 << 6;
 
     let [guild, channel, message, flags] =
-        data_fields(payload, ["guild_id", "channel_id", "id", "flags"]).map(number);
+        fields_of(payload, ["guild_id", "channel_id", "id", "flags"]).map(number);
     let place = ((GuildId(guild?), channel?), message?);
     (flags.unwrap_or_default() & EPHEMERAL == 0).then_some(place)
-}
-
-/// Some fields of a payload's `d`. In Discord's layout, the payload is read only once.
-fn data_fields<'a, const N: usize>(payload: &'a str, names: [&str; N]) -> [Option<&'a str>; N] {
-    let data = match payload.split_once(r#","op":0,"d":"#) {
-        Some((envelope, data)) if envelope.rfind('{') == Some(0) => Some(data),
-        _ => field(payload, "d"),
-    };
-    data.map_or([None; N], |data| fields(data, names))
 }
 
 /// The user id of a member or a presence.

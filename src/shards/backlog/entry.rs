@@ -6,10 +6,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::WaitingEvent;
-use crate::bot::{field_of, guild_of};
+use crate::bot::guild_of;
 use crate::gateway::EventName;
 use crate::guilds::changes_guilds;
-use crate::model::{Checkpoint, GuildId, Sequence, ShardId};
+use crate::model::{Checkpoint, GuildId, Sequence, ShardId, field_of};
 
 /// The memory of an entry besides its payload: the entry itself, room for it in a queue that has doubled, and the
 /// payload's counter.

@@ -9,12 +9,9 @@ use twilight_model::gateway::event::{
     GatewayEventDeserializer,
 };
 
-use super::{
-    one_pass,
-    route::{data_within, guild_of},
-};
+use super::{one_pass, route::guild_of};
 use crate::gateway::EventName;
-use crate::model::GuildId;
+use crate::model::{GuildId, data_within};
 
 /// An event from Discord: its name, its JSON and, unless the bot wants raw events only, its typed form.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use twilight_model::gateway::{
 
 use super::{Event, one_pass, route::data_within};
 use crate::gateway::EventName;
+use crate::model::data_within;
 use crate::model::{
     GuildId,
     fuzz::{parsed, reference},

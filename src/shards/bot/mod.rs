@@ -30,7 +30,7 @@ pub use point::DeliveryPoint;
 pub(crate) use {
     context::{EventPosition, ShardContext},
     known::KnownGuilds,
-    route::{data_within, field_of, guild_of},
+    route::guild_of,
     suspects::{EventIdentity, Suspects},
 };
 

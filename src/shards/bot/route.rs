@@ -6,10 +6,7 @@
 //! The search looks at the members of the payload's `d`, and skips their values. So it does not confuse the event's own
 //! `guild_id` with one further inside, such as that of a quoted message.
 
-use crate::model::GuildId;
-
-/// How deep nested values may be. Deeper payloads don't come from Discord, and no guild is found in them.
-const DEPTH_MAX: usize = 128;
+use crate::model::{GuildId, field_of};
 
 /// Returns the guild of an event with this name, if it has one.
 pub(crate) fn guild_of(name: &str, json: &str) -> Option<GuildId> {
@@ -17,123 +14,9 @@ pub(crate) fn guild_of(name: &str, json: &str) -> Option<GuildId> {
         "GUILD_CREATE" | "GUILD_UPDATE" | "GUILD_DELETE" => "id",
         _ => "guild_id",
     };
-    let mut scan = JsonScan { bytes: json.as_bytes(), at: 0 };
-    scan.enter("d")?;
-    let value = scan.member(key)?;
+    let value = field_of(json, key)?;
     let digits = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
     str::from_utf8(digits).ok()?.parse().ok().map(GuildId)
-}
-
-/// Returns the JSON of one field of a payload's `d`.
-pub(crate) fn field_of<'a>(json: &'a str, field: &str) -> Option<&'a [u8]> {
-    let mut scan = JsonScan { bytes: json.as_bytes(), at: 0 };
-    scan.enter("d")?;
-    scan.member(field)
-}
-
-/// Returns the `d` of a payload, in any layout.
-pub(crate) fn data_within(json: &str) -> Option<&str> {
-    let data = JsonScan { bytes: json.as_bytes(), at: 0 }.member("d")?;
-    str::from_utf8(data).ok()
-}
-
-struct JsonScan<'a> {
-    bytes: &'a [u8],
-    at: usize,
-}
-
-impl<'a> JsonScan<'a> {
-    /// Returns the value of the object's member `wanted`, as bytes.
-    fn member(&mut self, wanted: &str) -> Option<&'a [u8]> {
-        self.enter(wanted)?;
-        let start = self.at;
-        self.value()?;
-        self.bytes.get(start..self.at)
-    }
-
-    /// Moves to the value of the object's member `wanted`.
-    fn enter(&mut self, wanted: &str) -> Option<()> {
-        self.expect(b'{')?;
-        loop {
-            let key = self.string()?;
-            self.expect(b':')?;
-            self.space();
-            if key == wanted.as_bytes() {
-                return Some(());
-            }
-            self.value()?;
-            self.expect(b',')?;
-        }
-    }
-
-    fn value(&mut self) -> Option<()> {
-        let mut depth = 0_usize;
-        loop {
-            self.space();
-            match self.peek()? {
-                b'"' => drop(self.string()?),
-                b'{' | b'[' => {
-                    depth += 1;
-                    self.at += 1;
-                    if depth > DEPTH_MAX {
-                        return None;
-                    }
-                    continue;
-                }
-                b'}' | b']' => {
-                    depth = depth.checked_sub(1)?;
-                    self.at += 1;
-                }
-                b',' | b':' if depth > 0 => {
-                    self.at += 1;
-                    continue;
-                }
-                _ => self.scalar()?,
-            }
-            if depth == 0 {
-                return Some(());
-            }
-        }
-    }
-
-    fn string(&mut self) -> Option<&'a [u8]> {
-        self.expect(b'"')?;
-        let start = self.at;
-        loop {
-            let rest = self.bytes.get(self.at..)?;
-            self.at += memchr::memchr2(b'"', b'\\', rest)?;
-            if self.peek()? == b'"' {
-                let text = self.bytes.get(start..self.at)?;
-                self.at += 1;
-                return Some(text);
-            }
-            self.at += 2;
-        }
-    }
-
-    /// A number, `true`, `false` or `null`.
-    fn scalar(&mut self) -> Option<()> {
-        let rest = self.bytes.get(self.at..)?;
-        let ends = |byte: &u8| matches!(byte, b',' | b'}' | b']') || byte.is_ascii_whitespace();
-        let length = rest.iter().position(ends).unwrap_or(rest.len());
-        self.at += length;
-        (length > 0).then_some(())
-    }
-
-    fn expect(&mut self, byte: u8) -> Option<()> {
-        self.space();
-        (self.peek()? == byte).then(|| self.at += 1)
-    }
-
-    fn space(&mut self) {
-        while self.bytes.get(self.at).is_some_and(u8::is_ascii_whitespace) {
-            self.at += 1;
-        }
-    }
-
-    fn peek(&self) -> Option<u8> {
-        self.bytes.get(self.at).copied()
-    }
 }
 
 #[cfg(test)]

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-use crate::bot::data_within;
-use crate::model::{GuildId, SessionId};
+use crate::model::{GuildId, SessionId, data_within};
 use crate::state::resharding::{CallChanges, SideSet};
 
 /// The calls in the guilds of one side shard.

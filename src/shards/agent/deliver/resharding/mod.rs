@@ -29,11 +29,11 @@ use self::{
 use super::{Deliverer, FenceClosed};
 use crate::agent::tap::{ShardActivity, ShardTap, TapOrders, TappedEvent};
 use crate::backlog::{BacklogFeed, BacklogFlow};
-use crate::bot::{Context, EventPosition, Notice, data_within, guild_of};
+use crate::bot::{Context, EventPosition, Notice, guild_of};
 use crate::gateway::{EventName, ReceivedSequence};
 use crate::hooks::{PlantedFault, is_planted};
 use crate::log::warn;
-use crate::model::{Checkpoint, Sequence, SessionNumber, ShardId};
+use crate::model::{Checkpoint, Sequence, SessionNumber, ShardId, data_within};
 use crate::state::{State, resharding::SkippedEvents};
 
 /// How often a paused shard checks whether it may stop. This is a hundredth of the longest pause.
