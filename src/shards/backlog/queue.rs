@@ -213,7 +213,15 @@ impl EventQueue {
 
     /// The index of the first entry after this position.
     pub(super) fn after(&self, position: Checkpoint) -> usize {
-        self.entries.partition_point(|entry| entry.position <= position)
+        // While events flow, the answer is at one end. A search would miss the processor's cache at each step.
+        let (entries, is_passed) = (&self.entries, |entry: &Entry| entry.position <= position);
+        if !entries.front().is_some_and(is_passed) {
+            return 0;
+        }
+        match entries.iter().rev().take(2).position(is_passed) {
+            Some(later) => entries.len() - later,
+            None => entries.partition_point(is_passed),
+        }
     }
 
     /// The last event of the session before the first entry after `position`. `None` if there is no such entry.
@@ -222,9 +230,10 @@ impl EventQueue {
         session: SessionNumber,
         position: Checkpoint,
     ) -> Option<Sequence> {
-        let from = self
-            .after(position)
-            .max(self.entries.partition_point(|it| it.position.session < session));
+        let mut from = self.after(position);
+        if self.entries.get(from)?.position.session < session {
+            from = self.entries.partition_point(|it| it.position.session < session);
+        }
         self.entries.get(from).map(|entry| entry.previous)
     }
 }
