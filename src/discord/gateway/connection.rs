@@ -26,11 +26,11 @@ use super::{
 };
 use crate::model::ShardId;
 
-/// How many payloads are handled before other tasks get their turn. This takes some tens of microseconds.
+/// How many payloads are handled before other tasks get their turn. This takes some hundred microseconds.
 ///
-/// A larger number spreads the cost of waking two tasks over more payloads. A smaller one keeps the payloads in the
+/// A larger number spreads the cost of waking tasks, and of writing to a bot, over more payloads. A smaller one keeps the payloads in the
 /// processor's caches until they are delivered.
-const BURST: usize = 16;
+const BURST: usize = 64;
 
 /// Reading may pause for the heartbeat interval divided by this, in total between two acknowledged heartbeats, while
 /// the queue is full. TCP then slows Discord down, so that a burst costs no RESUME.

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use uuid::Uuid;
 
 use super::{
@@ -80,15 +80,10 @@ impl<'a> GatewayConnection<'a> {
     ) {
         let (socket, io) = BotSocket::new(socket, accepted.compression);
         let mut connection = Self { gateway, socket, accepted, commands: Vec::new() };
-        let run = async {
-            let Err(end) = Box::pin(connection.talk()).await;
-            connection.close(&end).await;
-        };
-        tokio::select! {
-            biased;
-            () = run => {}
-            never = io => match never {},
-        }
+        // In this task, each write would wake the task itself, and tokio then wakes another thread too.
+        let _io = AbortOnDropHandle::new(tokio::spawn(io));
+        let Err(end) = Box::pin(connection.talk()).await;
+        connection.close(&end).await;
     }
 
     /// Ends the connection. Tells the bot why, unless it has ended it itself.

@@ -45,8 +45,7 @@ pub(in crate::ports::proxy) enum BotMessage {
 }
 
 impl BotSocket {
-    /// Returns the connection, and a future that reads and writes. The future never ends, and must be polled together
-    /// with everything else.
+    /// Returns the connection, and a future that reads and writes. The future never ends.
     pub(in crate::ports::proxy) fn new(
         socket: Socket<impl AsyncRead + AsyncWrite + Unpin>,
         compression: Compression,
