@@ -17,7 +17,9 @@ use super::{
     outgoing,
 };
 use crate::api::ConsumerGroup;
-use crate::bot::{Context, DeliveryPoint, DynBot, Event, HandlerResult, Notice, PendingOutcome};
+use crate::bot::{
+    Context, DeliveryPoint, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
+};
 use crate::gateway::EventTypeFlags;
 use crate::groups::{ConsumerId, DeliverableEvent, Group, Groups, Pool};
 use crate::model::{GuildId, Sequence, Unpoisoned as _};
@@ -154,6 +156,9 @@ impl DynBot for Consumers {
     }
 
     fn deliver(self: Arc<Self>, context: Context, event: Event) -> PendingOutcome {
+        if !self.0.groups.pool().is_wanted(event.name()) {
+            return PendingOutcome::Consumers(async { EventOutcome::Handled }.boxed());
+        }
         let groups = self.0.groups.clone();
         let cancel = move |number, holders: &[ConsumerId]| self.cancel(number, holders);
         let deliverable = DeliverableEvent::new(&context, event);

@@ -131,15 +131,28 @@ impl Pool {
         Self { required, offers: before, absent, ..Self::default() }
     }
 
+    /// Whether any group may want an event of this name.
+    pub(crate) fn is_wanted(&self, name: &str) -> bool {
+        self.required_for(name).next().is_some() || self.wants_copies(name)
+    }
+
+    fn required_for(&self, name: &str) -> impl Iterator<Item = &Group> {
+        let wants = move |group: &&Group| {
+            self.present(group).is_none_or(|members| members.wanted.wants(name))
+        };
+        self.required.iter().filter(|it| !self.is_ceded(it)).filter(wants)
+    }
+
+    fn wants_copies(&self, name: &str) -> bool {
+        self.optional().any(|(_, members)| members.wanted.wants(name))
+    }
+
     /// Offers an event to the required groups that want it. A group without consumers may want it. `None` if no group
     /// wants the event.
     pub(crate) fn offer(&mut self, deliverable: DeliverableEvent) -> Option<Offered> {
         let name = deliverable.event.name();
-        let wants =
-            |group: &&Group| self.present(group).is_none_or(|members| members.wanted.wants(name));
-        let groups: BTreeSet<Group> =
-            self.required.iter().filter(|it| !self.is_ceded(it)).filter(wants).cloned().collect();
-        let wants_copies = self.optional().any(|(_, members)| members.wanted.wants(name));
+        let groups: BTreeSet<Group> = self.required_for(name).cloned().collect();
+        let wants_copies = self.wants_copies(name);
         if groups.is_empty() && !wants_copies {
             return None;
         }
