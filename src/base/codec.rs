@@ -48,7 +48,8 @@ pub fn encode(version: u8, value: &impl Serialize) -> Vec<u8> {
 #[must_use]
 pub fn append(mut bytes: Vec<u8>, version: u8, value: &impl Serialize) -> Vec<u8> {
     bytes.push(version);
-    postcard::to_extend(value, bytes).expect("a Vec takes any length, and our types serialize")
+    // `to_extend` would copy strings byte by byte.
+    postcard::to_io(value, bytes).expect("a Vec takes any length, and our types serialize")
 }
 
 /// Decodes a value whose versions up to `newest` have the same layout.

@@ -36,8 +36,11 @@ const LENGTH_BYTES: usize = 4;
 /// The largest message: a batch of guilds, each as large as a payload of Discord is likely to be.
 const MESSAGE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Messages are collected up to this size, and larger ones are cut into frames of it.
+/// Larger messages are cut into frames of this size.
 const FRAME_BYTES: usize = 64 * 1024;
+
+/// Messages are collected until they have this size, so that the last one usually fits into the same frame.
+const COLLECTED_BYTES: usize = FRAME_BYTES / 8 * 7;
 
 /// How long opening a stream may wait for a connection, before it tries a detour. The session tries again.
 const OPEN_WITHIN: Duration = Duration::from_millis(200);
@@ -191,7 +194,7 @@ async fn send<S: Serialize>(
     let mut bytes = Vec::new();
     while let Some(first) = to_send.recv().await {
         bytes = append(bytes, &first);
-        while bytes.len() < FRAME_BYTES
+        while bytes.len() < COLLECTED_BYTES
             && let Ok(next) = to_send.try_recv()
         {
             bytes = append(bytes, &next);
