@@ -12,7 +12,7 @@ use std::{
 
 use apolo::{
     GuildId, ShardTotal,
-    simulator::{Options, Simulator, world::EventKind},
+    simulator::{EdgeOptions, Options, Simulator, world::EventKind},
 };
 use futures_util::future::try_join_all;
 use tokio::{runtime::Runtime, time::sleep};
@@ -62,10 +62,18 @@ const ROUTES: [(Route, &str); 3] =
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     // The thread of `block_on` causes the events, and the runtime's workers read them.
     Runtime::new()?.block_on(async {
-        compare(report, rounds, 1).await?;
-        compare(report, rounds, 16).await?;
+        for (shards, has_name) in [(1, true), (1, false), (16, true)] {
+            compare(report, rounds, Case { shards, has_name }).await?;
+        }
         fill(report).await
     })
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    shards: u32,
+    /// Whether the simulator has a host name, as Discord has. Shards then reach it over their loopback bridge.
+    has_name: bool,
 }
 
 /// What one route has achieved in one round.
@@ -78,16 +86,17 @@ struct Turn {
     used: (f64, f64),
 }
 
-async fn compare(report: &mut Report, rounds: u32, shards: u32) -> Result<(), Failure> {
+async fn compare(report: &mut Report, rounds: u32, case: Case) -> Result<(), Failure> {
+    let shards = case.shards;
     eprintln!("the gateway with {shards} shards, {rounds} rounds");
-    let cluster = Cluster::start_with(simulator(shards).await?, shards as usize, true).await?;
+    let cluster = Cluster::start_with(simulator(case).await?, shards as usize, true).await?;
     let home = cluster.gather().await?;
     let other = cluster.living().find(|node| *node != home).ok_or("no other node")?;
     let mut turns = ROUTES.map(|_| Vec::new());
     for round in 0..rounds as usize {
         for at in (0..ROUTES.len()).map(|nth| (round + nth) % ROUTES.len()) {
             let turn = match ROUTES[at].0 {
-                Route::Direct => take_turn(&cluster, &simulator(shards).await?, None, shards).await,
+                Route::Direct => take_turn(&cluster, &simulator(case).await?, None, shards).await,
                 route => {
                     let entry = cluster.gateway(if route == Route::Local { home } else { other });
                     take_turn(&cluster, &cluster.simulator, Some(entry), shards).await
@@ -97,7 +106,7 @@ async fn compare(report: &mut Report, rounds: u32, shards: u32) -> Result<(), Fa
         }
     }
     for (own, route) in turns.iter().zip(ROUTES) {
-        add_figures(report, (own, &turns[0]), route, shards);
+        add_figures(report, (own, &turns[0]), route, case);
     }
     Ok(())
 }
@@ -106,13 +115,15 @@ fn add_figures(
     report: &mut Report,
     (own, direct): (&[Turn], &[Turn]),
     (route, name): (Route, &str),
-    shards: u32,
+    Case { shards, has_name }: Case,
 ) {
+    let bridge = if has_name { "" } else { ", no bridge" };
+    let (rate_min, time_max) = if route == Route::Local { (0.9, 0.35) } else { (0.8, 0.6) };
     let is_direct = route == Route::Direct;
     let mut add = |what: &str, unit, goal: Option<Goal>, of: &dyn Fn(&Turn, &Turn) -> f64| {
         let samples = own.iter().zip(direct).map(|(own, direct)| of(own, direct)).collect();
         report.add(
-            format!("shards: {shards}, {name}: {what}"),
+            format!("shards: {shards}{bridge}, {name}: {what}"),
             unit,
             goal.filter(|_| !is_direct),
             samples,
@@ -124,27 +135,32 @@ fn add_figures(
     add("IDENTIFY to the last guild", "ms", Some(Goal::AtMost(3_000.0)), &|it, _| it.loaded_ms);
     if !is_direct {
         let ratio = |own: &Turn, direct: &Turn| own.per_second / direct.per_second;
-        add("events, to direct", "ratio", Some(Goal::AtLeast(0.9)), &ratio);
+        add("events, to direct", "ratio", Some(Goal::AtLeast(rate_min)), &ratio);
         add("nodes, for an event", "µs", None, &|it, _| it.used.0);
+        let goal = Some(Goal::AtMost(time_max));
+        add("nodes, to simulator and client", "ratio", goal, &|it, _| it.used.0 / it.used.1);
     }
     for (at, pace) in PACES.into_iter().enumerate().filter(|_| shards == 1) {
-        for (part, called, most) in [(0.5, "p50", 1.0), (0.99, "p99", 5.0)] {
+        for (part, called) in [(0.5, "p50"), (0.99, "p99")] {
             let of = |turn: &Turn| quantile(&turn.latencies[at], part);
             if is_direct {
                 add(&format!("latency at {pace}/s, {called}"), "ms", None, &|it, _| of(it));
             } else {
                 let what = format!("added latency at {pace}/s, {called}");
-                add(&what, "ms", Some(Goal::AtMost(most)), &|own, direct| of(own) - of(direct));
+                add(&what, "ms", Some(Goal::AtMost(1.0)), &|own, direct| of(own) - of(direct));
             }
         }
     }
 }
 
-async fn simulator(shards: u32) -> Result<Simulator, Failure> {
+async fn simulator(Case { shards, has_name }: Case) -> Result<Simulator, Failure> {
     let recommended_shards = ShardTotal::new(shards)?;
     let options =
         Options { guilds: GUILDS, recommended_shards, event_rate: 0.0, ..Options::default() };
-    Ok(Simulator::start(Options { buffer: Some(3_500), max_concurrency: 64, ..options }).await?)
+    let mut edge = EdgeOptions::default();
+    edge.name = has_name.then(|| "localhost".to_owned());
+    let options = Options { buffer: Some(3_500), max_concurrency: 64, ..options };
+    Ok(Simulator::start_behind(edge, options).await?)
 }
 
 /// Connects a client for each shard to `entry`, or straight to the simulator, and measures them.
@@ -171,6 +187,13 @@ async fn take_turn(
     chat.flood(SENDS_FOR / 4)?;
     chat.finish()?;
 
+    let mut latencies = Vec::new();
+    // Events are told apart by their order, which only holds within a shard.
+    for pace in PACES.into_iter().filter(|_| shards == 1) {
+        chat.pace(pace)?;
+        latencies.push(chat.finish()?);
+    }
+
     let used = || Ok::<_, Failure>((cluster.processor_time()?, processor_time("self")?));
     let (before, began) = (used()?, Instant::now());
     chat.flood(SENDS_FOR)?;
@@ -178,12 +201,6 @@ async fn take_turn(
     let (took, after) = (began.elapsed(), used()?);
     let each = |time: Duration| time.as_secs_f64() * 1e6 / events;
 
-    let mut latencies = Vec::new();
-    // Events are told apart by their order, which only holds within a shard.
-    for pace in PACES.into_iter().filter(|_| shards == 1) {
-        chat.pace(pace)?;
-        latencies.push(chat.finish()?);
-    }
     sleep(PINGED_WITHIN).await;
     try_join_all(clients.into_iter().map(Client::close)).await?;
     let used = (each(after.0 - before.0), each(after.1 - before.1));
@@ -194,7 +211,8 @@ async fn take_turn(
 async fn fill(report: &mut Report) -> Result<(), Failure> {
     let ((shards, limit), (per_second, lasts)) = (FULL_NODE, FILLS);
     eprintln!("filling the backlogs of {shards} shards");
-    let cluster = Cluster::start_with(simulator(shards).await?, shards as usize, true).await?;
+    let case = Case { shards, has_name: true };
+    let cluster = Cluster::start_with(simulator(case).await?, shards as usize, true).await?;
     let home = cluster.gather().await?;
     let url = format!("ws://{}/?v=10&encoding=json", cluster.gateway(home));
     let _client = Client::start(&url, [0, 1], &Arrivals::default(), SLOW_FOR).await?;
