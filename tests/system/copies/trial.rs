@@ -45,6 +45,8 @@ async fn trial(program: &str, script: Script) {
         // In every other round, the bot's machine is also the leader.
         let at = machines.places(0).await[0];
         machines.run(at, &format!("apolo transfer-leader {}", name((at + round % 2) % 3)));
+        // The last failover is over once the bot has caught up. Its library may hold answers back for the rate limit.
+        machines.assert_nothing_lost().await;
         machines.answers().await;
         let began = Instant::now();
         machines.set_silent(at, true);
