@@ -48,7 +48,8 @@ pub(super) struct Server {
 /// Runs until it is dropped.
 pub(super) struct Bot {
     shared: Arc<Shared>,
-    _shards: JoinSet<()>,
+    total: u32,
+    shards: JoinSet<()>,
 }
 
 struct Shared {
@@ -63,15 +64,26 @@ impl Bot {
     pub(super) fn start(servers: Vec<Server>, total: u32) -> Self {
         let shared =
             Arc::new(Shared { servers, arrivals: Mutex::default(), running: RwLock::new(()) });
+        let mut bot = Self { shared, total, shards: JoinSet::new() };
+        bot.start_process();
+        bot
+    }
+
+    /// Identifies anew, as a new process does. Returns the old process, which runs until it is dropped.
+    pub(super) fn start_process(&mut self) -> JoinSet<()> {
         let mut shards = JoinSet::new();
-        for shard in 0..total {
-            let (shared, answers) = (Arc::clone(&shared), JoinSet::new());
-            let shard = [shard, total];
+        for shard in 0..self.total {
+            let (shared, answers) = (Arc::clone(&self.shared), JoinSet::new());
+            let shard = [shard, self.total];
             shards.spawn(
                 BotShard { shared, shard, server: 0, session: None, sequence: 0, answers }.run(),
             );
         }
-        Self { shared, _shards: shards }
+        std::mem::replace(&mut self.shards, shards)
+    }
+
+    pub(super) fn stop_process(&mut self) {
+        self.shards.abort_all();
     }
 
     pub(super) fn arrivals(&self) -> MutexGuard<'_, Arrivals> {

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     Trouble,
+    bot::Bot,
     busy::keep_busy,
     delay::SlowLinks,
     stage::{Roles, Stage, VOLUME_BYTES, group_of},
@@ -27,6 +28,9 @@ const SLOW_SYNC: Duration = Duration::from_millis(200);
 
 const SIGNALS_APART: Duration = Duration::from_millis(100);
 
+/// How long a new process of the bot takes until it connects. A small discord.js bot needs that on a small machine.
+const BOT_STARTS_IN: Duration = Duration::from_secs(1);
+
 /// Figures that the bot can't see.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Observed {
@@ -40,7 +44,7 @@ pub(super) struct Observed {
 
 impl Stage {
     /// Returns when the trouble is over. A killed node stays away.
-    pub(super) async fn cause(&mut self) -> Result<Observed, ClusterError> {
+    pub(super) async fn cause(&mut self, bot: &mut Bot) -> Result<Observed, ClusterError> {
         let (Roles { leader, entry, follower }, lasts) = (self.roles, self.trial.lasts);
         let (all, mut observed) = ([leader, entry, follower], Observed::default());
         match self.trial.trouble {
@@ -84,6 +88,7 @@ impl Stage {
                 sleep(lasts).await;
             }
             Trouble::Upgrade => observed.formats = Some(self.upgrade().await?),
+            Trouble::Deploy => self.deploy(bot).await,
             Trouble::KillFollower => observed.took = self.fail_over(follower).await?,
             Trouble::KillLeader => observed.took = self.fail_over(leader).await?,
             Trouble::Busy => {
@@ -174,6 +179,14 @@ impl Stage {
             sleep(self.trial.lasts).await;
         }
         Ok((before, self.in_newest_format().await?.format))
+    }
+
+    /// Without apolo, the old process must stop first, or both would answer each command.
+    async fn deploy(&mut self, bot: &mut Bot) {
+        self.direct.stop_process();
+        sleep(BOT_STARTS_IN).await;
+        let _old = [self.direct.start_process(), bot.start_process()];
+        sleep(self.trial.lasts.saturating_sub(BOT_STARTS_IN)).await;
     }
 
     /// Returns the time from the kill until the node's shards have resumed.

@@ -93,7 +93,9 @@ impl Outcome {
                 vec![("storm", self.observed.attempts.is_some_and(|it| it <= ATTEMPTS_MAX))]
             }
             T::RestartAll => vec![sessions, ("no events", bot.reached * 4 >= bot.commands)],
-            T::Upgrade => vec![messages, commands, sessions, ("repeats", bot.repeated == 0)],
+            T::Upgrade | T::Deploy => {
+                vec![messages, commands, sessions, ("repeats", bot.repeated == 0)]
+            }
             T::Busy => vec![commands],
         };
         goals.extend([

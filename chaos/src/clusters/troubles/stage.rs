@@ -110,7 +110,7 @@ impl Stage {
         // 1. Events flow through a healthy cluster.
         let Trial { trouble, rate, .. } = self.trial;
         self.form().await?;
-        let bot = self.connect_bot().await?;
+        let mut bot = self.connect_bot().await?;
         let [sent, sent_direct] = [&self.cluster.simulator, &self.direct_discord].map(|discord| {
             let (load, discord) = (Arc::clone(&self.load), Arc::clone(discord));
             tokio::spawn(async move { load.run(&discord, trouble.shards(), rate).await })
@@ -124,7 +124,7 @@ impl Stage {
         let watched = nodes.map(|(name, address)| watch(name, address, cause.as_ref(), &stop));
         let began = UnixMillis::now();
         let (said, observed) = tokio::join!(join_all(watched), async {
-            let observed = self.cause().await;
+            let observed = self.cause(&mut bot).await;
             sleep(AFTER).await;
             stop.cancel();
             observed

@@ -48,6 +48,8 @@ pub enum Trouble {
     RestartAll,
     /// A rolling upgrade from an older binary.
     Upgrade,
+    /// A new process of the bot replaces the old one.
+    Deploy,
     /// `kill -9` of the follower, on a quiet machine.
     KillFollower,
     /// `kill -9` of the leader, on a quiet machine.
@@ -62,7 +64,7 @@ impl Trouble {
     #[must_use]
     pub fn lasts(self, seconds: Option<u64>) -> Duration {
         Duration::from_secs(match self {
-            Self::EntryPause | Self::KillFollower | Self::KillLeader => 3,
+            Self::EntryPause | Self::Deploy | Self::KillFollower | Self::KillLeader => 3,
             Self::SlowSyncsForm | Self::SlowSyncsKill | Self::RestartAll => 15,
             // After each node.
             Self::Upgrade => 3,

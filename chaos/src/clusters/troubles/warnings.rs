@@ -48,6 +48,7 @@ impl Cause {
             T::EntryPause
             | T::RestartAll
             | T::Upgrade
+            | T::Deploy
             | T::KillFollower
             | T::KillLeader
             | T::Busy => return None,
