@@ -24,7 +24,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use super::limits::FULL_SOCKET_PAUSE;
+use super::limits::{FULL_SOCKET_PAUSE, PACKET_MAX};
 
 #[derive(Debug)]
 pub(super) struct PacketSocket {
@@ -88,7 +88,8 @@ impl AsyncUdpSocket for PacketSocket {
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.state.gro_segments()
+        // quinn reserves 32 buffers of this many of the largest packets. The kernel joins no more than 64 KiB.
+        self.state.gro_segments().min(usize::from(u16::MAX.div_ceil(PACKET_MAX)))
     }
 
     fn may_fragment(&self) -> bool {
