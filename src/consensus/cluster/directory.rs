@@ -188,12 +188,13 @@ impl DirectoryState {
                 told = true;
             }
             // 4. Wait until the members change or the next check is due.
+            let is_alone = named.is_empty() && !members.borrow().is_empty();
             let pause = if missing.is_empty() { CHECK_EVERY } else { wait.min(CHECK_EVERY) };
             tokio::select! {
                 biased;
                 // If the list of members is no longer updated, keep the last one.
                 changed = members.changed() => if changed.is_err() { sleep(pause).await },
-                () = sleep(pause) => {}
+                () = sleep(pause), if !is_alone => {}
             }
         }
     }

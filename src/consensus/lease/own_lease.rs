@@ -20,8 +20,12 @@ use crate::log::warn;
 use crate::model::Unpoisoned as _;
 use crate::vital::vital_thread;
 
-/// How often the thread checks the lease: the longest time that a socket stays open, unread, after the lease has ended.
+/// How often the thread checks while there is no lease, because the next one may be short.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
+
+/// The thread sleeps until the lease ends, but at most this long, because a sleep stands still during a suspend. No
+/// lease is shortened to less than this.
+const SLEEP_MAX: Duration = Duration::from_millis(250);
 
 /// This node's lease, which allows it to run shards. Clones share one lease.
 #[derive(Clone, Debug)]
@@ -246,14 +250,16 @@ impl SharedLease {
 }
 
 fn watch(lease: &Weak<SharedLease>) {
+    let mut pause = LOOK_EVERY;
     loop {
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(pause);
         let Some(lease) = lease.upgrade().map(OwnLease) else { return };
         let before = lease.0.generation.load(SeqCst);
         lease.look();
         if lease.0.generation.load(SeqCst) != before && !lease.0.over.load(SeqCst) {
             warn!("the lease has ended: this node runs no shard until it has a new one");
         }
+        pause = lease.left().unwrap_or(SLEEP_MAX).clamp(LOOK_EVERY, SLEEP_MAX);
     }
 }
 

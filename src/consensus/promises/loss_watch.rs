@@ -8,7 +8,7 @@ use std::{
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval, timeout},
+    time::{MissedTickBehavior, interval, timeout_at},
 };
 
 use super::{
@@ -21,7 +21,7 @@ use crate::model::Format;
 use crate::raft::{Electorate, MembershipId};
 use crate::state::{NodeLoss, NodePresence, State};
 
-/// How often the leader looks and asks: a fifth of the margin that is added to a lease.
+/// How often the leader looks and asks while a node is late: a fifth of the margin that is added to a lease.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What is due now, for each life that needs something.
@@ -54,8 +54,8 @@ impl Voter {
                 watch.lead(verdicts).await;
                 verdicts.send_replace(Verdicts::new());
             }
-            if let Ok(Err(_)) = timeout(self.lease.timing().renew_every, leadership.changed()).await
-            {
+            let next = self.raft.beat().next(self.lease.timing().renew_every);
+            if let Ok(Err(_)) = timeout_at(next, leadership.changed()).await {
                 return;
             }
         }
@@ -72,11 +72,14 @@ impl LossWatch<'_> {
         let mut looks = interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut inquiries, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
+        let (mut members, mut leadership) = (own.raft.members(), own.raft.leadership());
         while own.raft.is_leader() {
             let exchange: Option<Exchange> = tokio::select! {
                 biased;
                 Some(exchange) = inquiries.next() => Some(exchange),
                 _ = looks.tick() => None,
+                Ok(()) = members.changed() => { looks.reset_immediately(); continue }
+                Ok(()) = leadership.changed() => continue,
             };
             if let Some(exchange) = &exchange {
                 asked.remove(&exchange.voter);
@@ -92,8 +95,19 @@ impl LossWatch<'_> {
                 inquiries.extend(
                     idle.map(|voter| own.ask(voter, request.clone(), own.lease.timing().ttl / 2)),
                 );
+            } else if self.is_calm(&state) {
+                looks.reset_at(own.raft.beat().next(own.lease.timing().renew_every));
             }
         }
+    }
+
+    /// Whether no node can become suspicious before its next renewal is due.
+    fn is_calm(&self, state: &State) -> bool {
+        let Voter { lease, .. } = self.voter;
+        let lives = state.nodes().keys().filter_map(|node| state.life(*node));
+        self.suspicions.is_empty()
+            && lease.clock().now() >= self.older_leases_end
+            && self.voter.hearings(lives).iter().all(|it| it.stays_sound(lease.timing()))
     }
 
     fn predecessor(&self) -> Option<NodeLoss> {

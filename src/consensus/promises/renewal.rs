@@ -78,6 +78,8 @@ impl Voter {
             let Some(Exchange { voter, sent, answer }) = exchange else {
                 if !self.lease.holds() && asked.len() < HURRIED_MAX {
                     rounds.reset_after(LOOK_EVERY);
+                } else {
+                    rounds.reset_at(self.raft.beat().next(timing.renew_every));
                 }
                 // Otherwise a leader that still hears this node would leave its shards here, where they can't run.
                 if !self.raft.reaches_quorum() {

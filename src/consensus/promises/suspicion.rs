@@ -51,6 +51,13 @@ impl Hearing {
     pub(super) fn is_suspicious(&self, timing: &Timing) -> bool {
         self.silence >= timing.ttl / 2 || self.lag >= timing.ttl || self.last_promise_left.is_some()
     }
+
+    /// Whether the node is not suspicious even if its next renewal does not come.
+    pub(super) fn stays_sound(&self, timing: &Timing) -> bool {
+        let [silence, lag] =
+            [self.silence, self.lag].map(|it| it.saturating_add(timing.renew_every));
+        !Self { silence, lag, ..*self }.is_suspicious(timing)
+    }
 }
 
 impl Suspicion {

@@ -149,6 +149,14 @@ fn verdict(suspicion: &mut Suspicion, now: u64, said: &[Hearing]) -> Option<Verd
 }
 
 #[test]
+fn the_leader_looks_often_before_a_node_can_become_suspicious() {
+    assert!(silent(749).stays_sound(&Timing::LAN));
+    assert!(!silent(750).stays_sound(&Timing::LAN));
+    assert!(!Hearing { lag: ms(1_750), ..silent(0) }.stays_sound(&Timing::LAN));
+    assert!(!Hearing { silence: Duration::MAX, ..silent(0) }.stays_sound(&Timing::LAN));
+}
+
+#[test]
 fn a_loss_begins_after_a_lease_of_silence_unless_another_voter_hears_the_node() {
     let it = &mut Suspicion::default();
 

@@ -19,7 +19,7 @@ use openraft::{
 };
 use tokio::{
     sync::Mutex,
-    time::{Instant, sleep},
+    time::{Instant, sleep_until},
 };
 
 use super::{
@@ -143,7 +143,7 @@ impl RaftHandle {
     async fn campaign_when_due(&self) -> Result<(), Fatal<Types>> {
         let silence = self.elections.silence;
         let random_pause = || silence.mul_f64(rand::random_range(0.5..1.0));
-        let (mut pause, mut vote) = (random_pause(), self.saved_vote());
+        let (mut pause, mut vote, mut ticks) = (random_pause(), self.saved_vote(), true);
         loop {
             // This waits while a vote is being saved, so the pauses begin after the disk's time.
             let leads =
@@ -164,11 +164,22 @@ impl RaftHandle {
             }
             // A node that has voted for itself may lead at any moment.
             let may_lead = saved.is_some_and(|it| it.leader_id.voted_for == self.node);
-            let look = if may_lead { silence / LOOKS_PER_ELECTION } else { silence / 2 };
-            let wait = look.min(contact.campaigns_at(pause) - now);
+            let needs_heartbeats = may_lead && !self.is_alone();
+            // openraft's ticks only time the heartbeats.
+            if std::mem::replace(&mut ticks, needs_heartbeats) != needs_heartbeats {
+                self.raft.runtime_config().tick(ticks);
+            }
+            let look = if needs_heartbeats { silence / LOOKS_PER_ELECTION } else { silence / 2 };
+            let wake = self.beat.next(look).min(contact.campaigns_at(pause));
             drop(contact);
-            sleep(wait).await;
+            sleep_until(wake).await;
         }
+    }
+
+    /// Whether there is no other member, and no lease depends on heartbeats.
+    fn is_alone(&self) -> bool {
+        self.states.borrow().format() >= Format::VOTER_LEASES
+            && self.members.borrow().all().eq([self.node])
     }
 
     /// A leader that is cut off from its quorum falls silent, so that the nodes which still hear it may elect another.

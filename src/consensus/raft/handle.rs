@@ -17,6 +17,7 @@ use crate::{
 };
 
 use super::{
+    beat::Beat,
     durable::Appends,
     elections::Elections,
     error::ProposeError,
@@ -45,6 +46,7 @@ pub struct RaftHandle {
     pub(super) members: watch::Receiver<ClusterMembers>,
     pub(super) failure: watch::Receiver<Option<RaftFailure>>,
     pub(super) pulse: Pulse,
+    pub(super) beat: Beat,
     pub(super) appends: Appends,
     pub(super) log: Weak<Mutex<Tail>>,
     pub(super) elections: Arc<Elections>,
@@ -59,6 +61,11 @@ impl fmt::Debug for RaftHandle {
 }
 
 impl RaftHandle {
+    /// When this node's periodic loops wake.
+    pub(crate) const fn beat(&self) -> Beat {
+        self.beat
+    }
+
     /// The state that this node found on its disk at its start, without key-value data and jobs.
     #[must_use]
     pub fn restored_state(&self) -> Arc<State> {

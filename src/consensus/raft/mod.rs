@@ -18,6 +18,7 @@
 //! followers forward both to the leader. Only the leader changes the members, one change at a time. Finally,
 //! `transfer_leadership` and `shutdown`.
 
+mod beat;
 mod codec;
 mod config;
 mod disk;
@@ -48,6 +49,7 @@ mod types;
 #[cfg(any(test, fuzzing))]
 pub(crate) use network::fuzz;
 
+pub(crate) use beat::Beat;
 pub(crate) use electorate::{Electorate, MembershipId};
 pub use error::{FormError, ProposeError, RaftStartError};
 pub use handle::{AcknowledgedRound, RaftHandle};

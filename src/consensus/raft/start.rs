@@ -11,9 +11,10 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{InitializeError, RaftError},
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::{
+    beat::Beat,
     config::config,
     elections::Elections,
     error::{FormError, RaftStartError},
@@ -117,6 +118,7 @@ impl RaftHandle {
             members: members.subscribe(),
             failure: failure.subscribe(),
             pulse: store.pulse(),
+            beat: Beat(Instant::now()),
             appends,
             log: kept.clone(),
             elections: Arc::new(Elections::new(profile, has_voted)),

@@ -3,11 +3,12 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::{Relay, timers::ClaimTimers};
 use crate::log::{info, warn};
 use crate::model::BotShard;
+use crate::raft::Beat;
 use crate::state::claims::{BacklogNote, ClaimCommand};
 
 /// How often each loop looks for work.
@@ -34,15 +35,19 @@ impl Relay {
         }
     }
 
+    /// When this node's periodic loops wake.
+    pub(crate) fn beat(&self) -> Beat {
+        self.0.raft.beat()
+    }
+
     /// Wakes the connections when the claims change, and lets the backlogs get the events while the bot uses them.
     async fn follow_claims(&self) -> Infallible {
         let (mut states, mut known) = (self.0.raft.cluster_states(), self.claims());
-        let mut check_interval = interval(CHECK_EVERY);
-        check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut due = Instant::now();
         let (backlogs, mut warned) = (self.backlogs(), None::<Instant>);
         loop {
             let is_due = tokio::select! {
-                _ = check_interval.tick() => true,
+                () = sleep_until(due) => true,
                 Ok(()) = states.changed() => false,
             };
             let claims = self.claims();
@@ -50,6 +55,7 @@ impl Relay {
             if !is_due && !has_changed {
                 continue;
             }
+            due = self.beat().next(CHECK_EVERY);
             match (claims.total().is_some(), backlogs.is_serving()) {
                 (true, false) if self.0.groups.cede(|| backlogs.serve(true)) => {
                     info!("the bot's events go to its processes on the cluster's gateway");
@@ -86,7 +92,7 @@ impl Relay {
         };
         let mut recounted = Instant::now();
         loop {
-            sleep(CHECK_EVERY).await;
+            self.beat().tick(CHECK_EVERY).await;
             let (state, is_due) = (self.state(), recounted.elapsed() >= RECOUNT_EVERY);
             let (mut news, mut noted) = (Vec::new(), 0);
             for (shard, epoch, note) in self.backlogs().notes() {
@@ -112,7 +118,7 @@ impl Relay {
     /// of process, if one has asked and no process uses the gateway.
     async fn end_abandoned(&self) -> Infallible {
         loop {
-            sleep(CHECK_EVERY).await;
+            self.beat().tick(CHECK_EVERY).await;
             let claims = self.claims();
             let held =
                 claims.held().filter(|claim| claim.is_at_its_node()).map(|it| (it.node, it.ticket));
@@ -135,7 +141,7 @@ impl Relay {
     async fn keep_time(&self) -> Infallible {
         let mut timers = ClaimTimers::default();
         loop {
-            sleep(CHECK_EVERY).await;
+            self.beat().tick(CHECK_EVERY).await;
             if !self.0.raft.is_leader() {
                 timers = ClaimTimers::default();
                 continue;

@@ -83,10 +83,14 @@ impl LeaseRenewer {
             let seen = *leadership.borrow_and_update();
             let has_reports = !self.reports.borrow().is_empty();
             let sent = async {
-                if has_reports && let Some(sending) = self.renew(seen, timing.ttl) {
+                if !has_reports {
+                    return self.renew_early.notified().await;
+                }
+                if let Some(sending) = self.renew(seen, timing.ttl) {
                     sending.await;
                 }
-                let _ = timeout(timing.renew_every, self.renew_early.notified()).await;
+                // The agent publishes its reports again sooner than this, until they are committed.
+                let _ = timeout(timing.renew_within, self.renew_early.notified()).await;
             };
             tokio::select! {
                 () = sent => {}

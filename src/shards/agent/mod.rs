@@ -86,7 +86,7 @@ use report::guild_count_proposer::GuildCountProposer;
 use report::uncommitted_guild_counts::UncommittedGuildCounts;
 use shard::{HANDLER_GRACE, RunningShard, ShardEnd};
 
-/// How often the shards' progress is reported. After a crash, Discord sends about this much again.
+/// How often the shards' progress is reported. The leader commits small steps less often.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 
 /// Least time between two early reports, which a shard asks for when it is far ahead of its checkpoint. A shard hardly
@@ -236,6 +236,7 @@ impl Agent {
                 changed = states.changed() => if changed.is_err() { break },
                 _ = begun.changed() => {}
                 _ = report_ticks.tick() => {
+                    report_ticks.reset_at(self.raft.beat().next(REPORT_EVERY));
                     self.count_and_report(&state);
                     self.look_for_suspects(Instant::now());
                     self.arrange_copies(&state);

@@ -47,7 +47,7 @@ use tokio_util::sync::CancellationToken;
 use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
 use crate::lease::{LeaderTerm, OwnLease};
 use crate::log::{debug, info};
-use crate::model::{BootEpoch, NodeId};
+use crate::model::{BootEpoch, Format, NodeId, ShardStatus};
 use crate::placement::{self, GatewayReach, NodeGroups};
 use crate::promises::{Verdicts, Voter};
 use crate::raft::{Leadership, Proposer, RaftHandle};
@@ -67,6 +67,9 @@ const RETRY: Duration = Duration::from_millis(100);
 /// How often a leader checks the leases: a quarter of the margin that is added to a lease before its node counts as
 /// lost.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
+
+/// How often a leader looks while all shards run. What time alone brings then, such as balancing, takes seconds.
+const CALM_LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// How often a node that does not lead looks at the state if nothing changes, in case a wake-up was missed.
 const LOOK_AT_LEAST_EVERY: Duration = Duration::from_secs(5);
@@ -201,14 +204,17 @@ impl LeaderLoop {
                 Some(term) => self.lead(term, &state).await,
                 None => Ok(()),
             };
+            let now = Instant::now();
+            let look = match leads {
+                Some(_) => self.next_look(&state, now),
+                None => now + LOOK_AT_LEAST_EVERY,
+            };
             // While the loop sleeps, key-value data that was overwritten must not stay in memory.
             drop(state);
 
             // 3. Sleep until something changes or is due.
-            let now = Instant::now();
-            let look = if leads.is_some() { LOOK_EVERY } else { LOOK_AT_LEAST_EVERY };
             let wake = match done {
-                Ok(()) => self.permit_issuer.wakes_at(now).unwrap_or(now + look).min(now + look),
+                Ok(()) => self.permit_issuer.wakes_at(now).unwrap_or(look).min(look),
                 Err(()) => now + RETRY,
             };
             tokio::select! {
@@ -226,6 +232,17 @@ impl LeaderLoop {
                 () = sleep_until(wake) => {}
             }
         }
+    }
+
+    /// When a leader looks again if nothing changes.
+    fn next_look(&self, state: &State, now: Instant) -> Instant {
+        let is_calm = state.format() >= Format::VOTER_LEASES
+            && self.reach.borrow().lost.is_empty()
+            && state.shards().values().all(|shard| shard.health().status == ShardStatus::Ready)
+            && !state.shards().is_empty();
+        let soon = now + LOOK_EVERY;
+        let look = if is_calm { self.raft.beat().next(CALM_LOOK_EVERY) } else { soon };
+        self.reports.due_at(state, now).map_or(look, |due| due.max(soon).min(look))
     }
 
     /// One round of the leader. A step that proposes something that changes the shards ends the round, because the new

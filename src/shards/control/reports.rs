@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::{task::JoinHandle, time::Instant};
 
-use crate::model::{NodeId, ShardId};
+use crate::model::{Checkpoint, NodeId, Sequence, ShardId};
 use crate::raft::Proposer;
 use crate::state::{Command, ShardReport, State, encode_command};
 
@@ -15,6 +15,13 @@ const ENTRY_MAX: usize = 2_048;
 /// often, and each entry then contains more.
 const BYTES_PER_SECOND: u64 = 10_000_000;
 
+/// The least time before the next entry, while shards only move on by a few events. Each entry costs every node two
+/// syncs and 8 KiB on its disk. If the leader crashes, its shards repeat the events of up to this much more time.
+const QUIET_PAUSE: Duration = Duration::from_millis(600);
+
+/// A checkpoint that has moved further than this is committed at once.
+const QUIET_EVENTS_MAX: u64 = 64;
+
 /// The reports that are not committed yet: the latest of each shard.
 #[derive(Debug, Default)]
 pub(super) struct PendingReports {
@@ -23,6 +30,8 @@ pub(super) struct PendingReports {
     last: Option<ShardId>,
     /// When the next entry may be proposed.
     next: Option<Instant>,
+    /// The same for an entry whose reports [may all wait](may_wait).
+    next_quiet: Option<Instant>,
     /// The present proposal. There is one at a time, so if commits are slow, the next entry contains more.
     committing: Option<JoinHandle<()>>,
 }
@@ -50,7 +59,7 @@ impl PendingReports {
             return;
         }
         let now = Instant::now();
-        if self.next.is_some_and(|next| now < next) {
+        if self.due_at(state, now).is_none_or(|due| now < due) {
             return;
         }
         let entry = self.next_entry(state);
@@ -60,11 +69,20 @@ impl PendingReports {
         let command = Command::Report(entry);
         let members = proposer.raft().members().borrow().all().count();
         self.next = Some(now + report_pause(encode_command(&command).len(), members));
+        self.next_quiet = self.next.max(Some(now + QUIET_PAUSE));
         let proposer = proposer.clone();
         self.committing = Some(tokio::spawn(async move {
             // If this fails, the owners report the same again.
             let _ = proposer.propose(command).await;
         }));
+    }
+
+    /// From when on the waiting reports may be proposed, if there are any.
+    pub(super) fn due_at(&self, state: &State, now: Instant) -> Option<Instant> {
+        let is_quiet = state.resharding().side.is_none()
+            && self.waiting.values().all(|report| may_wait(state, report));
+        let next = if is_quiet { self.next_quiet } else { self.next };
+        (!self.waiting.is_empty()).then(|| next.unwrap_or(now))
     }
 
     /// The waiting reports that contain something new. If they do not fit into one entry, the shards take turns.
@@ -90,6 +108,15 @@ pub fn report_pause(bytes: usize, members: usize) -> Duration {
     Duration::from_micros(micros)
 }
 
+/// Whether the report only moves a checkpoint by a few events.
+fn may_wait(state: &State, report: &ShardReport) -> bool {
+    let Some(shard) = state.shard(report.shard) else { return true };
+    let Checkpoint { session, sequence } = shard.checkpoint();
+    let near =
+        Checkpoint { session, sequence: Sequence(sequence.0.saturating_add(QUIET_EVENTS_MAX)) };
+    report.health.is_none_or(|health| health == shard.health()) && report.checkpoint <= Some(near)
+}
+
 /// Whether the report would change the state. One that was sent again while its entry was being committed does not.
 fn is_news(state: &State, report: &ShardReport) -> bool {
     let Some(shard) = state.shard(report.shard) else { return false };
@@ -104,8 +131,8 @@ mod tests {
 
     use super::*;
     use crate::model::{
-        ApplicationId, BootEpoch, ClusterId, LogIndex, Sequence, Session, SessionId, SessionNumber,
-        ShardTotal,
+        ApplicationId, BootEpoch, ClusterId, LogIndex, Session, SessionId, SessionNumber,
+        ShardHealth, ShardTotal,
     };
     use crate::placement;
     use crate::state::ClusterConfig;
@@ -175,5 +202,23 @@ mod tests {
     fn entries_are_as_far_apart_as_their_bytes_on_all_links_take() {
         assert_eq!(report_pause(24_600, 1_000), Duration::from_millis(2_460));
         assert_eq!(report_pause(600, 3), Duration::from_micros(180));
+    }
+
+    #[test]
+    fn only_small_steps_of_checkpoints_wait_for_the_quiet_pause() {
+        let (state, now) = (state(2), Instant::now());
+        let next_quiet = Some(now + QUIET_PAUSE);
+        let due_at = |waiting: &[ShardReport]| {
+            let mut reports = PendingReports { next_quiet, ..PendingReports::default() };
+            reports.add(waiting.to_vec());
+            reports.due_at(&state, now)
+        };
+        let (near, far) = (all_at(&state, QUIET_EVENTS_MAX), all_at(&state, QUIET_EVENTS_MAX + 1));
+        let health = Some(ShardHealth { guild_count: 1, ..state.shards()[&ShardId(1)].health() });
+
+        assert_eq!(due_at(&[]), None);
+        assert_eq!(due_at(&near), next_quiet);
+        assert_eq!(due_at(&[near[0], far[1]]), Some(now));
+        assert_eq!(due_at(&[near[0], ShardReport { health, ..near[1] }]), Some(now));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::log::{info, warn};
 use crate::model::NodeId;
@@ -26,7 +26,7 @@ async fn plan(raft: RaftHandle) {
     let mut changes = raft.cluster_states();
     drop(changes.wait_for(|state| state.copies().revision > 0).await);
     let (mut memory, began, mut had_host) = (HostMemory::default(), Instant::now(), true);
-    while !matches!(timeout(PLAN_EVERY, changes.changed()).await, Ok(Err(_))) {
+    while !matches!(timeout_at(raft.beat().next(PLAN_EVERY), changes.changed()).await, Ok(Err(_))) {
         let state = changes.borrow().clone();
         memory.observe(&state, raft.members().borrow().all(), began.elapsed());
         if !raft.is_leader() {

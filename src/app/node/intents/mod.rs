@@ -13,10 +13,7 @@ mod tests;
 
 use std::time::Duration;
 
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{RequestError, ReshardRequest};
@@ -72,7 +69,7 @@ async fn run(
 ) {
     let mut logged = None;
     loop {
-        sleep(CHECK_EVERY).await;
+        resharder.raft().beat().tick(CHECK_EVERY).await;
         let (state, now) = (resharder.state(), Instant::now());
         let (situation, config) =
             (Situation::of(&state, resharder.raft().id()), state.cluster_config());

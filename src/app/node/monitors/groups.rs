@@ -5,10 +5,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::consumer::Consumers;
@@ -51,6 +48,7 @@ pub(in crate::app::node) fn ask(
 ) -> impl Future<Output = ()> + Send + use<> {
     let (me, states, leadership) = (member.me, member.raft.states(), member.raft.leadership());
     let peers = PeerStatus::new(me, member.transport.clone());
+    let beat = member.raft.beat();
     let asking = async move {
         let mut answers = BTreeMap::<NodeId, (Instant, NodeGroups)>::new();
         loop {
@@ -64,7 +62,7 @@ pub(in crate::app::node) fn ask(
                 answers.clear();
             }
             heard.send_replace(answers.iter().map(|(node, (_, it))| (*node, it.clone())).collect());
-            sleep(ASK_EVERY).await;
+            beat.tick(ASK_EVERY).await;
         }
     };
     async move {

@@ -7,10 +7,7 @@ use std::{
 };
 
 use futures_util::future::{join, join_all, join4};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, time::Instant};
 
 use crate::agent::ShardRegistry;
 use crate::api::{PathProblem, PathProblemKind};
@@ -54,7 +51,7 @@ impl PathMonitor {
         loop {
             let voters = self.raft.members().borrow().voters.clone();
             let exchanges = join_all(voters.into_iter().map(|voter| self.paths.exchange(voter)));
-            join(exchanges, sleep(EXCHANGE_EVERY)).await;
+            join(exchanges, self.raft.beat().tick(EXCHANGE_EVERY)).await;
         }
     }
 
@@ -62,7 +59,7 @@ impl PathMonitor {
         let mut links = LinkWatch::new(self.profile);
         let (mut received, mut told) = (Received::new(), Told::new());
         loop {
-            sleep(LOOK_EVERY).await;
+            self.raft.beat().tick(LOOK_EVERY).await;
             // 1. Look at this node's own paths.
             let round_trips = self.round_trips();
             received = self.watch_shards(&received, !round_trips.is_empty());

@@ -3,10 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::raft::RaftHandle;
@@ -34,7 +31,7 @@ impl Ticks {
             // If Raft has stopped, the node ends for that reason.
             while raft.turns().await {
                 self.0.send_replace(Instant::now());
-                sleep(EVERY).await;
+                raft.beat().tick(EVERY).await;
             }
         };
         let _ = stop.run_until_cancelled(looking).await;

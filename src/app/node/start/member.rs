@@ -282,7 +282,7 @@ pub(super) async fn watch_lease(lease: OwnLease, raft: RaftHandle, stop: Cancell
         () = stop.cancelled() => return,
         _ = begun.wait_for(|count| *count > 0) => {}
     }
-    while timeout(LOOK_EVERY, stop.cancelled()).await.is_err() {
+    while stop.run_until_cancelled(raft.beat().tick(LOOK_EVERY)).await.is_some() {
         if lease.holds() {
             if told {
                 info!("shards may run again");

@@ -342,6 +342,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
     }
 
     fn check_periodically(&mut self) -> Result<(), Interruption> {
+        self.check_interval.reset_at(self.gateway.relay.beat().next(CHECK_EVERY));
         let (now, state) = (Instant::now(), self.gateway.relay.state());
         if !self.fence.is_down() && !self.awaits_return {
             self.paused_at = None;

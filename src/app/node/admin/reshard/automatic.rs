@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use metrics::counter;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{
     growth::{Retries, Shortage, next_total},
@@ -39,11 +39,11 @@ struct AutoResharder {
 impl Resharder {
     /// Adds shards whenever the bot needs them, and no node objects. Returns when Raft has ended.
     pub(crate) async fn follow_growth(self) {
-        let leadership = self.raft().leadership();
+        let (leadership, beat) = (self.raft().leadership(), self.raft().beat());
         let mut auto = AutoResharder { resharder: self, retries: Retries::default(), begun: None };
         let (mut seen, mut due) = (None, Instant::now());
         while leadership.has_changed().is_ok() {
-            sleep(LOOK_EVERY).await;
+            beat.tick(LOOK_EVERY).await;
             let (state, now) = (auto.resharder.state(), Instant::now());
             let leads = matches!(*leadership.borrow(), Leadership::Leading { .. });
             auto.retries.follow(&state, now);

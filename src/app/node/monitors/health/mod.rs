@@ -18,7 +18,7 @@ use std::{
 };
 
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::groups::OwnGroups;
 use crate::agent::ShardRegistry;
@@ -27,6 +27,7 @@ use crate::consumer::{Consumers, GROUP_DEFAULT};
 use crate::gateway::Interactions;
 use crate::model::{NodeId, Unpoisoned as _, whole_millis};
 use crate::node::start::member::ClusterMember;
+use crate::raft::Beat;
 use crate::store::Pulse;
 use delays::{Delays, TICK};
 pub(in crate::app::node) use gauges::publish;
@@ -94,18 +95,18 @@ impl HealthMonitor {
     }
 
     /// Measures this process, and reads the bot's name. This belongs on the threads that carry the events.
-    async fn measure(self, registry: ShardRegistry) {
+    async fn measure(self, registry: ShardRegistry, beat: Beat) {
         tokio::select! {
             biased;
-            () = self.measure_delays() => {}
+            () = self.measure_delays(beat) => {}
             () = self.follow_name(&registry) => {}
         }
     }
 
-    async fn measure_delays(&self) {
+    async fn measure_delays(&self, beat: Beat) {
         loop {
             self.known().delays.tick(Instant::now());
-            sleep(TICK).await;
+            sleep_until(beat.near(TICK)).await;
         }
     }
 

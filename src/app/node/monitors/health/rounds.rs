@@ -76,8 +76,10 @@ impl HealthMonitor {
         // On the node's own threads, so that a busy bot can't make other nodes look silent.
         let asking = vital("the task that asks for the nodes' health", rounds.run());
         threads.spawn(stop.clone().run_until_cancelled_owned(asking));
-        let measuring =
-            vital("the task that measures delays", self.clone().measure(view.registry.clone()));
+        let measuring = vital(
+            "the task that measures delays",
+            self.clone().measure(view.registry.clone(), member.raft.beat()),
+        );
         tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
     }
 }
@@ -88,6 +90,7 @@ impl HealthRounds {
         loop {
             // 1. Ask the others. Older nodes can't tell their part.
             let (began, state) = (Instant::now(), self.state());
+            let ends = self.raft.beat().next(ROUND);
             let hears_all = state.format() >= Format::VOTER_LEASES || state.nodes().len() == 1;
             if hears_all {
                 self.ask(&state, began).await;
@@ -105,7 +108,7 @@ impl HealthRounds {
             // 3. Tell.
             self.log(&troubles, now);
             self.show(commands, troubles);
-            sleep_until(began + ROUND).await;
+            sleep_until(ends).await;
         }
     }
 
