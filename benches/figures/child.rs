@@ -97,6 +97,21 @@ pub(crate) fn resident(process: &str) -> Result<f64, Failure> {
     memory(process, "VmRSS:")
 }
 
+/// A process's resident memory without the pages of files, such as its program, in bytes.
+pub(crate) fn anonymous(process: &str) -> Result<f64, Failure> {
+    memory(process, "RssAnon:")
+}
+
+/// How many bytes a process has sent to disks, in whole pages. The file system's journal is not included.
+pub(crate) fn written(process: &str) -> Result<f64, Failure> {
+    let io = fs::read_to_string(format!("/proc/{process}/io"))?;
+    Ok(io
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: "))
+        .ok_or("no such field")?
+        .parse()?)
+}
+
 /// The most resident memory that a process has had, in bytes.
 pub(crate) fn peak(process: &str) -> Result<f64, Failure> {
     memory(process, "VmHWM:")

@@ -1,4 +1,4 @@
-//! A cluster of three real nodes (`apolo join`), with a simulated Discord in this process.
+//! A cluster of real nodes (`apolo join`), with a simulated Discord in this process.
 
 use std::{fs, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -21,7 +21,8 @@ use crate::{
     mortal, ports,
 };
 
-const NODES: usize = 3;
+/// The usual number of nodes.
+pub(crate) const NODES: usize = 3;
 
 /// The token for changes through the nodes' API.
 const API_TOKEN: &str = "a.benchmark.api.token";
@@ -70,9 +71,19 @@ impl Cluster {
         shards: usize,
         has_bots: bool,
     ) -> Result<Self, Failure> {
+        Self::start_nodes(simulator, NODES, shards, has_bots).await
+    }
+
+    /// The same with any number of nodes.
+    pub(crate) async fn start_nodes(
+        simulator: Simulator,
+        count: usize,
+        shards: usize,
+        has_bots: bool,
+    ) -> Result<Self, Failure> {
         let directory = TempDir::new()?;
         CertificateAuthority::create(&directory.path().join("ca"), UnixMillis::now())?;
-        let addresses = ports::free(4 * NODES)?;
+        let addresses = ports::free(4 * count)?;
         let nodes = (1..).zip(addresses.chunks(4)).map(|(nth, own)| Node {
             name: format!("node-{nth}"),
             http: own[0],
@@ -84,7 +95,7 @@ impl Cluster {
         let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).build()?;
         let nodes = nodes.collect();
         let mut cluster = Self { simulator, nodes, shards, client, directory, has_bots };
-        for node in 0..NODES {
+        for node in 0..count {
             cluster.launch(node)?;
         }
         let all = |truth: &_| established(truth) == shards;
@@ -100,8 +111,8 @@ impl Cluster {
             .map(|address| if self.has_bots { address.to_string() } else { "none".to_owned() });
         let child = mortal::command(env!("CARGO_BIN_EXE_apolo"), &log)?
             .arg("join")
-            .args(peers)
-            .args(["--expect", &NODES.to_string(), "--name", &node.name])
+            .args(&peers)
+            .args(["--expect", &peers.len().to_string(), "--name", &node.name])
             .args(["--http-addr", &node.http.to_string(), "--quic-addr", &node.quic.to_string()])
             .args(["--total-shards", &self.shards.to_string(), "--log-format", "json"])
             .args(["--bot-addr", "none", "--discord-addr", &discord, "--gateway-addr", &gateway])
@@ -149,13 +160,13 @@ impl Cluster {
         let mut asked = None;
         loop {
             let view = self.view().await;
-            if let Some(view) = view.filter(is_whole) {
+            if let Some(view) = view.filter(|view| is_whole(view, self.nodes.len())) {
                 let leads = |node: usize| {
                     let row = view.nodes.iter().find(|row| row.name == self.nodes[node].name);
                     row.is_some_and(|row| row.role == RaftRole::Leader)
                 };
                 let home = asked.filter(|node| !leads(*node));
-                let home = home.or_else(|| (0..NODES).find(|node| !leads(*node)));
+                let home = home.or_else(|| (0..self.nodes.len()).find(|node| !leads(*node)));
                 let home = home.ok_or("everybody leads")?;
                 // A node that has just started answers before it knows the others.
                 if asked != Some(home) && self.empty_all_but(home).await.is_ok() {
@@ -183,7 +194,7 @@ impl Cluster {
     }
 
     /// Drains all other nodes. A drained node still gets shards if no other node can run them.
-    async fn empty_all_but(&self, home: usize) -> Result<(), Failure> {
+    pub(crate) async fn empty_all_but(&self, home: usize) -> Result<(), Failure> {
         for (nth, node) in self.nodes.iter().enumerate() {
             let change = if nth == home { "undrain" } else { "drain" };
             let url = format!("http://{}/api/v1/{change}/{}", self.nodes[home].http, node.name);
@@ -207,7 +218,7 @@ impl Cluster {
 
     /// The nodes that run.
     pub(crate) fn living(&self) -> impl Iterator<Item = usize> {
-        (0..NODES).filter(|node| self.nodes[*node].process.is_some())
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].process.is_some())
     }
 
     /// A node's resident memory, in bytes.
@@ -225,7 +236,8 @@ impl Cluster {
         self.living().map(|node| processor_time(&self.process(node)?)).sum()
     }
 
-    fn process(&self, node: usize) -> Result<String, Failure> {
+    /// The id of a node's process.
+    pub(crate) fn process(&self, node: usize) -> Result<String, Failure> {
         let process = self.nodes[node].process.as_ref().and_then(Child::id);
         Ok(process.ok_or("the node is dead")?.to_string())
     }
@@ -233,7 +245,7 @@ impl Cluster {
     /// The log lines of all nodes since this time.
     pub(crate) fn lines(&self, since: f64) -> Result<Vec<Line>, Failure> {
         let mut lines = Vec::new();
-        for node in 0..NODES {
+        for node in 0..self.nodes.len() {
             let text = fs::read_to_string(self.log(node))?;
             let fields = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             let timed = fields.filter_map(|fields| {
@@ -253,8 +265,8 @@ impl Line {
 }
 
 /// Whether all nodes are there and one of them leads.
-fn is_whole(view: &StatusView) -> bool {
+fn is_whole(view: &StatusView, nodes: usize) -> bool {
     view.leader.is_some()
-        && view.nodes.iter().filter(|row| !row.lost).count() == NODES
+        && view.nodes.iter().filter(|row| !row.lost).count() == nodes
         && view.nodes.iter().any(|row| row.role == RaftRole::Leader)
 }

@@ -11,6 +11,7 @@
 
 mod bullmq;
 mod child;
+mod churn;
 mod cluster;
 mod commits;
 mod etcd;
@@ -30,6 +31,7 @@ mod million;
 mod mortal;
 mod ports;
 mod process;
+mod quiet;
 mod recording;
 mod replay;
 mod report;
@@ -106,9 +108,12 @@ What the figures of the cluster mean:
   scale        the time that the planner and the state take with 1,000 nodes and 16,384 shards, the bytes of a snapshot,
                and what the checkpoints of a tick put into the log if every shard has progressed.";
 
-/// Groups of figures.
+/// Groups of figures, in the order in which they are measured.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Group {
+    // The memory of child processes is measured first, before this process needs memory itself.
+    /// Resident memory of an idle shard, and with a full key-value store.
+    Memory,
     /// Events a second from the socket to a handler, beside a bare twilight-gateway loop.
     Throughput,
     /// Events for a second of processor time, beside discord.js and discord.py (needs what `.ci/run` installs in
@@ -116,10 +121,12 @@ enum Group {
     Libraries,
     /// Latency, events a second and memory on the cluster's gateway, beside a client that is connected directly.
     Gateway,
+    /// Processor time, writes and memory of one node and of three, without events and with 20 a second.
+    Quiet,
+    /// A leader's memory through 1,000 drains and 1,000 restarts of the bot.
+    Churn,
     /// Latency, requests a second and memory of REST requests through a node, beside direct ones.
     Rest,
-    /// Resident memory of an idle shard, and with a full key-value store.
-    Memory,
     /// From start to READY, and from a kill to RESUMED, with 64 shards.
     Starts,
     /// 448 shards with 1,000,000 guilds.
@@ -148,6 +155,33 @@ enum Group {
     Jobs,
     /// Planner, state and log of 1,000 nodes with 16,384 shards: pure functions on one core.
     Scale,
+}
+
+impl Group {
+    fn measure(self, report: &mut Report, rounds: u32) -> Result<(), Failure> {
+        match self {
+            Self::Memory => memory::measure(report, rounds),
+            Self::Throughput => throughput::measure(report, rounds),
+            Self::Libraries => libraries::measure(report, rounds),
+            Self::Gateway => gateway::measure(report, rounds),
+            Self::Quiet => quiet::measure(report, rounds),
+            Self::Churn => churn::measure(report),
+            Self::Rest => rest::measure(report, rounds),
+            Self::Starts => starts::measure(report, rounds),
+            Self::Volume => volume::measure(report),
+            Self::Guilds => guilds::measure(report, rounds),
+            Self::GuildEvents => throughput::with_copy(report, rounds),
+            Self::MillionGuilds => million::measure(report),
+            Self::Commits => commits::measure(report, rounds),
+            Self::LeaderKill => leader_kill::measure(report, rounds),
+            Self::Resume => resume::measure(report, rounds),
+            Self::Ipc => ipc::measure(report, rounds),
+            Self::Storm => ipc::measure_storm(report, rounds),
+            Self::Kv => kv::measure(report, rounds),
+            Self::Jobs => jobs::measure(report, rounds),
+            Self::Scale => scale::measure(report, rounds),
+        }
+    }
 }
 
 fn main() -> ExitCode {
@@ -182,60 +216,8 @@ fn measure(options: &Options) -> Result<Report, Failure> {
         throughput::profile(&mut report, name, rounds)?;
         return Ok(report);
     }
-    // The memory of child processes is measured first, before this process needs memory itself.
-    if wanted(Group::Memory) {
-        memory::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Throughput) {
-        throughput::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Libraries) {
-        libraries::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Gateway) {
-        gateway::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Rest) {
-        rest::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Starts) {
-        starts::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Volume) {
-        volume::measure(&mut report)?;
-    }
-    if wanted(Group::Guilds) {
-        guilds::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::GuildEvents) {
-        throughput::with_copy(&mut report, rounds)?;
-    }
-    if wanted(Group::MillionGuilds) {
-        million::measure(&mut report)?;
-    }
-    if wanted(Group::Scale) {
-        scale::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Commits) {
-        commits::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::LeaderKill) {
-        leader_kill::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Resume) {
-        resume::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Ipc) {
-        ipc::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Storm) {
-        ipc::measure_storm(&mut report, rounds)?;
-    }
-    if wanted(Group::Kv) {
-        kv::measure(&mut report, rounds)?;
-    }
-    if wanted(Group::Jobs) {
-        jobs::measure(&mut report, rounds)?;
+    for group in Group::value_variants().iter().filter(|group| wanted(**group)) {
+        group.measure(&mut report, rounds)?;
     }
     if let Some(file) = &options.json {
         fs::write(file, report.json()?)?;
