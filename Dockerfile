@@ -6,13 +6,13 @@ ARG RUST_IMAGE=rust:1.95-slim-trixie
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian13:nonroot
 
 # Every manifest of the context beside sources that say nothing: the same files for as long as no dependency changes, so
-# that the layer which builds the dependencies is taken from the cache. `patches` holds dependencies, and stays whole.
+# that the layer which builds the dependencies is taken from the cache. `deploy/patches` has dependencies, and stays whole.
 FROM ${RUST_IMAGE} AS manifests
 WORKDIR /src
 COPY . .
-RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -path './patches/*' -delete && \
+RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -path './deploy/patches/*' -delete && \
     find . -type d -empty -delete && \
-    find . -name Cargo.toml ! -path './patches/*' -execdir mkdir -p src ';' \
+    find . -name Cargo.toml ! -path './deploy/patches/*' -execdir mkdir -p src ';' \
         -execdir sh -c 'echo "//! Nothing yet." | tee src/lib.rs src/main.rs && echo "fn main() { }" >> src/main.rs' ';'
 
 FROM ${RUST_IMAGE} AS build
@@ -32,7 +32,7 @@ COPY . .
 # The context has no .git. To have nodes show their commit: --build-arg APOLO_COMMIT="$(git rev-parse HEAD)".
 ARG APOLO_COMMIT=
 # cargo goes by times, and what stood in was younger than the sources.
-RUN find . -type f ! -path './patches/*' -exec touch {} + && \
+RUN find . -type f ! -path './deploy/patches/*' -exec touch {} + && \
     bin=${BIN:-$(sed -n '0,/^name *= *"\(.*\)"/s//\1/p' "$BOT_DIR/Cargo.toml")} && \
     cargo build --release --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin "$bin" && \
     mkdir -p /image/usr/local/bin /image/var/lib/apolo && \
