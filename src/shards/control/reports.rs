@@ -17,7 +17,7 @@ const BYTES_PER_SECOND: u64 = 10_000_000;
 
 /// The least time before the next entry, while shards only move on by a few events. Each entry costs every node two
 /// syncs and 8 KiB on its disk. If the leader crashes, its shards repeat the events of up to this much more time.
-const QUIET_PAUSE: Duration = Duration::from_millis(600);
+const QUIET_PAUSE: Duration = Duration::from_millis(700);
 
 /// A checkpoint that has moved further than this is committed at once.
 const QUIET_EVENTS_MAX: u64 = 64;
