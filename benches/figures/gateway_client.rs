@@ -76,8 +76,10 @@ impl Client {
                     Some("READY") => {
                         awaited = payload["d"]["guilds"].as_array().map_or(0, Vec::len)
                     }
-                    Some("GUILD_CREATE") if awaited > 1 => awaited -= 1,
-                    Some("GUILD_CREATE") => drop(loaded.take().map(|loaded| loaded.send(()))),
+                    Some("GUILD_CREATE" | "GUILD_DELETE") if awaited > 1 => awaited -= 1,
+                    Some("GUILD_CREATE" | "GUILD_DELETE") => {
+                        drop(loaded.take().map(|loaded| loaded.send(())))
+                    }
                     Some("MESSAGE_CREATE") => arrivals.lock().push(Instant::now()),
                     _ => {}
                 }
