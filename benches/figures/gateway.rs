@@ -143,9 +143,8 @@ fn add_figures(
     for (at, pace) in PACES.into_iter().enumerate().filter(|_| shards == 1) {
         for (part, called) in [(0.5, "p50"), (0.99, "p99")] {
             let of = |turn: &Turn| quantile(&turn.latencies[at], part);
-            if is_direct {
-                add(&format!("latency at {pace}/s, {called}"), "ms", None, &|it, _| of(it));
-            } else {
+            add(&format!("latency at {pace}/s, {called}"), "ms", None, &|it, _| of(it));
+            if !is_direct {
                 let what = format!("added latency at {pace}/s, {called}");
                 add(&what, "ms", Some(Goal::AtMost(1.0)), &|own, direct| of(own) - of(direct));
             }
