@@ -7,7 +7,7 @@ use twilight_model::gateway::{
     payload::incoming::{GuildCreate, MessageCreate},
 };
 
-use super::{Event, one_pass, route::data_within};
+use super::{Event, one_pass};
 use crate::gateway::EventName;
 use crate::model::data_within;
 use crate::model::{

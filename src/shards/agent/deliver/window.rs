@@ -418,8 +418,7 @@ mod tests {
 
     #[test]
     fn early_reports_are_spaced_unless_events_wait_for_them() {
-        for (size, is_spaced) in [(Plain, false), (WithBacklog, false), (WindowSize::Endless, true)]
-        {
+        for (size, is_spaced) in [(Plain, false), (WithBacklog, false), (Endless, true)] {
             let (mut window, now) = (running(), Instant::now());
             window.note_taken(Sequence(1_000));
 
