@@ -78,7 +78,7 @@ impl Client {
                     }
                     Some("GUILD_CREATE" | "GUILD_DELETE") if awaited > 1 => awaited -= 1,
                     Some("GUILD_CREATE" | "GUILD_DELETE") => {
-                        drop(loaded.take().map(|loaded| loaded.send(())))
+                        _ = loaded.take().map(|loaded| loaded.send(()))
                     }
                     Some("MESSAGE_CREATE") => arrivals.lock().push(Instant::now()),
                     _ => {}
