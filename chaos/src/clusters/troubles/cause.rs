@@ -31,6 +31,9 @@ const SIGNALS_APART: Duration = Duration::from_millis(100);
 /// How long a new process of the bot takes until it connects. A small discord.js bot needs that on a small machine.
 const BOT_STARTS_IN: Duration = Duration::from_secs(1);
 
+/// Discord would refuse the direct bot's new process sooner after its first start.
+const IDENTIFIES_APART: Duration = Duration::from_secs(5);
+
 /// Figures that the bot can't see.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Observed {
@@ -183,6 +186,7 @@ impl Stage {
 
     /// Without apolo, the old process must stop first, or both would answer each command.
     async fn deploy(&mut self, bot: &mut Bot) {
+        sleep(IDENTIFIES_APART).await;
         self.direct.stop_process();
         sleep(BOT_STARTS_IN).await;
         let _old = [self.direct.start_process(), bot.start_process()];
