@@ -211,6 +211,21 @@ test("each request runs once through a deploy, and through the stop of a node", 
   assert.deepEqual([...old.got, ...next.got].sort((one, other) => one - other), [...answers.keys()]);
 });
 
+test("a request waits for a process that returns only after its node has stopped", async () => {
+  await stage.isWhole();
+  const [first, website] = [await bot("first", 0, nodes[2].url), await connect(nodes[1].url)];
+  await until("it answers", () => website.request(0, "note", -1).catch(() => {}));
+  const asking = keepAsking((nth) => website.request(0, "note", nth, { timeout: 90_000 }));
+
+  nodes[2].process.kill();
+  await once(nodes[2].process, "exit");
+  nodes[2].start();
+  const before = first.got.length;
+  await until("it answers again", () => first.got.length > before + 10);
+
+  assert.deepEqual(new Set(await asking.stop()), new Set(["first"]));
+});
+
 test("after a node's crash, guilds are found, and only an idempotent request is repeated", async () => {
   await stage.isWhole();
   let [node, finish] = [1];

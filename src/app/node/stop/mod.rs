@@ -22,6 +22,7 @@ use super::{Node, NodeError, start::member::ClusterMember};
 use crate::agent::JOBS_WITHIN;
 use crate::kubernetes::Pod;
 use crate::log::{error, info, warn};
+use crate::state::{Command, claims::ClaimCommand};
 use leave::RemovalFailure;
 
 /// How long the agent may take to stop. After that, its tasks are dropped.
@@ -33,6 +34,9 @@ const MESSAGES_WITHIN: Duration = Duration::from_millis(250);
 
 /// How long the processes on the cluster's gateway may take to read their last events, and their claims to be released.
 const RELEASES_WITHIN: Duration = Duration::from_secs(8);
+
+/// How long the stop waits until the mailboxes are closed. Without a quorum, they never are.
+const MAILBOXES_WITHIN: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Stops a node whose data directory is an old copy, and quarantines the directory.
@@ -144,6 +148,7 @@ impl Node {
         self.draining.cancel();
         self.member.make_room_for_the_stop();
         self.services.queries.messages.send_processes_away().await;
+        close_mailboxes(&self.member).await;
         self.stop.agent.cancel();
         if timeout(STOP_WITHIN, self.agent).await.is_err() {
             warn!("the shards did not stop in time");
@@ -186,6 +191,16 @@ impl Node {
         self.member.hand_leadership_over().await;
         self.http.stop().await;
         self.member.leave().await;
+    }
+}
+
+/// Lets messages wait at their senders until the processes have connected elsewhere. One that is sent to a node as it
+/// ends would fail, because the sender can't know whether it has run.
+async fn close_mailboxes(ClusterMember { raft, me, .. }: &ClusterMember) {
+    let has_any = raft.states().borrow().has_mailboxes_at(*me);
+    let close = Command::Claims(ClaimCommand::CloseMailboxes(*me));
+    if has_any && !matches!(timeout(MAILBOXES_WITHIN, raft.propose(close)).await, Ok(Ok(_))) {
+        warn!("could not tell the cluster that this node takes no more messages, so some may fail");
     }
 }
 

@@ -44,6 +44,8 @@ pub enum ClaimCommand {
     NoteIdentify(IdentifyFields),
     /// A process takes the messages for the bot shards with these indexes. Needs format 10.
     OpenMailboxes(Vec<(u32, Mailbox)>),
+    /// A stopping node takes no more messages. Needs format 10.
+    CloseMailboxes(NodeId),
 }
 
 /// What an entry node reports about a claim.

@@ -26,6 +26,18 @@ impl State {
         (is_present && is_open).then_some((mailbox, claim.epoch))
     }
 
+    pub(crate) fn has_mailboxes_at(&self, node: NodeId) -> bool {
+        self.mailboxes.values().any(|mailbox| mailbox.node == node)
+    }
+
+    pub(super) fn close_mailboxes(&mut self, node: NodeId) -> Outcome {
+        if !self.has_mailboxes_at(node) {
+            return Outcome::Stale;
+        }
+        self.mailboxes.retain(|_, mailbox| mailbox.node != node);
+        Outcome::Applied
+    }
+
     pub(super) fn open_mailboxes(&mut self, opened: Vec<(u32, Mailbox)>) -> Outcome {
         let mut outcome = Outcome::Stale;
         for (index, new) in opened {

@@ -274,6 +274,7 @@ impl State {
         let outcome = match command {
             ClaimCommand::NoteBacklogs(notes) => return self.note_backlogs(notes),
             ClaimCommand::OpenMailboxes(opened) => return self.open_mailboxes(opened),
+            ClaimCommand::CloseMailboxes(node) => return self.close_mailboxes(node),
             ClaimCommand::NoteIdentify(_) if self.format < Format::IDENTIFY_FIELDS => {
                 return Outcome::Stale;
             }

@@ -270,6 +270,20 @@ fn open_mailbox(of: u64, node: u64, connection: u64) -> ClaimCommand {
 }
 
 #[test]
+fn a_stopping_node_closes_only_its_own_mailboxes() {
+    let (mut cluster, close) = (Cluster::new(), |node| ClaimCommand::CloseMailboxes(NodeId(node)));
+    cluster.apply(Command::RaiseFormat(Format::MAILBOXES));
+    cluster.identify(1, (0, 1), ClaimRequest::Takeover);
+    cluster.claims(open_mailbox(1, 2, 3));
+
+    assert_eq!(cluster.claims(close(1)), Outcome::Stale);
+    assert_eq!(cluster.claims(close(2)), Outcome::Applied);
+
+    assert!(!cluster.0.has_mailboxes_at(NodeId(2)));
+    assert_eq!(crate::codec::encode(1, &close(2)), b"\x01\x0a\x02");
+}
+
+#[test]
 fn a_mailbox_keeps_its_bytes_and_is_stored_from_format_10_on() {
     let (mut cluster, open) = (Cluster::new(), open_mailbox(1, 2, 3));
     cluster.identify(1, (0, 1), ClaimRequest::Takeover);
