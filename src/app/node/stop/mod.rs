@@ -148,7 +148,7 @@ impl Node {
         self.draining.cancel();
         self.member.make_room_for_the_stop();
         self.services.queries.messages.send_processes_away().await;
-        close_mailboxes(&self.member).await;
+        Box::pin(close_mailboxes(&self.member)).await;
         self.stop.agent.cancel();
         if timeout(STOP_WITHIN, self.agent).await.is_err() {
             warn!("the shards did not stop in time");
