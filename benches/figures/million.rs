@@ -1,4 +1,4 @@
-//! The copies of a million guilds on three nodes, with a bot on the gateway of one.
+//! The copies of a million guilds on three nodes.
 
 use std::time::Duration;
 
@@ -6,7 +6,6 @@ use apolo::{
     ShardTotal,
     simulator::{Options, Simulator},
 };
-use futures_util::future::try_join_all;
 use tokio::{
     runtime::Runtime,
     time::{Instant, sleep},
@@ -16,16 +15,10 @@ use crate::{
     Failure,
     child::{established, until},
     cluster::Cluster,
-    gateway_client::{Arrivals, Client},
     report::{Goal, Report},
 };
 
 const SHARDS: u32 = 448;
-
-const BOT_SHARDS: u32 = 64;
-
-/// The node that has the connections of the bot. It is never killed.
-const ENTRY: usize = 2;
 
 const GUILDS: u64 = 1_000_000;
 
@@ -68,12 +61,6 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
     let mut cluster = Cluster::start_with(simulator, SHARDS as usize, true).await?;
     add(report, "first start to all READY", began.elapsed());
     tell_copies(report, &cluster, "first start", began).await?;
-    let url = format!("ws://{}/?v=10&encoding=json", cluster.gateway(ENTRY));
-    let (began, arrivals, mut bot) = (Instant::now(), Arrivals::default(), Vec::new());
-    for index in 0..BOT_SHARDS {
-        bot.push(Client::start(&url, [index, BOT_SHARDS], &arrivals, Duration::ZERO).await?);
-    }
-    add(report, "the bot gets its guilds, shard after shard", began.elapsed());
     let (mut bytes, mut resident) = (Vec::new(), Vec::new());
     for node in cluster.living() {
         let size = cluster.gauge(node, "apolo_guild_copies_bytes").await;
@@ -82,7 +69,6 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
     }
     report.add(format!("{NAME}: copies on a node's disk"), "GB", None, bytes);
     report.add(format!("{NAME}: a node, resident"), "MB", None, resident);
-    tell_peaks(report, &cluster, "first start")?;
 
     // 2. A node is killed, and starts at once.
     let began = Instant::now();
@@ -98,8 +84,6 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
     resumed(&cluster).await?;
     add(report, "loss of a node to all RESUMED", began.elapsed());
     tell_copies(report, &cluster, "loss of a node", began).await?;
-    tell_peaks(report, &cluster, "loss of a node")?;
-    try_join_all(bot.into_iter().map(Client::close)).await?;
 
     for (rule, broken) in cluster.simulator.truth().broken {
         eprintln!("  broken: {rule:?}: {broken:?}");
@@ -109,13 +93,6 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
 
 fn add(report: &mut Report, what: &str, took: Duration) {
     report.add(format!("{NAME}: {what}"), "s", None, vec![took.as_secs_f64()]);
-}
-
-fn tell_peaks(report: &mut Report, cluster: &Cluster, after: &str) -> Result<(), Failure> {
-    let peaks = cluster.living().map(|node| Ok(cluster.peak(node)? / 1e6));
-    let peaks = peaks.collect::<Result<_, Failure>>()?;
-    report.add(format!("{NAME}: a node's peak after the {after}"), "MB", None, peaks);
-    Ok(())
 }
 
 /// Waits until the shards of a node that was killed are connected again.
