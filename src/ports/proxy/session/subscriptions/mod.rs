@@ -204,6 +204,11 @@ impl Subscriptions {
             ToEntry::Delivery(Delivery::Relieved) => {
                 feed.stage = FeedStage::Relieved(now + RELIEVED_WITHIN)
             }
+            // The owner itself was slow to list the guilds, and the process had nothing to read.
+            ToEntry::Delivery(Delivery::Overrun) if matches!(feed.stage, FeedStage::Asked) => {
+                self.detach(shard);
+                return Some(OwnerNews::Detached(shard));
+            }
             ToEntry::Delivery(Delivery::Overrun) => return Some(OwnerNews::Overrun(shard)),
             // Without the guilds that the process has, joins and leaves can't be told apart.
             ToEntry::Outdated if feed.needs == Needs::List => return Some(OwnerNews::Unresumable),

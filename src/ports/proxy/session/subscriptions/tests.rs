@@ -187,3 +187,22 @@ fn an_interaction_overtakes_only_a_long_queue_of_unwritten_events() {
         assert_eq!(rig.subscriptions.next_early_event().is_some(), overtakes);
     }
 }
+
+#[test]
+fn an_owner_whose_backlog_overruns_before_it_has_listed_the_guilds_is_asked_again() {
+    let (mut rig, slow) = Rig::new(Needs::Guilds);
+
+    let news = rig.take(&slow, ToEntry::Delivery(Delivery::Overrun));
+
+    assert!(matches!(news, Some(OwnerNews::Detached(SHARD))));
+    assert_eq!(rig.follow(1).unwrap().subscribe.needs, Needs::Guilds);
+}
+
+#[test]
+fn a_backlog_that_overruns_while_events_flow_ends_the_session() {
+    let (mut rig, owner) = Rig::new(Needs::Nothing);
+
+    let news = rig.take(&owner, ToEntry::Delivery(Delivery::Overrun));
+
+    assert!(matches!(news, Some(OwnerNews::Overrun(SHARD))));
+}
