@@ -173,6 +173,11 @@ impl RaftHandle {
         matches!(*self.leadership.borrow(), Leadership::Leading { .. })
     }
 
+    /// The term of the leader that wrote the last applied entry.
+    pub(crate) fn applied_term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().last_applied.map_or(0, |id| id.leader_id.term)
+    }
+
     /// The id of this node.
     #[must_use]
     pub const fn id(&self) -> NodeId {

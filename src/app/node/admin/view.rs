@@ -151,7 +151,8 @@ impl NodeView {
             format: state.format(),
             application: state.cluster_config().map(|config| config.application.0.to_string()),
             never_started: self.never_started(state),
-            term: state.lead().map_or(0, |lead| lead.term),
+            // The state names no leader during a transfer.
+            term: state.lead().map_or_else(|| self.raft.applied_term(), |lead| lead.term),
             leader: self.core.leader_name(),
             lease: self.lease.holds(),
             lacks: self.lacks(),
