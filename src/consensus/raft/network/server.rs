@@ -144,9 +144,16 @@ impl RaftServer {
             warn!(%node, %format, "a node can't read the cluster's data format; update apolo there");
             return RaftReply::AskElsewhere(None);
         }
-        info!(%node, "a node joins as a learner");
         match self.handle.add_learner(node).await {
-            Ok(()) => RaftReply::Admitted,
+            Ok(()) => {
+                info!(%node, "a node joins as a learner");
+                RaftReply::Admitted
+            }
+            // The node asks several times a second, and the log already says that the quorum is lost.
+            Err(error) if !self.handle.reaches_quorum() => {
+                debug!(%node, %error, "could not admit the node without a quorum");
+                RaftReply::AskElsewhere(None)
+            }
             Err(error) => {
                 warn!(%node, %error, "could not admit the node; it will ask again");
                 RaftReply::AskElsewhere(None)
