@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     account::Account,
-    cluster::{Cluster, ClusterError, ClusterOptions, LOAD, WELL_WITHIN, established},
+    cluster::{Cluster, ClusterError, ClusterOptions, LOAD, WELL_WITHIN},
 };
 use crate::powerloss::{Loss, Volume, VolumeOptions};
 
@@ -89,7 +89,11 @@ pub async fn wipe_majority(options: &ClusterOptions) -> Result<Vec<String>, Clus
     for nth in 1..options.nodes {
         cluster.nodes.start(nth)?;
     }
-    cluster.until("nobody runs a shard", WELL_WITHIN, |truth| established(truth) == 0).await?;
+    lapsed(&cluster, 0).await?;
+    // Paused shards keep their connections, so only the bots' records show whether a shard runs.
+    let handled = || cluster.nodes.lives().iter().map(|life| life.records.len()).sum::<usize>();
+    sleep(LOAD).await;
+    let before = handled();
     let mut said = Vec::new();
     let began = Instant::now();
     while began.elapsed() < HOLD_STILL {
@@ -105,12 +109,22 @@ pub async fn wipe_majority(options: &ClusterOptions) -> Result<Vec<String>, Clus
         }
         sleep(LOOK_EVERY).await;
     }
-    let up = established(&cluster.simulator.truth());
-    if up == 0 {
-        Ok(said)
-    } else {
-        Err(cluster.late("nobody runs a shard", HOLD_STILL, up.to_string()))
+    match handled() - before {
+        0 => Ok(said),
+        more => Err(cluster.late("nobody runs a shard", HOLD_STILL, format!("{more} events"))),
     }
+}
+
+/// Waits until a node says that it has no lease.
+async fn lapsed(cluster: &Cluster, nth: usize) -> Result<(), ClusterError> {
+    let began = Instant::now();
+    while cluster.nodes.view_of(nth).await.is_none_or(|view| view.lease) {
+        if began.elapsed() > WELL_WITHIN {
+            return Err(cluster.late("the lease ends", WELL_WITHIN, "it goes on".to_owned()));
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(())
 }
 
 /// Copies the data directory of a killed node, restarts the node for a while, kills it again, and restores the copy.
