@@ -11,8 +11,8 @@ use crate::{
     report::Report,
 };
 
-/// How many drains there are, and how many restarts.
-const CYCLES: usize = 1_000;
+/// How many drains there are, and how many restarts. They fill Raft's log for two snapshots.
+const CYCLES: usize = 3_000;
 
 /// How many cycles share a figure.
 const PART: usize = 100;

@@ -32,6 +32,15 @@ const WELL_WITHIN: Duration = Duration::from_secs(60);
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// How long the nodes may take to copy a million guilds.
+const ZERO_WITHIN: Duration = Duration::from_secs(900);
+
+/// The nodes set their gauges more often than this.
+const STAYS_FOR: Duration = Duration::from_secs(2);
+
+/// How often the metrics are read, which is work for a node with many shards.
+const GAUGE_EVERY: Duration = Duration::from_millis(250);
+
 /// A running cluster. One node may be dead.
 pub(crate) struct Cluster {
     pub(crate) simulator: Simulator,
@@ -40,6 +49,7 @@ pub(crate) struct Cluster {
     client: reqwest::Client,
     directory: TempDir,
     has_bots: bool,
+    flags: &'static [&'static str],
 }
 
 struct Node {
@@ -71,15 +81,16 @@ impl Cluster {
         shards: usize,
         has_bots: bool,
     ) -> Result<Self, Failure> {
-        Self::start_nodes(simulator, NODES, shards, has_bots).await
+        Self::start_nodes(simulator, NODES, shards, has_bots, &[]).await
     }
 
-    /// The same with any number of nodes.
+    /// The same with any number of nodes, and more flags for them.
     pub(crate) async fn start_nodes(
         simulator: Simulator,
         count: usize,
         shards: usize,
         has_bots: bool,
+        flags: &'static [&'static str],
     ) -> Result<Self, Failure> {
         let directory = TempDir::new()?;
         CertificateAuthority::create(&directory.path().join("ca"), UnixMillis::now())?;
@@ -94,7 +105,7 @@ impl Cluster {
         });
         let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).build()?;
         let nodes = nodes.collect();
-        let mut cluster = Self { simulator, nodes, shards, client, directory, has_bots };
+        let mut cluster = Self { simulator, nodes, shards, client, directory, has_bots, flags };
         for node in 0..count {
             cluster.launch(node)?;
         }
@@ -116,6 +127,7 @@ impl Cluster {
             .args(["--http-addr", &node.http.to_string(), "--quic-addr", &node.quic.to_string()])
             .args(["--total-shards", &self.shards.to_string(), "--log-format", "json"])
             .args(["--bot-addr", "none", "--discord-addr", &discord, "--gateway-addr", &gateway])
+            .args(self.flags)
             .arg("--ca-dir")
             .arg(directory.join("ca"))
             .arg("--data-dir")
@@ -214,6 +226,24 @@ impl Cluster {
         let metrics = answer.error_for_status().ok()?.text().await.ok()?;
         let values = metrics.lines().filter_map(|line| line.split_once(' '));
         values.filter(|(found, _)| *found == name).find_map(|(_, value)| value.parse().ok())
+    }
+
+    /// Waits until a gauge is 0 on every node, and stays so. Returns since when.
+    pub(crate) async fn until_zero(&self, gauge: &str) -> Result<Instant, Failure> {
+        let deadline = Instant::now() + ZERO_WITHIN;
+        let mut since = Instant::now();
+        while since.elapsed() < STAYS_FOR {
+            for node in self.living() {
+                if self.gauge(node, gauge).await != Some(0.0) {
+                    since = Instant::now();
+                }
+            }
+            if Instant::now() >= deadline {
+                return Err(format!("{gauge} has not become 0").into());
+            }
+            sleep(GAUGE_EVERY).await;
+        }
+        Ok(since)
     }
 
     /// The nodes that run.

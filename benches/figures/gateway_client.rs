@@ -73,6 +73,7 @@ impl Client {
                 };
                 match payload["t"].as_str() {
                     None if payload["op"] == 10 => socket.send(identify(shard)).await?,
+                    None if payload["op"] == 9 => return Err("the session was invalidated".into()),
                     Some("READY") => {
                         awaited = payload["d"]["guilds"].as_array().map_or(0, Vec::len)
                     }

@@ -123,7 +123,7 @@ enum Group {
     Gateway,
     /// Processor time, writes and memory of one node and of three, without events and with 20 a second.
     Quiet,
-    /// A leader's memory through 1,000 drains and 1,000 restarts of the bot.
+    /// A leader's memory through 3,000 drains and 3,000 restarts of the bot.
     Churn,
     /// Latency, requests a second and memory of REST requests through a node, beside direct ones.
     Rest,

@@ -1,4 +1,4 @@
-//! The copies of a million guilds on three nodes.
+//! The copies of a million guilds on three nodes, with a bot on the gateway of one.
 
 use std::time::Duration;
 
@@ -6,19 +6,23 @@ use apolo::{
     ShardTotal,
     simulator::{Options, Simulator},
 };
-use tokio::{
-    runtime::Runtime,
-    time::{Instant, sleep},
-};
+use futures_util::future::try_join_all;
+use tokio::{runtime::Runtime, time::Instant};
 
 use crate::{
     Failure,
     child::{established, until},
-    cluster::Cluster,
+    cluster::{Cluster, NODES},
+    gateway_client::{Arrivals, Client},
     report::{Goal, Report},
 };
 
 const SHARDS: u32 = 448;
+
+const BOT_SHARDS: u32 = 64;
+
+/// The node that has the connections of the bot. It is never killed.
+const ENTRY: usize = 2;
 
 const GUILDS: u64 = 1_000_000;
 
@@ -30,12 +34,8 @@ const CONCURRENCY: u32 = 16;
 /// The daily limit for a bot of this size.
 const IDENTIFIES_A_DAY: u32 = 5_000;
 
-const WHOLE_WITHIN: Duration = Duration::from_secs(900);
-
-/// The nodes set their gauges more often than this.
-const STAYS_FOR: Duration = Duration::from_secs(2);
-
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The bot connects after the start, and the shards must not wait for it.
+const FLAGS: &[&str] = &["--wait-for", "none"];
 
 const NAME: &str = "1,000,000 guilds on three nodes";
 
@@ -58,9 +58,15 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
 
     // 1. The first start.
     let began = Instant::now();
-    let mut cluster = Cluster::start_with(simulator, SHARDS as usize, true).await?;
+    let mut cluster = Cluster::start_nodes(simulator, NODES, SHARDS as usize, true, FLAGS).await?;
     add(report, "first start to all READY", began.elapsed());
     tell_copies(report, &cluster, "first start", began).await?;
+    let url = format!("ws://{}/?v=10&encoding=json", cluster.gateway(ENTRY));
+    let (began, arrivals, mut bot) = (Instant::now(), Arrivals::default(), Vec::new());
+    for index in 0..BOT_SHARDS {
+        bot.push(Client::start(&url, [index, BOT_SHARDS], &arrivals, Duration::ZERO).await?);
+    }
+    add(report, "the bot gets its guilds, shard after shard", began.elapsed());
     let (mut bytes, mut resident) = (Vec::new(), Vec::new());
     for node in cluster.living() {
         let size = cluster.gauge(node, "apolo_guild_copies_bytes").await;
@@ -69,6 +75,7 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
     }
     report.add(format!("{NAME}: copies on a node's disk"), "GB", None, bytes);
     report.add(format!("{NAME}: a node, resident"), "MB", None, resident);
+    tell_peaks(report, &cluster, "first start")?;
 
     // 2. A node is killed, and starts at once.
     let began = Instant::now();
@@ -84,6 +91,8 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
     resumed(&cluster).await?;
     add(report, "loss of a node to all RESUMED", began.elapsed());
     tell_copies(report, &cluster, "loss of a node", began).await?;
+    tell_peaks(report, &cluster, "loss of a node")?;
+    try_join_all(bot.into_iter().map(Client::close)).await?;
 
     for (rule, broken) in cluster.simulator.truth().broken {
         eprintln!("  broken: {rule:?}: {broken:?}");
@@ -93,6 +102,13 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
 
 fn add(report: &mut Report, what: &str, took: Duration) {
     report.add(format!("{NAME}: {what}"), "s", None, vec![took.as_secs_f64()]);
+}
+
+fn tell_peaks(report: &mut Report, cluster: &Cluster, after: &str) -> Result<(), Failure> {
+    let peaks = cluster.living().map(|node| Ok(cluster.peak(node)? / 1e6));
+    let peaks = peaks.collect::<Result<_, Failure>>()?;
+    report.add(format!("{NAME}: a node's peak after the {after}"), "MB", None, peaks);
+    Ok(())
 }
 
 /// Waits until the shards of a node that was killed are connected again.
@@ -110,9 +126,9 @@ async fn tell_copies(
     after: &str,
     began: Instant,
 ) -> Result<(), Failure> {
-    let own = none(cluster, "apolo_guild_copies_lacking").await?;
+    let own = cluster.until_zero("apolo_guild_copies_lacking").await?;
     add(report, &format!("{after} to all guilds"), own - began);
-    let second = none(cluster, "apolo_guild_copies_alone").await?;
+    let second = cluster.until_zero("apolo_guild_copies_alone").await?;
     add(report, &format!("{after} to all guilds on two nodes"), second - began);
     let truth = cluster.simulator.truth();
     let goal = Some(Goal::AtMost(SHARDS.into()));
@@ -122,22 +138,4 @@ async fn tell_copies(
     let goal = Some(Goal::AtMost(0.0));
     report.add(format!("{NAME}: refused ones after the {after}"), "", goal, vec![refused]);
     Ok(())
-}
-
-/// Waits until a gauge is 0 on every node, and stays so. Returns since when.
-async fn none(cluster: &Cluster, gauge: &str) -> Result<Instant, Failure> {
-    let deadline = Instant::now() + WHOLE_WITHIN;
-    let mut since = Instant::now();
-    while since.elapsed() < STAYS_FOR {
-        for node in cluster.living() {
-            if cluster.gauge(node, gauge).await != Some(0.0) {
-                since = Instant::now();
-            }
-        }
-        if Instant::now() >= deadline {
-            return Err(format!("{gauge} has not become 0").into());
-        }
-        sleep(LOOK_EVERY).await;
-    }
-    Ok(since)
 }

@@ -62,7 +62,7 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
 pub(crate) async fn start(nodes: usize, per_second: u32) -> Result<Cluster, Failure> {
     let (recommended_shards, event_rate) = (ShardTotal::new(SHARDS)?, per_second.into());
     let options = Options { guilds: GUILDS, recommended_shards, event_rate, ..Options::default() };
-    Cluster::start_nodes(Simulator::start(options).await?, nodes, SHARDS as usize, true).await
+    Cluster::start_nodes(Simulator::start(options).await?, nodes, SHARDS as usize, true, &[]).await
 }
 
 /// Connects the bot to a node, and waits for its guilds.
