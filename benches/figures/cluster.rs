@@ -45,7 +45,7 @@ const GAUGE_EVERY: Duration = Duration::from_millis(250);
 pub(crate) struct Cluster {
     pub(crate) simulator: Simulator,
     nodes: Vec<Node>,
-    shards: usize,
+    pub(crate) shards: usize,
     client: reqwest::Client,
     directory: TempDir,
     has_bots: bool,

@@ -63,6 +63,9 @@ struct Options {
     /// How often each measurement is repeated.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
+    /// The guilds of `million-guilds`.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    guilds: u32,
     /// Writes the figures to this file, as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -137,7 +140,7 @@ enum Group {
     /// Events a second with the copy of the guilds, beside those without it.
     GuildEvents,
     /// The copies of 1,000,000 guilds on three nodes: their size, and how soon they are whole after starts and a failover
-    /// (needs 12 GB of disk).
+    /// (needs 12 GB of disk, and about half an hour on 2 cores).
     MillionGuilds,
     /// Latency and rate of commits with 1, 64 and 256 writers, three nodes beside three etcds (needs `etcd` 3.4).
     Commits,
@@ -158,7 +161,8 @@ enum Group {
 }
 
 impl Group {
-    fn measure(self, report: &mut Report, rounds: u32) -> Result<(), Failure> {
+    fn measure(self, report: &mut Report, options: &Options) -> Result<(), Failure> {
+        let rounds = options.rounds;
         match self {
             Self::Memory => memory::measure(report, rounds),
             Self::Throughput => throughput::measure(report, rounds),
@@ -171,7 +175,7 @@ impl Group {
             Self::Volume => volume::measure(report),
             Self::Guilds => guilds::measure(report, rounds),
             Self::GuildEvents => throughput::with_copy(report, rounds),
-            Self::MillionGuilds => million::measure(report),
+            Self::MillionGuilds => million::measure(report, options.guilds),
             Self::Commits => commits::measure(report, rounds),
             Self::LeaderKill => leader_kill::measure(report, rounds),
             Self::Resume => resume::measure(report, rounds),
@@ -211,13 +215,12 @@ fn told(done: Result<(), Failure>) -> ExitCode {
 fn measure(options: &Options) -> Result<Report, Failure> {
     let mut report = Report::default();
     let wanted = |group| options.only.is_empty() || options.only.contains(&group);
-    let rounds = options.rounds;
     if let Some(name) = &options.profile {
-        throughput::profile(&mut report, name, rounds)?;
+        throughput::profile(&mut report, name, options.rounds)?;
         return Ok(report);
     }
     for group in Group::value_variants().iter().filter(|group| wanted(**group)) {
-        group.measure(&mut report, rounds)?;
+        group.measure(&mut report, options)?;
     }
     if let Some(file) = &options.json {
         fs::write(file, report.json()?)?;

@@ -1,4 +1,4 @@
-//! The copies of a million guilds on three nodes, with a bot on the gateway of one.
+//! The copies of up to a million guilds on three nodes, with a bot on the gateway of one.
 
 use std::time::Duration;
 
@@ -17,14 +17,11 @@ use crate::{
     report::{Goal, Report},
 };
 
-const SHARDS: u32 = 448;
-
-const BOT_SHARDS: u32 = 64;
+/// The guilds and the shards of one bot shard. A million guilds have 64 bot shards, and 448 shards.
+const BOT_SHARD: (u32, u32) = (15_625, 7);
 
 /// The node that has the connections of the bot. It is never killed.
 const ENTRY: usize = 2;
-
-const GUILDS: u64 = 1_000_000;
 
 const EVENTS_PER_SECOND: f64 = 1_000.0;
 
@@ -37,17 +34,19 @@ const IDENTIFIES_A_DAY: u32 = 5_000;
 /// The bot connects after the start, and the shards must not wait for it.
 const FLAGS: &[&str] = &["--wait-for", "none"];
 
-const NAME: &str = "1,000,000 guilds on three nodes";
+const NAME: &str = "many guilds on three nodes";
 
-pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
-    eprintln!("{SHARDS} shards with {GUILDS} guilds on three nodes");
-    Runtime::new()?.block_on(run(report))
+pub(crate) fn measure(report: &mut Report, guilds: u32) -> Result<(), Failure> {
+    Runtime::new()?.block_on(run(report, guilds))
 }
 
-async fn run(report: &mut Report) -> Result<(), Failure> {
+async fn run(report: &mut Report, guilds: u32) -> Result<(), Failure> {
+    let bot_shards = guilds.div_ceil(BOT_SHARD.0);
+    let shards = bot_shards * BOT_SHARD.1;
+    eprintln!("{shards} shards with {guilds} guilds on three nodes");
     let options = Options {
-        guilds: GUILDS,
-        recommended_shards: ShardTotal::new(SHARDS)?,
+        guilds: guilds.into(),
+        recommended_shards: ShardTotal::new(shards)?,
         event_rate: EVENTS_PER_SECOND,
         max_concurrency: CONCURRENCY,
         session_start_total: IDENTIFIES_A_DAY,
@@ -58,13 +57,13 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
 
     // 1. The first start.
     let began = Instant::now();
-    let mut cluster = Cluster::start_nodes(simulator, NODES, SHARDS as usize, true, FLAGS).await?;
+    let mut cluster = Cluster::start_nodes(simulator, NODES, shards as usize, true, FLAGS).await?;
     add(report, "first start to all READY", began.elapsed());
     tell_copies(report, &cluster, "first start", began).await?;
     let url = format!("ws://{}/?v=10&encoding=json", cluster.gateway(ENTRY));
     let (began, arrivals, mut bot) = (Instant::now(), Arrivals::default(), Vec::new());
-    for index in 0..BOT_SHARDS {
-        bot.push(Client::start(&url, [index, BOT_SHARDS], &arrivals, Duration::ZERO).await?);
+    for index in 0..bot_shards {
+        bot.push(Client::start(&url, [index, bot_shards], &arrivals, Duration::ZERO).await?);
     }
     add(report, "the bot gets its guilds, shard after shard", began.elapsed());
     let (mut bytes, mut resident) = (Vec::new(), Vec::new());
@@ -113,7 +112,7 @@ fn tell_peaks(report: &mut Report, cluster: &Cluster, after: &str) -> Result<(),
 
 /// Waits until the shards of a node that was killed are connected again.
 async fn resumed(cluster: &Cluster) -> Result<(), Failure> {
-    let all = SHARDS as usize;
+    let all = cluster.shards;
     until(&cluster.simulator, "connections are gone", |truth| established(truth) < all).await?;
     until(&cluster.simulator, "all shards resumed", |truth| established(truth) == all).await?;
     Ok(())
@@ -131,7 +130,7 @@ async fn tell_copies(
     let second = cluster.until_zero("apolo_guild_copies_alone").await?;
     add(report, &format!("{after} to all guilds on two nodes"), second - began);
     let truth = cluster.simulator.truth();
-    let goal = Some(Goal::AtMost(SHARDS.into()));
+    let goal = Some(Goal::AtMost(cluster.shards as f64));
     let (accepted, refused) = (truth.identifies_accepted as f64, truth.identifies_refused as f64);
     report.add(format!("{NAME}: identifies after the {after}"), "", goal, vec![accepted]);
     // A simulator that is short of processor time reads some too late, and then the next one comes too early.
