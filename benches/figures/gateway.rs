@@ -177,8 +177,6 @@ async fn take_turn(
     let start = |index| Client::start(&url, [index, shards], &arrivals, Duration::ZERO);
     let clients = try_join_all((0..shards).map(start)).await?;
     let loaded_ms = began.elapsed().as_secs_f64() * 1e3;
-    // After the start and the moves, nodes still copy guilds to their standbys. That is no work for an event.
-    cluster.until_zero("apolo_guild_copies_alone").await?;
     let total = ShardTotal::new(shards)?;
     let mut guilds: Vec<_> = total.shards().flat_map(|it| discord.guild_ids(it, total)).collect();
     // Mixes the shards.
