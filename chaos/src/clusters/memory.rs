@@ -111,7 +111,7 @@ pub async fn wipe_majority(options: &ClusterOptions) -> Result<Vec<String>, Clus
     }
     match handled() - before {
         0 => Ok(said),
-        more => Err(cluster.late("nobody runs a shard", HOLD_STILL, format!("{more} events"))),
+        more => Err(cluster.late("no node runs a shard", HOLD_STILL, format!("{more} events"))),
     }
 }
 
