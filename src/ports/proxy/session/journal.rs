@@ -20,6 +20,10 @@ const LIVES_THROUGH: u64 = 10_000;
 /// How often a ping is sent on an idle connection.
 const IDLE_PING_EVERY: Duration = Duration::from_secs(10);
 
+/// How often a process that waits for guilds is pinged. Its events wait too, and an owner with a full backlog gives up on a
+/// process that it has not heard of for 10 s.
+const WAITING_PING_EVERY: Duration = Duration::from_secs(1);
+
 /// A process that does not answer for this long is considered dead. Building a cache takes less time.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
@@ -38,6 +42,8 @@ pub(in crate::ports::proxy) struct Journal<T> {
     /// The position in the last ping.
     asked: u64,
     asked_at: Instant,
+    /// The time between two pings if there is nothing to read.
+    idle_ping_every: Duration,
     /// The positions that the process has read, and when.
     read: VecDeque<(u64, Instant)>,
     /// All events up to this position are handled.
@@ -63,6 +69,7 @@ impl<T> Journal<T> {
             open: VecDeque::new(),
             asked: 0,
             asked_at: now,
+            idle_ping_every: IDLE_PING_EVERY,
             read: VecDeque::new(),
             handled: 0,
             heard: now,
@@ -139,6 +146,11 @@ impl<T> Journal<T> {
         Some(self.position.to_be_bytes())
     }
 
+    /// Sets whether the process has nothing to read only because its guilds are late.
+    pub(super) const fn set_waiting(&mut self, is_waiting: bool) {
+        self.idle_ping_every = if is_waiting { WAITING_PING_EVERY } else { IDLE_PING_EVERY };
+    }
+
     /// When the next ping is due.
     pub(in crate::ports::proxy) fn next_ping(&self) -> Instant {
         let (asked, at) = (self.asked, self.asked_at);
@@ -148,7 +160,7 @@ impl<T> Journal<T> {
         match self.read.front() {
             // The answer to this ping can show that these events are handled.
             Some((_, read)) => (*read + LIVES_FOR).max(at + PING_EVERY),
-            None => at + IDLE_PING_EVERY,
+            None => at + self.idle_ping_every,
         }
     }
 

@@ -364,6 +364,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             return Err(Interruption::Invalid);
         }
         self.follow_owners(&state);
+        self.progress.set_waiting(!self.has_all_guilds());
         self.acknowledge_news();
         self.follow_ending();
         if self.phase == Phase::Assisting {

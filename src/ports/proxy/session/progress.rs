@@ -96,6 +96,11 @@ impl ReadProgress {
         self.journal.passed_over(event);
     }
 
+    /// Sets whether the process waits for guilds. It is then pinged more often.
+    pub(super) const fn set_waiting(&mut self, is_waiting: bool) {
+        self.journal.set_waiting(is_waiting);
+    }
+
     /// A ping, if one is due. An urgent one is due whenever something was written since the last one.
     pub(super) fn ping(&mut self, is_urgent: bool, now: Instant) -> Option<[u8; 8]> {
         let ping = self.journal.ping(now, is_urgent)?;
@@ -171,6 +176,19 @@ mod tests {
         progress.pong(&pings[0], now);
 
         assert!(progress.has_room());
+    }
+
+    #[test]
+    fn a_process_with_nothing_to_read_is_pinged_each_second_while_it_waits_for_guilds() {
+        let pings = |is_waiting| {
+            let began = Instant::now();
+            let mut progress = ReadProgress::after(0, began);
+            progress.set_waiting(is_waiting);
+            let checks = (1..=100).map(|nth| began + Duration::from_millis(100) * nth);
+            checks.filter_map(|now| progress.ping(false, now)).count()
+        };
+
+        assert_eq!((pings(true), pings(false)), (10, 1));
     }
 
     #[test]
