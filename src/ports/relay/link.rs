@@ -2,6 +2,8 @@
 //!
 //! The stream's frames form one sequence of bytes, so a message may be larger than a frame. Each message is its length
 //! in four bytes, followed by its tag and its content in apolo's codec. The stream is always read.
+//!
+//! The entry node finishes a retired stream after its last channel has ended, so that no acknowledgement is cut off.
 
 use std::{
     collections::HashMap,
@@ -51,14 +53,18 @@ const SEND_WITHIN: Duration = Duration::from_secs(10);
 /// A stream may be quiet for as long as its connection lives, which is less than this.
 const QUIET_MAX: Duration = Duration::from_hours(24);
 
-/// How long a stream goes on after its connection was replaced, for example for a new certificate. A command whose answer
+/// How long channels go on after their connection was replaced, for example for a new certificate. A command whose answer
 /// is cut off is sent again, and would reach Discord twice.
 const RETIRED_FOR: Duration = Duration::from_millis(500);
+
+/// How long an owner then waits for the last acknowledgements. A predecessor has 5 s to read its events.
+const SETTLED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The entry node's side of a stream.
 #[derive(Debug)]
 pub(super) struct Link {
-    outgoing: mpsc::UnboundedSender<Tagged<ToOwner>>,
+    /// Weak, so that only channels keep a retired stream open.
+    outgoing: mpsc::WeakUnboundedSender<Tagged<ToOwner>>,
     routes: Arc<Routes>,
     /// Cancelled when the stream's connection is replaced, or its detour is no longer needed. New channels then need a new link.
     retired: Arc<OnceLock<CancellationToken>>,
@@ -67,7 +73,14 @@ pub(super) struct Link {
 
 /// Where the answers of each channel go. `None` once the stream has ended.
 #[derive(Debug)]
-struct Routes(Mutex<Option<HashMap<u64, Outlet<ToEntry>>>>);
+struct Routes(Mutex<Option<HashMap<u64, Route>>>);
+
+#[derive(Debug)]
+struct Route {
+    replies: Outlet<ToEntry>,
+    /// Only a predecessor's channel goes on after [`ToEntry::Done`]. It can't be opened again on another stream.
+    is_done: bool,
+}
 
 #[derive(Debug, Error)]
 enum LinkError {
@@ -87,7 +100,8 @@ impl Link {
         node: NodeId,
         protocol: Protocol,
     ) -> Self {
-        let (outgoing, to_send) = mpsc::unbounded_channel();
+        let (keeps_open, to_send) = mpsc::unbounded_channel();
+        let outgoing = keeps_open.downgrade();
         let routes = Arc::new(Routes(Mutex::new(Some(HashMap::new()))));
         let retired = Arc::new(OnceLock::new());
         let (known, opened) = (Arc::clone(&routes), Arc::clone(&retired));
@@ -107,10 +121,18 @@ impl Link {
                     retired.cancel();
                     pending().await
                 };
+                let retire = async {
+                    retired.cancelled().await;
+                    sleep(RETIRED_FOR).await;
+                    known.end_all_but_predecessors();
+                    drop(keeps_open);
+                    pending().await
+                };
                 tokio::select! {
                     biased;
                     () = run(stream, to_send, |message| known.route(message)) => {}
                     () = end_detour, if is_detour => {}
+                    () = retire => {}
                 }
             }
             *known.lock() = None;
@@ -120,11 +142,12 @@ impl Link {
 
     /// Opens a channel. If the stream has ended, so does `replies`.
     pub(super) fn channel(&mut self, replies: Outlet<ToEntry>) -> Outlet<ToOwner> {
+        let Some(outgoing) = self.outgoing.upgrade() else { return Outlet::alone().0 };
         self.tags += 1;
         if let Some(routes) = self.routes.lock().as_mut() {
-            routes.insert(self.tags, replies);
+            routes.insert(self.tags, Route { replies, is_done: false });
         }
-        Outlet::new(&self.outgoing, self.tags)
+        Outlet::new(&outgoing, self.tags)
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -137,13 +160,22 @@ impl Routes {
     fn route(&self, (tag, message): Tagged<ToEntry>) {
         let mut routes = self.lock();
         let Some(routes) = routes.as_mut() else { return };
-        match (routes.get(&tag), message) {
-            (Some(replies), Some(message)) => replies.send(message),
+        match (routes.get_mut(&tag), message) {
+            (Some(route), Some(message)) => {
+                route.is_done |= matches!(message, ToEntry::Done);
+                route.replies.send(message);
+            }
             _ => drop(routes.remove(&tag)),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<HashMap<u64, Outlet<ToEntry>>>> {
+    fn end_all_but_predecessors(&self) {
+        if let Some(routes) = self.lock().as_mut() {
+            routes.retain(|_, route| route.is_done);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<HashMap<u64, Route>>> {
         self.0.lock().unpoisoned()
     }
 }
@@ -167,20 +199,22 @@ pub(super) async fn serve(owner: Arc<Owner>, stream: Stream) {
         }
         None => drop(channels.remove(&tag)),
     };
-    run(stream, to_send, take).await;
+    tokio::select! {
+        () = run(stream, to_send, take) => {}
+        () = async { retired.cancelled().await; sleep(SETTLED_WITHIN).await } => {}
+    }
 }
 
-/// Sends and receives until the stream ends, or until shortly after its connection was replaced.
+/// Sends and receives until the other node ends the stream.
 async fn run<S: Serialize, R: DeserializeOwned>(
     stream: Stream,
     to_send: Inbox<S>,
     take: impl FnMut(Tagged<R>),
 ) {
-    let Stream { sender, receiver, retired } = stream;
+    let Stream { sender, receiver, .. } = stream;
     let ended = tokio::select! {
         ended = receive(receiver, take) => ended,
-        ended = send(sender, to_send) => ended,
-        () = async { retired.cancelled().await; sleep(RETIRED_FOR).await } => Ok(()),
+        Err(error) = send(sender, to_send) => Err(error),
     };
     if let Err(error) = ended {
         debug!(%error, "a stream of the relay has ended");
@@ -205,6 +239,7 @@ async fn send<S: Serialize>(
         bytes.clear();
         bytes.shrink_to(2 * FRAME_BYTES);
     }
+    sender.finish();
     Ok(())
 }
 

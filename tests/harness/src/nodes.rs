@@ -167,6 +167,14 @@ impl Nodes {
         apolo().args(words).arg("--data-dir").arg(self.data_dir(nth)).output().expect("it starts")
     }
 
+    /// Takes one step of a rotation of the CA. The nodes then renew their certificates, and replace their connections.
+    pub fn rotate_ca(&self) {
+        let directory = self.data_dir(0).with_file_name("ca");
+        let output = apolo().args(["ca", "rotate", "--now", "--ca-dir"]).arg(directory).output();
+        let output = output.expect("it starts");
+        assert!(output.status.success(), "{}", said(&output));
+    }
+
     /// Drains a node, and waits until it has no shards.
     pub async fn drain(&self, nth: usize) {
         self.ask("drain", nth).await;

@@ -52,6 +52,30 @@ async fn a_deploy_repeats_nothing_while_a_node_with_a_long_lease_is_frozen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_repeats_nothing_while_the_nodes_renew_their_certificates() {
+    let nodes = Nodes::start(3, &[PATIENT, "--log-level=info,apolo::transport::peer=debug"]).await;
+    let old = Process::start(nodes.gateway(0), [0, 1]).await;
+    let new = Process::identify(nodes.gateway(1), [0, 1]).await;
+    new.reads(false);
+    until("the old one hands over", async || nodes.log(0).contains("takes over")).await;
+    let chat = Chat::at(&nodes, 50);
+    old.until("it still gets events", |got| !got.messages.is_empty()).await;
+    old.reads(false);
+    chat.goes_on(nodes.guilds().len()).await;
+
+    let replaced = || nodes.log(0).matches("connection replaced").count();
+    let before = replaced();
+    nodes.rotate_ca();
+    until("a connection is replaced", async || replaced() > before).await;
+    new.reads(true);
+    chat.reaches(|| new.got().messages.iter().cloned().collect()).await;
+    old.reads(true);
+    old.close().await;
+
+    assert_eq!(repeated(&[&old, &new], &chat.stop().await).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_old_process_answers_while_the_new_one_loads_and_takes_over_again_if_that_one_ends() {
     let nodes = Nodes::start(3, &[PATIENT]).await;
     let guild = nodes.guilds()[0];
