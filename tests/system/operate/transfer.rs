@@ -1,9 +1,13 @@
 //! Tests `apolo transfer-leader`.
 
+use futures_util::future::join;
 use harness::{
+    DEADLINE,
     embedded::{Cluster, with_role},
+    nodes::{Nodes, PATIENT, name},
     said,
 };
+use tokio::time::timeout;
 
 use apolo::http::{RaftRole, StatusView};
 
@@ -57,4 +61,27 @@ async fn transfer_leader_fails_with_the_reason_if_the_node_can_not_take_over() {
     assert!(said(&already).contains("it is already the leader"), "{}", said(&already));
     assert_eq!(unknown.status.code(), Some(1), "{}", said(&unknown));
     assert!(said(&unknown).contains("there is no node \"node-9\""), "{}", said(&unknown));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_term_in_the_status_never_falls_during_a_transfer() {
+    let nodes = Nodes::start(3, &[PATIENT]).await;
+
+    // The cluster has no leader for a moment only, which one transfer may not show.
+    for _ in 0..5 {
+        let next = (nodes.leader().await + 1) % 3;
+        let before = nodes.view(0).await.expect("it answers").term;
+        let watch = async {
+            loop {
+                let view = nodes.view(0).await.expect("it answers");
+                assert!(view.term >= before, "the term fell from {before} to {}", view.term);
+                if view.term > before && view.leader == Some(name(next)) {
+                    break;
+                }
+            }
+        };
+
+        let transfer = join(watch, nodes.ask("transfer-leader", next));
+        timeout(DEADLINE, transfer).await.expect("the next node leads");
+    }
 }
