@@ -45,7 +45,7 @@
     expect(dead_code, unused_imports, reason = "some internal items serve only the commands")
 )]
 
-// The wings, which `ARCHITECTURE.md` describes. Inside and outside the crate, a module is named without its wing.
+// The wings, which `ARCHITECTURE.md` describes. Public paths leave the wing out. The crate's own imports name it.
 mod app;
 mod base;
 mod consensus;
@@ -70,7 +70,6 @@ pub use shards::{bot, lookup};
 pub use app::kubernetes;
 #[doc(hidden)]
 pub use base::{codec, hooks};
-pub(crate) use consensus::promises;
 #[doc(hidden)]
 pub use consensus::{cluster, invite, lease, placement, raft, state, store, transport};
 #[doc(hidden)]
@@ -81,11 +80,6 @@ pub use ports::{api, consumer, http, proxy, timeline};
 pub use services::backup;
 #[doc(hidden)]
 pub use shards::{agent, control, identify, reshard};
-
-use base::{data_dir, log, system, vital};
-use ports::{groups, listener, paths, relay, rest_limit};
-use services::batcher;
-use shards::{backlog, standby};
 
 pub use app::apolo::Apolo;
 #[doc(no_inline)]

@@ -10,16 +10,16 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 use tokio_util::sync::CancellationToken;
 
-use crate::bot::{
+use crate::app::node::{Node, NodeError, Options, shutdown_requested};
+use crate::base::config::{self, Config, ConfigErrors, Environment, Sources};
+use crate::base::model::ShardId;
+use crate::base::telemetry::Metrics;
+use crate::discord::gateway::EventTypeFlags;
+use crate::services::ipc::{Call, Handlers};
+use crate::services::jobs::{IntoJobEnd, RunningJob, Worker, Workers};
+use crate::shards::bot::{
     Bot, ClosureBot, Context, DynBot, Erased, Event, HandlerError, IntoHandlerResult, Notice,
 };
-use crate::config::{self, Config, ConfigErrors, Environment, Sources};
-use crate::gateway::EventTypeFlags;
-use crate::ipc::{Call, Handlers};
-use crate::jobs::{IntoJobEnd, RunningJob, Worker, Workers};
-use crate::model::ShardId;
-use crate::node::{Node, NodeError, Options, shutdown_requested};
-use crate::telemetry::Metrics;
 
 /// A bot with its configuration.
 ///
@@ -273,6 +273,6 @@ async fn run(options: Options) -> Result<(), NodeError> {
     };
     let ran = Box::pin(node.run(stop)).await;
     signals.abort();
-    crate::telemetry::flush_logs();
+    crate::base::telemetry::flush_logs();
     ran
 }

@@ -56,25 +56,25 @@ impl LogTarget {
 
 macro_rules! event {
     ($level:ident, $($line:tt)+) => {{
-        const TARGET: &$crate::log::LogTarget = &$crate::log::LogTarget::of(module_path!());
+        const TARGET: &$crate::base::log::LogTarget = &$crate::base::log::LogTarget::of(module_path!());
         tracing::event!(target: TARGET.as_str(), tracing::Level::$level, { $($line)+ })
     }};
 }
 
 macro_rules! debug {
-    ($($line:tt)+) => { $crate::log::event!(DEBUG, $($line)+) };
+    ($($line:tt)+) => { $crate::base::log::event!(DEBUG, $($line)+) };
 }
 
 macro_rules! info {
-    ($($line:tt)+) => { $crate::log::event!(INFO, $($line)+) };
+    ($($line:tt)+) => { $crate::base::log::event!(INFO, $($line)+) };
 }
 
 macro_rules! warning {
-    ($($line:tt)+) => { $crate::log::event!(WARN, $($line)+) };
+    ($($line:tt)+) => { $crate::base::log::event!(WARN, $($line)+) };
 }
 
 macro_rules! error {
-    ($($line:tt)+) => { $crate::log::event!(ERROR, $($line)+) };
+    ($($line:tt)+) => { $crate::base::log::event!(ERROR, $($line)+) };
 }
 
 // A macro that is defined as `warn` could not be told from the attribute here.

@@ -33,7 +33,7 @@ use super::{
     world::{ShardWorld, WorldOptions},
     writer::Order,
 };
-use crate::model::{
+use crate::base::model::{
     BotShard, GuildId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _, shard_for_guild,
     whole_millis,
 };

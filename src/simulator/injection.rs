@@ -10,7 +10,7 @@ use super::{
     fault::{Fault, Garbage, GatewayBot, Step, Url},
     world::EventKind,
 };
-use crate::model::whole_millis;
+use crate::base::model::whole_millis;
 
 /// A fault with its limits. Without limits, it affects all connections until it is cleared.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -82,7 +82,7 @@ use self::{
     guilds::Happening,
     world::{EventKind, HappenError, WorldEvent},
 };
-use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use crate::base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
 
 /// A running simulator. It stops when it is dropped.
 #[derive(Debug)]
@@ -295,7 +295,7 @@ impl Drop for Simulator {
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A token for the bot of this seed. Some libraries read the bot's id from it.
-pub(crate) fn token(seed: u64) -> crate::model::Token {
+pub(crate) fn token(seed: u64) -> crate::base::model::Token {
     use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
-    crate::model::Token::simulated(&STANDARD_NO_PAD.encode(world::bot_id(seed).to_string()))
+    crate::base::model::Token::simulated(&STANDARD_NO_PAD.encode(world::bot_id(seed).to_string()))
 }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::model::{ShardTotal, Token};
+use crate::base::model::{ShardTotal, Token};
 
 /// Options of the simulator. The defaults are Discord's documented or observed numbers.
 #[derive(Clone, Debug)]

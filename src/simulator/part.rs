@@ -16,7 +16,9 @@ use super::{
     voice::BotVoice,
     world::{EventKind, ShardWorld, WorldEvent},
 };
-use crate::model::{GuildId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _, shard_for_guild};
+use crate::base::model::{
+    GuildId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _, shard_for_guild,
+};
 
 /// How many events are made under one lock. Few enough that a writer does not wait long for it.
 const CHUNK: u64 = 128;

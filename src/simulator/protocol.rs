@@ -12,7 +12,7 @@ use super::{
     session::{Compression, SessionTransport},
     world::MembersQuery,
 };
-use crate::model::{GuildId, ShardId, ShardTotal};
+use crate::base::model::{GuildId, ShardId, ShardTotal};
 
 /// What a client has sent on this connection so far.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use super::{
     inject,
     injection::Injection,
 };
-use crate::log::warn;
+use crate::base::log::warn;
 
 /// A list of faults and changes of settings, each with its time since the start.
 ///

@@ -21,7 +21,7 @@ use super::{
     edge::TLS_HANDSHAKE,
     fault::{Step, Url},
 };
-use crate::log::debug;
+use crate::base::log::debug;
 
 /// Accepts connections until the simulator stops.
 pub(super) async fn accept(core: Arc<SimulatorCore>, listener: TcpListener, router: Router) {

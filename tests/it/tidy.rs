@@ -19,239 +19,74 @@ const WINGS: [(&str, u8); 8] = [
     ("simulator", 1),
 ];
 
-/// What each module may import. A module without a row may import nothing.
-const MAY_IMPORT: &[(&str, &[&str])] = &[
-    ("model", &[]),
-    ("codec", &[]),
-    ("vital", &[]),
-    ("system", &[]),
-    // Every module may import these two.
-    ("hooks", &[]),
-    ("log", &[]),
-    ("data_dir", &[]),
-    ("config", &["model", "data_dir"]),
-    ("telemetry", &["model", "config"]),
-    ("state", &["model", "codec"]),
-    ("placement", &["model", "state"]),
-    ("backup", &["model", "state"]),
-    ("store", &["model", "codec", "data_dir"]),
-    ("transport", &["model", "vital"]),
-    ("cluster", &["model", "vital", "codec", "store", "transport"]),
-    ("lease", &["model", "system", "vital", "codec", "state"]),
-    ("raft", &["model", "vital", "codec", "state", "store", "transport"]),
-    ("promises", &["model", "codec", "state", "lease", "raft", "transport"]),
-    ("invite", &["model", "codec", "state", "raft", "transport", "cluster"]),
-    ("ipc", &["model", "codec", "state", "transport"]),
-    ("kubernetes", &[]),
-    ("batcher", &["model", "state", "raft"]),
-    ("kv", &["model", "state", "raft", "lease", "batcher"]),
-    ("gateway", &["model"]),
-    ("identify", &["model", "codec", "state", "raft", "gateway", "transport"]),
-    ("guilds", &["model", "vital"]),
-    ("simulator", &["model", "system"]),
-    ("jobs", &["model", "vital", "state", "raft", "lease", "batcher", "kv"]),
-    ("lookup", &["model", "codec", "state", "guilds", "ipc"]),
-    ("bot", &["model", "state", "gateway", "guilds", "ipc", "lookup", "kv", "jobs", "lease"]),
-    ("standby", &["model", "vital", "codec", "state", "guilds", "transport"]),
-    ("backlog", &["model", "state", "gateway", "guilds", "bot"]),
-    (
-        "control",
-        &[
-            "model",
-            "codec",
-            "state",
-            "placement",
-            "raft",
-            "lease",
-            "promises",
-            "identify",
-            "transport",
-        ],
-    ),
+/// What each module may import. Every module may also import `hooks` and `log`.
+const MAY_IMPORT: &[(&str, &str)] = &[
+    ("config", "model data_dir"),
+    ("telemetry", "model config"),
+    ("state", "model codec"),
+    ("placement", "model state"),
+    ("backup", "model state"),
+    ("store", "model codec data_dir"),
+    ("transport", "model vital"),
+    ("cluster", "model vital codec store transport"),
+    ("lease", "model system vital codec state"),
+    ("raft", "model vital codec state store transport"),
+    ("promises", "model codec state lease raft transport"),
+    ("invite", "model codec state raft transport cluster"),
+    ("ipc", "model codec state transport"),
+    ("batcher", "model state raft"),
+    ("kv", "model state raft lease batcher"),
+    ("gateway", "model"),
+    ("identify", "model codec state raft gateway transport"),
+    ("guilds", "model vital"),
+    ("simulator", "model system"),
+    ("jobs", "model vital state raft lease batcher kv"),
+    ("lookup", "model codec state guilds ipc"),
+    ("bot", "model state gateway guilds ipc lookup kv jobs lease"),
+    ("standby", "model vital codec state guilds transport"),
+    ("backlog", "model state gateway guilds bot"),
+    ("control", "model codec state placement raft lease promises identify transport"),
     (
         "agent",
-        &[
-            "model",
-            "vital",
-            "codec",
-            "state",
-            "placement",
-            "raft",
-            "ipc",
-            "lookup",
-            "kv",
-            "jobs",
-            "gateway",
-            "guilds",
-            "bot",
-            "backlog",
-            "standby",
-            "lease",
-            "promises",
-            "transport",
-        ],
+        "model vital codec state placement raft ipc lookup kv jobs gateway guilds bot backlog \
+         standby lease promises transport",
     ),
-    ("timeline", &["model", "state"]),
-    ("api", &["model", "state", "jobs", "timeline"]),
-    ("paths", &["model", "codec", "state", "transport", "gateway", "api"]),
-    ("listener", &["model", "system"]),
-    ("http", &["model", "system", "vital", "state", "timeline", "api", "listener"]),
-    ("groups", &["model", "gateway", "guilds", "lease", "bot", "api"]),
-    (
-        "consumer",
-        &[
-            "model", "vital", "state", "gateway", "guilds", "lease", "ipc", "jobs", "bot", "agent",
-            "api", "listener", "groups",
-        ],
-    ),
-    (
-        "relay",
-        &[
-            "model",
-            "codec",
-            "state",
-            "raft",
-            "transport",
-            "gateway",
-            "guilds",
-            "backlog",
-            "agent",
-            "groups",
-            "paths",
-        ],
-    ),
-    ("reshard", &["model", "codec", "state", "raft", "transport", "gateway", "agent"]),
-    (
-        "rest_limit",
-        // Its tests run against the simulator's rate limits.
-        &["model", "codec", "lease", "raft", "transport", "api", "simulator"],
-    ),
+    ("timeline", "model state"),
+    ("api", "model state jobs timeline"),
+    ("paths", "model codec state transport gateway api"),
+    ("listener", "model system"),
+    ("http", "model system vital state timeline api listener"),
+    ("groups", "model gateway guilds lease bot api"),
+    ("consumer", "model vital state gateway guilds lease ipc jobs bot agent api listener groups"),
+    ("relay", "model codec state raft transport gateway guilds backlog agent groups paths"),
+    ("reshard", "model codec state raft transport gateway agent"),
+    // Its tests run against the simulator's rate limits.
+    ("rest_limit", "model codec lease raft transport api simulator"),
+    // `config` has the names of intents, for messages to the operator.
     (
         "proxy",
-        // For the names of intents in messages to the operator.
-        &[
-            "model",
-            "vital",
-            "config",
-            "state",
-            "gateway",
-            "guilds",
-            "bot",
-            "agent",
-            "listener",
-            "groups",
-            "lease",
-            "backlog",
-            "relay",
-            "rest_limit",
-            "paths",
-            "ipc",
-            "lookup",
-            "codec",
-            "transport",
-        ],
+        "model vital config state gateway guilds bot agent listener groups lease backlog relay \
+         rest_limit paths ipc lookup codec transport",
     ),
     (
         "node",
-        &[
-            "data_dir",
-            "model",
-            "vital",
-            "config",
-            "telemetry",
-            "state",
-            "placement",
-            "store",
-            "raft",
-            "ipc",
-            "lookup",
-            "kubernetes",
-            "kv",
-            "jobs",
-            "gateway",
-            "identify",
-            "guilds",
-            "bot",
-            "control",
-            "agent",
-            "api",
-            "http",
-            "consumer",
-            "listener",
-            "proxy",
-            "groups",
-            "backlog",
-            "reshard",
-            "relay",
-            "rest_limit",
-            "backup",
-            "paths",
-            "cluster",
-            "lease",
-            "promises",
-            "transport",
-            "invite",
-            "simulator",
-            "timeline",
-        ],
+        "data_dir model vital config telemetry state placement store raft ipc lookup kubernetes \
+         kv jobs gateway identify guilds bot control agent api http consumer listener proxy \
+         groups backlog reshard relay rest_limit backup paths cluster lease promises transport \
+         invite simulator timeline",
     ),
     (
         "fuzz",
-        &[
-            "model",
-            "config",
-            "state",
-            "store",
-            "backup",
-            "transport",
-            "cluster",
-            "lease",
-            "promises",
-            "raft",
-            "invite",
-            "ipc",
-            "lookup",
-            "gateway",
-            "identify",
-            "guilds",
-            "jobs",
-            "bot",
-            "control",
-            "standby",
-            "consumer",
-            "reshard",
-            "relay",
-            "rest_limit",
-            "proxy",
-            "paths",
-            "node",
-            "simulator",
-        ],
+        "model config state store backup transport cluster lease promises raft invite ipc \
+         lookup gateway identify guilds jobs bot control standby consumer reshard relay \
+         rest_limit proxy paths node simulator",
     ),
-    ("apolo", &["model", "config", "telemetry", "ipc", "jobs", "gateway", "bot", "node"]),
+    ("apolo", "model config telemetry ipc jobs gateway bot node"),
+    // `lease` has the clock that continues while the machine is suspended.
     (
         "cli",
-        &[
-            "data_dir",
-            "model",
-            "system",
-            "config",
-            "telemetry",
-            "state",
-            // For the clock that continues while the machine is suspended.
-            "lease",
-            "gateway",
-            "bot",
-            "agent",
-            "api",
-            "http",
-            "consumer",
-            "backup",
-            "node",
-            "timeline",
-            "transport",
-            "simulator",
-        ],
+        "data_dir model system config telemetry state lease gateway bot agent api http consumer \
+         backup node timeline transport simulator",
     ),
 ];
 
@@ -292,7 +127,7 @@ const HOMES: &[(&str, &[&str])] = &[
 ];
 
 /// The files in the crate's root: `lib`, with the overview and the public API, and `main`, with the exit code.
-const ROOTS: &[(&str, &[&str])] = &[("lib", &[]), ("main", &["cli"])];
+const ROOTS: [&str; 2] = ["lib", "main"];
 
 /// The maximum number of lines in a file. This number may fall, but never rise.
 const LINES_MAX: usize = 600;
@@ -310,7 +145,7 @@ struct Source {
 #[test]
 fn every_module_lies_in_one_of_the_wings() {
     let mut found: Vec<_> = sources().into_iter().map(|source| source.wing).collect();
-    found.retain(|name| ROOTS.iter().all(|(root, _)| root != name));
+    found.retain(|name| !ROOTS.contains(&name.as_str()));
     found.dedup();
 
     assert_eq!(found, WINGS.map(|(wing, _)| wing));
@@ -325,7 +160,7 @@ fn a_wing_may_import_only_lower_ones() {
     };
 
     for (module, imports) in MAY_IMPORT {
-        for import in *imports {
+        for import in imports.split(' ') {
             let ((wing, height), (other, other_height)) = (wing_of(module), wing_of(import));
             assert!(
                 wing == other || other_height < height,
@@ -336,21 +171,25 @@ fn a_wing_may_import_only_lower_ones() {
 }
 
 #[test]
+fn no_import_goes_through_the_re_exports_of_the_root() {
+    let complaints = each_line(|_, line| {
+        let (first, _) = imports(line).find(|(first, _)| WINGS.iter().all(|it| it.0 != *first))?;
+        Some(format!("`crate::{first}` is a re-export; write the path with its wing"))
+    });
+
+    assert!(complaints.is_empty(), "{complaints}");
+}
+
+#[test]
 fn imports_point_downward() {
     let complaints = each_line(|source, line| {
-        if ROOTS.iter().any(|(root, _)| *root == source.module) {
-            return None;
-        }
-        let Some((_, allowed)) = MAY_IMPORT.iter().find(|(module, _)| *module == source.module)
-        else {
-            let import = paths_after(line, "crate::").next()?;
-            let module = &source.module;
-            return Some(format!("`{module}` imports `{import}`, and has no row in MAY_IMPORT"));
-        };
-        // A visibility has to name the wing.
-        let line = line.replace("pub(in crate::", "");
-        let import = paths_after(&line, "crate::").find(|import| {
-            ![&source.module, "hooks", "log"].contains(import) && !allowed.contains(import)
+        let row = MAY_IMPORT.iter().find(|(module, _)| *module == source.module);
+        let allowed = row.map_or("", |(_, allowed)| allowed);
+        let (_, import) = imports(line).find(|(_, import)| {
+            !allowed
+                .split_whitespace()
+                .chain([&source.module, "hooks", "log"])
+                .any(|it| it == *import)
         })?;
         Some(format!("`{}` must not import `{import}`", source.module))
     });
@@ -408,7 +247,8 @@ fn no_log_line_has_its_private_path_as_its_target() {
     let complaints = each_line(|source, line| {
         let is_home = ["log", "telemetry"].contains(&&*source.module);
         let logs = names(line, "tracing") && !line.contains("tracing::subscriber");
-        (logs && !is_home && !line.contains("target: ")).then(|| "use `crate::log`".to_owned())
+        (logs && !is_home && !line.contains("target: "))
+            .then(|| "use `crate::base::log`".to_owned())
     });
 
     assert!(complaints.is_empty(), "{complaints}");
@@ -466,12 +306,14 @@ fn no_module_has_two_rows() {
 
 #[test]
 fn the_scanner_finds_what_it_looks_for() {
-    let line = "use crate::model::Epoch; crate::state::State; self::crate_like::x";
+    let line = "use crate::base::codec; crate::simulator::World; crate::Token; my_crate::x";
 
-    assert_eq!(paths_after(line, "crate::").collect::<Vec<_>>(), ["model", "state"]);
-    let group = spell_out_groups("use crate::{\n    model::{A, B},\n    state::{self, C},\n};\n");
-    let lines: Vec<_> = group.lines().flat_map(|line| paths_after(line, "crate::")).collect();
-    assert_eq!(lines, ["model", "state"]);
+    let found: Vec<_> = imports(line).collect();
+    assert_eq!(found[..2], [("base", "codec"), ("simulator", "simulator")]);
+    assert_eq!((found[2].0, found.len()), ("Token", 3));
+    let group = spell_out_groups("use crate::{\n    base::model::{A, B},\n    ports::api,\n};\n");
+    let lines: Vec<_> = group.lines().flat_map(imports).collect();
+    assert_eq!(lines, [("base", "model"), ("ports", "api")]);
     assert_eq!(group.lines().count(), 4);
     assert!(names("use sled::Db;", "sled"));
     assert!(names("fn f(db: &sled::Db) {}", "sled"));
@@ -496,7 +338,7 @@ fn each_line(judge: impl Fn(&Source, &str) -> Option<String>) -> String {
     complaints
 }
 
-/// Rewrites `use crate::{model::A, state::B}` so that `crate::` stands before each path. Line numbers stay the same.
+/// Rewrites `use crate::{base::codec, ports::api}` so that `crate::` stands before each path. Line numbers stay the same.
 fn spell_out_groups(text: &str) -> String {
     const OPEN: &str = "crate::{";
     let mut spelled = String::with_capacity(text.len());
@@ -527,14 +369,15 @@ fn spell_out_groups(text: &str) -> String {
     spelled + rest
 }
 
-/// The first path segments after each `prefix`. A `prefix` that is the end of a longer word does not count.
-fn paths_after<'a>(line: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    let starts = line.match_indices(prefix).filter(|(at, _)| !line[..*at].ends_with(is_word));
+/// The wing and the module of each path that begins with `crate::`. The simulator is both.
+fn imports(line: &str) -> impl Iterator<Item = (&str, &str)> {
+    const START: &str = "crate::";
+    let starts = line.match_indices(START).filter(|(at, _)| !line[..*at].ends_with(is_word));
     starts.filter_map(move |(at, _)| {
-        let rest = &line[at + prefix.len()..];
-        let end = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
-        // `crate::Name` is an item of the crate's root, not a module.
-        (end > 0 && rest.starts_with(|c: char| c.is_ascii_lowercase())).then(|| &rest[..end])
+        let mut parts = line[at + START.len()..].split("::");
+        let mut word = || parts.next().and_then(|it| it.split(|c| !is_word(c)).next());
+        let wing = word().filter(|it| !it.is_empty())?;
+        Some((wing, if wing == "simulator" { wing } else { word().unwrap_or_default() }))
     })
 }
 

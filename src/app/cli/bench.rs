@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use crate::model::ShardTotal;
+use crate::base::model::ShardTotal;
 use crate::simulator::world::snowflakes;
 
 use super::{

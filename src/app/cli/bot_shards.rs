@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::output::{table, thousands};
-use crate::api::{
+use crate::ports::api::{
     BotShardRow, CopiesView, CopyRow, GatewayView, ProcessView, WaitReason, WaitingProcess,
 };
 
@@ -116,7 +116,7 @@ fn process(process: &ProcessView) -> [String; 3] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::sample_gateway;
+    use crate::ports::api::sample_gateway;
 
     #[test]
     fn thousands_of_bot_shards_fit_on_a_screen_with_the_one_that_lacks_a_process() {

@@ -6,9 +6,9 @@ use std::{
 };
 
 use super::{CommandFailure, output::say};
-use crate::data_dir::hide_from_git;
-use crate::model::UnixMillis;
-use crate::transport::{
+use crate::base::data_dir::hide_from_git;
+use crate::base::model::UnixMillis;
+use crate::consensus::transport::{
     AuthorityError, CaRotation, CaRotationStage, CertificateAuthority, NODE_CERTIFICATE_LIFETIME,
 };
 

@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{net::UnixStream, time::timeout};
 use url::{Url, form_urlencoded::byte_serialize};
 
-use crate::api::{ChangeResult, StatusView, Unhalted};
-use crate::config::{ClientFlags, Config};
-use crate::http::{FORGOTTEN, SOCKET_FILE, SocketPath};
-use crate::model::Token;
-use crate::timeline::TimelineEntry;
+use crate::base::config::{ClientFlags, Config};
+use crate::base::model::Token;
+use crate::ports::api::{ChangeResult, StatusView, Unhalted};
+use crate::ports::http::{FORGOTTEN, SOCKET_FILE, SocketPath};
+use crate::ports::timeline::TimelineEntry;
 
 use super::failure::{Again, CommandFailure};
 

@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
-use crate::config::{Config, Environment, Flags, LogFormat, load};
-use crate::log::warn;
-use crate::model::escaped;
-use crate::telemetry;
+use crate::base::config::{Config, Environment, Flags, LogFormat, load};
+use crate::base::log::warn;
+use crate::base::model::escaped;
+use crate::base::telemetry;
 
 use super::CommandFailure;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
-use crate::api::{CopiesView, CopyRow};
-use crate::config::ClientFlags;
-use crate::model::escaped;
+use crate::base::config::ClientFlags;
+use crate::base::model::escaped;
+use crate::ports::api::{CopiesView, CopyRow};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
@@ -84,7 +84,7 @@ fn failed(why: String) -> CommandFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::CopyStatus;
+    use crate::ports::api::CopyStatus;
 
     #[test]
     fn a_copy_that_has_moved_during_the_deploy_must_get_ready_too() {

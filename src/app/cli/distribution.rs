@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use crate::base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
 
 /// The imbalance must be below this, in per cent.
 pub(super) const IMBALANCE_PERCENT_MAX: f64 = 5.0;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::config::ClientFlags;
-use crate::model::escaped;
-use crate::timeline::TimelineEntry;
+use crate::base::config::ClientFlags;
+use crate::base::model::escaped;
+use crate::ports::timeline::TimelineEntry;
 
 use super::{
     CommandFailure,
@@ -86,8 +86,8 @@ pub(super) fn line(entry: &TimelineEntry) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::UnixMillis;
-    use crate::timeline::FactKind;
+    use crate::base::model::UnixMillis;
+    use crate::ports::timeline::FactKind;
 
     #[test]
     fn a_line_has_the_time_the_kind_and_the_sentence() {

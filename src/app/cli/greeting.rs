@@ -8,11 +8,11 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 use super::output::reached;
-use crate::config::{Config, LogFormat, Origin};
-use crate::log::info;
-use crate::model::escaped;
-use crate::node::OwnBotLink;
-use crate::telemetry;
+use crate::app::node::OwnBotLink;
+use crate::base::config::{Config, LogFormat, Origin};
+use crate::base::log::info;
+use crate::base::model::escaped;
+use crate::base::telemetry;
 
 /// Warnings, what happens to the bot's process, and ports that move.
 const QUIET_LOG: &str = "warn,apolo::cli=info,apolo::listener=info,apolo::node::default_ports=info";

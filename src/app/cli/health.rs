@@ -1,7 +1,7 @@
 //! `apolo health`.
 
-use crate::api::{HealthBody, Readiness};
-use crate::config::ClientFlags;
+use crate::base::config::ClientFlags;
+use crate::ports::api::{HealthBody, Readiness};
 
 use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
 

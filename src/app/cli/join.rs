@@ -8,8 +8,8 @@ use super::{
     run::{BotArguments, node},
     tether,
 };
-use crate::config::{Config, Environment, NodeFlags, load};
-use crate::node::has_proof;
+use crate::app::node::has_proof;
+use crate::base::config::{Config, Environment, NodeFlags, load};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -125,7 +125,7 @@ fn somewhere_to_go(config: &Config) -> Result<(), CommandFailure> {
 mod tests {
     use clap::Parser as _;
 
-    use crate::cli::{Cli, Command};
+    use crate::app::cli::{Cli, Command};
 
     #[test]
     fn words_after_the_dashes_are_peers_only_if_no_others_are_named() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
-use crate::config::{ClientFlags, Config};
-use crate::node::has_left;
+use crate::app::node::has_left;
+use crate::base::config::{ClientFlags, Config};
 
 /// How long the other nodes may take to take over the shards, and the process to end.
 const WITHIN: Duration = Duration::from_secs(120);

@@ -193,7 +193,7 @@ pub fn run() -> ExitCode {
     };
     let result = dispatch(cli.command);
     // A blocked log must not keep the process from ending.
-    let can_write = crate::telemetry::flush_logs();
+    let can_write = crate::base::telemetry::flush_logs();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use super::{CommandFailure, configure::configure, output::say};
-use crate::config::ClientFlags;
-use crate::model::NodeId;
-use crate::node::{RecoverFailure, RecoveryReport, recover};
+use crate::app::node::{RecoverFailure, RecoveryReport, recover};
+use crate::base::config::ClientFlags;
+use crate::base::model::NodeId;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\

@@ -10,12 +10,12 @@ use super::{
     greeting,
     launch::{BotCommand, BotSignals, CopyRunner, Supervisor, bot_then_node},
 };
-use crate::config::{Config, DeployOrder, NodeFlags, Origin};
-use crate::consumer::{Consumers, Group};
-use crate::log::info;
-use crate::model::{BOT_SHARDS_MAX, ShardTotal};
-use crate::node::{CopyHost, Node, NodeError, Options, shutdown_requested};
-use crate::telemetry;
+use crate::app::node::{CopyHost, Node, NodeError, Options, shutdown_requested};
+use crate::base::config::{Config, DeployOrder, NodeFlags, Origin};
+use crate::base::log::info;
+use crate::base::model::{BOT_SHARDS_MAX, ShardTotal};
+use crate::base::telemetry;
+use crate::ports::consumer::{Consumers, Group};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]

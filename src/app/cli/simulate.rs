@@ -14,8 +14,8 @@ use tempfile::TempPath;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::{ShardTotal, text};
-use crate::node::shutdown_requested;
+use crate::app::node::shutdown_requested;
+use crate::base::model::{ShardTotal, text};
 use crate::simulator::{ChatLink, EdgeOptions, Options, Scenario, Simulator, StartError, Truth};
 
 use super::{
@@ -176,7 +176,7 @@ fn options(arguments: &Arguments) -> Result<Options, CommandFailure> {
     let recommended = match arguments.shards {
         Some(shards) => ShardTotal::new(shards)
             .map_err(|error| CommandFailure::usage(format!("--shards: {error}")))?,
-        None => crate::model::shard_count(arguments.guilds, GUILDS_PER_SHARD),
+        None => crate::base::model::shard_count(arguments.guilds, GUILDS_PER_SHARD),
     };
     Ok(Options {
         addr: SocketAddr::new(arguments.host, arguments.port),

@@ -2,9 +2,9 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use crate::api::{CommandsView, NodeRow, RaftRole, StatusView, readiness};
-use crate::config::ClientFlags;
-use crate::model::{HealthStatus, UnixMillis, escaped};
+use crate::base::config::ClientFlags;
+use crate::base::model::{HealthStatus, UnixMillis, escaped};
+use crate::ports::api::{CommandsView, NodeRow, RaftRole, StatusView, readiness};
 
 use super::{
     CommandFailure, bot_shards,
@@ -240,9 +240,9 @@ fn nodes(nodes: &[NodeRow]) -> comfy_table::Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{ExcessShards, NodeStatus, ShardRow, ShardTarget};
-    use crate::model::{ShardId, SystemHealth};
-    use crate::state::IdentifyLimits;
+    use crate::base::model::{ShardId, SystemHealth};
+    use crate::consensus::state::IdentifyLimits;
+    use crate::ports::api::{ExcessShards, NodeStatus, ShardRow, ShardTarget};
 
     #[test]
     fn an_upgrade_shows_which_nodes_run_the_new_commit() {
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn ready_never_stands_beside_critical() {
-        let mut view = crate::api::sample_view(2);
+        let mut view = crate::ports::api::sample_view(2);
         assert!(describe(&view, UnixMillis(0)).contains("\nready\n"));
 
         view.health.as_mut().unwrap().status = HealthStatus::Critical;

@@ -10,11 +10,14 @@ mod tests;
 
 use std::{env, fs, path::PathBuf};
 
-use crate::cluster::{Discover, PeerAddress, PeerAnswer, PeerQuestion};
-use crate::transport::{CertificateIdentity, JoinToken};
+use crate::consensus::cluster::{Discover, PeerAddress, PeerAnswer, PeerQuestion};
+use crate::consensus::transport::{CertificateIdentity, JoinToken};
 use crate::{
-    backup, bot, config, consumer, control, gateway, guilds, identify, invite, ipc, jobs, lease,
-    node, paths, proxy, raft, relay, reshard, rest_limit, standby, state, store, transport,
+    app::node, base::config, consensus::invite, consensus::lease, consensus::raft,
+    consensus::state, consensus::store, consensus::transport, discord::gateway, discord::guilds,
+    ports::consumer, ports::paths, ports::proxy, ports::relay, ports::rest_limit, services::backup,
+    services::ipc, services::jobs, shards::bot, shards::control, shards::identify, shards::reshard,
+    shards::standby,
 };
 
 /// Some related parsers, and valid inputs for them.
@@ -73,8 +76,8 @@ pub const PEERS: Target = Target {
         invite::fuzz(bytes);
         ipc::fuzz(bytes);
         lease::fuzz(bytes);
-        crate::lookup::fuzz(bytes);
-        crate::promises::fuzz(bytes);
+        crate::shards::lookup::fuzz(bytes);
+        crate::consensus::promises::fuzz(bytes);
         node::fuzz(bytes);
         paths::fuzz(bytes);
         proxy::fuzz_detour(bytes);

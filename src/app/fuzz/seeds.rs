@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path};
 
-use crate::config::SETTINGS;
-use crate::model::{ShardId, ShardTotal, UnixMillis, fuzz::joined};
+use crate::base::config::SETTINGS;
+use crate::base::model::{ShardId, ShardTotal, UnixMillis, fuzz::joined};
 use crate::simulator::world::{EventKind, ShardWorld, WorldEvent, WorldOptions};
 
 /// A small guild with an element in each list. The bot is user 7.

@@ -3,15 +3,15 @@
 use tokio::net::TcpListener;
 
 use super::{NodeError, default_ports};
-use crate::api;
-use crate::config::Config;
-use crate::consumer::{
+use crate::base::config::Config;
+use crate::base::log::info;
+use crate::base::model::Token;
+use crate::ports::api;
+use crate::ports::consumer::{
     self, ConsumerHub, ConsumerServer, Consumers, GROUP_DEFAULT, PATH, TOKEN_FILE,
 };
-use crate::http::Port;
-use crate::listener::PortAddress;
-use crate::log::info;
-use crate::model::Token;
+use crate::ports::http::Port;
+use crate::ports::listener::PortAddress;
 
 /// The open port, with its server and consumers.
 #[derive(Debug)]

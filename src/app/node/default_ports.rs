@@ -7,10 +7,10 @@ use std::{
 
 use tokio::net::TcpListener;
 
-use crate::config::{Config, Origin};
-use crate::http::{self, BindError, Port};
-use crate::listener::OpenPort;
-use crate::log::info;
+use crate::base::config::{Config, Origin};
+use crate::base::log::info;
+use crate::ports::http::{self, BindError, Port};
+use crate::ports::listener::OpenPort;
 
 /// Listens on `address`, unless the port is `bound` already.
 pub(super) async fn open(

@@ -7,12 +7,12 @@ use futures_util::future::join_all;
 use tokio::net::TcpListener;
 
 use super::{LastCall, NodeError, consumers::BotPort, default_ports, rest::RestService};
-use crate::config::{Config, Origin};
-use crate::consumer::Consumers;
-use crate::http::Port;
-use crate::listener::OpenPort;
-use crate::log::{info, warn};
-use crate::proxy::{EndingSessions, GatewayPort, Hub, PortKind, Server};
+use crate::base::config::{Config, Origin};
+use crate::base::log::{info, warn};
+use crate::ports::consumer::Consumers;
+use crate::ports::http::Port;
+use crate::ports::listener::OpenPort;
+use crate::ports::proxy::{EndingSessions, GatewayPort, Hub, PortKind, Server};
 
 /// The ports, as far as they are open, and the rate limit of their REST requests.
 #[derive(Debug)]

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use super::ClusterConfigError;
-use crate::cluster::{PeerError, SeekError};
-use crate::config::ConfigError;
-use crate::consumer;
-use crate::gateway::{RefusedUrl, RestError};
-use crate::http;
-use crate::invite::EnrolError;
-use crate::raft::{FormError, ProposeError, RaftFailure, RaftStartError};
-use crate::state::CommandRefusal;
-use crate::store::OpenError;
-use crate::transport::{self, AuthorityError};
+use crate::base::config::ConfigError;
+use crate::consensus::cluster::{PeerError, SeekError};
+use crate::consensus::invite::EnrolError;
+use crate::consensus::raft::{FormError, ProposeError, RaftFailure, RaftStartError};
+use crate::consensus::state::CommandRefusal;
+use crate::consensus::store::OpenError;
+use crate::consensus::transport::{self, AuthorityError};
+use crate::discord::gateway::{RefusedUrl, RestError};
+use crate::ports::consumer;
+use crate::ports::http;
 
 /// Why a node did not start, or had to stop. Each error says what to do.
 #[derive(Debug, Error)]

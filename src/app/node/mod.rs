@@ -34,9 +34,9 @@ mod threads;
 #[cfg(any(test, fuzzing))]
 pub(crate) use admin::peer_status::fuzz;
 
-pub use crate::identify::limiter::identify_time;
-pub(crate) use crate::listener::free_port;
-pub(crate) use crate::proxy::HeldEvents;
+pub(crate) use crate::ports::listener::free_port;
+pub(crate) use crate::ports::proxy::HeldEvents;
+pub use crate::shards::identify::limiter::identify_time;
 pub(crate) use copies::CopyHost;
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
@@ -51,7 +51,7 @@ pub(crate) use stop::last_call::LastCall;
 pub(crate) use stop::signals::SAME_SIGNAL_WITHIN;
 pub use stop::signals::shutdown_requested;
 
-pub use crate::store::{Quarantine, has_left, quarantines};
+pub use crate::consensus::store::{Quarantine, has_left, quarantines};
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -62,23 +62,23 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::{ShardRegistry, TokenStanding};
-use crate::bot::DynBot;
-use crate::cluster::{Candidates, Resolution};
-use crate::config::Config;
-use crate::consumer::Consumers;
-use crate::control::AdminServer;
-use crate::gateway::RestError;
-use crate::http;
-use crate::ipc::{Handlers, Ipc};
-use crate::jobs::{Jobs, Workers};
-use crate::kubernetes::Pod;
-use crate::kv::Kv;
-use crate::log::error;
-use crate::lookup::GuildLookup;
-use crate::model::{NodeId, SystemHealth};
-use crate::state::State;
-use crate::telemetry::Metrics;
+use crate::app::kubernetes::Pod;
+use crate::base::config::Config;
+use crate::base::log::error;
+use crate::base::model::{NodeId, SystemHealth};
+use crate::base::telemetry::Metrics;
+use crate::consensus::cluster::{Candidates, Resolution};
+use crate::consensus::state::State;
+use crate::discord::gateway::RestError;
+use crate::ports::consumer::Consumers;
+use crate::ports::http;
+use crate::services::ipc::{Handlers, Ipc};
+use crate::services::jobs::{Jobs, Workers};
+use crate::services::kv::Kv;
+use crate::shards::agent::{ShardRegistry, TokenStanding};
+use crate::shards::bot::DynBot;
+use crate::shards::control::AdminServer;
+use crate::shards::lookup::GuildLookup;
 
 use endpoint::Endpoints;
 use host::RealHost;

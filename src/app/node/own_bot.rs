@@ -5,17 +5,17 @@ use std::{net::SocketAddr, sync::Arc};
 use tokio::sync::watch;
 
 use super::{LastCall, Node, consumers::ShownPort, monitors::health::bot_name};
-use crate::agent::{JOBS_WITHIN, ShardRegistry};
-use crate::jobs::Jobs;
-use crate::listener::PortAddress;
-use crate::log::warn;
-use crate::model::NodeId;
-use crate::proxy::EndingSessions;
-use crate::raft::RaftHandle;
-use crate::state::{
+use crate::base::log::warn;
+use crate::base::model::NodeId;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{
     Command, State,
     claims::{ClaimCommand, Claims},
 };
+use crate::ports::listener::PortAddress;
+use crate::ports::proxy::EndingSessions;
+use crate::services::jobs::Jobs;
+use crate::shards::agent::{JOBS_WITHIN, ShardRegistry};
 
 /// The parts of a node for a bot that runs beside it.
 #[derive(Clone, Debug)]

@@ -5,13 +5,13 @@ use std::sync::{Arc, OnceLock};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::start::member::ClusterMember;
-use crate::api::RestView;
-use crate::config::{Config, RestLimit};
-use crate::gateway::Interactions;
-use crate::paths::Paths;
-use crate::proxy::{PortKind, RestPort};
-use crate::rest_limit::{RestCluster, RestLimiter};
-use crate::vital::vital;
+use crate::base::config::{Config, RestLimit};
+use crate::base::vital::vital;
+use crate::discord::gateway::Interactions;
+use crate::ports::api::RestView;
+use crate::ports::paths::Paths;
+use crate::ports::proxy::{PortKind, RestPort};
+use crate::ports::rest_limit::{RestCluster, RestLimiter};
 
 /// The limiter with its task. It works from the start, because bots may send requests before the node is a member.
 #[derive(Debug)]

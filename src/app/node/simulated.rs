@@ -5,11 +5,11 @@ use std::{net::IpAddr, sync::Arc};
 use tokio::{io::DuplexStream, sync::Notify};
 
 use super::{Node, NodeError, Options, host::Host};
-use crate::bot::{Bot, DynBot, Erased};
-use crate::control::AdminServer;
-use crate::proxy::SimulatedPort;
-use crate::raft::RaftHandle;
-use crate::reshard::Resharder;
+use crate::consensus::raft::RaftHandle;
+use crate::ports::proxy::SimulatedPort;
+use crate::shards::bot::{Bot, DynBot, Erased};
+use crate::shards::control::AdminServer;
+use crate::shards::reshard::Resharder;
 
 /// Reaches into a node while [`Node::run`] owns it.
 #[derive(Debug)]

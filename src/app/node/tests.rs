@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::{runtime::Builder, time::timeout};
 
 use super::*;
-use crate::model::Token;
+use crate::base::model::Token;
 use crate::simulator::{self, Simulator};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ fn a_node_that_loses_a_task_to_a_refused_thread_is_not_healthy_and_ends() {
             token: Token::parse("any"),
             ..Config::default()
         };
-        let options = Options::new(config, Arc::new(crate::bot::ClosureBot::default()));
+        let options = Options::new(config, Arc::new(crate::shards::bot::ClosureBot::default()));
         let options = Options { metrics: Some(Metrics::unconnected()), ..options };
         let node = Box::pin(Node::start(options)).await.unwrap();
 

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::host::Host;
-use crate::vital::VitalTasks;
+use crate::base::vital::VitalTasks;
 
 /// The number of threads. The work is short but urgent, so a second thread should be free while the first encrypts.
 const COUNT: usize = 2;

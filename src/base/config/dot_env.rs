@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{ConfigError, Environment, Origin, secret::BOT_TOKEN_NAMES};
-use crate::model::{Token, text};
+use crate::base::model::{Token, text};
 
 /// The largest file that is read. Some hold certificates.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

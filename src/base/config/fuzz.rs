@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{Config, SETTINGS, file};
-use crate::model::{Token, text};
+use crate::base::model::{Token, text};
 
 /// Reads the bytes as a settings file, as a secret, and as the value of each setting.
 pub(crate) fn settings(bytes: &[u8]) {

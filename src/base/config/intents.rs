@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::model::text::trimmed;
+use crate::base::model::text::trimmed;
 
 use super::Invalid;
 

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use crate::data_dir;
-use crate::model::text;
+use crate::base::data_dir;
+use crate::base::model::text;
 
 use super::{
     Config, ConfigError, ConfigErrors, Environment, Invalid, Origin, SETTINGS, Setting, Sources,

@@ -50,7 +50,7 @@ use std::{
 
 use url::Url;
 
-use crate::model::{Format, GUILDS_PER_SHARD_DEFAULT, Profile, ShardTotal, Token};
+use crate::base::model::{Format, GUILDS_PER_SHARD_DEFAULT, Profile, ShardTotal, Token};
 
 /// The value of every setting. [`load`] reads it; [`Config::default`] has the defaults.
 #[derive(Clone, Debug)]

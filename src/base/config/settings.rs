@@ -2,7 +2,7 @@
 
 use url::Url;
 
-use crate::model::ShardTotal;
+use crate::base::model::ShardTotal;
 
 use super::{Config, DeployOrder, Intents, Invalid, Presence, RestLimit, value};
 

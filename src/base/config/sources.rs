@@ -8,7 +8,7 @@ use std::{
     path::PathBuf,
 };
 
-use crate::model::text::trimmed;
+use crate::base::model::text::trimmed;
 
 /// Where a value came from.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -19,9 +19,9 @@ use thiserror::Error;
 use tracing::Subscriber;
 use tracing_subscriber::{EnvFilter, fmt::MakeWriter};
 
-use crate::config::{Config, LogFormat};
-use crate::log::error;
-use crate::model::{escaped, panic_text};
+use crate::base::config::{Config, LogFormat};
+use crate::base::log::error;
+use crate::base::model::{escaped, panic_text};
 use queue::LogQueue;
 
 /// How long an ending process waits for its last log lines.

@@ -14,8 +14,8 @@ use std::{
 use tracing::{Level, Metadata, callsite::Identifier, field::FieldSet, metadata::Kind};
 use tracing_subscriber::fmt::MakeWriter;
 
-use crate::log::warn;
-use crate::model::Unpoisoned as _;
+use crate::base::log::warn;
+use crate::base::model::Unpoisoned as _;
 
 /// How long a caller waits for its line. This is far below the timeouts of Raft and leases.
 const WRITTEN_WITHIN: Duration = Duration::from_millis(5);

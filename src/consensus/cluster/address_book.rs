@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
 };
 
-use crate::model::NodeId;
+use crate::base::model::NodeId;
 
 /// The most addresses that are kept for one node. The transport dials as many at once.
 const ADDRESSES_MAX: usize = 4;

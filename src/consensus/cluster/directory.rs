@@ -22,12 +22,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::log::{debug, info, warn};
-use crate::vital::vital;
+use crate::base::log::{debug, info, warn};
+use crate::base::vital::vital;
 use crate::{
-    model::{ClusterId, NodeId},
-    store::Promise,
-    transport::{Addresses, CertificateRole, Peer, Protocol, StreamRefused, Transport, answer},
+    base::model::{ClusterId, NodeId},
+    consensus::store::Promise,
+    consensus::transport::{
+        Addresses, CertificateRole, Peer, Protocol, StreamRefused, Transport, answer,
+    },
 };
 
 use super::{
@@ -35,7 +37,7 @@ use super::{
     address_book::AddressBook,
     look::{ANSWER_WITHIN, QuestionOutcome, ask_all},
 };
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// How often connections are checked. The transport dials a lost peer by itself; this check finds the peer's new
 /// address if it has changed.

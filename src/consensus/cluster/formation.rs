@@ -13,11 +13,11 @@ use tokio::{
     time::Instant,
 };
 
-use crate::log::{info, warn};
+use crate::base::log::{info, warn};
 use crate::{
-    model::{ClusterId, NodeId},
-    store::{Backend, Promise, StoreWrite, WriteError},
-    transport::{Peer, Protocol, Stream, StreamRefused},
+    base::model::{ClusterId, NodeId},
+    consensus::store::{Backend, Promise, StoreWrite, WriteError},
+    consensus::transport::{Peer, Protocol, Stream, StreamRefused},
 };
 
 use super::{
@@ -25,7 +25,7 @@ use super::{
     consider,
     decide::{Decision, decide, sees},
 };
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// How long a node that has asked this one counts as seen. A searching node asks at least every two seconds. A node
 /// that has stopped, or has come back with a new id, must not prevent a cluster for long.
@@ -117,7 +117,7 @@ impl FormationServer {
     }
 
     /// The question that this node asks others.
-    pub(super) fn question(&self, boot: crate::model::BootEpoch) -> PeerQuestion {
+    pub(super) fn question(&self, boot: crate::base::model::BootEpoch) -> PeerQuestion {
         let sees = self.viewed(&self.state(), |_, view| sees(view));
         let from = AskingNode { node: self.me, name: self.name.clone(), boot };
         PeerQuestion::WhoAreYou { from, sees }

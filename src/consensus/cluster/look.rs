@@ -13,8 +13,8 @@ use futures_util::{
 use tokio::time::timeout;
 
 use crate::{
-    model::NodeId,
-    transport::{
+    base::model::NodeId,
+    consensus::transport::{
         CertificateIdentity, CertificateRole, CloseCode, ConnectionEnded, Meeting, PeerRefusal,
         Transport, TransportError,
     },
@@ -157,7 +157,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::model::ClusterId;
+    use crate::base::model::ClusterId;
 
     #[test]
     fn only_a_members_certificate_makes_a_member() {

@@ -16,11 +16,11 @@ use thiserror::Error;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::log::info;
+use crate::base::log::info;
 use crate::{
-    model::{ClusterId, NodeId},
-    store::{Backend, Promise, WriteError},
-    transport::{Peer, Protocol, Stream, Transport},
+    base::model::{ClusterId, NodeId},
+    consensus::store::{Backend, Promise, WriteError},
+    consensus::transport::{Peer, Protocol, Stream, Transport},
 };
 
 use super::{

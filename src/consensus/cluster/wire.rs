@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
 use crate::{
-    codec::{self, CodecError},
-    model::{BootEpoch, ClusterId, NodeId},
-    store::Promise,
+    base::codec::{self, CodecError},
+    base::model::{BootEpoch, ClusterId, NodeId},
+    consensus::store::Promise,
 };
 
 /// The version of these messages.

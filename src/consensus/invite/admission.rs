@@ -16,11 +16,11 @@ use super::{
     attempts::Attempts,
     wire::{self, JoinRequest, JoinResponse, SignedCertificate},
 };
-use crate::log::{debug, info, warn};
-use crate::model::{TokenId, UnixMillis, Unpoisoned as _};
-use crate::raft::RaftHandle;
-use crate::state::{Command, Invitation, Outcome, TokenUse};
-use crate::transport::{
+use crate::base::log::{debug, info, warn};
+use crate::base::model::{TokenId, UnixMillis, Unpoisoned as _};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{Command, Invitation, Outcome, TokenUse};
+use crate::consensus::transport::{
     AuthorityError, CertificateAuthority, CertificateIdentity, JoinHandler, JoinSecret, Transport,
 };
 

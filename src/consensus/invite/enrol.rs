@@ -13,10 +13,10 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::wire::{self, JoinRequest, JoinResponse, SignedCertificate};
-use crate::cluster::{Candidates, Waiting};
-use crate::log::{debug, info};
-use crate::model::{ClusterId, NodeId, UnixMillis};
-use crate::transport::{
+use crate::base::log::{debug, info};
+use crate::base::model::{ClusterId, NodeId, UnixMillis};
+use crate::consensus::cluster::{Candidates, Waiting};
+use crate::consensus::transport::{
     AuthorityError, CertificateIdentity, JoinConnection, JoinError, JoinToken, SigningRequest,
     StoredCertificate,
 };

@@ -7,10 +7,10 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
-use crate::hooks::spawn_blocking;
-use crate::log::{info, warn};
-use crate::model::{NodeId, UnixMillis};
-use crate::transport::{
+use crate::base::hooks::spawn_blocking;
+use crate::base::log::{info, warn};
+use crate::base::model::{NodeId, UnixMillis};
+use crate::consensus::transport::{
     AuthorityError, Credentials, Protocol, SigningRequest, StoredCertificate, Transport,
     TrustBundle,
 };

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use tokio::task::spawn_blocking;
 
 use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
-use crate::log::{info, warn};
-use crate::model::{NodeId, UnixMillis};
-use crate::raft::RaftHandle;
-use crate::transport::{
+use crate::base::log::{info, warn};
+use crate::base::model::{NodeId, UnixMillis};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::transport::{
     self, AuthorityError, CertificateAuthority, CertificateIdentity, NODE_CERTIFICATE_LIFETIME,
     Peer, Protocol, StreamRefused, Transport,
 };

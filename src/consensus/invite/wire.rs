@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    codec::{self, CodecError},
-    model::{NodeId, TokenId},
-    transport::TrustBundle,
+    base::codec::{self, CodecError},
+    base::model::{NodeId, TokenId},
+    consensus::transport::TrustBundle,
 };
 
 /// The version of these messages.

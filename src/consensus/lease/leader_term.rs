@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::hooks::{PlantedFault, is_planted};
-use crate::model::{BootEpoch, NodeId};
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::{BootEpoch, NodeId};
 
 use super::{Moment, Timing};
 

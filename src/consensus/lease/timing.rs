@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::Profile;
+use crate::base::model::Profile;
 
 /// The durations of the lease protocol.
 ///

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::codec::{self, CodecError};
-use crate::model::{BootEpoch, LogIndex, NodeId};
-use crate::state::ShardReport;
+use crate::base::codec::{self, CodecError};
+use crate::base::model::{BootEpoch, LogIndex, NodeId};
+use crate::consensus::state::ShardReport;
 
 /// The version that is written.
 const VERSION: u8 = 1;
@@ -74,7 +74,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{
+    use crate::base::model::{
         Epoch, Sequence, SessionNumber, ShardHealth, ShardId, ShardStatus, UnixMillis,
     };
 

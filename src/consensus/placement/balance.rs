@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::load::{Load, next_owner};
-use crate::model::{Epoch, NodeId, ShardId, ShardStatus};
-use crate::state::{Shard, ShardMove, State};
+use crate::base::model::{Epoch, NodeId, ShardId, ShardStatus};
+use crate::consensus::state::{Shard, ShardMove, State};
 
 /// How far a node's guilds may be from its fair share, in percent, before shards are moved. A smaller difference is not
 /// worth a RESUME.

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::NodeId;
-use crate::state::{Shard, State};
+use crate::base::model::NodeId;
+use crate::consensus::state::{Shard, State};
 
 /// The number of shards of each node, and the nodes sorted by it.
 pub(super) struct Load {

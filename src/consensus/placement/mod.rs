@@ -31,8 +31,8 @@ pub use reach::GatewayReach;
 
 use std::collections::BTreeSet;
 
-use crate::model::{Epoch, NodeId, ShardId};
-use crate::state::{NodeRecord, Shard, ShardMove, State};
+use crate::base::model::{Epoch, NodeId, ShardId};
+use crate::consensus::state::{NodeRecord, Shard, ShardMove, State};
 
 use load::Load;
 

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::wire::{Hearing, Renewal, VoterAnswer};
-use crate::hooks::{PlantedFault, is_planted};
-use crate::lease::{Moment, Timing};
-use crate::model::{BootEpoch, LogIndex, NodeId};
-use crate::raft::Electorate;
-use crate::state::{NodeLoss, State};
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::{BootEpoch, LogIndex, NodeId};
+use crate::consensus::lease::{Moment, Timing};
+use crate::consensus::raft::Electorate;
+use crate::consensus::state::{NodeLoss, State};
 
 #[derive(Debug)]
 pub(super) struct PromiseBook {

@@ -16,10 +16,10 @@ use super::{
     voter::{Exchange, Voter},
     wire::{VoterAnswer, VoterRequest},
 };
-use crate::lease::Moment;
-use crate::model::Format;
-use crate::raft::{Electorate, MembershipId};
-use crate::state::{NodeLoss, NodePresence, State};
+use crate::base::model::Format;
+use crate::consensus::lease::Moment;
+use crate::consensus::raft::{Electorate, MembershipId};
+use crate::consensus::state::{NodeLoss, NodePresence, State};
 
 /// How often the leader looks and asks while a node is late: a fifth of the margin that is added to a lease.
 const LOOK_EVERY: Duration = Duration::from_millis(20);

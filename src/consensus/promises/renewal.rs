@@ -9,12 +9,12 @@ use super::{
     voter::{Exchange, Voter},
     wire::{Renewal, VoterAnswer, VoterRequest},
 };
-use crate::hooks::{PausePoint, PlantedFault, is_planted, pause};
-use crate::lease::Moment;
-use crate::log::warn;
-use crate::model::NodeId;
-use crate::raft::Electorate;
-use crate::state::NodeLoss;
+use crate::base::hooks::{PausePoint, PlantedFault, is_planted, pause};
+use crate::base::log::warn;
+use crate::base::model::NodeId;
+use crate::consensus::lease::Moment;
+use crate::consensus::raft::Electorate;
+use crate::consensus::state::NodeLoss;
 
 /// A node without a lease renews at the usual pace while this many requests have no answer.
 const HURRIED_MAX: usize = 8;

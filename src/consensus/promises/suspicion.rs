@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::wire::Hearing;
-use crate::hooks::{PlantedFault, is_planted};
-use crate::lease::{Moment, Timing};
-use crate::model::NodeId;
-use crate::raft::Electorate;
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::NodeId;
+use crate::consensus::lease::{Moment, Timing};
+use crate::consensus::raft::Electorate;
 
 /// For how many leases a node may lag. It can't take or give up work meanwhile, but an election on slow disks alone
 /// holds it up for one.

@@ -11,12 +11,12 @@ use super::{
     book::PromiseBook,
     wire::{Hearing, VoterAnswer, VoterRequest},
 };
-use crate::lease::{self, Moment, OwnLease};
-use crate::log::{debug, warn};
-use crate::model::{BootEpoch, NodeId, Unpoisoned as _};
-use crate::raft::RaftHandle;
-use crate::state::{NodeLoss, State};
-use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use crate::base::log::{debug, warn};
+use crate::base::model::{BootEpoch, NodeId, Unpoisoned as _};
+use crate::consensus::lease::{self, Moment, OwnLease};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{NodeLoss, State};
+use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
 
 /// This node's part in the promises. A learner has one too, because it may become a voter. Clones share it.
 #[derive(Clone, Debug)]

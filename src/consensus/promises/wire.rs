@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::LogIndex;
-use crate::raft::MembershipId;
-use crate::state::NodeLoss;
+use crate::base::model::LogIndex;
+use crate::consensus::raft::MembershipId;
+use crate::consensus::state::NodeLoss;
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) enum VoterRequest {
@@ -50,6 +50,6 @@ pub(super) struct Hearing {
 /// Reads any bytes as each of the messages.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz(bytes: &[u8]) {
-    crate::codec::fuzz::<VoterRequest>(bytes);
-    crate::codec::fuzz::<VoterAnswer>(bytes);
+    crate::base::codec::fuzz::<VoterRequest>(bytes);
+    crate::base::codec::fuzz::<VoterAnswer>(bytes);
 }

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    codec::{self, CodecError},
-    state::decode_command,
-    store::{self, Record},
+    base::codec::{self, CodecError},
+    consensus::state::decode_command,
+    consensus::store::{self, Record},
 };
 
 use super::types::{Entry, LogId, SnapshotMeta, Vote, position};
@@ -72,10 +72,10 @@ mod tests {
 
     use super::*;
     use crate::{
-        model::{Format, NodeId},
-        raft::types::{Membership, Proposal, log_id},
-        state::Command,
-        store::LogPosition,
+        base::model::{Format, NodeId},
+        consensus::raft::types::{Membership, Proposal, log_id},
+        consensus::state::Command,
+        consensus::store::LogPosition,
     };
 
     const NODE: NodeId = NodeId(300);

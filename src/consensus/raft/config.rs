@@ -2,7 +2,7 @@
 
 use openraft::{Config, SnapshotPolicy};
 
-use crate::model::Profile;
+use crate::base::model::Profile;
 
 /// How long openraft waits for a vote, in milliseconds. That is a round trip and two commits of a slow disk.
 pub(super) const VOTE_MS: u64 = 3_000;

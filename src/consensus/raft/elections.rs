@@ -26,7 +26,7 @@ use super::{
     handle::RaftHandle,
     types::{Types, Vote, position},
 };
-use crate::model::{Format, NodeId, Profile};
+use crate::base::model::{Format, NodeId, Profile};
 
 /// How often a leader looks at its connections within [`Profile::election`]. Older formats need a heartbeat each time.
 const LOOKS_PER_ELECTION: u32 = 5;

@@ -6,7 +6,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use serde::{Deserialize, Serialize};
 
 use super::handle::RaftHandle;
-use crate::model::{LogIndex, NodeId};
+use crate::base::model::{LogIndex, NodeId};
 
 /// The log entry that has set a membership.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use tokio::{
 };
 
 use super::{Leadership, ProposeError, RaftHandle, network::ForwardError};
-use crate::model::NodeId;
-use crate::state::{Command, Outcome};
+use crate::base::model::NodeId;
+use crate::consensus::state::{Command, Outcome};
 
 impl RaftHandle {
     /// Sends a command to the leader, and waits until this node has applied it. Returns `None` if `leader` does not

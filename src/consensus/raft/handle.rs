@@ -11,9 +11,9 @@ use openraft::{Instant as _, Raft, async_runtime::watch::WatchReceiver as _};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    model::{Format, NodeId, Unpoisoned as _},
-    state::State,
-    store::Pulse,
+    base::model::{Format, NodeId, Unpoisoned as _},
+    consensus::state::State,
+    consensus::store::Pulse,
 };
 
 use super::{

@@ -7,8 +7,8 @@ use openraft::{
 use thiserror::Error;
 use tokio::sync::watch;
 
-use crate::hooks::{PausePoint, pause};
-use crate::{model::NodeId, store::WriteError};
+use crate::base::hooks::{PausePoint, pause};
+use crate::{base::model::NodeId, consensus::store::WriteError};
 
 use super::{members::ClusterMembers, types::Types};
 

@@ -17,12 +17,12 @@ use openraft::{
 };
 use tokio::sync::{oneshot, watch};
 
-use crate::hooks::{PlantedFault, is_planted};
+use crate::base::hooks::{PlantedFault, is_planted};
 use crate::{
-    codec::CodecError,
-    model::{Format, NodeId},
-    state::Command,
-    store::{Backend, LogPosition, Recovered, StoreWrite},
+    base::codec::CodecError,
+    base::model::{Format, NodeId},
+    consensus::state::Command,
+    consensus::store::{Backend, LogPosition, Recovered, StoreWrite},
 };
 
 use super::{
@@ -31,7 +31,7 @@ use super::{
     start::OnVote,
     types::{Entry, LogId, Proposal, Types, Vote, log_id, position},
 };
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// The log. Clones share it.
 #[derive(Clone)]

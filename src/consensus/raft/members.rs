@@ -10,7 +10,7 @@ use openraft::{
 use thiserror::Error;
 use tokio::time::timeout;
 
-use crate::model::NodeId;
+use crate::base::model::NodeId;
 
 use super::{
     handle::RaftHandle,

@@ -18,8 +18,8 @@ use super::{
     leadership::Leadership,
     types::{Proposal, Types},
 };
-use crate::model::{LogIndex, UnixMillis};
-use crate::state::{Command, Outcome, encode_command};
+use crate::base::model::{LogIndex, UnixMillis};
+use crate::consensus::state::{Command, Outcome, encode_command};
 
 /// How long a proposal may take. This is enough for several elections.
 pub(super) const PROPOSE_WITHIN: Duration = Duration::from_secs(5);

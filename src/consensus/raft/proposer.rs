@@ -1,8 +1,8 @@
 //! Proposes commands within one term. A decision that was made in one term must not be proposed in another.
 
 use super::{error::ProposeError, handle::RaftHandle};
-use crate::log::{debug, warn};
-use crate::state::{Command, Outcome};
+use crate::base::log::{debug, warn};
+use crate::consensus::state::{Command, Outcome};
 
 /// Proposes commands while this node leads one term.
 #[derive(Clone, Debug)]

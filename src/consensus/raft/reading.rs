@@ -6,7 +6,7 @@ use openraft::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::model::{LogIndex, NodeId};
+use crate::base::model::{LogIndex, NodeId};
 
 use super::{
     Leadership, ProposeError, RaftHandle, network::READ_INDEX_WITHIN, propose::FIND_LEADER_EVERY,

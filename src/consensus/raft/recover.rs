@@ -15,10 +15,10 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use crate::{
-    codec::CodecError,
-    model::{LogIndex, NodeId},
-    state::{Command, State, decode_state},
-    store::{Backend, LogPosition, Recovered, StoreWrite, WriteError},
+    base::codec::CodecError,
+    base::model::{LogIndex, NodeId},
+    consensus::state::{Command, State, decode_state},
+    consensus::store::{Backend, LogPosition, Recovered, StoreWrite, WriteError},
 };
 
 use super::{

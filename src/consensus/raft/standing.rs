@@ -19,12 +19,12 @@ use super::{
     log::Tail,
     types::{Types, Vote},
 };
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 use crate::{
-    model::{Format, Formats, NodeId},
-    state::State,
-    store::{LogPosition, Recovered},
-    transport::{LocalHello, LogStanding},
+    base::model::{Format, Formats, NodeId},
+    consensus::state::State,
+    consensus::store::{LogPosition, Recovered},
+    consensus::transport::{LocalHello, LogStanding},
 };
 
 type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;

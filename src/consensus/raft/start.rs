@@ -30,12 +30,12 @@ use super::{
     standing::LogStandings,
     types::Types,
 };
-use crate::hooks::log_bytes;
-use crate::model::{NodeId, Profile, Unpoisoned as _};
-use crate::state::State;
-use crate::store::{Backend, Recovered};
-use crate::transport::Transport;
-use crate::vital::vital;
+use crate::base::hooks::log_bytes;
+use crate::base::model::{NodeId, Profile, Unpoisoned as _};
+use crate::base::vital::vital;
+use crate::consensus::state::State;
+use crate::consensus::store::{Backend, Recovered};
+use crate::consensus::transport::Transport;
 
 /// How much is appended before a new snapshot is made, at least. The unit is that of [`RaftLog::appended`]. Each
 /// snapshot writes out the whole state, and a restart has to apply everything after the last one: usually up to 16,384

@@ -14,9 +14,9 @@ use openraft::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{
-    model::NodeId,
-    state::{Command, Outcome, decode_command, encode_command},
-    store::LogPosition,
+    base::model::NodeId,
+    consensus::state::{Command, Outcome, decode_command, encode_command},
+    consensus::store::LogPosition,
 };
 
 use super::machine::SnapshotState;

@@ -6,10 +6,10 @@
 use std::io::{self, BufWriter, Write};
 
 use super::{Command, State, pieces::Pieces};
-pub use crate::codec::CodecError;
+pub use crate::base::codec::CodecError;
 use crate::{
-    codec::{encode, read_all, split_version},
-    model::Format,
+    base::codec::{encode, read_all, split_version},
+    base::model::Format,
 };
 
 /// The version of most commands.

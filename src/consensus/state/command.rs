@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::base::model::{
     BootEpoch, Checkpoint, ClusterId, Epoch, Format, NodeId, Sequence, Session, SessionNumber,
     ShardHealth, ShardId, ShardTotal, TokenId, UnixMillis,
 };

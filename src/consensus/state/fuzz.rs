@@ -1,7 +1,7 @@
 //! Gives any bytes to the readers of states and commands.
 
 use super::{decode_command, decode_state, encode_command, encode_state, take_state};
-use crate::model::Format;
+use crate::base::model::Format;
 
 /// Both readers of a state agree, and what has been read can be written and read again.
 pub(crate) fn stored(bytes: &[u8]) {

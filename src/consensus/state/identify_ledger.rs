@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ShardId, UnixMillis};
+use crate::base::model::{ShardId, UnixMillis};
 
 use super::{CommandRefusal, IdentifyLimits};
 
@@ -148,7 +148,7 @@ impl IdentifyLedger {
         if self.limits.is_some_and(|known| known.max_concurrency != seen.max_concurrency) {
             // The buckets have changed, so it is unknown when each was last used. All of them count as in use until the
             // leader has waited long enough.
-            self.taken = (0..seen.max_concurrency.min(crate::model::SHARDS_MAX)).collect();
+            self.taken = (0..seen.max_concurrency.min(crate::base::model::SHARDS_MAX)).collect();
         }
         self.limits = Some(seen);
     }

@@ -58,7 +58,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::base::model::{
     ClusterId, Epoch, Format, IdentifyFields, LogIndex, NodeId, Session, SessionNumber, ShardId,
     ShardTotal, SystemHealth, TokenId, system_health,
 };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::base::model::{
     Checkpoint, Epoch, NodeId, Sequence, Session, SessionNumber, ShardHealth, ShardStatus,
 };
 

@@ -12,9 +12,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
-use crate::data_dir;
-use crate::model::{ClusterId, NodeId, UnixMillis};
+use crate::base::codec;
+use crate::base::data_dir;
+use crate::base::model::{ClusterId, NodeId, UnixMillis};
 
 use super::sync;
 

@@ -8,7 +8,7 @@ use super::{
     promise, quarantine,
     snapshot::{self, FoundSnapshot},
 };
-use crate::model::fuzz::parts;
+use crate::base::model::fuzz::parts;
 
 /// Reads the bytes as each kind of file and value.
 pub(crate) fn stored(bytes: &[u8]) {

@@ -13,8 +13,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::data_dir;
-use crate::model::{BootEpoch, ClusterId, NodeId};
+use crate::base::data_dir;
+use crate::base::model::{BootEpoch, ClusterId, NodeId};
 
 use super::{
     LogPosition, StoredVote,

@@ -53,7 +53,7 @@ mod tests;
 mod write;
 mod writer;
 
-pub use crate::data_dir::locate;
+pub use crate::base::data_dir::locate;
 pub use database::Barrier;
 pub use departure::{
     DepartureMarker, confirm_departure, has_left, intend_departure, meant_to_leave,

@@ -10,9 +10,9 @@ use std::{
 
 use rand::random_range;
 
-use crate::data_dir;
-use crate::log::{error, warn};
-use crate::model::{ClusterId, NodeId, UnixMillis};
+use crate::base::data_dir;
+use crate::base::log::{error, warn};
+use crate::base::model::{ClusterId, NodeId, UnixMillis};
 
 use super::{
     Damage, DirectoryIdentity, DiskStore, OpenError, Promise, Recovered, Tombstone,

@@ -5,8 +5,8 @@ use std::{fs, io, path::Path};
 use tempfile::TempDir;
 
 use super::{OpenError, OpenStore, Recovered, StoreOptions, directory::refused, is_begun, open};
-use crate::data_dir;
-use crate::model::NodeId;
+use crate::base::data_dir;
+use crate::base::model::NodeId;
 
 /// Returns the node and the content of a data directory, or `None` if it is new. Opening sled changes its files, so this
 /// opens a temporary copy.

@@ -12,9 +12,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::CodecError;
-use crate::data_dir;
-use crate::model::{ClusterId, NodeId};
+use crate::base::codec::CodecError;
+use crate::base::data_dir;
+use crate::base::model::{ClusterId, NodeId};
 
 use super::{sealed, sync};
 

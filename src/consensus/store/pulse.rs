@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// A write that takes this long is slow. A sync on an SSD takes a few milliseconds.
 const SLOW_FROM: Duration = Duration::from_millis(100);

@@ -9,8 +9,8 @@ use std::{
 
 use rustix::fs::statvfs;
 
-use crate::data_dir;
-use crate::model::DiskSpace;
+use crate::base::data_dir;
+use crate::base::model::DiskSpace;
 
 use super::sync::{self, FILE_MODE};
 

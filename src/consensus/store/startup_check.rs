@@ -152,8 +152,8 @@ fn acknowledged(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{BootEpoch, ClusterId, NodeId};
-    use crate::store::{
+    use crate::base::model::{BootEpoch, ClusterId, NodeId};
+    use crate::consensus::store::{
         Record, StoredVote,
         database::{Owner, Purged},
         frame::BrokenRecord,

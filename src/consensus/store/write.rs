@@ -5,7 +5,7 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::model::ClusterId;
+use crate::base::model::ClusterId;
 
 use super::{Promise, Pulse, WriteError};
 

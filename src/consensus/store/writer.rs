@@ -11,8 +11,8 @@ use tokio::{
     time::Instant,
 };
 
-use crate::log::error;
-use crate::model::ClusterId;
+use crate::base::log::error;
+use crate::base::model::ClusterId;
 
 use super::{
     DirectoryIdentity, LogPosition, Promise, Pulse, Record, StoreWrite, StoredVote, WriteDone,

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::model::{Ahead, NodeId, UnixMillis, Unpoisoned as _};
+use crate::base::model::{Ahead, NodeId, UnixMillis, Unpoisoned as _};
 
 use super::{CertificateIdentity, CertificateRole};
 

@@ -22,7 +22,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::runtime::Handle;
 
 use super::udp::PacketSocket;
-use crate::vital::vital;
+use crate::base::vital::vital;
 
 thread_local! {
     /// The drivers that this thread has woken within [`sending_here`]. `None` outside of it.

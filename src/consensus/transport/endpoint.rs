@@ -13,7 +13,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
 };
 
-use crate::model::canonical;
+use crate::base::model::canonical;
 
 use super::{
     CloseCode, ConnectionEnded, Credentials, JoinHandler, PeerRefusal, Timings,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::timeout;
 
-use crate::model::{Ahead, CLOCK_OFF_MIN, UnixMillis};
+use crate::base::model::{Ahead, CLOCK_OFF_MIN, UnixMillis};
 
 use super::{
     CloseCode, ConnectionEnded, Peer, StreamError,

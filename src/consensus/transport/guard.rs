@@ -8,8 +8,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::log::info;
-use crate::model::UnixMillis;
+use crate::base::log::info;
+use crate::base::model::UnixMillis;
 
 use super::{
     CloseCode, dial,

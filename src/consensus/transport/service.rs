@@ -16,8 +16,8 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::log::warn;
-use crate::model::{BootEpoch, Format, NodeId, Unpoisoned as _};
+use crate::base::log::warn;
+use crate::base::model::{BootEpoch, Format, NodeId, Unpoisoned as _};
 
 use super::{
     Addresses, CloseCode, ConnectionEnded, JoinHandler, PathQuality, Peer, Protocol,

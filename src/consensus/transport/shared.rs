@@ -9,8 +9,8 @@ use std::{
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::model::{BootEpoch, NodeId, Profile, UnixMillis, Unpoisoned as _};
-use crate::vital::vital;
+use crate::base::model::{BootEpoch, NodeId, Profile, UnixMillis, Unpoisoned as _};
+use crate::base::vital::vital;
 
 use super::{
     CertificateIdentity, Clocks, CloseCode, ConnectionEnded, Credentials, Timings,

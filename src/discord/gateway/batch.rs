@@ -6,7 +6,7 @@ use super::{
     feed::{Intake, Level},
     port::{Dispatch, FeedMarker, GatewayItem},
 };
-use crate::log::error;
+use crate::base::log::error;
 
 /// Places in the queue that only markers may take: enough for a dozen connections with [`MARKERS_PER_CONNECTION`] each.
 const MARKERS_RESERVED: usize = 64;
@@ -144,8 +144,8 @@ impl Intake {
 mod tests {
     use super::*;
     use crate::{
-        gateway::{EventName, FeedLimits, feed},
-        model::Sequence,
+        base::model::Sequence,
+        discord::gateway::{EventName, FeedLimits, feed},
     };
 
     fn dispatch(sequence: u64, bytes: usize) -> Dispatch {

@@ -13,8 +13,8 @@ use super::{
     status_publisher::StatusPublisher,
     turns::OwnTurn,
 };
-use crate::log::warn;
-use crate::model::{Sequence, Session, SessionId, SessionNumber};
+use crate::base::log::warn;
+use crate::base::model::{Sequence, Session, SessionId, SessionNumber};
 
 /// What a shard keeps between its connections.
 #[derive(Debug)]

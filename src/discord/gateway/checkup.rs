@@ -17,7 +17,7 @@ use super::{
     identify_gate::IdentifyGate,
     link::{GatewayLink, SocketRead},
 };
-use crate::model::Token;
+use crate::base::model::Token;
 
 /// How long Discord may take to answer a close frame.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);

@@ -24,7 +24,7 @@ use super::{
     reconnect::{Cause, ConnectionAttempt},
     stop::Stop,
 };
-use crate::model::ShardId;
+use crate::base::model::ShardId;
 
 /// How many payloads are handled before other tasks get their turn. This takes some hundred microseconds.
 ///

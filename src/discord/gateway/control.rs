@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::model::{Sequence, SessionNumber, Unpoisoned as _};
+use crate::base::model::{Sequence, SessionNumber, Unpoisoned as _};
 
 /// The largest gateway command in bytes (Gateway docs, "Sending Events").
 pub const COMMAND_BYTES_MAX: usize = 4_096;

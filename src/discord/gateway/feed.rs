@@ -19,7 +19,7 @@ use std::{
 use tokio::{sync::Notify, task::coop};
 
 use super::port::GatewayItem;
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// How many times as many items the queue of a paused shard holds. With usual events, its limit on bytes then comes first.
 const WIDE_FACTOR: usize = 16;
@@ -337,12 +337,12 @@ const _: () = assert!(size_of::<GatewayItem>() <= 128, "a full queue must stay b
 mod tests {
     use super::*;
     use crate::{
-        gateway::{
+        base::model::{Sequence, SessionNumber},
+        discord::gateway::{
             EventName,
             batch::{BatchRefusal, MARKERS_PER_CONNECTION},
             port::{Dispatch, FeedMarker},
         },
-        model::{Sequence, SessionNumber},
     };
 
     fn dispatch(bytes: usize) -> Dispatch {

@@ -6,7 +6,7 @@ use super::{
     EventName, PayloadLimits,
     payload::{PayloadEnvelope, PayloadExcess},
 };
-use crate::model::fuzz::reference;
+use crate::base::model::fuzz::reference;
 
 /// Reads the envelope and the depth of a payload.
 pub(crate) fn payload(text: &str) {

@@ -13,8 +13,8 @@ use super::{
     reconnect::{Cause, ConnectionAttempt},
     sequencer::DispatchVerdict,
 };
-use crate::log::{debug, warn};
-use crate::model::Sequence;
+use crate::base::log::{debug, warn};
+use crate::base::model::Sequence;
 
 /// The opcodes that Discord sends (Gateway docs, "Gateway Opcodes").
 mod opcode {

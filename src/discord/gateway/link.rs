@@ -26,7 +26,7 @@ use twilight_gateway::{
 
 use super::{bridge::Bridge, dial::cause_of, identify_gate::IdentifyGate};
 #[cfg(simulation)]
-use {super::twin::TwinLink, crate::hooks::DiscordFrame};
+use {super::twin::TwinLink, crate::base::hooks::DiscordFrame};
 
 /// What a poll of the socket returned.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl GatewayLink {
     pub(super) fn new(id: ShardId, mut config: Config<IdentifyGate>) -> Self {
         let url = config.proxy_url();
         #[cfg(simulation)]
-        let url = url.filter(|_| crate::hooks::installed().is_none());
+        let url = url.filter(|_| crate::base::hooks::installed().is_none());
         let (bridge, local) = url.and_then(Bridge::to).unzip();
         if let Some(local) = local {
             config = ConfigBuilder::from(config).proxy_url(local).build();

@@ -11,7 +11,9 @@ use super::{
     feed::FeedLimits, hosts::Hosts, identify_gate::IdentifyGate, interactions::Interactions,
     payload::PayloadLimits, reconnect::Backoff, turns::ReconnectTurns,
 };
-use crate::model::{IdentifyFields, Sequence, Session, SessionNumber, ShardId, ShardTotal, Token};
+use crate::base::model::{
+    IdentifyFields, Sequence, Session, SessionNumber, ShardId, ShardTotal, Token,
+};
 
 /// The options of a shard's supervisor.
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use tokio::{
 use url::Url;
 
 use super::{dial, retry_after::retry_after};
-use crate::log::warn;
-use crate::model::{ApplicationId, Token, UnixMillis};
+use crate::base::log::warn;
+use crate::base::model::{ApplicationId, Token, UnixMillis};
 
 /// The answer to `GET /gateway/bot` (Gateway docs, "Get Gateway Bot"). Its values change, so it must not be cached for
 /// long.
@@ -261,7 +261,7 @@ impl DiscordRest {
     async fn once<T: DeserializeOwned>(&self, path: &'static str) -> Result<T, RestRefusal> {
         let malformed = RestError::Malformed { path, reason: "not the JSON that was expected" };
         #[cfg(simulation)]
-        if let Some(simulation) = crate::hooks::installed() {
+        if let Some(simulation) = crate::base::hooks::installed() {
             let body = simulation.discord_answer(path);
             return serde_json::from_str(&body).map_err(|_| malformed.into());
         }

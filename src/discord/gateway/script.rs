@@ -21,7 +21,7 @@ use tokio_websockets::{CloseCode, Message, ServerBuilder, WebSocketStream};
 use url::Url;
 
 use super::*;
-use crate::model::{
+use crate::base::model::{
     Sequence, Session, SessionId, SessionNumber, ShardId, ShardTotal, Token, step_paused_clock,
 };
 

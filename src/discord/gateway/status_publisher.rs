@@ -12,7 +12,7 @@ use metrics::{Counter, counter};
 use tokio::sync::watch;
 
 use super::port::{ConnectionPhase, ConnectionStatus};
-use crate::model::{Sequence, Session, SessionNumber, ShardStatus};
+use crate::base::model::{Sequence, Session, SessionNumber, ShardStatus};
 
 /// The last sequence that was received. It is shared through an atomic, because it changes with every event.
 #[derive(Clone, Debug, Default)]

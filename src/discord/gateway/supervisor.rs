@@ -26,8 +26,8 @@ use super::{
     stop::Stop,
     turns::OwnTurn,
 };
-use crate::log::{error, info, warn};
-use crate::model::Session;
+use crate::base::log::{error, info, warn};
+use crate::base::model::Session;
 
 /// After Discord has closed a connection with 4008 (rate limited): for how long commands are slowed down, and the least
 /// time between two of them. One a second is half of what Discord's limit allows.

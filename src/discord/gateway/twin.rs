@@ -18,8 +18,8 @@ use tokio::{
 use twilight_gateway::{Shard, queue::Queue as _};
 
 use super::{identify_gate::IdentifyGate, link::SocketRead, payload::PayloadEnvelope};
-use crate::hooks::{self, DiscordFrame, DiscordSocket};
-use crate::model::Unpoisoned as _;
+use crate::base::hooks::{self, DiscordFrame, DiscordSocket};
+use crate::base::model::Unpoisoned as _;
 
 const HELLO: u8 = 10;
 

@@ -4,7 +4,7 @@ use super::{
     change::json::{elements, field},
     shard::id,
 };
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 
 /// What a GUILD_CREATE or GUILD_DELETE says about the guild. If the field `unavailable` is missing, the bot has joined
 /// or left the guild.

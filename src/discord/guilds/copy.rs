@@ -9,7 +9,7 @@ use super::{
     change::table::{DispatchEffect, VolatileChange, effect},
     queue::{CopyCondition, CopyId, CopyWork, WriteProgress},
 };
-use crate::model::{Sequence, SessionId, ShardId};
+use crate::base::model::{Sequence, SessionId, ShardId};
 
 /// How many events a stalled disk may hold the checkpoint back: half of what a shard may deliver beyond it. Up to here
 /// the wait delays nothing, and saves a survey if the shard moves.

@@ -9,8 +9,8 @@ use metrics::counter;
 use tokio::time::Instant;
 
 use super::{shard::ShardCopy, window::Window};
-use crate::log::warn;
-use crate::model::{GuildId, ShardId};
+use crate::base::log::warn;
+use crate::base::model::{GuildId, ShardId};
 
 /// The kinds of files.
 #[derive(Clone, Copy, Debug)]

@@ -25,7 +25,7 @@ use super::{
     queue::Fill,
     shard::{ShardCopy, decode_change, id},
 };
-use crate::model::{GuildId, Sequence};
+use crate::base::model::{GuildId, Sequence};
 
 impl ShardCopy {
     /// Whether guilds may be missing that Discord will not send again.

@@ -19,7 +19,7 @@ use super::{
     shard::ShardCopy,
     volatile::VolatileParts,
 };
-use crate::model::{
+use crate::base::model::{
     GuildId, Sequence, ShardId,
     fuzz::{joined, parsed, parts, reference},
 };

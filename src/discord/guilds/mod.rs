@@ -94,9 +94,9 @@ pub(crate) use members::MemberRequest;
 pub use reader::GuildReader;
 pub(crate) use reader::Revision;
 
-use crate::log::warn;
-use crate::model::{Sequence, SessionId, ShardId, ShardSet};
-use crate::vital::vital_thread;
+use crate::base::log::warn;
+use crate::base::model::{Sequence, SessionId, ShardId, ShardSet};
+use crate::base::vital::vital_thread;
 use queue::WorkQueue;
 use writer::{CopyWriter, FreeBytes};
 
@@ -207,7 +207,7 @@ impl WriterHandle {
         let queue = Arc::new(WorkQueue::default());
         let work = Arc::clone(&queue);
         #[cfg(simulation)]
-        if crate::hooks::installed().is_some() {
+        if crate::base::hooks::installed().is_some() {
             tokio::spawn(CopyWriter::run_simulated(folder, work));
             return Ok(Self { queue, thread: None });
         }

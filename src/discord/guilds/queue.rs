@@ -19,7 +19,7 @@ use super::{
     members::MemberWork,
     stall::StepTimer,
 };
-use crate::model::{GuildId, Sequence, SessionId, ShardId, Unpoisoned as _};
+use crate::base::model::{GuildId, Sequence, SessionId, ShardId, Unpoisoned as _};
 
 /// How long events are collected before they are written together. Checkpoints wait for this, and are reported four
 /// times a second.

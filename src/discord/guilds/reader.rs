@@ -12,7 +12,7 @@ use super::{
     file::record::READY,
     queue::{CopyCondition, CopyId, CopyWork, WorkQueue},
 };
-use crate::model::{GuildId, Sequence};
+use crate::base::model::{GuildId, Sequence};
 
 /// Shows the guilds of one shard. After the [`super::GuildCopy`] is dropped, it has no guilds.
 ///

@@ -1,7 +1,7 @@
 //! Which [`RequestError`] an error of the job queue is. HTTP and the WebSocket API were released with different codes.
 
 use super::RequestError;
-use crate::jobs::{JobRefusal, JobsError};
+use crate::services::jobs::{JobRefusal, JobsError};
 
 impl RequestError {
     /// For HTTP and the commands.

@@ -7,10 +7,12 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::KvPage;
-use crate::model::{
+use crate::base::model::{
     Epoch, JobId, LogIndex, RunToken, Sequence, SessionNumber, ShardId, UnixMillis,
 };
-use crate::state::jobs::{EventOrigin, JobPriority, JobRate, JobSpec, JobStart, JobStatus, NewJob};
+use crate::consensus::state::jobs::{
+    EventOrigin, JobPriority, JobRate, JobSpec, JobStart, JobStatus, NewJob,
+};
 
 /// A request for the job queue. Unknown fields are refused, so that a misspelled one is not ignored. See
 /// `apolo jobs --help` and `docs/jobs.md`.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::kv::ValueKind;
+use crate::consensus::state::kv::ValueKind;
 
 /// A request for the key-value data in one namespace.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

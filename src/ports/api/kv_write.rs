@@ -1,7 +1,7 @@
 //! Turns a request that changes key-value data into the operation that is committed.
 
 use super::{Expected, KvAsk, KvRequest, KvText, ScoreChange};
-use crate::state::kv::{Condition, KeyPath, KvOperation};
+use crate::consensus::state::kv::{Condition, KeyPath, KvOperation};
 
 impl TryFrom<KvRequest> for KvOperation {
     /// What is wrong, as a sentence for the user.

@@ -159,10 +159,10 @@ fn without_guilds(view: &StatusView) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{
+    use crate::base::model::{Format, ShardId};
+    use crate::ports::api::{
         BotShardStatus, NodeSaid, RaftRole, ShardRow, sample_gateway, view::tests::view,
     };
-    use crate::model::{Format, ShardId};
 
     #[test]
     fn each_reason_why_events_miss_the_bot_is_noted() {

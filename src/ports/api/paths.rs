@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{StatusView, Trouble};
-use crate::model::HealthStatus;
+use crate::base::model::HealthStatus;
 
 /// A broken or slow path between two nodes, or from a node to Discord.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -102,7 +102,7 @@ impl fmt::Display for PathProblem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{gateway_readiness, readiness, sample_view};
+    use crate::ports::api::{gateway_readiness, readiness, sample_view};
 
     #[test]
     fn only_a_node_that_alone_lacks_the_api_is_not_ready_for_the_gateway() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{DiskSpace, ShardStatus};
+use crate::base::model::{DiskSpace, ShardStatus};
 
 use super::{
     ConsumerGroup, ConsumersView, PathProblemKind, ShardPhase, ShardRow, StatusView,
@@ -330,11 +330,11 @@ fn condition(name: &str, holds: bool, detail: impl FnOnce() -> String) -> Readin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{
+    use crate::base::model::{SessionNumber, ShardId};
+    use crate::ports::api::{
         ExcessShards, HaltView, ShardTarget,
         view::{STALL_MAX, tests::view},
     };
-    use crate::model::{SessionNumber, ShardId};
 
     fn failing(view: &StatusView) -> Vec<String> {
         let readiness = readiness(view);

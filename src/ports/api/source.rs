@@ -10,9 +10,9 @@ use super::{
     JobsAnswer, JobsRequest, KvAnswer, KvRequest, RequestError, ReshardEnd, ReshardPlan,
     ReshardRequest, StatusView, TokenAnswer, TokenAsk, Unhalted,
 };
-use crate::model::{GuildId, ShardId, UnixMillis};
-use crate::state::kv::{RestoreStep, Restored};
-use crate::timeline::Timeline;
+use crate::base::model::{GuildId, ShardId, UnixMillis};
+use crate::consensus::state::kv::{RestoreStep, Restored};
+use crate::ports::timeline::Timeline;
 
 /// What the HTTP API shows. The node implements it.
 pub trait Source: Send + Sync + fmt::Debug + 'static {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{GatewayView, RestView, StatusView};
-use crate::model::HealthStatus;
+use crate::base::model::HealthStatus;
 
 /// Something that is wrong with a node, the cluster or the bot. It fails no probe.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

@@ -5,12 +5,12 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{CommandsView, GatewayView, PathProblem, QueuesView, ReshardView, RestView, Trouble};
-use crate::model::{
+use crate::base::model::{
     DiskSpace, Format, Sequence, SessionNumber, ShardId, ShardStatus, SystemHealth, UnixMillis,
     WrongClock,
 };
-use crate::state::IdentifyLimits;
-use crate::timeline::TimelineEntry;
+use crate::consensus::state::IdentifyLimits;
+use crate::ports::timeline::TimelineEntry;
 
 /// After this time, a write or a loop that has not finished counts as hanging. By then, three proposals in a row have
 /// failed. Storage that fails over or works off a backlog is faster.
@@ -494,7 +494,7 @@ pub struct Unhalted {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::model::HealthStatus;
+    use crate::base::model::HealthStatus;
 
     /// A node with `shards` connected shards.
     pub(crate) fn view(shards: u32) -> StatusView {

@@ -16,14 +16,14 @@ use super::{
     server::ConsumerHub,
     traffic,
 };
-use crate::api::{KvRequest, RequestError};
-use crate::groups::{DeliverableEvent, Group, NotJoined, WantedEvents};
-use crate::ipc::{
+use crate::base::log::error;
+use crate::base::model::{NodeId, ShardId};
+use crate::consensus::state::NodePresence;
+use crate::ports::api::{KvRequest, RequestError};
+use crate::ports::groups::{DeliverableEvent, Group, NotJoined, WantedEvents};
+use crate::services::ipc::{
     Answers, Everyone, Failure, Ipc, IpcError, MessageId, Receiver, RequestOptions, TIMEOUT, Target,
 };
-use crate::log::error;
-use crate::model::{NodeId, ShardId};
-use crate::state::NodePresence;
 
 /// How many acknowledgements are handled under one lock, in less than a millisecond. Meanwhile, the other consumers
 /// wait.

@@ -16,13 +16,13 @@ use super::{
     memory::{MemoryBudget, ReservedMemory},
     outgoing,
 };
-use crate::api::ConsumerGroup;
-use crate::bot::{
+use crate::base::model::{GuildId, Sequence, Unpoisoned as _};
+use crate::discord::gateway::EventTypeFlags;
+use crate::ports::api::ConsumerGroup;
+use crate::ports::groups::{ConsumerId, DeliverableEvent, Group, Groups, Pool};
+use crate::shards::bot::{
     Context, DeliveryPoint, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
 };
-use crate::gateway::EventTypeFlags;
-use crate::groups::{ConsumerId, DeliverableEvent, Group, Groups, Pool};
-use crate::model::{GuildId, Sequence, Unpoisoned as _};
 
 /// The consumers of a node, and the bot that passes the node's events on to them. Clones share the same consumers.
 #[derive(Clone, Debug)]
@@ -214,7 +214,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::groups::{Missed, WantedEvents};
+    use crate::ports::groups::{Missed, WantedEvents};
 
     #[test]
     fn notices_do_not_wait_for_a_consumer_that_does_not_read() {

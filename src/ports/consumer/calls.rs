@@ -11,9 +11,9 @@ use serde_json::value::RawValue;
 use tokio::sync::{mpsc::error::TrySendError, oneshot};
 
 use super::{Consumers, bot::ConsumerLine, outgoing};
-use crate::groups::ConsumerId;
-use crate::ipc::{Answer, Call, Failure, Handlers, MessageId, Receiver};
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
+use crate::ports::groups::ConsumerId;
+use crate::services::ipc::{Answer, Call, Failure, Handlers, MessageId, Receiver};
 
 /// The maximum number of message names that a node's consumers can have handlers for.
 const EVENTS_MAX: usize = 4_096;

@@ -20,10 +20,10 @@ use tokio::{
 };
 
 use super::{Consumers, bot::OutgoingFrame, outgoing};
-use crate::bot::Context;
-use crate::groups::{ConsumerId, DeliverableEvent, Handed};
-use crate::guilds::GuildReader;
-use crate::model::{Epoch, GuildId, Sequence, ShardId, ShardTotal, Unpoisoned as _};
+use crate::base::model::{Epoch, GuildId, Sequence, ShardId, ShardTotal, Unpoisoned as _};
+use crate::discord::guilds::GuildReader;
+use crate::ports::groups::{ConsumerId, DeliverableEvent, Handed};
+use crate::shards::bot::Context;
 
 /// How many guilds may be on their way to one consumer. They take about a megabyte.
 const ON_THEIR_WAY_MAX: usize = 64;

@@ -10,15 +10,15 @@ use serde::{
 use serde_json::{Value, value::RawValue};
 use serde_path_to_error::Segment;
 
-use crate::api::{JobToAdd, JobsRequest, KvAsk, KvRequest};
-use crate::groups::{GROUP_DEFAULT, Group, WINDOW_DEFAULT, WINDOW_MAX, WantedEvents};
-use crate::ipc::{DATA_MAX, MessageId, TIMEOUT_MAX};
-use crate::jobs::{JobEnd, JobId, NewJob, RunToken, Worker};
-use crate::model::{GuildId, ShardId};
-use crate::state::{
+use crate::base::model::{GuildId, ShardId};
+use crate::consensus::state::{
     jobs::{DELAY_MS_MAX, JobRefusal, JobStep, RunEnd, SLOTS_MAX},
     kv::KvOperation,
 };
+use crate::ports::api::{JobToAdd, JobsRequest, KvAsk, KvRequest};
+use crate::ports::groups::{GROUP_DEFAULT, Group, WINDOW_DEFAULT, WINDOW_MAX, WantedEvents};
+use crate::services::ipc::{DATA_MAX, MessageId, TIMEOUT_MAX};
+use crate::services::jobs::{JobEnd, JobId, NewJob, RunToken, Worker};
 
 /// The maximum size of a frame. It has room for the longest message.
 pub(super) const FRAME_BYTES_MAX: usize = DATA_MAX + 16 * 1024;

@@ -5,8 +5,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use crate::groups::ConsumerId;
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
+use crate::ports::groups::ConsumerId;
 
 /// The memory for all consumers of a node. Messages from other nodes have the same limit.
 const BYTES_MAX: usize = 64 * 1024 * 1024;

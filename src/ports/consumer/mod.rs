@@ -42,7 +42,7 @@ mod workers;
 #[cfg(any(test, fuzzing))]
 pub(crate) use incoming::fuzz;
 
-pub use crate::groups::{GROUP_DEFAULT, Group, GroupError};
+pub use crate::ports::groups::{GROUP_DEFAULT, Group, GroupError};
 pub use bot::Consumers;
 pub use server::{ConsumerServer, PATH};
 pub use token::{TOKEN_FILE, TokenError, token};

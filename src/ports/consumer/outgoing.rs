@@ -4,12 +4,12 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::incoming::MessageTarget;
-use crate::api;
-use crate::bot::{Context, Notice};
-use crate::groups::{DeliverableEvent, Handed, Missed};
-use crate::ipc::{Call, IpcError, MessageKind, Receiver};
-use crate::jobs::{JobId, JobRecord, JobSpec, RunToken, nonce};
-use crate::model::{ClusterId, GuildId, ShardId, ShardTotal, UnixMillis};
+use crate::base::model::{ClusterId, GuildId, ShardId, ShardTotal, UnixMillis};
+use crate::ports::api;
+use crate::ports::groups::{DeliverableEvent, Handed, Missed};
+use crate::services::ipc::{Call, IpcError, MessageKind, Receiver};
+use crate::services::jobs::{JobId, JobRecord, JobSpec, RunToken, nonce};
+use crate::shards::bot::{Context, Notice};
 
 /// The version of the protocol. A change that would break existing consumers needs a new path instead.
 const PROTOCOL: u32 = 1;

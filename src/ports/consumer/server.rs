@@ -24,14 +24,14 @@ use super::{
     handshake, traffic,
     workers::ConsumerWorkers,
 };
-use crate::agent::ShardRegistry;
-use crate::api::Source;
-use crate::ipc::{Handlers, Ipc};
-use crate::jobs::Jobs;
-use crate::listener::{ConnectionPlaces, OpenPort, accept_each, switch_to_websocket};
-use crate::model::Token;
-use crate::state::State;
-use crate::vital::vital;
+use crate::base::model::Token;
+use crate::base::vital::vital;
+use crate::consensus::state::State;
+use crate::ports::api::Source;
+use crate::ports::listener::{ConnectionPlaces, OpenPort, accept_each, switch_to_websocket};
+use crate::services::ipc::{Handlers, Ipc};
+use crate::services::jobs::Jobs;
+use crate::shards::agent::ShardRegistry;
 
 /// The maximum number of consumers. Further ones are refused, and should try again.
 const CONSUMERS_MAX: usize = 256;

@@ -39,8 +39,8 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use crate::api::ConsumerGroup;
-use crate::model::{Unpoisoned as _, whole_millis};
+use crate::base::model::{Unpoisoned as _, whole_millis};
+use crate::ports::api::ConsumerGroup;
 use points::Points;
 use pool::GroupStanding;
 

@@ -9,10 +9,10 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::group::Group;
-use crate::bot::{Context, Event};
-use crate::guilds::GuildReader;
-use crate::lease::Fence;
-use crate::model::{Epoch, Sequence, SessionNumber, ShardId, Unpoisoned as _};
+use crate::base::model::{Epoch, Sequence, SessionNumber, ShardId, Unpoisoned as _};
+use crate::consensus::lease::Fence;
+use crate::discord::guilds::GuildReader;
+use crate::shards::bot::{Context, Event};
 
 /// An event, with the conditions under which it may be delivered.
 #[derive(Debug)]

@@ -19,11 +19,11 @@ use super::{
     offer::{DeliverableEvent, Offer, OfferOutcome},
     pool::{COPIES_BYTES_MAX, ConsumerId, GROUPS_MAX, Missed, NotJoined, Offered, Pool},
 };
-use crate::bot::Event;
-use crate::gateway::EventName;
-use crate::guilds::GuildCopy;
-use crate::lease::Fence;
-use crate::model::{Epoch, Sequence, SessionNumber, ShardId};
+use crate::base::model::{Epoch, Sequence, SessionNumber, ShardId};
+use crate::consensus::lease::Fence;
+use crate::discord::gateway::EventName;
+use crate::discord::guilds::GuildCopy;
+use crate::shards::bot::Event;
 
 fn now() -> Instant {
     Instant::now()

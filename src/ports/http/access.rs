@@ -2,7 +2,7 @@
 
 use subtle::ConstantTimeEq;
 
-use crate::model::Token;
+use crate::base::model::Token;
 
 /// How a request reached the node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

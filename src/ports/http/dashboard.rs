@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn the_time_line_knows_every_kind_of_event() {
         let (.., timeline) = PARTS.iter().find(|(name, ..)| *name == "timeline.js").unwrap();
-        for kind in crate::timeline::FactKind::ALL {
+        for kind in crate::ports::timeline::FactKind::ALL {
             assert!(timeline.contains(&format!("  {}: [", kind.as_str())), "{}", kind.as_str());
         }
     }

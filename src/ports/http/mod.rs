@@ -43,7 +43,7 @@ pub use socket::{SOCKET_FILE, SocketPath};
 pub(crate) use streams::FORGOTTEN;
 
 // The data types of this API. Programs use them under these paths.
-pub use crate::api::{
+pub use crate::ports::api::{
     BacklogView, BackupStream, BotShardRow, BotShardStatus, ChangeRequest, ChangeResult,
     ConsumerGroup, ConsumersView, ExcessShards, Expected, GatewayView, GuildProblem, HaltView,
     HealthBody, JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged,

@@ -26,11 +26,11 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::api::{
+    use crate::ports::api::{
         ChangeResult, HealthBody, JobsRequest, Readiness, ReshardPlan, ReshardRequest,
         ShardHistory, StatusView, Unhalted,
     };
-    use crate::http::{routes::Startup, shared::ProblemBody};
+    use crate::ports::http::{routes::Startup, shared::ProblemBody};
 
     fn document() -> Value {
         serde_json::from_str(DOCUMENT).unwrap()

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{ChangeRequest, HealthBody, Source, gateway_readiness, readiness};
-use crate::model::{ShardId, Token};
+use crate::base::model::{ShardId, Token};
+use crate::ports::api::{ChangeRequest, HealthBody, Source, gateway_readiness, readiness};
 
 use super::{
     access::ConnectionKind,

@@ -20,13 +20,13 @@ use tokio::{
 };
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
-use crate::log::warn;
-use crate::model::{Token, canonical};
+use crate::base::log::warn;
+use crate::base::model::{Token, canonical};
 
 use super::{access::ConnectionKind, audit::ApiCaller, routes, socket::ApiSocket};
-use crate::api::Source;
-use crate::listener::{Busy, ConnectionPlaces, OpenPort, PortAddress};
-use crate::vital::vital;
+use crate::base::vital::vital;
+use crate::ports::api::Source;
+use crate::ports::listener::{Busy, ConnectionPlaces, OpenPort, PortAddress};
 
 /// The maximum number of connections on the port, and also on the socket. A new connection then replaces an old one.
 const CONNECTIONS_MAX: usize = 512;
@@ -228,7 +228,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::api::{ChangeRequest, ChangeResult, StatusView, Unhalted, sample_view};
+    use crate::ports::api::{ChangeRequest, ChangeResult, StatusView, Unhalted, sample_view};
 
     /// Longer than any time limit. The test's clock is paused, so nothing really waits.
     const FOR_EVER: Duration = Duration::from_secs(3_600);
@@ -237,7 +237,7 @@ mod tests {
     #[derive(Debug)]
     struct Stuck;
 
-    use crate::api::Operations;
+    use crate::ports::api::Operations;
 
     impl Source for Stuck {
         fn view(&self) -> StatusView {

@@ -12,8 +12,8 @@ use super::{
     shared::{Shared, problem},
     status_cache::without_shards,
 };
-use crate::api::{HealthBody, ShardHistory};
-use crate::model::ShardId;
+use crate::base::model::ShardId;
+use crate::ports::api::{HealthBody, ShardHistory};
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()

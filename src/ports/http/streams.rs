@@ -30,9 +30,9 @@ use super::{
     shared::{Shared, problem},
     status_cache::StatusCache,
 };
-use crate::api::{ShardRow, Source};
-use crate::model::ShardId;
-use crate::timeline::TimelineEntry;
+use crate::base::model::ShardId;
+use crate::ports::api::{ShardRow, Source};
+use crate::ports::timeline::TimelineEntry;
 
 /// The maximum number of readers of each stream. The readers of `status` share the work of getting the status, but each
 /// gets its own messages. Further readers are refused, and browsers try again.
@@ -257,8 +257,8 @@ mod tests {
     use futures_util::future::join_all;
 
     use super::*;
-    use crate::api::{StatusView, sample_view};
-    use crate::model::Sequence;
+    use crate::base::model::Sequence;
+    use crate::ports::api::{StatusView, sample_view};
 
     /// Counts how often its status is requested.
     #[derive(Debug, Default)]

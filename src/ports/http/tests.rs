@@ -17,10 +17,10 @@ use tokio::{
 };
 
 use super::*;
-use crate::api::Operations;
-use crate::api::sample_view;
-use crate::model::Token;
-use crate::model::step_paused_clock;
+use crate::base::model::Token;
+use crate::base::model::step_paused_clock;
+use crate::ports::api::Operations;
+use crate::ports::api::sample_view;
 
 #[derive(Debug)]
 struct Fake {

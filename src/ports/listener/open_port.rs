@@ -19,8 +19,8 @@ use tokio::{
     sync::watch,
 };
 
-use crate::log::{info, warn};
-use crate::system;
+use crate::base::log::{info, warn};
+use crate::base::system;
 
 /// The ports that give way. The scripts in `cli/launch` have the same numbers.
 const GIVE_WAY: RangeInclusive<u16> = 3000..=3002;

@@ -12,7 +12,7 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// The limit on a listener's connections.
 #[derive(Clone, Debug)]

@@ -15,9 +15,9 @@ use tokio::{
 };
 
 use super::{PathReport, Paths, Reach, VERSION, report::LinkFault};
-use crate::codec;
-use crate::model::NodeId;
-use crate::transport::{Protocol, Stream, StreamError, StreamReceiver, StreamSender};
+use crate::base::codec;
+use crate::base::model::NodeId;
+use crate::consensus::transport::{Protocol, Stream, StreamError, StreamReceiver, StreamSender};
 
 /// How long each step of opening a detour may take: two long round trips, and a lost packet.
 const OPEN_WITHIN: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::report::{LinkFault, NAMED_MAX};
-use crate::model::{NodeId, Profile, whole_millis};
+use crate::base::model::{NodeId, Profile, whole_millis};
 
 /// How long a fault must last before it is reported. By then, a node that has died counts as lost.
 const LASTS: Duration = Duration::from_secs(3);

@@ -36,11 +36,11 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::api::PathProblem;
-use crate::codec;
-use crate::model::{Format, NodeId, Unpoisoned as _};
-use crate::state::State;
-use crate::transport::{self, Protocol, StreamRefused, Transport};
+use crate::base::codec;
+use crate::base::model::{Format, NodeId, Unpoisoned as _};
+use crate::consensus::state::State;
+use crate::consensus::transport::{self, Protocol, StreamRefused, Transport};
+use crate::ports::api::PathProblem;
 use detour::DetourServers;
 use report::{LinkFault, NAMED_MAX, PathNews};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Client;
 use url::Url;
 
-use crate::gateway::dial;
+use crate::discord::gateway::dial;
 
 /// The answer does not matter, so the host need not have this file.
 const PATH: &str = "/robots.txt";
@@ -39,9 +39,9 @@ impl Probe {
 
     async fn ask(&self) -> bool {
         #[cfg(simulation)]
-        if let Some(simulation) = crate::hooks::installed() {
+        if let Some(simulation) = crate::base::hooks::installed() {
             let hello = simulation.dial_discord().received.recv().await;
-            return matches!(hello, Some(crate::hooks::DiscordFrame::Text(_)));
+            return matches!(hello, Some(crate::base::hooks::DiscordFrame::Text(_)));
         }
         let answer = self.client.head(self.url.clone()).send().await;
         // Discord's proxy answers from 502 on if it does not reach Discord.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Reach;
-use crate::api::{PathProblem, PathProblemKind};
-use crate::model::NodeId;
+use crate::base::model::NodeId;
+use crate::ports::api::{PathProblem, PathProblemKind};
 
 /// The most links in a report, reports that a voter passes on, and problems in a status. More would tell nothing new.
 pub(super) const NAMED_MAX: usize = 32;

@@ -9,9 +9,9 @@ use super::{
     detour::{Destination, STEADY_AFTER},
     *,
 };
-use crate::api::PathProblemKind;
-use crate::model::{BootEpoch, ClusterId};
-use crate::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
+use crate::base::model::{BootEpoch, ClusterId};
+use crate::consensus::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
+use crate::ports::api::PathProblemKind;
 
 const SOON: Duration = Duration::from_secs(20);
 

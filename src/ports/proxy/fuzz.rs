@@ -3,8 +3,8 @@
 use serde::de::IgnoredAny;
 
 use super::connection::bot_payload::BotPayload;
-use crate::guilds::MemberRequest;
-use crate::model::{GuildId, ShardTotal};
+use crate::base::model::{GuildId, ShardTotal};
+use crate::discord::guilds::MemberRequest;
 
 /// Reads a frame. A command goes to shards that exist, as JSON.
 pub(crate) fn payload(text: &str) {

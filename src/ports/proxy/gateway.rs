@@ -6,11 +6,11 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::IntentVerdict;
-use crate::gateway::Interactions;
-use crate::lease::OwnLease;
-use crate::lookup::GuildLookup;
-use crate::model::{Format, ShardTotal, Token};
-use crate::relay::Relay;
+use crate::base::model::{Format, ShardTotal, Token};
+use crate::consensus::lease::OwnLease;
+use crate::discord::gateway::Interactions;
+use crate::ports::relay::Relay;
+use crate::shards::lookup::GuildLookup;
 
 /// The parts of the node that the cluster's gateway uses once the node is a member of a cluster.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// How long a refusal is shown. Most libraries exit after one, and the operator looks some minutes later.
 const SHOWN_FOR: Duration = Duration::from_mins(10);

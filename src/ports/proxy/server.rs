@@ -33,13 +33,13 @@ use super::{
     rest::{NO_HOST, NOT_READY, PortKind, Rest, RestPort, gateway_url, refuse},
     traffic,
 };
-use crate::gateway::RefusedUrl;
-use crate::listener::{
+use crate::base::log::warn;
+use crate::base::model::{BOT_SHARDS_MAX, PortProcess, Token};
+use crate::base::vital::vital;
+use crate::discord::gateway::RefusedUrl;
+use crate::ports::listener::{
     Busy, ConnectionPlaces, OpenPort, accept_each, accept_upgrade, switch_to_websocket,
 };
-use crate::log::warn;
-use crate::model::{BOT_SHARDS_MAX, PortProcess, Token};
-use crate::vital::vital;
 
 /// The maximum number of connections for HTTP requests. A new connection then replaces the oldest idle one.
 const CONNECTIONS_MAX: usize = 1_024;

@@ -22,13 +22,13 @@ use super::{
     message::{ToEntry, ToOwner},
     owner::Owner,
 };
-use crate::codec::{self, CodecError};
-use crate::log::debug;
-use crate::model::{NodeId, Unpoisoned as _};
-use crate::paths::Paths;
-use crate::transport::{
+use crate::base::codec::{self, CodecError};
+use crate::base::log::debug;
+use crate::base::model::{NodeId, Unpoisoned as _};
+use crate::consensus::transport::{
     FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,
 };
+use crate::ports::paths::Paths;
 
 const VERSION: u8 = 1;
 

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::backlog::{Acknowledgement, Delivery, ListedGuild, Subscribe};
-use crate::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
+use crate::base::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
+use crate::shards::backlog::{Acknowledgement, Delivery, ListedGuild, Subscribe};
 
 /// From an entry node to a shard's owner.
 #[derive(Debug, Deserialize, Serialize)]
@@ -77,10 +77,10 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::backlog::{Needs, WaitingEvent};
-    use crate::codec::{decode, encode};
-    use crate::gateway::EventName;
-    use crate::model::{BotShard, Epoch, LogIndex, SessionNumber};
+    use crate::base::codec::{decode, encode};
+    use crate::base::model::{BotShard, Epoch, LogIndex, SessionNumber};
+    use crate::discord::gateway::EventName;
+    use crate::shards::backlog::{Needs, WaitingEvent};
 
     fn recorded<T: Serialize + for<'de> Deserialize<'de>>(message: &T) -> String {
         let bytes = encode(1, message);

@@ -43,14 +43,14 @@ use std::{
 use tokio::{runtime, sync::watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::ShardRegistry;
-use crate::backlog::Backlogs;
-use crate::groups::Groups;
-use crate::model::{BootEpoch, NodeId, ShardId, Unpoisoned as _};
-use crate::paths::Paths;
-use crate::raft::RaftHandle;
-use crate::state::{State, claims::Ticket};
-use crate::transport::{Protocol, Transport};
+use crate::base::model::{BootEpoch, NodeId, ShardId, Unpoisoned as _};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{State, claims::Ticket};
+use crate::consensus::transport::{Protocol, Transport};
+use crate::ports::groups::Groups;
+use crate::ports::paths::Paths;
+use crate::shards::agent::ShardRegistry;
+use crate::shards::backlog::Backlogs;
 use link::Link;
 use owner::Owner;
 

@@ -13,13 +13,13 @@ use super::{
     channel::{Inbox, Outlet, next},
     message::{Listing, Request, ToEntry, ToOwner},
 };
-use crate::agent::{ShardRegistry, ShardTap};
-use crate::backlog::{Backlogs, Needs, Subscribe, SubscribeRefusal};
-use crate::gateway::{CommandError, Commands};
-use crate::guilds::{GuildReader, MemberRequest};
-use crate::log::warn;
-use crate::model::{BotShard, GuildId, Sequence, ShardId};
-use crate::state::State;
+use crate::base::log::warn;
+use crate::base::model::{BotShard, GuildId, Sequence, ShardId};
+use crate::consensus::state::State;
+use crate::discord::gateway::{CommandError, Commands};
+use crate::discord::guilds::{GuildReader, MemberRequest};
+use crate::shards::agent::{ShardRegistry, ShardTap};
+use crate::shards::backlog::{Backlogs, Needs, Subscribe, SubscribeRefusal};
 
 /// How long a subscription waits for a complete copy of the guilds. After that, the process gets the events with the
 /// guilds that there are, and the others later.

@@ -14,8 +14,8 @@ use super::{
     channel::{Inbox, Outlet, next},
     message::{Request, ToEntry, ToOwner},
 };
-use crate::log::warn;
-use crate::model::{BotShard, GuildId, Sequence, ShardId, shard_for_guild};
+use crate::base::log::warn;
+use crate::base::model::{BotShard, GuildId, Sequence, ShardId, shard_for_guild};
 
 /// How long an owner may take to answer. It reads a few guilds from its disk at most.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);

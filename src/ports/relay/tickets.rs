@@ -9,9 +9,9 @@ use std::{
 use tokio::{sync::watch, time::sleep};
 
 use super::Relay;
-use crate::log::debug;
-use crate::model::{Format, IdentifyFields, SessionId, Unpoisoned as _};
-use crate::state::{
+use crate::base::log::debug;
+use crate::base::model::{Format, IdentifyFields, SessionId, Unpoisoned as _};
+use crate::consensus::state::{
     Command, Outcome, State,
     claims::{
         BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Claims, Mailbox, Ticket, Waiter,

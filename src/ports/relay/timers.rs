@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::state::claims::{ClaimCommand, ClaimRequest, Claims, Demand, TakeoverPause, Ticket};
+use crate::consensus::state::claims::{
+    ClaimCommand, ClaimRequest, Claims, Demand, TakeoverPause, Ticket,
+};
 
 /// How long a process that has lost its entry node may take to come back, while another one waits.
 const RETURNS_WITHIN: Duration = Duration::from_secs(10);
@@ -66,7 +68,7 @@ impl ClaimTimers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::claims::{ClaimChange, tests::Cluster};
+    use crate::consensus::state::claims::{ClaimChange, tests::Cluster};
 
     #[test]
     fn a_released_claim_ends_after_three_minutes_or_after_ten_seconds_if_a_spare_waits() {

@@ -6,10 +6,10 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Relay, timers::ClaimTimers};
-use crate::log::{info, warn};
-use crate::model::BotShard;
-use crate::raft::Beat;
-use crate::state::claims::{BacklogNote, ClaimCommand};
+use crate::base::log::{info, warn};
+use crate::base::model::BotShard;
+use crate::consensus::raft::Beat;
+use crate::consensus::state::claims::{BacklogNote, ClaimCommand};
 
 /// How often each loop looks for work.
 const CHECK_EVERY: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use super::{
     outcome::{Outcome, OutcomeKind, WaitUnit},
     route::{RequestKey, RestRoute},
 };
-use crate::log::{error, info};
+use crate::base::log::{error, info};
 
 /// How long after its grant a permit may be used. The global limit leaves this much room.
 const PERMIT_FRESH_FOR: Duration = Duration::from_millis(100);

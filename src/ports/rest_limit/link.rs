@@ -13,12 +13,12 @@ use super::{
     permits::Permits,
     wire::{self, RestMessage},
 };
-use crate::codec::CodecError;
-use crate::lease::Timing;
-use crate::log::debug;
-use crate::model::NodeId;
-use crate::raft::Leadership;
-use crate::transport::{
+use crate::base::codec::CodecError;
+use crate::base::log::debug;
+use crate::base::model::NodeId;
+use crate::consensus::lease::Timing;
+use crate::consensus::raft::Leadership;
+use crate::consensus::transport::{
     FrameBatch, Peer, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,
     TransportError,
 };

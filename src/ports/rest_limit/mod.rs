@@ -40,9 +40,9 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::api::{INVALID_NEAR, RestView};
-use crate::log::{info, warn};
-use crate::model::{ApplicationId, UnixMillis, Unpoisoned as _};
+use crate::base::log::{info, warn};
+use crate::base::model::{ApplicationId, UnixMillis, Unpoisoned as _};
+use crate::ports::api::{INVALID_NEAR, RestView};
 use call::RestCall;
 use limiter::{INVALID_THROTTLED, Limiter};
 pub(crate) use limiter::{Refusal, RefusalReason};

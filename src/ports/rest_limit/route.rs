@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use http::Method;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-use crate::model::{ApplicationId, UnixMillis};
+use crate::base::model::{ApplicationId, UnixMillis};
 
 /// The most segments of a path that are part of its route. Discord's longest paths have seven.
 const SEGMENTS_MAX: usize = 10;

@@ -8,11 +8,13 @@ use tokio::{sync::watch, task::JoinSet, time::sleep};
 use uuid::Uuid;
 
 use super::{outcome::millis, *};
-use crate::lease::Timing;
-use crate::model::{BootEpoch, ClusterId, NodeId};
-use crate::raft::Leadership;
+use crate::base::model::{BootEpoch, ClusterId, NodeId};
+use crate::consensus::lease::Timing;
+use crate::consensus::raft::Leadership;
+use crate::consensus::transport::{
+    CertificateIdentity, SimulatedNetwork, Transport, TransportOptions,
+};
 use crate::simulator::{HiddenLimit, LimitSign, RestAttempt, RestLimits, RestRules};
-use crate::transport::{CertificateIdentity, SimulatedNetwork, Transport, TransportOptions};
 
 /// The time to Discord, and the time back.
 const WAY: Duration = Duration::from_millis(20);

@@ -8,7 +8,7 @@ use super::{
     outcome::Outcome,
     route::{RequestDetail, RequestKey},
 };
-use crate::codec::{self, CodecError};
+use crate::base::codec::{self, CodecError};
 
 /// The version of these messages.
 const VERSION: u8 = 1;
@@ -85,7 +85,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rest_limit::{
+    use crate::ports::rest_limit::{
         Caller, Refusal, RefusalReason,
         outcome::{BucketHeaders, LimitScope, OutcomeKind},
     };

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{Fact, FactKind};
-use crate::model::{NodeId, ShardId, ShardStatus};
-use crate::state::{Drain, NodePresence, NodeRecord, Shard, State};
+use crate::base::model::{NodeId, ShardId, ShardStatus};
+use crate::consensus::state::{Drain, NodePresence, NodeRecord, Shard, State};
 
 /// The name of a node, or its id if the node is unknown.
 pub(super) fn name(state: &State, node: NodeId) -> String {

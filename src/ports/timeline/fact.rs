@@ -4,7 +4,7 @@ use std::{fmt::Write as _, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ShardId, UnixMillis, whole_millis};
+use crate::base::model::{ShardId, UnixMillis, whole_millis};
 
 /// How many shards a sentence lists. The others are only counted.
 const SHARDS_NAMED_MAX: usize = 8;

@@ -9,8 +9,8 @@ use super::{
     diff::{self, MovedShard, name},
     spans::OpenSpans,
 };
-use crate::model::{NodeId, ShardId};
-use crate::state::{Drain, NodePresence, State};
+use crate::base::model::{NodeId, ShardId};
+use crate::consensus::state::{Drain, NodePresence, State};
 
 /// Turns changes of the state into facts. If it misses some states in between, it reports the result of their changes.
 #[derive(Debug)]
@@ -59,8 +59,8 @@ impl Narrator {
         let leader = |state: &State| state.lead().map(|lead| lead.node);
         if let Some(former) = leader(&before).filter(|node| Some(*node) != leader(state)) {
             // With leases from the voters, a leader is lost like any other node.
-            self.former_leader =
-                (state.format() < crate::model::Format::VOTER_LEASES).then_some((former, now));
+            self.former_leader = (state.format() < crate::base::model::Format::VOTER_LEASES)
+                .then_some((former, now));
         }
         for id in newly_lost(&before, state) {
             let silence = self.silence(&before, id, now);

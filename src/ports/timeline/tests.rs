@@ -4,11 +4,13 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::*;
-use crate::model::{
+use crate::base::model::{
     ApplicationId, BootEpoch, ClusterId, LogIndex, NodeId, ShardHealth, ShardId, ShardStatus,
     ShardTotal, UnixMillis,
 };
-use crate::state::{ClusterConfig, Command, NodeLoss, Outcome, ShardMove, ShardReport, State};
+use crate::consensus::state::{
+    ClusterConfig, Command, NodeLoss, Outcome, ShardMove, ShardReport, State,
+};
 
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);

@@ -1,7 +1,7 @@
 //! Gives any bytes to the reader of backups, with and without right checksums.
 
 use super::{BackupTrailer, FRAME, FrameKind, PREAMBLE, read, seed};
-use crate::state::kv::chained;
+use crate::consensus::state::kv::chained;
 
 /// Reads a file as it is, and with its checksums repaired.
 pub(crate) fn file(bytes: &[u8]) {

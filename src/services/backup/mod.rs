@@ -36,7 +36,7 @@ pub use write::{frames, frames_up_to, frames_with_jobs};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ClusterId, Format, UnixMillis};
+use crate::base::model::{ClusterId, Format, UnixMillis};
 
 /// The newest version of the format.
 pub const VERSION: u32 = 2;
@@ -144,5 +144,5 @@ pub fn default_version(format: Format) -> u32 {
 
 /// The digest of a file without chunks. The chunks are added to it.
 fn seed(header: &[u8]) -> [u8; 32] {
-    crate::state::kv::chained(&[0; 32], header)
+    crate::consensus::state::kv::chained(&[0; 32], header)
 }

@@ -8,8 +8,8 @@ use super::{
     write::{encode, frame, header, preamble},
     *,
 };
-use crate::model::{Format, LogIndex};
-use crate::state::{
+use crate::base::model::{Format, LogIndex};
+use crate::consensus::state::{
     Command, State,
     jobs::{JobBatch, JobSpec, JobStart, JobStep, JobsState, NewJob},
     kv::{

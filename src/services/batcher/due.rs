@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::log::debug;
-use crate::raft::RaftHandle;
-use crate::state::{Command, State};
+use crate::base::log::debug;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{Command, State};
 
 /// The pause between two of these batches. So what is due shortly after one another is done together, at most this much
 /// later.

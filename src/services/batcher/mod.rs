@@ -22,9 +22,9 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use crate::model::BootEpoch;
-use crate::raft::{ProposeError, RaftHandle};
-use crate::state::{Command, Outcome, kv::BatchSender};
+use crate::base::model::BootEpoch;
+use crate::consensus::raft::{ProposeError, RaftHandle};
+use crate::consensus::state::{Command, Outcome, kv::BatchSender};
 
 /// The pause between two proposals of the same batch, while its outcome is unknown.
 const RETRY: Duration = Duration::from_millis(20);

@@ -17,8 +17,8 @@ use super::{
     message::{DATA_MAX, MessageId, MessageKind, Receiver, Sender},
     wire::Failure,
 };
-use crate::log::error;
-use crate::model::{UnixMillis, Unpoisoned as _};
+use crate::base::log::error;
+use crate::base::model::{UnixMillis, Unpoisoned as _};
 
 /// The longest error text of a handler, in bytes. It must fit into a frame.
 const SAID_MAX: usize = 4_096;

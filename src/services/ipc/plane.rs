@@ -1,9 +1,9 @@
 //! The separate kinds of messages that a node carries.
 
 use super::deduplication::RECEIVER_MAX;
-use crate::model::ShardTotal;
-use crate::state::State;
-use crate::transport::Protocol;
+use crate::base::model::ShardTotal;
+use crate::consensus::state::State;
+use crate::consensus::transport::Protocol;
 
 /// How many handlers may run for one receiver at once. Further messages for it wait, and other receivers are not
 /// affected.

@@ -12,8 +12,8 @@ use super::{
     message::{MessageId, MessageKind, Receiver},
     route::ReceiverEpoch,
 };
-use crate::codec::{self, CodecError};
-use crate::model::{BootEpoch, ShardId, UnixMillis};
+use crate::base::codec::{self, CodecError};
+use crate::base::model::{BootEpoch, ShardId, UnixMillis};
 
 /// The version of both frames.
 const VERSION: u8 = 1;
@@ -169,7 +169,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::model::{Epoch, LogIndex, NodeId};
+    use crate::base::model::{Epoch, LogIndex, NodeId};
 
     #[test]
     fn messages_of_version_1_are_still_read_and_written_the_same() {

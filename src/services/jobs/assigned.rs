@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::dispatcher::{DispatcherNotice, ServerId};
-use crate::lease::Fence;
-use crate::model::{JobId, RunToken};
-use crate::state::jobs::JobRecord;
+use crate::base::model::{JobId, RunToken};
+use crate::consensus::lease::Fence;
+use crate::consensus::state::jobs::JobRecord;
 
 /// A job that a [`JobServer`] is to run.
 #[derive(Debug)]

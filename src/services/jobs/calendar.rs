@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 use super::cron::CronSchedule;
-use crate::log::{debug, warn};
-use crate::model::UnixMillis;
-use crate::raft::{Leadership, RaftHandle};
-use crate::state::{
+use crate::base::log::{debug, warn};
+use crate::base::model::UnixMillis;
+use crate::consensus::raft::{Leadership, RaftHandle};
+use crate::consensus::state::{
     Command,
     jobs::{JOB_STEPS_MAX, JobBatch, JobStep, JobsState, Schedule},
 };
@@ -118,7 +118,7 @@ pub(super) async fn run(raft: RaftHandle, clock: Arc<dyn ClusterClock>) {
     let mut calendar = Calendar::default();
     loop {
         // 1. Wait until this node leads and something has a date.
-        let has_dates = |state: &Arc<crate::state::State>| state.jobs().has_dates();
+        let has_dates = |state: &Arc<crate::consensus::state::State>| state.jobs().has_dates();
         if states.wait_for(has_dates).await.is_err() {
             return;
         }

@@ -4,7 +4,7 @@ use croner::{Cron, parser::CronParser};
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 use thiserror::Error;
 
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 
 /// A pattern that is not one, or a time zone that does not exist.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]

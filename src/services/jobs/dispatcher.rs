@@ -19,11 +19,11 @@ use super::{
     Jobs,
     assigned::{AssignedJob, RunGuard},
 };
-use crate::hooks::{PausePoint, pause};
-use crate::lease::{Fence, OwnLease};
-use crate::log::warn;
-use crate::model::{BootEpoch, Format, JobId, NodeId, RunToken};
-use crate::state::{
+use crate::base::hooks::{PausePoint, pause};
+use crate::base::log::warn;
+use crate::base::model::{BootEpoch, Format, JobId, NodeId, RunToken};
+use crate::consensus::lease::{Fence, OwnLease};
+use crate::consensus::state::{
     State,
     jobs::{JobRecord, JobStep, NodeLife, SLOTS_MAX},
 };

@@ -3,8 +3,8 @@
 use thiserror::Error;
 
 use super::ScheduleError;
-use crate::batcher::SubmitError;
-use crate::state::jobs::JobRefusal;
+use crate::consensus::state::jobs::JobRefusal;
+use crate::services::batcher::SubmitError;
 
 /// Why an operation on the job queue failed.
 #[derive(Debug, Error)]

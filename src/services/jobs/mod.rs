@@ -46,8 +46,8 @@ pub use worker::{Worker, Workers};
 pub(crate) use {running::nonce, worker::FinishedRun};
 
 #[doc(no_inline)]
-pub use crate::model::{JobId, RunToken};
-pub use crate::state::jobs::{
+pub use crate::base::model::{JobId, RunToken};
+pub use crate::consensus::state::jobs::{
     AddedJob, JobPriority, JobRate, JobRecord, JobRefusal, JobSpec, JobStart, JobStatus, NewJob,
     QueueLimits, Schedule,
 };
@@ -60,14 +60,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::batcher::{BatchQueue, DueWork};
-use crate::lease::OwnLease;
-use crate::model::{BootEpoch, Format};
-use crate::raft::RaftHandle;
-use crate::state::{
+use crate::base::model::{BootEpoch, Format};
+use crate::consensus::lease::OwnLease;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{
     Command, State,
     jobs::{ERROR_BYTES_MAX, JobBatch, JobOutcome, JobStep, RunEnd},
 };
+use crate::services::batcher::{BatchQueue, DueWork};
 use cron::CronSchedule;
 use dispatcher::{Dispatcher, DispatcherNotice};
 use traffic::Traffic;

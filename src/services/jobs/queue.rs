@@ -7,8 +7,8 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use serde::Serialize;
 
 use super::{Jobs, JobsError};
-use crate::model::{JobId, UnixMillis, whole_millis};
-use crate::state::jobs::{
+use crate::base::model::{JobId, UnixMillis, whole_millis};
+use crate::consensus::state::jobs::{
     AddedJob, EventOrigin, JobOutcome, JobPriority, JobRecord, JobSpec, JobStart, JobStep, NewJob,
     QueueLimits,
 };

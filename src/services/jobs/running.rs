@@ -6,12 +6,12 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::{AddJob, AssignedJob, JobQueue, Jobs, JobsError};
-use crate::kv::Kv;
-use crate::model::{ClusterId, JobId, RunToken, whole_millis};
-use crate::state::{
+use crate::base::model::{ClusterId, JobId, RunToken, whole_millis};
+use crate::consensus::state::{
     jobs::{JobRecord, NewJob, RunEnd},
     kv::{Condition, KeyPath, KvOperation},
 };
+use crate::services::kv::Kv;
 
 /// An error of a job's handler. It is logged, and counts as a failed attempt.
 pub type JobError = Box<dyn Error + Send + Sync>;

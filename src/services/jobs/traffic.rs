@@ -9,8 +9,8 @@ use std::{
 use metrics::{counter, histogram};
 use tokio::time::Instant;
 
-use crate::model::{RunToken, Unpoisoned as _};
-use crate::state::jobs::{JobRecord, JobStatus, QUEUES_MAX, RunEnd};
+use crate::base::model::{RunToken, Unpoisoned as _};
+use crate::consensus::state::jobs::{JobRecord, JobStatus, QUEUES_MAX, RunEnd};
 
 /// The label of queues for which there is no room. It has brackets, as no name that people choose.
 const OTHERS: &str = "(others)";

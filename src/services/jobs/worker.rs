@@ -8,11 +8,11 @@ use serde::de::DeserializeOwned;
 use tokio::{runtime::Handle, task::JoinSet, time::timeout};
 
 use super::{AssignedJob, IntoJobEnd, JobEnd, JobError, JobRefusal, Jobs, JobsError, RunningJob};
-use crate::kv::Kv;
-use crate::log::{error, warn};
-use crate::model::{JobId, RunToken, panic_text, whole_millis};
-use crate::state::jobs::{JobRecord, RunEnd};
-use crate::vital::vital;
+use crate::base::log::{error, warn};
+use crate::base::model::{JobId, RunToken, panic_text, whole_millis};
+use crate::base::vital::vital;
+use crate::consensus::state::jobs::{JobRecord, RunEnd};
+use crate::services::kv::Kv;
 
 /// The first pause after a failed attempt. It doubles with each one: 12 attempts take 68 minutes, since Discord can be
 /// away for an hour.
@@ -227,8 +227,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::jobs::{JobSpec, JobStatus};
-    use crate::model::UnixMillis;
+    use crate::base::model::UnixMillis;
+    use crate::services::jobs::{JobSpec, JobStatus};
 
     #[test]
     fn pauses_double_and_the_twelfth_attempt_is_the_last() {

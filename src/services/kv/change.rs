@@ -1,11 +1,11 @@
 //! Key-value operations as changes that are committed in batches.
 
 use super::KvError;
-use crate::batcher::{BatchedChange, SubmitError};
-use crate::state::{
+use crate::consensus::state::{
     Command, Outcome,
     kv::{BATCH_BYTES_MAX, BATCH_OPS_MAX, BatchSender, KvBatch, KvOperation, KvOutcome},
 };
+use crate::services::batcher::{BatchedChange, SubmitError};
 
 impl BatchedChange for KvOperation {
     type Outcome = KvOutcome;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{KvError, Namespace, ValueKind, namespace::wrong_kind};
-use crate::state::{
+use crate::consensus::state::{
     State,
     kv::{KeyPath, KvOperation, Scores, Value},
 };

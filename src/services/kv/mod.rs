@@ -36,12 +36,14 @@ pub use lock::{LOCK_TTL_MIN, Lock};
 pub use namespace::{Consistency, Found, Namespace, PutOptions};
 pub use watch::{Change, Watch};
 
-pub use crate::state::kv::{
+pub use crate::consensus::state::kv::{
     Compacted, Condition, KEY_BYTES_MAX, KeyChange, KvRefusal, MEMBERS_MAX, NAME_BYTES_MAX,
     NAMESPACE_BYTES_MAX, TOTAL_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, ValueKind,
 };
 #[doc(hidden)]
-pub use crate::state::kv::{KeyChange as UserChange, KvRefusal as UserRefusal, ValueKind as Kind};
+pub use crate::consensus::state::kv::{
+    KeyChange as UserChange, KvRefusal as UserRefusal, ValueKind as Kind,
+};
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -51,15 +53,15 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::batcher::{BatchQueue, DueWork};
-use crate::hooks::{PlantedFault, is_planted};
-use crate::lease::Clock;
-use crate::model::{BootEpoch, NodeId};
-use crate::raft::RaftHandle;
-use crate::state::{
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::{BootEpoch, NodeId};
+use crate::consensus::lease::Clock;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{
     Command, State,
     kv::{KvBatch, KvOperation, KvOutcome},
 };
+use crate::services::batcher::{BatchQueue, DueWork};
 
 use reader::{READS_MAX, Read};
 

@@ -8,8 +8,8 @@ use tokio::{
 };
 
 use super::KvError;
-use crate::raft::RaftHandle;
-use crate::state::State;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::State;
 
 /// The most reads that may wait on one node. One request serves all of them, so this many can wait only if no leader
 /// answers.

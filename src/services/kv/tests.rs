@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::{FutureExt as _, join_all};
 
 use super::*;
-use crate::raft::tests::cluster::Cluster;
+use crate::consensus::raft::tests::cluster::Cluster;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

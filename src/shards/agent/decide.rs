@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{Epoch, NodeId, ShardId};
-use crate::state::State;
+use crate::base::model::{Epoch, NodeId, ShardId};
+use crate::consensus::state::State;
 
 /// A step towards running exactly the shards that this node owns.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -61,9 +61,9 @@ pub(super) mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
-    use crate::placement;
-    use crate::state::{ClusterConfig, Command, ShardMove};
+    use crate::base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
+    use crate::consensus::placement;
+    use crate::consensus::state::{ClusterConfig, Command, ShardMove};
 
     const ME: NodeId = NodeId(1);
 

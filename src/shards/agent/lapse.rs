@@ -9,12 +9,12 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::ownership::fence_of_owner;
-use crate::backlog::Backlogs;
-use crate::bot::ShardContext;
-use crate::hooks::{PlantedFault, is_planted};
-use crate::lease::{Fence, OwnLease};
-use crate::log::info;
-use crate::state::State;
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::log::info;
+use crate::consensus::lease::{Fence, OwnLease};
+use crate::consensus::state::State;
+use crate::shards::backlog::Backlogs;
+use crate::shards::bot::ShardContext;
 
 /// Takes a shard from one lease of its node to the next.
 pub(super) struct Lapses {

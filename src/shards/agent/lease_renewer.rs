@@ -12,14 +12,16 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::hooks::{PausePoint, pause};
-use crate::lease::{self, LeaseAnswer, LeaseRefusal, LeaseRenewal, Moment, OwnLease, Translation};
-use crate::log::{debug, warn};
-use crate::model::{BootEpoch, Format, LogIndex, NodeId};
-use crate::promises::Voter;
-use crate::raft::{Leadership, RaftHandle};
-use crate::state::{ShardReport, State};
-use crate::transport::{Protocol, Transport};
+use crate::base::hooks::{PausePoint, pause};
+use crate::base::log::{debug, warn};
+use crate::base::model::{BootEpoch, Format, LogIndex, NodeId};
+use crate::consensus::lease::{
+    self, LeaseAnswer, LeaseRefusal, LeaseRenewal, Moment, OwnLease, Translation,
+};
+use crate::consensus::promises::Voter;
+use crate::consensus::raft::{Leadership, RaftHandle};
+use crate::consensus::state::{ShardReport, State};
+use crate::consensus::transport::{Protocol, Transport};
 
 /// How often a leader checks its quorum: half a heartbeat, so that it notices a confirmed heartbeat soon.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::hooks::{PlantedFault, is_planted};
-use crate::lease::{Fence, OwnLease};
-use crate::model::{Epoch, ShardId};
-use crate::state::{Shard, State};
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::{Epoch, ShardId};
+use crate::consensus::lease::{Fence, OwnLease};
+use crate::consensus::state::{Shard, State};
 
 /// The fence for a shard that is to start under `epoch`, or `None` if it must not start.
 ///
@@ -31,8 +31,8 @@ mod tests {
     use tokio::time::Instant;
 
     use super::{super::decide::tests::state, *};
-    use crate::lease::{Clock, Timing};
-    use crate::model::LogIndex;
+    use crate::base::model::LogIndex;
+    use crate::consensus::lease::{Clock, Timing};
 
     const SHARD: ShardId = ShardId(0);
 

@@ -12,8 +12,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::gateway::{Permit, PermitError, Permits};
-use crate::model::ShardId;
+use crate::base::model::ShardId;
+use crate::discord::gateway::{Permit, PermitError, Permits};
 
 /// If the copies are behind for this long, the disk probably hangs, and shards identify all the same.
 const BEHIND_MAX: Duration = Duration::from_secs(60);

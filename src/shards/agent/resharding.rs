@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{Agent, shard::RunningShard, tap::ComparedSets};
-use crate::bot::Notice;
-use crate::gateway::{FatalClose, Intents};
-use crate::guilds::OpenSets;
-use crate::log::warn;
-use crate::model::{Format, ShardId, ShardSet, ShardTotal};
-use crate::state::{Command, Shard, State, resharding::ReshardCommand};
+use crate::base::log::warn;
+use crate::base::model::{Format, ShardId, ShardSet, ShardTotal};
+use crate::consensus::state::{Command, Shard, State, resharding::ReshardCommand};
+use crate::discord::gateway::{FatalClose, Intents};
+use crate::discord::guilds::OpenSets;
+use crate::shards::bot::Notice;
 
 /// The sets of shards, as this process has last seen them.
 #[derive(Debug, Default)]

@@ -24,15 +24,15 @@ use super::{
     },
     survey::Surveyed,
 };
-use crate::bot::{GuildTotals, ShardContext};
-use crate::gateway::{
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::log::warn;
+use crate::base::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _};
+use crate::base::vital::vital;
+use crate::consensus::state::ClusterConfig;
+use crate::discord::gateway::{
     ConnectionPhase, ConnectionStatus, Exit, FatalClose, Feed, ReceivedSequence, Stop, Supervisor,
 };
-use crate::hooks::{PlantedFault, is_planted};
-use crate::log::warn;
-use crate::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _};
-use crate::state::ClusterConfig;
-use crate::vital::vital;
+use crate::shards::bot::{GuildTotals, ShardContext};
 
 /// How long handlers may run after a stop. Together with closing the connection and the last commit, this stays within
 /// the 10 s that an orderly exit may take.

@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::deliver::progress::Progress;
 use super::tap::ShardTap;
-use crate::gateway::{Commands, ConnectionStatus, ReceivedSequence};
-use crate::guilds::GuildReader;
-use crate::model::{Epoch, Sequence, ShardId, Unpoisoned as _};
+use crate::base::model::{Epoch, Sequence, ShardId, Unpoisoned as _};
+use crate::discord::gateway::{Commands, ConnectionStatus, ReceivedSequence};
+use crate::discord::guilds::GuildReader;
 
 /// The shards of this node. Clones share the same list.
 #[derive(Clone, Debug, Default)]

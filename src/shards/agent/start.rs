@@ -16,13 +16,13 @@ use super::{
     shard_registry::RegisteredShard,
     survey::Surveyed,
 };
-use crate::backlog::BacklogFeed;
-use crate::bot::{ClosureBot, DynBot, ShardContext};
-use crate::gateway::{self, Commands, Intents, ResumePoint, Supervisor};
-use crate::guilds::{GuildCopy, GuildReader};
-use crate::lease::Fence;
-use crate::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
-use crate::state::{ClusterConfig, Shard, State};
+use crate::base::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
+use crate::consensus::lease::Fence;
+use crate::consensus::state::{ClusterConfig, Shard, State};
+use crate::discord::gateway::{self, Commands, Intents, ResumePoint, Supervisor};
+use crate::discord::guilds::{GuildCopy, GuildReader};
+use crate::shards::backlog::BacklogFeed;
+use crate::shards::bot::{ClosureBot, DynBot, ShardContext};
 
 /// A shard as this node owns it.
 #[derive(Clone, Copy)]

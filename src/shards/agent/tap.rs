@@ -8,8 +8,8 @@ use tokio::{
     time::Instant,
 };
 
-use crate::gateway::{EventName, Intents};
-use crate::model::{BotShard, Checkpoint, GuildId, LogIndex, Sequence, Unpoisoned as _};
+use crate::base::model::{BotShard, Checkpoint, GuildId, LogIndex, Sequence, Unpoisoned as _};
+use crate::discord::gateway::{EventName, Intents};
 
 /// How many fingerprints wait for the leader, which asks ten times a second. If more come, it begins again.
 const FINGERPRINTS_MAX: usize = 16_384;

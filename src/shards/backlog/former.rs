@@ -17,7 +17,7 @@ use super::{
     queue::{DropReason, EventQueue},
     send::Reader,
 };
-use crate::model::{BotShard, Checkpoint, Epoch, GuildId, ShardId, ShardTotal};
+use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, ShardId, ShardTotal};
 
 /// How long a former process that acknowledges nothing may keep a new one waiting.
 const BLOCKS_FOR: Duration = Duration::from_secs(5);

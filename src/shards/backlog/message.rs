@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::gateway::EventName;
-use crate::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence};
+use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence};
+use crate::discord::gateway::EventName;
 
 /// Asks for the events that a shard has for a bot shard.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
@@ -99,7 +99,7 @@ impl WaitingEvent {
 mod by_name {
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    use crate::gateway::EventName;
+    use crate::discord::gateway::EventName;
 
     pub(super) fn serialize<S: Serializer>(name: &EventName, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(name.as_str())

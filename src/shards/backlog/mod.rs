@@ -56,9 +56,9 @@ use tokio::{
     time::Instant,
 };
 
-use crate::log::warn;
-use crate::model::{BotShard, Checkpoint, Epoch, ShardId, ShardTotal, Unpoisoned as _};
-use crate::state::{Shard, State, claims::BacklogNote};
+use crate::base::log::warn;
+use crate::base::model::{BotShard, Checkpoint, Epoch, ShardId, ShardTotal, Unpoisoned as _};
+use crate::consensus::state::{Shard, State, claims::BacklogNote};
 use shard::{Run, ShardBacklog};
 
 /// Once a node's backlogs have this many times the size of one, each may have only its share of that amount. So together

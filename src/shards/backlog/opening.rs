@@ -13,8 +13,8 @@ use super::{
     queue::{DropReason, EventQueue},
     send::{Careful, Reader, ReaderId, Sink},
 };
-use crate::log::warn;
-use crate::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
+use crate::base::log::warn;
+use crate::base::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
 
 /// The most events in a group of suspects. A long backlog then takes longer, but a crash costs few events.
 const GROUP_MAX: usize = 128;

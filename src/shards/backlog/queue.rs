@@ -10,8 +10,8 @@ use super::{
     send::{Predecessor, Reader, ReaderId},
     shard::REPLAYED_MAX,
 };
-use crate::bot::Suspects;
-use crate::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
+use crate::base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
+use crate::shards::bot::Suspects;
 
 /// Why events were dropped.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

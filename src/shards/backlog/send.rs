@@ -13,7 +13,7 @@ use super::{
     entry::{EntryKind, Stage},
     queue::EventQueue,
 };
-use crate::model::{Checkpoint, GuildId, ShardId};
+use crate::base::model::{Checkpoint, GuildId, ShardId};
 
 /// How many windows of interactions may be sent beyond the window. They are rare, so this only bounds a flood.
 const EARLY_WINDOWS_MAX: i64 = 4;

@@ -14,10 +14,10 @@ use super::{
     queue::{DropReason, EventQueue},
     send::{ReaderId, Sink},
 };
-use crate::bot::Event;
-use crate::guilds::{Availability, availability, named_by_ready};
-use crate::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId, ShardTotal};
-use crate::state::claims::{BacklogNote, ClaimStatus, Claims};
+use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId, ShardTotal};
+use crate::consensus::state::claims::{BacklogNote, ClaimStatus, Claims};
+use crate::discord::guilds::{Availability, availability, named_by_ready};
+use crate::shards::bot::Event;
 
 /// How many events the checkpoint waits for. Discord repeats only about 3,500, and a failover takes its share of them.
 /// A checkpoint further back would cost the session, so older events wait in memory alone.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{Acknowledgement, SharedBacklog, queue::EventQueue, send::ReaderId};
-use crate::model::{BotShard, ShardId};
+use crate::base::model::{BotShard, ShardId};
 
 /// A place in a shard's backlog. When it is dropped, nothing is known about the events that were sent last.
 #[derive(Debug)]

@@ -7,18 +7,18 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::gateway::{CommandError, Commands};
-use crate::guilds::GuildReader;
-use crate::ipc::Ipc;
-use crate::jobs::{JobQueue, Jobs};
-use crate::kv::Kv;
-use crate::lease::Fence;
-use crate::lookup::GuildLookup;
-use crate::model::{
+use crate::base::model::{
     ClusterId, Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, SystemHealth,
     Unpoisoned as _, shard_for_guild,
 };
-use crate::state::{State, jobs::EventOrigin};
+use crate::consensus::lease::Fence;
+use crate::consensus::state::{State, jobs::EventOrigin};
+use crate::discord::gateway::{CommandError, Commands};
+use crate::discord::guilds::GuildReader;
+use crate::services::ipc::Ipc;
+use crate::services::jobs::{JobQueue, Jobs};
+use crate::services::kv::Kv;
+use crate::shards::lookup::GuildLookup;
 
 /// Where an event came from, and access to the shard, [messages](Self::ipc), [key-value data](Self::kv) and
 /// [jobs](Self::jobs). Cheap to clone.

@@ -10,8 +10,8 @@ use twilight_model::gateway::event::{
 };
 
 use super::{one_pass, route::guild_of};
-use crate::gateway::EventName;
-use crate::model::{GuildId, data_within};
+use crate::base::model::{GuildId, data_within};
+use crate::discord::gateway::EventName;
 
 /// An event from Discord: its name, its JSON and, unless the bot wants raw events only, its typed form.
 #[derive(Debug)]

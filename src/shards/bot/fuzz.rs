@@ -8,12 +8,12 @@ use twilight_model::gateway::{
 };
 
 use super::{Event, one_pass};
-use crate::gateway::EventName;
-use crate::model::data_within;
-use crate::model::{
+use crate::base::model::data_within;
+use crate::base::model::{
     GuildId,
     fuzz::{parsed, reference},
 };
+use crate::discord::gateway::EventName;
 
 /// Finds the data and the guild of a payload, and decodes it.
 pub(crate) fn payload(text: &str) {

@@ -8,8 +8,8 @@ use std::{
 use tokio::sync::watch;
 
 use super::{Context, Event};
-use crate::gateway::EventName;
-use crate::model::{Epoch, GuildId, Sequence, ShardId, Unpoisoned as _};
+use crate::base::model::{Epoch, GuildId, Sequence, ShardId, Unpoisoned as _};
+use crate::discord::gateway::EventName;
 
 /// The event that contains a whole guild.
 const WHOLE: &str = "GUILD_CREATE";

@@ -39,8 +39,8 @@ use std::{error::Error, fmt, future, sync::Arc};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;
 
-use crate::gateway::EventTypeFlags;
-use crate::model::{GuildId, Sequence};
+use crate::base::model::{GuildId, Sequence};
+use crate::discord::gateway::EventTypeFlags;
 
 /// An error from a handler. It is logged and counted, and the event is not delivered again.
 pub type HandlerError = Box<dyn Error + Send + Sync>;

@@ -1,7 +1,7 @@
 //! Notices about a bot's shards.
 
-use crate::gateway::LostReason;
-use crate::model::{Sequence, SessionNumber, ShardTotal};
+use crate::base::model::{Sequence, SessionNumber, ShardTotal};
+use crate::discord::gateway::LostReason;
 
 /// Something that happened to a shard. [`Context::shard`](super::Context::shard) returns which one.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::guilds::GuildReader;
-use crate::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId};
+use crate::base::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId};
+use crate::discord::guilds::GuildReader;
 
 /// How far a shard's events have been delivered to the bot, at one moment.
 ///

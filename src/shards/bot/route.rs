@@ -6,7 +6,7 @@
 //! The search looks at the members of the payload's `d`, and skips their values. So it does not confuse the event's own
 //! `guild_id` with one further inside, such as that of a quoted message.
 
-use crate::model::{GuildId, field_of};
+use crate::base::model::{GuildId, field_of};
 
 /// Returns the guild of an event with this name, if it has one.
 pub(crate) fn guild_of(name: &str, json: &str) -> Option<GuildId> {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{Sequence, SessionNumber, ShardId};
+use crate::base::model::{Sequence, SessionNumber, ShardId};
 
 /// Identifies an event.
 pub(crate) type EventIdentity = (ShardId, SessionNumber, Sequence);

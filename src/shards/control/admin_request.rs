@@ -4,9 +4,9 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::codec::CodecError;
-use crate::lease::{decode, encode};
-use crate::model::NodeId;
+use crate::base::codec::CodecError;
+use crate::base::model::NodeId;
+use crate::consensus::lease::{decode, encode};
 
 /// A request that only the leader can carry out, and that is more than one log entry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]

@@ -9,10 +9,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::log::warn;
-use crate::model::NodeId;
-use crate::raft::{Leadership, RaftHandle};
-use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use crate::base::log::warn;
+use crate::base::model::NodeId;
+use crate::consensus::raft::{Leadership, RaftHandle};
+use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
 
 use super::admin_request::{AdminRefusal, AdminRequest, AdminResponse, AdminResult};
 

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use crate::lease::Moment;
-use crate::model::{BootEpoch, Format, NodeId};
-use crate::raft::ClusterMembers;
-use crate::state::{Drain, NodePresence, NodeRecord};
+use crate::base::model::{BootEpoch, Format, NodeId};
+use crate::consensus::lease::Moment;
+use crate::consensus::raft::ClusterMembers;
+use crate::consensus::state::{Drain, NodePresence, NodeRecord};
 
 /// The most voters. With more, every commit would wait for more disks, and the cluster would hardly survive more
 /// failures in practice.

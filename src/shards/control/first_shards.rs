@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::lease::Moment;
-use crate::log::{info, warn};
-use crate::model::NodeId;
-use crate::placement;
-use crate::state::State;
+use crate::base::log::{info, warn};
+use crate::base::model::NodeId;
+use crate::consensus::lease::Moment;
+use crate::consensus::placement;
+use crate::consensus::state::State;
 
 /// How long the first shards wait for nodes that have not started yet. The nodes have just agreed to form the cluster,
 /// so they start within seconds of each other, even on a slow machine.
@@ -56,8 +56,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
-    use crate::state::{ClusterConfig, Command};
+    use crate::base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
+    use crate::consensus::state::{ClusterConfig, Command};
 
     /// A cluster of three nodes, of which the first `started` have started, with four shards that have no owner.
     fn new_cluster(started: u64) -> State {

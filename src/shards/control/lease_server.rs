@@ -8,16 +8,16 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
 
-use crate::hooks::{PausePoint, pause};
-use crate::lease::{
+use crate::base::hooks::{PausePoint, pause};
+use crate::base::log::warn;
+use crate::base::model::{NodeId, Unpoisoned as _};
+use crate::consensus::lease::{
     self, KnownNode, LeaderTerm, LeaseAnswer, LeaseRefusal, LeaseRenewal, NoGrant, OwnLease,
     Quorum, Translation,
 };
-use crate::log::warn;
-use crate::model::{NodeId, Unpoisoned as _};
-use crate::raft::{Leadership, RaftHandle};
-use crate::state::{NodePresence, NodeRecord, ShardReport};
-use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use crate::consensus::raft::{Leadership, RaftHandle};
+use crate::consensus::state::{NodePresence, NodeRecord, ShardReport};
+use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
 
 /// How many batches of reports may wait for the loop: a few from each of a hundred nodes. If there are more, they are
 /// dropped, because the next reports contain the same.
@@ -122,7 +122,12 @@ impl LeaseServer {
         Ok(lease::encode(&answer).into())
     }
 
-    async fn grant(&self, term: u64, node: NodeId, boot: crate::model::BootEpoch) -> LeaseAnswer {
+    async fn grant(
+        &self,
+        term: u64,
+        node: NodeId,
+        boot: crate::base::model::BootEpoch,
+    ) -> LeaseAnswer {
         let timing = *self.0.lease.timing();
         let now = self.0.lease.clock().now();
         pause(PausePoint::LeaseServerAfterClock).await;

@@ -5,13 +5,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{LeaderLoop, transfer::transfer};
-use crate::hooks::{PlantedFault, is_planted};
-use crate::log::{debug, info, warn};
-use crate::model::{Format, whole_millis};
-use crate::placement;
-use crate::promises::Verdict;
-use crate::raft::Proposer;
-use crate::state::{Command, NodeLoss, NodePresence, State};
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::log::{debug, info, warn};
+use crate::base::model::{Format, whole_millis};
+use crate::consensus::placement;
+use crate::consensus::promises::Verdict;
+use crate::consensus::raft::Proposer;
+use crate::consensus::state::{Command, NodeLoss, NodePresence, State};
 
 /// A node gives the leadership away because of a broken link only once in this time. There may be no voter that
 /// reaches all nodes.

@@ -6,10 +6,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::autopilot::{Autopilot, MembersView, MembershipChange};
-use crate::lease::OwnLease;
-use crate::log::{info, warn};
-use crate::raft::{Proposer, RaftHandle};
-use crate::state::{Command, State};
+use crate::base::log::{info, warn};
+use crate::consensus::lease::OwnLease;
+use crate::consensus::raft::{Proposer, RaftHandle};
+use crate::consensus::state::{Command, State};
 
 /// The pause between two checks. No change is urgent.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

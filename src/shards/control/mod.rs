@@ -44,14 +44,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
-use crate::lease::{LeaderTerm, OwnLease};
-use crate::log::{debug, info};
-use crate::model::{BootEpoch, Format, NodeId, ShardStatus};
-use crate::placement::{self, GatewayReach, NodeGroups};
-use crate::promises::{Verdicts, Voter};
-use crate::raft::{Leadership, Proposer, RaftHandle};
-use crate::state::{Command, NodePresence, ShardReport, State};
+use crate::base::log::{debug, info};
+use crate::base::model::{BootEpoch, Format, NodeId, ShardStatus};
+use crate::consensus::lease::{LeaderTerm, OwnLease};
+use crate::consensus::placement::{self, GatewayReach, NodeGroups};
+use crate::consensus::promises::{Verdicts, Voter};
+use crate::consensus::raft::{Leadership, Proposer, RaftHandle};
+use crate::consensus::state::{Command, NodePresence, ShardReport, State};
+use crate::shards::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
 
 use admin_request::AdminResult;
 use admin_server::PendingRequest;
@@ -340,9 +340,9 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::lease::{Clock, Timing};
-    use crate::raft::tests::cluster::Cluster;
-    use crate::state::NodeLoss;
+    use crate::consensus::lease::{Clock, Timing};
+    use crate::consensus::raft::tests::cluster::Cluster;
+    use crate::consensus::state::NodeLoss;
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_was_lost_is_present_again_once_it_leads() {

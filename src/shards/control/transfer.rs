@@ -9,10 +9,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::log::{info, warn};
-use crate::model::NodeId;
-use crate::raft::{ClusterMembers, Leadership, Proposer, RaftHandle};
-use crate::state::{Command, Drain, NodePresence, NodeRecord, Outcome, State};
+use crate::base::log::{info, warn};
+use crate::base::model::NodeId;
+use crate::consensus::raft::{ClusterMembers, Leadership, Proposer, RaftHandle};
+use crate::consensus::state::{Command, Drain, NodePresence, NodeRecord, Outcome, State};
 
 use super::{
     admin_request::{AdminRefusal, AdminResponse},
@@ -174,8 +174,8 @@ async fn hand_over(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::BootEpoch;
-    use crate::state::Drain;
+    use crate::base::model::BootEpoch;
+    use crate::consensus::state::Drain;
 
     struct Rig {
         members: ClusterMembers,

@@ -7,11 +7,11 @@ use tokio::{
     time::Instant,
 };
 
-use crate::gateway::Permit;
-use crate::log::debug;
-use crate::model::ShardId;
-use crate::raft::Proposer;
-use crate::state::{Command, CommandRefusal, IdentifyPurpose, Outcome, State};
+use crate::base::log::debug;
+use crate::base::model::ShardId;
+use crate::consensus::raft::Proposer;
+use crate::consensus::state::{Command, CommandRefusal, IdentifyPurpose, Outcome, State};
+use crate::discord::gateway::Permit;
 
 use super::{
     limiter::{GRANTED_WITHIN, IdentifyRateLimiter, IdentifySteps, PERMIT_LIFETIME, WaitingShard},
@@ -199,9 +199,9 @@ const fn is_over(outcome: &Outcome) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identify::limiter::{BUCKET_PERIOD, TAKEOVER_WAIT};
-    use crate::model::{Epoch, UnixMillis};
-    use crate::raft::{Leadership, tests::cluster::Cluster};
+    use crate::base::model::{Epoch, UnixMillis};
+    use crate::consensus::raft::{Leadership, tests::cluster::Cluster};
+    use crate::shards::identify::limiter::{BUCKET_PERIOD, TAKEOVER_WAIT};
 
     #[tokio::test(start_paused = true)]
     async fn a_request_under_an_old_epoch_is_ended_so_that_its_shard_asks_again() {

@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::hooks::{PlantedFault, is_planted};
-use crate::model::{Epoch, ShardId};
-use crate::state::{IdentifyLedger, IdentifyPurpose};
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::{Epoch, ShardId};
+use crate::consensus::state::{IdentifyLedger, IdentifyPurpose};
 
 /// How long a permit is valid.
 pub const PERMIT_LIFETIME: Duration = Duration::from_millis(500);
@@ -183,8 +183,8 @@ pub fn identify_time(shards: u32, max_concurrency: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{ShardTotal, UnixMillis};
-    use crate::state::{GatewayLimits, IdentifyLimits};
+    use crate::base::model::{ShardTotal, UnixMillis};
+    use crate::consensus::state::{GatewayLimits, IdentifyLimits};
 
     /// A limiter with a ledger whose token is proven, and a record of all identifies.
     struct Fixture {

@@ -6,8 +6,8 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::codec::{self, CodecError};
-use crate::model::ShardId;
+use crate::base::codec::{self, CodecError};
+use crate::base::model::ShardId;
 
 /// The version of these messages.
 const VERSION: u8 = 1;

@@ -43,10 +43,10 @@ pub use list::{GuildPage, ListedGuild, PAGE_MAX};
 #[cfg(any(test, fuzzing))]
 pub(crate) use wire::fuzz;
 
-use crate::guilds::GuildReader;
-use crate::ipc::{self, Ipc, IpcError, Plane, RequestOptions, Residents, Target};
-use crate::model::{Format, GuildId, ShardId, UnixMillis, shard_for_guild};
-use crate::state::State;
+use crate::base::model::{Format, GuildId, ShardId, UnixMillis, shard_for_guild};
+use crate::consensus::state::State;
+use crate::discord::guilds::GuildReader;
+use crate::services::ipc::{self, Ipc, IpcError, Plane, RequestOptions, Residents, Target};
 use error::unavailable;
 use pace::Pace;
 use wire::GuildQuery;

@@ -11,10 +11,10 @@ use super::{
     list,
     wire::{GuildQuery, OwnerAnswer},
 };
-use crate::guilds::{Availability, GuildReader, availability};
-use crate::ipc::{self, Failure, Receiver};
-use crate::model::{Sequence, ShardId};
-use crate::state::State;
+use crate::base::model::{Sequence, ShardId};
+use crate::consensus::state::State;
+use crate::discord::guilds::{Availability, GuildReader, availability};
+use crate::services::ipc::{self, Failure, Receiver};
 
 /// The name of a query as a message.
 pub(super) const EVENT: &str = "guild";

@@ -14,7 +14,7 @@ use twilight_model::{
 use twilight_util::permission_calculator::PermissionCalculator;
 
 use super::LookupError;
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 
 /// These need the permission to send messages.
 const OF_MESSAGES: Permissions = Permissions::ATTACH_FILES

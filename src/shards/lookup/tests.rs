@@ -8,12 +8,14 @@ use tempfile::TempDir;
 use twilight_model::{gateway::Intents, guild::Permissions as P};
 
 use super::*;
-use crate::guilds::{GuildCopy, Guilds};
-use crate::model::{
+use crate::base::model::{
     ApplicationId, BootEpoch, Checkpoint, ClusterId, Epoch, LogIndex, NodeId, Sequence, Session,
     SessionId, SessionNumber, ShardTotal,
 };
-use crate::state::{ClusterConfig, Command, GuildCountReport, GuildSize, Outcome, ShardMove};
+use crate::consensus::state::{
+    ClusterConfig, Command, GuildCountReport, GuildSize, Outcome, ShardMove,
+};
+use crate::discord::guilds::{GuildCopy, Guilds};
 
 const GUILD: GuildId = GuildId(5);
 

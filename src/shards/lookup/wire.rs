@@ -4,10 +4,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::{LookupError, unavailable};
-use crate::codec::{self, CodecError};
-use crate::guilds::{pack, unpack};
-use crate::ipc::DATA_MAX;
-use crate::model::GuildId;
+use crate::base::codec::{self, CodecError};
+use crate::base::model::GuildId;
+use crate::discord::guilds::{pack, unpack};
+use crate::services::ipc::DATA_MAX;
 
 const VERSION: u8 = 1;
 

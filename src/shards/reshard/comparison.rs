@@ -18,13 +18,13 @@ use super::{
     problem::Problem,
     wire::{NodeSample, SampleRequest, ShardSample},
 };
-use crate::agent::{EventTag, ShardActivity};
-use crate::hooks::{PlantedFault, is_planted};
-use crate::model::{Checkpoint, Format, LogIndex, Sequence, ShardId, UnixMillis};
-use crate::state::{
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::{Checkpoint, Format, LogIndex, Sequence, ShardId, UnixMillis};
+use crate::consensus::state::{
     State,
     resharding::{ReshardOptions, ReshardProgress, SkippedEvents, Switch},
 };
+use crate::shards::agent::{EventTag, ShardActivity};
 
 /// How soon an event must find its pair.
 const PAIRED_WITHIN: Duration = Duration::from_secs(1);

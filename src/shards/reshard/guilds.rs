@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::GuildId;
-use crate::state::State;
+use crate::base::model::GuildId;
+use crate::consensus::state::State;
 
 /// How many guilds the live shards are asked about. Each costs a read of their copies.
 const DOUBTED_MAX: usize = 16;

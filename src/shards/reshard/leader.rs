@@ -16,11 +16,11 @@ use super::{
     problem::Problem,
     wire::{NamedSample, NodeRequest, NodeSample},
 };
-use crate::hooks::{self, PausePoint, spawn_blocking};
-use crate::log::{info, warn};
-use crate::model::{Format, ShardId, ShardSet, UnixMillis};
-use crate::raft::{Leadership, Proposer};
-use crate::state::{
+use crate::base::hooks::{self, PausePoint, spawn_blocking};
+use crate::base::log::{info, warn};
+use crate::base::model::{Format, ShardId, ShardSet, UnixMillis};
+use crate::consensus::raft::{Leadership, Proposer};
+use crate::consensus::state::{
     Command, Outcome, State,
     resharding::{Attempt, ReshardCommand, SideSet, Switch},
 };

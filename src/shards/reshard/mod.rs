@@ -48,11 +48,11 @@ use tokio::{
 pub(crate) use wire::fuzz;
 pub(crate) use {comparison::needs_other_intents, wire::NodeFacts};
 
-use crate::agent::ShardRegistry;
-use crate::model::{Format, NodeId};
-use crate::raft::RaftHandle;
-use crate::state::{NodePresence, State};
-use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use crate::base::model::{Format, NodeId};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{NodePresence, State};
+use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use crate::shards::agent::ShardRegistry;
 use sampler::{ReadFacts, ReadObjection, Sampler};
 use wire::{NodeRequest, decode, encode};
 

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::model::{BotShard, GuildId, ShardId};
+use crate::base::model::{BotShard, GuildId, ShardId};
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Problem {

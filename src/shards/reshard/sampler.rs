@@ -9,10 +9,10 @@ use super::wire::{
     NamedSample, NodeFacts, NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample,
     encode,
 };
-use crate::agent::{RegisteredShard, SentProbe, ShardActivity, ShardRegistry};
-use crate::gateway::ConnectionPhase;
-use crate::hooks::spawn_blocking;
-use crate::model::{GuildId, Sequence, ShardId, Unpoisoned as _};
+use crate::base::hooks::spawn_blocking;
+use crate::base::model::{GuildId, Sequence, ShardId, Unpoisoned as _};
+use crate::discord::gateway::ConnectionPhase;
+use crate::shards::agent::{RegisteredShard, SentProbe, ShardActivity, ShardRegistry};
 
 /// The most events in one sample, at up to 23 bytes each. Leaving out more makes the comparison begin again. A node
 /// would need 300,000 events a second for that.

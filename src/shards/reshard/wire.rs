@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::agent::ShardActivity;
-use crate::codec::{self, CodecError};
-use crate::model::{Checkpoint, Epoch, GuildId, PortProcess, Sequence, ShardId};
+use crate::base::codec::{self, CodecError};
+use crate::base::model::{Checkpoint, Epoch, GuildId, PortProcess, Sequence, ShardId};
+use crate::shards::agent::ShardActivity;
 
 const VERSION: u8 = 1;
 

@@ -23,10 +23,12 @@ use super::{
     message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
     sending::{Frame, PART_MAX, SendProgress, Sending},
 };
-use crate::guilds::{CopyUpdate, Feed, Guilds};
-use crate::log::{debug, info};
-use crate::model::{NodeId, ShardId};
-use crate::transport::{Protocol, StreamError, StreamRefused, Transport, TransportError};
+use crate::base::log::{debug, info};
+use crate::base::model::{NodeId, ShardId};
+use crate::consensus::transport::{
+    Protocol, StreamError, StreamRefused, Transport, TransportError,
+};
+use crate::discord::guilds::{CopyUpdate, Feed, Guilds};
 
 /// How long the standby may take to answer.
 const WITHIN: Duration = Duration::from_secs(10);
@@ -345,9 +347,9 @@ mod tests {
     use uuid::Uuid;
 
     use super::{super::keep, *};
-    use crate::guilds::GuildCopy;
-    use crate::model::{BootEpoch, ClusterId, Sequence, SessionId};
-    use crate::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
+    use crate::base::model::{BootEpoch, ClusterId, Sequence, SessionId};
+    use crate::consensus::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
+    use crate::discord::guilds::GuildCopy;
 
     const SHARD: ShardId = ShardId(0);
 

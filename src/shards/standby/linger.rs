@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{Copies, fetch::ask_reaches};
-use crate::guilds::{CopyPosition, Guilds};
-use crate::model::{NodeId, ShardId};
-use crate::state::State;
-use crate::transport::Transport;
+use crate::base::model::{NodeId, ShardId};
+use crate::consensus::state::State;
+use crate::consensus::transport::Transport;
+use crate::discord::guilds::{CopyPosition, Guilds};
 
 /// How long a stop waits. A fetch usually takes a fraction of a second.
 const LINGER_MAX: Duration = Duration::from_secs(3);

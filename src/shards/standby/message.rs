@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::codec;
-use crate::guilds::CopyPosition;
-use crate::model::{GuildId, Sequence, SessionId, ShardId};
+use crate::base::codec;
+use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
+use crate::discord::guilds::CopyPosition;
 
 /// The version of the messages. A node with another version is treated as one that keeps no copies.
 const VERSION: u8 = 1;

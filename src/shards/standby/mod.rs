@@ -41,11 +41,11 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::guilds::{GuildReader, Guilds};
-use crate::model::{NodeId, SessionId, ShardId};
-use crate::state::{Drain, NodePresence, State};
-use crate::transport::Transport;
-use crate::vital::vital;
+use crate::base::model::{NodeId, SessionId, ShardId};
+use crate::base::vital::vital;
+use crate::consensus::state::{Drain, NodePresence, State};
+use crate::consensus::transport::Transport;
+use crate::discord::guilds::{GuildReader, Guilds};
 
 use choose::standby;
 use fetch::CopyFetcher;

@@ -1,7 +1,7 @@
 //! Sends a whole copy to another node, guild by guild, so that only one guild is in memory at a time.
 
-use crate::guilds::{GuildRecords, Guilds, Snapshot};
-use crate::model::{GuildId, Sequence, ShardId};
+use crate::base::model::{GuildId, Sequence, ShardId};
+use crate::discord::guilds::{GuildRecords, Guilds, Snapshot};
 
 use super::message::Item;
 
@@ -131,8 +131,8 @@ mod tests {
     #[test]
     fn a_large_record_goes_in_parts() {
         let snapshot = Snapshot {
-            held: crate::guilds::CopyPosition {
-                session: crate::model::SessionId(String::new()),
+            held: crate::discord::guilds::CopyPosition {
+                session: crate::base::model::SessionId(String::new()),
                 position: Sequence(1),
             },
             own: None,

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 use serde_json::{Value, json};
 
 use super::EntryKind;
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 use crate::simulator::{
     Simulator,
     core::{SimulatorCore, lock},

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::transcript::{Turn, TurnKind};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 use crate::simulator::{
     core::{SimulatorCore, lock},
     rest::{ChannelPlace, announce, compose, direct},

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::Instant};
 
-use crate::model::{UnixMillis, whole_millis};
+use crate::base::model::{UnixMillis, whole_millis};
 use crate::simulator::world::{HOME, ShardWorld, id_of, owner_id, user};
 
 /// How many entries, turns and warnings are kept: more than a person scrolls back.

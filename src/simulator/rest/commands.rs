@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::{invalid, no_content, ok, unknown};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 use crate::simulator::{
     core::{SimulatorCore, lock},
     world::new_id,

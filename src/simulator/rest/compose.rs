@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::{Refusal, body::Sent, invalid};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 use crate::simulator::{
     http::error,
     world::{elements, id_of, text_of_time},

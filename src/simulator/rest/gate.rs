@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::limits::{RestAttempt, RestLimits, RestRules, Ruling};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 use crate::simulator::{
     core::{SimulatorCore, lock},
     world::bot_id,

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{ChannelPlace, ok, part_with, place, unknown, unknown_channel, unknown_guild};
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 use crate::simulator::{
     core::SimulatorCore,
     payload,

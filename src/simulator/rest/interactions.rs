@@ -18,7 +18,7 @@ use super::{
     messages::{self, unknown_message},
     no_content, ok, unknown,
 };
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 use crate::simulator::{
     chat::EntryKind,
     core::{SimulatorCore, lock},

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::hidden::{HiddenLimit, LimitSign};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 
 const SECOND: Duration = Duration::from_secs(1);
 

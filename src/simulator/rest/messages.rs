@@ -22,7 +22,7 @@ use super::{
     guilds::direct,
     no_content, ok, part_with, place, unknown, unknown_channel,
 };
-use crate::model::{ShardId, UnixMillis};
+use crate::base::model::{ShardId, UnixMillis};
 use crate::simulator::{
     chat::EntryKind,
     core::{SimulatorCore, lock},

@@ -42,7 +42,7 @@ use super::{
     part::WorldPart,
     world::{HOME, direct_recipient, is_recent, new_id, owner_id},
 };
-use crate::model::{GuildId, UnixMillis};
+use crate::base::model::{GuildId, UnixMillis};
 
 pub(super) use commands::offer;
 pub(super) use gaps::{name_gaps, no_route};

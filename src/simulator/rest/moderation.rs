@@ -16,7 +16,7 @@ use super::{
     Answer, ChannelPlace, Core, Refusal, body::Sent, guilds, invalid, no_content, ok, part_with,
     place, unknown, unknown_channel, unknown_guild,
 };
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 use crate::simulator::{
     core::SimulatorCore,
     http::error,

@@ -9,7 +9,7 @@ use super::{
     profile::{Facet, Guild, User},
     snowflake::scramble,
 };
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 
 /// What events have changed in a guild, except its number of members.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -117,7 +117,7 @@ impl Guild {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::GuildId;
+    use crate::base::model::GuildId;
     use crate::simulator::world::lists::Role;
 
     #[test]

@@ -6,7 +6,7 @@ use super::{
     GuildView, edits::EditedList, event::WorldEvent, lookup::id_of, payload::Arrival,
     profile::Guild, shard_world::ShardWorld,
 };
-use crate::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, UnixMillis, shard_for_guild};
+use crate::base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, UnixMillis, shard_for_guild};
 
 /// Its time is a multiple of all numbers up to 26. So it is usually on the first shard, which starts first.
 pub(in crate::simulator) const HOME: GuildId = GuildId(214_169_155_200 << 22);

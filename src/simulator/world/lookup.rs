@@ -13,7 +13,7 @@ use super::{
     text::push_time,
     write::Json,
 };
-use crate::model::{GuildId, UnixMillis};
+use crate::base::model::{GuildId, UnixMillis};
 
 /// The worker and process in the ids that the REST API creates. The first 1,023 shards use other values.
 const REST_MACHINE: u64 = 1_023 << 12;

@@ -4,7 +4,7 @@ use super::{
     payload::member::user_name,
     profile::{Guild, User},
 };
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 
 /// A REQUEST_GUILD_MEMBERS.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -6,7 +6,7 @@ use super::{
     changes::Changes,
     snowflake::{WORLD_END, scramble, snowflake_at, time_of},
 };
-use crate::model::{ApplicationId, GuildId, UnixMillis};
+use crate::base::model::{ApplicationId, GuildId, UnixMillis};
 
 /// A guild, in the state that it had when this value was created.
 #[derive(Clone, Debug, Eq, PartialEq)]

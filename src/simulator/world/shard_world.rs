@@ -20,7 +20,7 @@ use super::{
     snowflake::{Mint, Random, scramble},
     write::Json,
 };
-use crate::model::{GuildId, ShardId, ShardTotal, UnixMillis};
+use crate::base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
 
 /// One shard's guilds and their events. Everything is determined by the options and the shard.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 
 use rand::{RngExt as _, SeedableRng as _, rngs::Xoshiro256PlusPlus};
 
-use crate::model::{GuildId, ShardId, ShardTotal, UnixMillis};
+use crate::base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
 
 /// The random number generator. It is fast and small, and gives the same numbers on every platform.
 pub(super) type Random = Xoshiro256PlusPlus;
@@ -109,7 +109,7 @@ const fn assemble(since_epoch: u64, low: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::shard_for_guild;
+    use crate::base::model::shard_for_guild;
 
     #[test]
     fn a_shards_guild_is_routed_to_it() {

@@ -6,10 +6,10 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use super::{CommandFailure, restore::RETRY};
-use crate::api::JobsChanged;
-use crate::backup::BackupJobs;
-use crate::cli::{client::ApiClient, failure::Again};
-use crate::model::JobId;
+use crate::app::cli::{client::ApiClient, failure::Again};
+use crate::base::model::JobId;
+use crate::ports::api::JobsChanged;
+use crate::services::backup::BackupJobs;
 
 /// How long a request is repeated while no node answers: longer than an election and a restart.
 const REPEAT_FOR: Duration = Duration::from_secs(30);

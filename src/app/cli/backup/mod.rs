@@ -23,8 +23,8 @@ use super::{
     configure::{configure, warn},
     output::say_bytes,
 };
-use crate::backup::{FILE_BYTES_MAX, VERSION, VERSION_WITHOUT_JOBS, read};
-use crate::config::ClientFlags;
+use crate::base::config::ClientFlags;
+use crate::services::backup::{FILE_BYTES_MAX, VERSION, VERSION_WITHOUT_JOBS, read};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\

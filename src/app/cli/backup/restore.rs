@@ -13,16 +13,16 @@ use super::{
     jobs::JobsRestore,
     show::{self, BackupSummary, many},
 };
-use crate::backup::{Backup, JobCounts, read};
-use crate::cli::{
+use crate::app::cli::{
     client::ApiClient,
     configure::{configure, warn},
     failure::Again,
     output::{say, say_json, thousands},
 };
-use crate::config::ClientFlags;
-use crate::model::whole_millis;
-use crate::state::kv::{RESTORE_MS_MAX, RestoreId, RestorePlan, Restored};
+use crate::base::config::ClientFlags;
+use crate::base::model::whole_millis;
+use crate::consensus::state::kv::{RESTORE_MS_MAX, RestoreId, RestorePlan, Restored};
+use crate::services::backup::{Backup, JobCounts, read};
 
 /// The default time limit of a restore.
 const WITHIN: Duration = Duration::from_secs(20);

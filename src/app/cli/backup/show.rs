@@ -5,9 +5,11 @@ use std::{fmt::Write as _, path::Path};
 use serde::Serialize;
 
 use super::CommandFailure;
-use crate::backup::{Backup, BackupCounts, BackupHeader, JobCounts, VERSION, VERSION_WITHOUT_JOBS};
-use crate::cli::output::{date, thousands};
-use crate::state::kv::TOTAL_BYTES_MAX;
+use crate::app::cli::output::{date, thousands};
+use crate::consensus::state::kv::TOTAL_BYTES_MAX;
+use crate::services::backup::{
+    Backup, BackupCounts, BackupHeader, JobCounts, VERSION, VERSION_WITHOUT_JOBS,
+};
 
 /// A backup file and its header.
 #[derive(Debug, Serialize)]
@@ -126,7 +128,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::model::{ClusterId, UnixMillis};
+    use crate::base::model::{ClusterId, UnixMillis};
 
     fn header(counts: BackupCounts) -> BackupHeader {
         BackupHeader {

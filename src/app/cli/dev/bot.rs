@@ -6,13 +6,13 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;
 
 use super::recorder::Recorder;
-use crate::bot::{
+use crate::base::model::{GuildId, Sequence};
+use crate::discord::gateway::EventTypeFlags;
+use crate::ports::consumer::Consumers;
+use crate::shards::bot::{
     Bot as _, Context, DeliveryPoint, DynBot, Event, EventOutcome, HandlerResult, Notice,
     PendingOutcome,
 };
-use crate::consumer::Consumers;
-use crate::gateway::EventTypeFlags;
-use crate::model::{GuildId, Sequence};
 
 /// Passes each event to the recorder and to the consumers. The event is handled when both have handled it.
 #[derive(Debug)]

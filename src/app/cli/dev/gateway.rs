@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use super::Arguments;
-use crate::api::BacklogView;
-use crate::cli::{
+use crate::app::cli::{
     CommandFailure,
     output::{reached, say, thousands},
 };
-use crate::config::{Config, Origin};
+use crate::base::config::{Config, Origin};
+use crate::ports::api::BacklogView;
 
 /// Whether the user has set the gateway's address. It is then an error if the port is in use.
 pub(super) fn is_given(config: &Config) -> bool {

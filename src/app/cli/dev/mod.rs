@@ -34,13 +34,13 @@ use super::{
     output::{reached, say, thousands},
     run::consumers,
 };
-use crate::config::{Config, Intents, NodeFlags, Origin};
-use crate::consumer::PATH;
-use crate::http::{self, Port};
-use crate::model::{ShardTotal, Token};
-use crate::node::{Node, NodeError, Options, shutdown_requested};
+use crate::app::node::{Node, NodeError, Options, shutdown_requested};
+use crate::base::config::{Config, Intents, NodeFlags, Origin};
+use crate::base::model::{ShardTotal, Token};
+use crate::base::telemetry;
+use crate::ports::consumer::PATH;
+use crate::ports::http::{self, Port};
 use crate::simulator::{self, Simulator, Truth};
-use crate::telemetry;
 
 use bot::DevBot;
 use panel::Panel;
@@ -309,11 +309,11 @@ fn nodes(text: &str) -> Result<usize, String> {
 }
 
 fn check_guilds(arguments: &Arguments) -> Result<(), CommandFailure> {
-    let most = u64::from(arguments.shards) * crate::model::DISCORD_GUILDS_PER_SHARD_MAX;
+    let most = u64::from(arguments.shards) * crate::base::model::DISCORD_GUILDS_PER_SHARD_MAX;
     if arguments.guilds <= most {
         return Ok(());
     }
-    let needed = arguments.guilds.div_ceil(crate::model::DISCORD_GUILDS_PER_SHARD_MAX);
+    let needed = arguments.guilds.div_ceil(crate::base::model::DISCORD_GUILDS_PER_SHARD_MAX);
     Err(CommandFailure::usage(format!(
         "{} guilds don't fit on {} shards: Discord allows 2,500 on each",
         thousands(arguments.guilds),

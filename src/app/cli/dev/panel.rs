@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Arguments;
-use crate::api::{BotShardStatus, StatusView};
-use crate::cli::{
+use crate::app::cli::{
     CommandFailure,
     launch::{BotEnd, BotState, SupervisedBot},
     output::{reached, say},
 };
-use crate::config::Environment;
-use crate::model::{ShardTotal, shard_for_guild};
+use crate::base::config::Environment;
+use crate::base::model::{ShardTotal, shard_for_guild};
+use crate::ports::api::{BotShardStatus, StatusView};
 use crate::simulator::{ChatLink, Simulator};
 
 /// The names of the bot's buttons. That of a node is `kill-` and its name.

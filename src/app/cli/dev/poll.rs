@@ -8,9 +8,9 @@ use tokio::{
     time::{MissedTickBehavior, interval, timeout},
 };
 
-use crate::api::{BacklogView, StatusView, gateway_readiness};
-use crate::cli::client::ApiClient;
-use crate::model::{SessionNumber, ShardId};
+use crate::app::cli::client::ApiClient;
+use crate::base::model::{SessionNumber, ShardId};
+use crate::ports::api::{BacklogView, StatusView, gateway_readiness};
 
 /// How often the nodes are asked.
 const ASK_EVERY: Duration = Duration::from_millis(400);
@@ -103,8 +103,8 @@ fn merge(views: Vec<StatusView>) -> Option<StatusView> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{ShardPhase, ShardRow};
-    use crate::model::Sequence;
+    use crate::base::model::Sequence;
+    use crate::ports::api::{ShardPhase, ShardRow};
 
     fn view(epoch: &str, here: bool, checkpoint: u64) -> StatusView {
         let row = ShardRow {

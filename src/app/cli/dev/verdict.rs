@@ -1,7 +1,7 @@
 //! Checks whether events were lost, by comparing what the simulator sent with what the bot got.
 
 use super::recorder::{RecordedCounts, Sequences};
-use crate::model::ShardId;
+use crate::base::model::ShardId;
 use crate::simulator::{SessionEnd, Truth};
 
 /// The result of a run.
@@ -55,7 +55,7 @@ pub(super) fn broken(truth: &Truth) -> Vec<(String, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::SessionNumber;
+    use crate::base::model::SessionNumber;
     use crate::simulator::SessionTruth;
 
     fn truth(last: u64) -> Truth {

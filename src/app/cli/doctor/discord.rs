@@ -5,11 +5,13 @@ use std::time::Duration;
 use reqwest::header::DATE;
 
 use super::Finding;
-use crate::config::Config;
-use crate::gateway::{ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits, dial};
-use crate::model::{
+use crate::base::config::Config;
+use crate::base::model::{
     Ahead, ApplicationId, CLOCK_OFF_MIN, ShardTotal, Token, UnixMillis, WrongClock,
     recommended_total, shard_multiple,
+};
+use crate::discord::gateway::{
+    ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits, dial,
 };
 
 /// The time limit of a request.
@@ -208,9 +210,9 @@ fn compared(node: &str, now: UnixMillis, discord: UnixMillis) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::doctor::CheckVerdict;
-    use crate::config::{Environment, Sources, load};
-    use crate::gateway::SessionStartLimit;
+    use crate::app::cli::doctor::CheckVerdict;
+    use crate::base::config::{Environment, Sources, load};
+    use crate::discord::gateway::SessionStartLimit;
 
     fn config(variables: &[(&'static str, &'static str)]) -> Config {
         let environment: Environment = variables.iter().copied().collect();

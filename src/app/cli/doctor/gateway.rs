@@ -4,9 +4,9 @@ use tokio::time::Instant;
 use url::Url;
 
 use super::Finding;
-use crate::config::Config;
-use crate::gateway::{Hosts, checkup::await_hello, dial};
-use crate::model::Token;
+use crate::base::config::Config;
+use crate::base::model::Token;
+use crate::discord::gateway::{Hosts, checkup::await_hello, dial};
 
 /// `None` if the API has no TLS.
 pub(super) fn roots(config: &Config) -> Option<Finding> {

@@ -11,9 +11,9 @@ use rustix::process::{Resource, getrlimit};
 use tokio::{task::spawn_blocking, time::Instant};
 
 use super::Finding;
-use crate::config::Config;
-use crate::node::quarantines;
-use crate::transport::UdpBuffers;
+use crate::app::node::quarantines;
+use crate::base::config::Config;
+use crate::consensus::transport::UdpBuffers;
 
 /// How many writes are timed.
 const WRITES: usize = 30;
@@ -152,8 +152,8 @@ pub(super) fn descriptors() -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::doctor::CheckVerdict;
-    use crate::config::{Sources, load};
+    use crate::app::cli::doctor::CheckVerdict;
+    use crate::base::config::{Sources, load};
 
     fn config(directory: &Path) -> Config {
         let mut config = load(&Sources::default()).unwrap().config;

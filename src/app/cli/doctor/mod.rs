@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::config::{Config, NodeFlags};
-use crate::model::{ApplicationId, escaped};
-use crate::node::{self, NodeError};
+use crate::app::node::{self, NodeError};
+use crate::base::config::{Config, NodeFlags};
+use crate::base::model::{ApplicationId, escaped};
 
 use super::{
     CommandFailure,
@@ -171,7 +171,7 @@ fn line(finding: &Finding) -> String {
 /// Whether a node is running on this data directory.
 async fn running(config: &Config) -> bool {
     match super::client::ApiClient::for_probes(config).await {
-        Ok(client) => client.probe::<crate::api::HealthBody>("health").await.is_ok(),
+        Ok(client) => client.probe::<crate::ports::api::HealthBody>("health").await.is_ok(),
         Err(_) => false,
     }
 }

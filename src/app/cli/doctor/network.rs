@@ -3,9 +3,9 @@
 use std::net::{SocketAddr, UdpSocket};
 
 use super::{CheckVerdict, Finding, running};
-use crate::config::{Config, Origin};
-use crate::http::{self, Port};
-use crate::node;
+use crate::app::node;
+use crate::base::config::{Config, Origin};
+use crate::ports::http::{self, Port};
 
 /// Checks whether the node's ports are free, or used by the node itself.
 pub(super) async fn ports(config: &Config) -> Vec<Finding> {

@@ -3,9 +3,9 @@
 use std::{fmt::Write as _, time::Duration};
 
 use super::super::output::{table, thousands, timestamp};
-use crate::api::{JobRow, JobState, QueueRow, QueuesView, ScheduleRow};
-use crate::model::{UnixMillis, escaped};
-use crate::state::jobs::{JobPriority, JobRate};
+use crate::base::model::{UnixMillis, escaped};
+use crate::consensus::state::jobs::{JobPriority, JobRate};
+use crate::ports::api::{JobRow, JobState, QueueRow, QueuesView, ScheduleRow};
 
 const QUEUES: &[&str] =
     &["queue", ">waiting", ">running", ">delayed", ">failed", ">oldest", ">slots", "note"];

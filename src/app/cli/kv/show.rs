@@ -6,8 +6,8 @@ use super::super::{
     CommandFailure,
     output::{json_line, say, say_bytes, say_exactly, say_json, thousands},
 };
-use crate::api::{KvChange, KvDone, KvRow, KvScore, KvText};
-use crate::model::escaped;
+use crate::base::model::escaped;
+use crate::ports::api::{KvChange, KvDone, KvRow, KvScore, KvText};
 
 /// The maximum length of a value in a table, in characters. The key has to fit on the same line of a terminal.
 const SHOWN_MAX: usize = 60;
@@ -66,7 +66,11 @@ fn content(row: &KvRow) -> String {
         KvRow { holder: Some(holder), created, .. } => {
             format!("held by {holder} with token {created}")
         }
-        KvRow { number: Some(members), kind: crate::state::kv::ValueKind::Leaderboard, .. } => {
+        KvRow {
+            number: Some(members),
+            kind: crate::consensus::state::kv::ValueKind::Leaderboard,
+            ..
+        } => {
             format!("{} members", number(*members))
         }
         KvRow { number: Some(count), .. } => count.to_string(),

@@ -21,9 +21,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{BotCommand, Supervisor, not_started, scripts::is_runtime, silence::CONNECTS_WITHIN};
-use crate::cli::CommandFailure;
-use crate::config::{Environment, dot_env};
-use crate::model::Token;
+use crate::app::cli::CommandFailure;
+use crate::base::config::{Environment, dot_env};
+use crate::base::model::Token;
 
 /// How often the processes are looked at. A login takes two TLS handshakes and a request before its IDENTIFY.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

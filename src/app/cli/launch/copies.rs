@@ -12,11 +12,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::supervise::{BotSignals, BotState, CopyOptions, SupervisedBot, Supervisor};
-use crate::cli::CommandFailure;
-use crate::log::{info, warn};
-use crate::model::{BotShard, ShardTotal};
-use crate::node::CopyHost;
-use crate::state::copies::{Copies, CopyCommand, CopyId, CopyReport};
+use crate::app::cli::CommandFailure;
+use crate::app::node::CopyHost;
+use crate::base::log::{info, warn};
+use crate::base::model::{BotShard, ShardTotal};
+use crate::consensus::state::copies::{Copies, CopyCommand, CopyId, CopyReport};
 
 /// How long a copy that has moved may finish its handlers. Its timers run meanwhile, so this is short.
 const FINISHES_FOR: Duration = Duration::from_secs(2);

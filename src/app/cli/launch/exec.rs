@@ -12,9 +12,9 @@ use rustix::process::{Pid, Signal, getpid, kill_process, setsid, test_kill_proce
 use url::Url;
 
 use super::{BotCommand, caught, failover, not_started, shell_status, silence};
-use crate::cli::{CommandFailure, configure::warn, output::say, tether};
-use crate::config::GATEWAY_URL_VARIABLE;
-use crate::node::free_port;
+use crate::app::cli::{CommandFailure, configure::warn, output::say, tether};
+use crate::app::node::free_port;
+use crate::base::config::GATEWAY_URL_VARIABLE;
 
 /// The exit statuses of shells for a command that can't be run, and for one that does not exist.
 pub(super) const NOT_RUNNABLE: u8 = 126;
@@ -85,7 +85,7 @@ pub(in crate::app::cli) fn run(arguments: Arguments) -> Result<(), CommandFailur
     }
     match end_with {
         Some(parent) => tether::end_with(parent).and_then(|()| Err(replace_process(&command))),
-        None => crate::cli::wait_for(async {
+        None => crate::app::cli::wait_for(async {
             let (gateway, _forwarding) = failover::one_address(gateway).await?;
             watch(BotCommand::new(command, gateway)?).await
         }),

@@ -15,7 +15,7 @@ use tokio::{
 };
 use url::Url;
 
-use crate::cli::{CommandFailure, configure::warn};
+use crate::app::cli::{CommandFailure, configure::warn};
 
 /// The pause between two questions to a node.
 const ASK_EVERY: Duration = Duration::from_secs(1);

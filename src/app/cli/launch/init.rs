@@ -13,7 +13,7 @@ use futures_util::StreamExt as _;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 
 use super::{caught, not_started, shell_status};
-use crate::cli::CommandFailure;
+use crate::app::cli::CommandFailure;
 
 /// Runs this process's command line again, passes signals on to it, and ends with its status.
 pub(in crate::app::cli) async fn run() -> Result<(), CommandFailure> {

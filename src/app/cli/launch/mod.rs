@@ -39,7 +39,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use super::CommandFailure;
-use crate::config::{Environment, GATEWAY_URL_VARIABLE};
+use crate::base::config::{Environment, GATEWAY_URL_VARIABLE};
 use scripts::Scripts;
 
 /// A bot's command, and the scripts that send it to a node.

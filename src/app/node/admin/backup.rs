@@ -11,16 +11,16 @@ use tokio::{
 };
 
 use super::kv::unread;
-use crate::api::{BackupStream, RequestError};
-use crate::backup::{default_version, frames_up_to};
-use crate::kv::{Consistency, Kv};
-use crate::log::warn;
-use crate::model::UnixMillis;
-use crate::raft::{ProposeError, RaftHandle};
-use crate::state::{
+use crate::base::log::warn;
+use crate::base::model::UnixMillis;
+use crate::consensus::raft::{ProposeError, RaftHandle};
+use crate::consensus::state::{
     Command, Outcome,
     kv::{Restore, RestoreStep, Restored},
 };
+use crate::ports::api::{BackupStream, RequestError};
+use crate::services::backup::{default_version, frames_up_to};
+use crate::services::kv::{Consistency, Kv};
 
 /// How many backups can be made at the same time. Each uses a thread, and keeps its state in memory until it is read.
 const BACKUPS_MAX: usize = 2;

@@ -4,15 +4,17 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::{
+use crate::base::config::Intents;
+use crate::base::model::{BotShard, NodeId, ShardTotal, whole_millis};
+use crate::consensus::state::State;
+use crate::consensus::state::claims::{
+    BotProcess, Claim, ClaimRequest, ClaimStatus, Claims, Waiter,
+};
+use crate::ports::api::{
     BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
 };
-use crate::backlog::Backlogs;
-use crate::config::Intents;
-use crate::model::{BotShard, NodeId, ShardTotal, whole_millis};
-use crate::proxy::LastRefusal;
-use crate::state::State;
-use crate::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims, Waiter};
+use crate::ports::proxy::LastRefusal;
+use crate::shards::backlog::Backlogs;
 
 /// This node's part of the cluster's gateway.
 #[derive(Clone, Debug)]

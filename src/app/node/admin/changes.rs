@@ -1,10 +1,10 @@
 //! Carries out what operators ask of the cluster, as commands or through the leader.
 
-use crate::api::{ChangeRequest, ChangeResult};
-use crate::control::{AdminError, AdminRequest, AdminResponse, AdminServer};
-use crate::model::{NodeId, ShardId};
-use crate::raft::{ProposeError, RaftHandle};
-use crate::state::{Command, NodePresence, NodeRecord, Outcome, ShardMove, State};
+use crate::base::model::{NodeId, ShardId};
+use crate::consensus::raft::{ProposeError, RaftHandle};
+use crate::consensus::state::{Command, NodePresence, NodeRecord, Outcome, ShardMove, State};
+use crate::ports::api::{ChangeRequest, ChangeResult};
+use crate::shards::control::{AdminError, AdminRequest, AdminResponse, AdminServer};
 
 /// Makes a change. Returns what was done, or why it was not.
 pub(in crate::app::node) async fn change(

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use metrics::gauge;
 
 use super::changes::no_outcome;
-use crate::api::{ChangeResult, CopiesView, CopyRow, CopyStatus};
-use crate::model::ShardTotal;
-use crate::raft::RaftHandle;
-use crate::state::copies::{BotCopy, CopyCommand};
-use crate::state::{Command, Outcome, State};
+use crate::base::model::ShardTotal;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::copies::{BotCopy, CopyCommand};
+use crate::consensus::state::{Command, Outcome, State};
+use crate::ports::api::{ChangeResult, CopiesView, CopyRow, CopyStatus};
 
 /// `None` unless a node has been started with the bot's command.
 pub(super) fn view(state: &State) -> Option<CopiesView> {
@@ -91,7 +91,7 @@ pub(in crate::app::node) async fn deploy(raft: &RaftHandle) -> Result<ChangeResu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::copies::{CopyReport, tests::Hosts};
+    use crate::consensus::state::copies::{CopyReport, tests::Hosts};
 
     #[test]
     fn the_copy_of_a_lost_node_is_not_ready_whatever_it_has_reported() {

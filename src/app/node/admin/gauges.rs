@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use metrics::gauge;
 
-use crate::api::{
+use crate::base::model::{NodeId, ShardStatus, UnixMillis};
+use crate::consensus::state::State;
+use crate::consensus::transport::PathQuality;
+use crate::ports::api::{
     BotShardStatus, GatewayView, NodeRow, RaftRole, ShardPhase, ShardRow, StatusView, WaitReason,
     readiness,
 };
-use crate::model::{NodeId, ShardStatus, UnixMillis};
-use crate::state::State;
-use crate::transport::PathQuality;
 
 /// The most bot shards with series of their own. Each has six on every node.
 const BOT_SHARDS_LABELLED_MAX: usize = 64;

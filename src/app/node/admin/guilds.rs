@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use super::changes::name_of;
-use crate::agent::ShardRegistry;
-use crate::api::GuildProblem;
-use crate::lookup::{GuildLookup, LookupError};
-use crate::model::{Format, GuildId, Sequence, shard_for_guild};
-use crate::state::{Shard, State};
+use crate::base::model::{Format, GuildId, Sequence, shard_for_guild};
+use crate::consensus::state::{Shard, State};
+use crate::ports::api::GuildProblem;
+use crate::shards::agent::ShardRegistry;
+use crate::shards::lookup::{GuildLookup, LookupError};
 
 /// Long enough for a failover, and shorter than the patience of `apolo guild`.
 const ANSWER_WITHIN: Duration = Duration::from_secs(4);

@@ -5,18 +5,18 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{
-    KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore, KvText,
-    RequestError,
-};
-use crate::kv::{self, Change, Consistency, KeyChange, Kv, KvError, Namespace};
-use crate::lease::Clock;
-use crate::node::start::member::ClusterMember;
-use crate::raft::RaftHandle;
-use crate::state::{
+use crate::app::node::start::member::ClusterMember;
+use crate::consensus::lease::Clock;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{
     State,
     kv::{KeyEntry, KeyPath, KvOperation, KvOutcome, Value},
 };
+use crate::ports::api::{
+    KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore, KvText,
+    RequestError,
+};
+use crate::services::kv::{self, Change, Consistency, KeyChange, Kv, KvError, Namespace};
 
 /// How long a call may take. It is less than the HTTP client waits.
 const WITHIN: Duration = Duration::from_secs(8);

@@ -3,11 +3,11 @@
 
 use tokio::sync::watch;
 
-use crate::api::StatusView;
-use crate::model::{DiskSpace, NodeId, whole_millis};
-use crate::node::{NodeError, monitors::ticks::Ticks};
-use crate::raft::{Leadership, RaftHandle};
-use crate::vital::VitalTasks;
+use crate::app::node::{NodeError, monitors::ticks::Ticks};
+use crate::base::model::{DiskSpace, NodeId, whole_millis};
+use crate::base::vital::VitalTasks;
+use crate::consensus::raft::{Leadership, RaftHandle};
+use crate::ports::api::StatusView;
 
 #[derive(Clone, Debug)]
 pub(in crate::app::node) struct NodeCore {

@@ -17,16 +17,16 @@ use tokio::{
 };
 
 use super::bot_shards::{NodeBacklogs, OwnGateway};
-use crate::agent::ShardRegistry;
-use crate::api::{RestView, ShardRow, own_commit};
-use crate::hooks::spawn_blocking;
-use crate::log::info;
-use crate::model::{LogIndex, NodeId, ShardId, ShardTotal};
-use crate::node::monitors::groups::OwnGroups;
-use crate::node::monitors::health::{HealthCursor, HealthMonitor, HealthReport};
-use crate::placement::NodeGroups;
-use crate::state::{NodePresence, State};
-use crate::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
+use crate::app::node::monitors::groups::OwnGroups;
+use crate::app::node::monitors::health::{HealthCursor, HealthMonitor, HealthReport};
+use crate::base::hooks::spawn_blocking;
+use crate::base::log::info;
+use crate::base::model::{LogIndex, NodeId, ShardId, ShardTotal};
+use crate::consensus::placement::NodeGroups;
+use crate::consensus::state::{NodePresence, State};
+use crate::consensus::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
+use crate::ports::api::{RestView, ShardRow, own_commit};
+use crate::shards::agent::ShardRegistry;
 
 /// How long a node may take to answer. After that, it is shown as the replicated state knows it.
 const ANSWER_WITHIN: Duration = Duration::from_millis(400);
@@ -329,7 +329,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::UnixMillis;
+    use crate::base::model::UnixMillis;
 
     fn own_status(shards: u32) -> OwnStatus {
         let rows = (0..shards).map(|shard| ShardRow::new(ShardId(shard))).collect();
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn the_pages_hold_every_shard_once_and_end() {
-        let shards = crate::model::SHARDS_MAX;
+        let shards = crate::base::model::SHARDS_MAX;
         let (mut seen, mut from) = (Vec::new(), ShardId(0));
         loop {
             let page = page(own_status(shards), from);
@@ -371,13 +371,13 @@ mod tests {
     #[test]
     fn the_backlogs_of_all_bot_shards_fit_into_a_frame() {
         let most = u64::MAX;
-        let part = crate::api::BacklogView {
+        let part = crate::ports::api::BacklogView {
             events: most,
             bytes: most,
             oldest_ms: Some(most),
             dropped: most,
         };
-        let parts = (0..crate::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
+        let parts = (0..crate::base::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
         let answer = StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts });
 
         let bytes = serde_json::to_vec(&answer).unwrap();

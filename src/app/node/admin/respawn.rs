@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures_util::future::join_all;
 
 use super::peer_status::PeerStatus;
-use crate::agent::ShardRegistry;
-use crate::api::ChangeResult;
-use crate::model::{NodeId, ShardId};
-use crate::state::State;
+use crate::base::model::{NodeId, ShardId};
+use crate::consensus::state::State;
+use crate::ports::api::ChangeResult;
+use crate::shards::agent::ShardRegistry;
 
 /// Restarts the shard `wanted`, or all shards. Returns a sentence that says what was done, or why it was not.
 pub(in crate::app::node) async fn respawn(

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::peer_status::PeerAnswers;
-use crate::agent::ShardNow;
-use crate::api::{self, HaltView, NodeSaid, ShardRow, StatusView};
-use crate::gateway;
-use crate::model::{
+use crate::base::model::{
     Format, HealthStatus, LogIndex, NodeId, ShardId, ShardStatus, SystemHealth, UnixMillis,
     whole_millis,
 };
-use crate::state::{IdentifyHalt, Shard, State};
+use crate::consensus::state::{IdentifyHalt, Shard, State};
+use crate::discord::gateway;
+use crate::ports::api::{self, HaltView, NodeSaid, ShardRow, StatusView};
+use crate::shards::agent::ShardNow;
 
 /// The health as this node can vouch for it. Without a lease, the node hears of no changes, so its information may be
 /// old, and nothing may be running.

@@ -6,12 +6,12 @@ use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use tokio::{sync::watch, time::Instant};
 
 use super::{gauges, node_core::NodeCore, peer_status::OwnStatus, view::NodeView};
-use crate::api::{self, NotStarted, Operations, Source, StatusView};
-use crate::cluster::Waiting;
-use crate::model::{UnixMillis, whole_millis};
-use crate::node::monitors::{clocks::NodeClocks, health::troubles_at_start};
-use crate::telemetry::Metrics;
-use crate::timeline::Timeline;
+use crate::app::node::monitors::{clocks::NodeClocks, health::troubles_at_start};
+use crate::base::model::{UnixMillis, whole_millis};
+use crate::base::telemetry::Metrics;
+use crate::consensus::cluster::Waiting;
+use crate::ports::api::{self, NotStarted, Operations, Source, StatusView};
+use crate::ports::timeline::Timeline;
 
 /// The source of the API's data. It works from the beginning, and passes requests on to the [`NodeView`] once there is
 /// one.

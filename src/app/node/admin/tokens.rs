@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::api::{ChangeResult, TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};
-use crate::log::info;
-use crate::model::{TokenId, UnixMillis};
-use crate::raft::RaftHandle;
-use crate::state::{Command, Invitation, NewToken, Outcome, State};
-use crate::transport::Credentials;
+use crate::base::log::info;
+use crate::base::model::{TokenId, UnixMillis};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{Command, Invitation, NewToken, Outcome, State};
+use crate::consensus::transport::Credentials;
+use crate::ports::api::{
+    ChangeResult, TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow,
+};
 
 /// Handles a request. Returns the answer, or why it failed.
 pub(in crate::app::node) async fn tokens(

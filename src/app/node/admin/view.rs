@@ -20,18 +20,7 @@ use super::{
     rows::{add, as_known_here, halt, row},
     tokens,
 };
-use crate::agent::{ShardNow, ShardRegistry};
-use crate::api::{
-    self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
-    KvAnswer, KvRequest, KvUsage, NodeRow, Operations, RaftRole, RequestError, ReshardEnd,
-    ReshardPlan, ReshardRequest, ShardRow, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
-};
-use crate::control::AdminServer;
-use crate::kv::{Kv, TOTAL_BYTES_MAX};
-use crate::lease::OwnLease;
-use crate::lookup::GuildLookup;
-use crate::model::{GuildId, NodeId, ShardId, UnixMillis, whole_millis};
-use crate::node::{
+use crate::app::node::{
     consumers::ShownPort,
     monitors::{
         clocks::NodeClocks,
@@ -42,14 +31,25 @@ use crate::node::{
     start::member::without_leader,
     stop::leave,
 };
-use crate::paths::Paths;
-use crate::raft::RaftHandle;
-use crate::reshard::Resharder;
-use crate::rest_limit;
-use crate::state::kv::{RestoreStep, Restored};
-use crate::state::{self, Command, Drain, NodePresence, Outcome, Shard, State};
-use crate::telemetry::Metrics;
-use crate::transport::Credentials;
+use crate::base::model::{GuildId, NodeId, ShardId, UnixMillis, whole_millis};
+use crate::base::telemetry::Metrics;
+use crate::consensus::lease::OwnLease;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::kv::{RestoreStep, Restored};
+use crate::consensus::state::{self, Command, Drain, NodePresence, Outcome, Shard, State};
+use crate::consensus::transport::Credentials;
+use crate::ports::api::{
+    self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
+    KvAnswer, KvRequest, KvUsage, NodeRow, Operations, RaftRole, RequestError, ReshardEnd,
+    ReshardPlan, ReshardRequest, ShardRow, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
+};
+use crate::ports::paths::Paths;
+use crate::ports::rest_limit;
+use crate::services::kv::{Kv, TOTAL_BYTES_MAX};
+use crate::shards::agent::{ShardNow, ShardRegistry};
+use crate::shards::control::AdminServer;
+use crate::shards::lookup::GuildLookup;
+use crate::shards::reshard::Resharder;
 
 /// A running node, as the source of the API's data.
 pub(in crate::app::node) struct NodeView {

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::log::{info, warn};
-use crate::model::NodeId;
-use crate::node::Node;
-use crate::placement::{HostMemory, plan_copies};
-use crate::raft::RaftHandle;
-use crate::state::copies::{CopyCommand, CopyStep};
-use crate::state::{Command, Outcome, State};
-use crate::vital::vital;
+use crate::app::node::Node;
+use crate::base::log::{info, warn};
+use crate::base::model::NodeId;
+use crate::base::vital::vital;
+use crate::consensus::placement::{HostMemory, plan_copies};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::copies::{CopyCommand, CopyStep};
+use crate::consensus::state::{Command, Outcome, State};
 
 /// How often to plan while the state stays the same, and after a failed proposal.
 const PLAN_EVERY: Duration = Duration::from_millis(100);

@@ -13,12 +13,12 @@ use tokio::{
 };
 
 use super::{Node, admin, stop::handoff};
-use crate::lease::OwnLease;
-use crate::log::{debug, warn};
-use crate::model::{BootEpoch, Format, NodeId, ShardTotal};
-use crate::raft::RaftHandle;
-use crate::state::copies::{BotCopy, Copies, CopyCommand, CopyId, HostOffer};
-use crate::state::{Command, State};
+use crate::base::log::{debug, warn};
+use crate::base::model::{BootEpoch, Format, NodeId, ShardTotal};
+use crate::consensus::lease::OwnLease;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::copies::{BotCopy, Copies, CopyCommand, CopyId, HostOffer};
+use crate::consensus::state::{Command, State};
 
 /// How long a node may lack its lease before it ends its copies. An election or a pause of the machine is shorter, and
 /// must not cost the bot its memory. Only timers run meanwhile, because events need the lease.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::situation::{History, SetFate, Situation};
-use crate::config::Intents;
-use crate::model::ShardSet;
-use crate::proxy::IntentVerdict;
+use crate::base::config::Intents;
+use crate::base::model::ShardSet;
+use crate::ports::proxy::IntentVerdict;
 
 const PRIVILEGED: u64 = Intents::ALL.bits() & !Intents::UNPRIVILEGED.bits();
 

@@ -16,14 +16,14 @@ use std::time::Duration;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{RequestError, ReshardRequest};
-use crate::config::{Config, Intents};
-use crate::log::{info, warn};
-use crate::model::ShardSet;
-use crate::proxy::IntentVerdict;
-use crate::reshard::Resharder;
-use crate::state::{ClusterConfig, Command};
-use crate::vital::vital;
+use crate::base::config::{Config, Intents};
+use crate::base::log::{info, warn};
+use crate::base::model::ShardSet;
+use crate::base::vital::vital;
+use crate::consensus::state::{ClusterConfig, Command};
+use crate::ports::api::{RequestError, ReshardRequest};
+use crate::ports::proxy::IntentVerdict;
+use crate::shards::reshard::Resharder;
 use learner::{IntentLearner, IntentStep};
 use situation::Situation;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::Intents;
-use crate::model::{NodeId, ShardSet};
-use crate::state::{
+use crate::base::config::Intents;
+use crate::base::model::{NodeId, ShardSet};
+use crate::consensus::state::{
     State,
     claims::{ClaimRequest, ClaimStatus},
 };

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use tokio::sync::watch;
 
-use crate::jobs::ClusterClock;
-use crate::lease::{Clock, Moment};
-use crate::model::{NodeId, UnixMillis, Unpoisoned as _, whole_millis};
-use crate::raft::ClusterMembers;
-use crate::transport::Clocks;
+use crate::base::model::{NodeId, UnixMillis, Unpoisoned as _, whole_millis};
+use crate::consensus::lease::{Clock, Moment};
+use crate::consensus::raft::ClusterMembers;
+use crate::consensus::transport::Clocks;
+use crate::services::jobs::ClusterClock;
 
 /// How far this machine's clock may move against the time since its start before it counts as set.
 pub(super) const SET_MS: u64 = 1_000;

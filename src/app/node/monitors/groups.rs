@@ -8,11 +8,11 @@ use futures_util::future::join_all;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::consumer::Consumers;
-use crate::model::NodeId;
-use crate::node::{admin::peer_status::PeerStatus, start::member::ClusterMember};
-use crate::placement::NodeGroups;
-use crate::raft::Leadership;
+use crate::app::node::{admin::peer_status::PeerStatus, start::member::ClusterMember};
+use crate::base::model::NodeId;
+use crate::consensus::placement::NodeGroups;
+use crate::consensus::raft::Leadership;
+use crate::ports::consumer::Consumers;
 
 /// How often the leader asks. This adds little to the time for which a node may lack a group.
 const ASK_EVERY: Duration = Duration::from_secs(1);

@@ -9,16 +9,16 @@ use std::{
 use futures_util::future::{join, join_all, join4};
 use tokio::{sync::watch, time::Instant};
 
-use crate::agent::ShardRegistry;
-use crate::api::{PathProblem, PathProblemKind};
-use crate::gateway::ConnectionPhase;
-use crate::log::{info, warn};
-use crate::model::{NodeId, Profile, Sequence, ShardId};
-use crate::paths::{EXCHANGE_EVERY, LinkWatch, PathReport, Paths, Probe, Reach};
-use crate::placement::GatewayReach;
-use crate::raft::RaftHandle;
-use crate::state::NodePresence;
-use crate::transport::Transport;
+use crate::base::log::{info, warn};
+use crate::base::model::{NodeId, Profile, Sequence, ShardId};
+use crate::consensus::placement::GatewayReach;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::NodePresence;
+use crate::consensus::transport::Transport;
+use crate::discord::gateway::ConnectionPhase;
+use crate::ports::api::{PathProblem, PathProblemKind};
+use crate::ports::paths::{EXCHANGE_EVERY, LinkWatch, PathReport, Paths, Probe, Reach};
+use crate::shards::agent::ShardRegistry;
 
 /// How often the node looks at its shards and links. This adds little to the seconds that a verdict takes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::hooks::spawn_blocking;
-use crate::log::{debug, info, warn};
-use crate::model::DiskSpace;
-use crate::store;
+use crate::base::hooks::spawn_blocking;
+use crate::base::log::{debug, info, warn};
+use crate::base::model::DiskSpace;
+use crate::consensus::store;
 
 /// How often to check.
 const EVERY: Duration = Duration::from_secs(5);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::lease::Timing;
-use crate::log::{info, warn};
-use crate::model::{Profile, UnixMillis};
-use crate::raft::RaftHandle;
-use crate::state::State;
-use crate::timeline::{Fact, FactKind, Narrator, Timeline};
+use crate::base::log::{info, warn};
+use crate::base::model::{Profile, UnixMillis};
+use crate::consensus::lease::Timing;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::State;
+use crate::ports::timeline::{Fact, FactKind, Narrator, Timeline};
 
 /// Records events until `stop`.
 pub(in crate::app::node) async fn record_timeline(

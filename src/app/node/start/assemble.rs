@@ -21,25 +21,8 @@ use super::{
     discord::DiscordApi, local_shards::ipc_options, member::ClusterMember, paths, presence,
     queries::Queries, resharder,
 };
-use crate::agent::{self, Agent, ShardRegistry, TokenStanding};
-use crate::api;
-use crate::backlog::Backlogs;
-use crate::bot::DynBot;
-use crate::cluster::Waiting;
-use crate::config::{Config, host_name};
-use crate::consumer::{ConsumerHub, Consumers, GROUP_DEFAULT, Group};
-use crate::control::{self, AdminServer, LeaderLoop};
-use crate::gateway::{self, Hosts, IdentifyProfile, Intents};
-use crate::guilds::Guilds;
-use crate::http;
-use crate::identify::ClusterPermits;
-use crate::ipc::{Handlers, Ipc};
-use crate::jobs::{self, Jobs, Workers};
-use crate::kubernetes::Pod;
-use crate::kv::Kv;
-use crate::log::warn;
-use crate::model::{ShardId, ShardTotal, Token};
-use crate::node::{
+use crate::app::kubernetes::Pod;
+use crate::app::node::{
     Node, NodeError, Stops,
     admin::{
         bot_shards::OwnGateway,
@@ -62,15 +45,32 @@ use crate::node::{
     stop,
     threads::Threads,
 };
-use crate::paths::Paths;
-use crate::promises::Voter;
-use crate::proxy;
-use crate::raft::RaftHandle;
-use crate::relay::{Relay, RelayOptions};
-use crate::reshard::Resharder;
-use crate::state::{Command, State};
-use crate::telemetry::Metrics;
-use crate::vital::vital;
+use crate::base::config::{Config, host_name};
+use crate::base::log::warn;
+use crate::base::model::{ShardId, ShardTotal, Token};
+use crate::base::telemetry::Metrics;
+use crate::base::vital::vital;
+use crate::consensus::cluster::Waiting;
+use crate::consensus::promises::Voter;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{Command, State};
+use crate::discord::gateway::{self, Hosts, IdentifyProfile, Intents};
+use crate::discord::guilds::Guilds;
+use crate::ports::api;
+use crate::ports::consumer::{ConsumerHub, Consumers, GROUP_DEFAULT, Group};
+use crate::ports::http;
+use crate::ports::paths::Paths;
+use crate::ports::proxy;
+use crate::ports::relay::{Relay, RelayOptions};
+use crate::services::ipc::{Handlers, Ipc};
+use crate::services::jobs::{self, Jobs, Workers};
+use crate::services::kv::Kv;
+use crate::shards::agent::{self, Agent, ShardRegistry, TokenStanding};
+use crate::shards::backlog::Backlogs;
+use crate::shards::bot::DynBot;
+use crate::shards::control::{self, AdminServer, LeaderLoop};
+use crate::shards::identify::ClusterPermits;
+use crate::shards::reshard::Resharder;
 
 /// How often collected metric samples are summarised.
 const METRICS_FOLD_EVERY: Duration = Duration::from_secs(5);

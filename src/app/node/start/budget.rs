@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use crate::gateway::SessionStartLimit;
-use crate::model::UnixMillis;
-use crate::state::{IdentifyLedger, IdentifyLimits};
+use crate::base::model::UnixMillis;
+use crate::consensus::state::{IdentifyLedger, IdentifyLimits};
+use crate::discord::gateway::SessionStartLimit;
 
 /// The period in which Discord counts identifies.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -138,9 +138,9 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::identify::limiter::{IdentifyRateLimiter, WaitingShard};
-    use crate::model::{Epoch, ShardId};
-    use crate::state::IdentifyPurpose;
+    use crate::base::model::{Epoch, ShardId};
+    use crate::consensus::state::IdentifyPurpose;
+    use crate::shards::identify::limiter::{IdentifyRateLimiter, WaitingShard};
 
     const MINUTE: Duration = Duration::from_secs(60);
     const TOTAL: u32 = 100;

@@ -3,12 +3,12 @@
 
 use thiserror::Error;
 
-use crate::config::{Config, Intents, Origin};
-use crate::identify::limiter::identify_time;
-use crate::model::{
+use crate::base::config::{Config, Intents, Origin};
+use crate::base::model::{
     ApplicationId, NodeId, ShardTotal, UnixMillis, recommended_total, shard_multiple,
 };
-use crate::state::{ClusterConfig, IdentifyLimits, State};
+use crate::consensus::state::{ClusterConfig, IdentifyLimits, State};
+use crate::shards::identify::limiter::identify_time;
 
 /// What the operator has configured.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -258,11 +258,11 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::identify::limiter::ANSWERED_PERIOD;
-    use crate::model::{
+    use crate::base::model::{
         BootEpoch, ClusterId, LogIndex, Session, SessionId, SessionNumber, ShardId,
     };
-    use crate::state::{Command, ShardMove};
+    use crate::consensus::state::{Command, ShardMove};
+    use crate::shards::identify::limiter::ANSWERED_PERIOD;
 
     const BOT: BotApplication = BotApplication {
         id: ApplicationId(1),

@@ -21,16 +21,16 @@ use super::{
     cluster_config::{self, BotApplication, ClusterConfigError, WantedConfig},
     commit::commit,
 };
-use crate::agent::TokenStanding;
-use crate::cluster::Waiting;
-use crate::config::Config;
-use crate::gateway::{DiscordRest, FatalClose, Hosts, RestError};
-use crate::identify::limiter::identify_time;
-use crate::log::{info, warn};
-use crate::model::{SHARDS_MAX, ShardTotal, UnixMillis};
-use crate::node::NodeError;
-use crate::raft::RaftHandle;
-use crate::state::{ClusterConfig, Command, GatewayLimits, State};
+use crate::app::node::NodeError;
+use crate::base::config::Config;
+use crate::base::log::{info, warn};
+use crate::base::model::{SHARDS_MAX, ShardTotal, UnixMillis};
+use crate::consensus::cluster::Waiting;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{ClusterConfig, Command, GatewayLimits, State};
+use crate::discord::gateway::{DiscordRest, FatalClose, Hosts, RestError};
+use crate::shards::agent::TokenStanding;
+use crate::shards::identify::limiter::identify_time;
 
 /// How long a restarted node waits for an answer before it resumes with what is committed.
 const KNOWN_CONFIG_PATIENCE: Duration = Duration::from_millis(800);

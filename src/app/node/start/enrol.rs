@@ -5,14 +5,16 @@ use std::{net::SocketAddr, path::PathBuf};
 use tokio::time::sleep;
 
 use super::{entry::NodeEntry, member::RETRY};
-use crate::cluster::{self, Waiting};
-use crate::invite::{Admission, Enrol, EnrolError, Enrolled, Signer};
-use crate::log::info;
-use crate::model::{ClusterId, NodeId};
-use crate::node::NodeError;
-use crate::raft::RaftHandle;
-use crate::store;
-use crate::transport::{JoinToken, Protocol, SigningRequest, StoredCertificate, Transport};
+use crate::app::node::NodeError;
+use crate::base::log::info;
+use crate::base::model::{ClusterId, NodeId};
+use crate::consensus::cluster::{self, Waiting};
+use crate::consensus::invite::{Admission, Enrol, EnrolError, Enrolled, Signer};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::store;
+use crate::consensus::transport::{
+    JoinToken, Protocol, SigningRequest, StoredCertificate, Transport,
+};
 
 impl NodeEntry {
     /// Presents the join token until a member accepts it, and stores the certificate.

@@ -18,26 +18,26 @@ use super::{
     identity::{HeldAuthority, Proof, Trust},
     member::{ClusterMember, name_members, watch_lease},
 };
-use crate::cluster::{
-    Candidates, Directory, FormationStanding, Seek, SeekOutcome as Found, Waiting, directory,
-};
-use crate::config::Config;
-use crate::hooks::spawn_blocking;
-use crate::lease::{OwnLease, Timing};
-use crate::log::warn;
-use crate::model::{BootEpoch, ClusterId, Formats, NodeId};
-use crate::node::host::Host;
-use crate::node::{
+use crate::app::node::host::Host;
+use crate::app::node::{
     NodeError,
     admin::node_core::NodeCore,
     monitors::{clocks::NodeClocks, space, ticks::Ticks},
 };
-use crate::raft::{self, LogStandings, RaftFailure, RaftHandle};
-use crate::store::{self, Backend, OpenError, OpenStore, Promise, StoreWrite};
-use crate::transport::{
+use crate::base::config::Config;
+use crate::base::hooks::spawn_blocking;
+use crate::base::log::warn;
+use crate::base::model::{BootEpoch, ClusterId, Formats, NodeId};
+use crate::base::vital::{VitalTasks, vital};
+use crate::consensus::cluster::{
+    Candidates, Directory, FormationStanding, Seek, SeekOutcome as Found, Waiting, directory,
+};
+use crate::consensus::lease::{OwnLease, Timing};
+use crate::consensus::raft::{self, LogStandings, RaftFailure, RaftHandle};
+use crate::consensus::store::{self, Backend, OpenError, OpenStore, Promise, StoreWrite};
+use crate::consensus::transport::{
     CertificateIdentity, Credentials, LocalHello, StoredCertificate, Transport, TransportStartError,
 };
-use crate::vital::{VitalTasks, vital};
 
 /// How long to wait until the UDP port is free. This process may have used it a moment ago.
 const PORT_WITHIN: Duration = Duration::from_secs(3);

@@ -7,12 +7,12 @@ use std::{
 
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
-use crate::invite::CertificateRenewer;
-use crate::log::info;
-use crate::model::{NodeId, UnixMillis, text};
-use crate::node::NodeError;
-use crate::transport::{
+use crate::app::node::NodeError;
+use crate::base::config::Config;
+use crate::base::log::info;
+use crate::base::model::{NodeId, UnixMillis, text};
+use crate::consensus::invite::CertificateRenewer;
+use crate::consensus::transport::{
     AuthorityError, CertificateAuthority, CertificateIdentity, CertificateRenewal, Credentials,
     JoinToken, JoinTokenError, StoredCertificate, Transport, renew,
 };

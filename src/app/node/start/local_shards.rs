@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::member::ClusterMember;
-use crate::agent::ShardRegistry;
-use crate::ipc::{self, Handlers, Residents};
-use crate::lease::OwnLease;
-use crate::model::{Epoch, NodeId, ShardId};
-use crate::state::State;
+use crate::base::model::{Epoch, NodeId, ShardId};
+use crate::consensus::lease::OwnLease;
+use crate::consensus::state::State;
+use crate::services::ipc::{self, Handlers, Residents};
+use crate::shards::agent::ShardRegistry;
 
 /// The options for messages to this node's shards.
 pub(super) fn ipc_options(

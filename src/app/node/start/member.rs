@@ -10,17 +10,17 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{commit::commit, entry::NodeEntry};
-use crate::cluster::Waiting;
-use crate::config::Config;
-use crate::lease::OwnLease;
-use crate::log::{info, warn};
-use crate::model::{BootEpoch, ClusterId, DiskSpace, NodeId, UnixMillis};
-use crate::node::{NodeError, monitors::ticks::Ticks, stop::leave::FORGOTTEN_WITHIN};
-use crate::raft::{Leadership, RaftHandle, VoterReach};
-use crate::state::{Command, Outcome};
-use crate::store::{self, Promise, WriteError};
-use crate::transport::{Credentials, Transport};
-use crate::vital::VitalTasks;
+use crate::app::node::{NodeError, monitors::ticks::Ticks, stop::leave::FORGOTTEN_WITHIN};
+use crate::base::config::Config;
+use crate::base::log::{info, warn};
+use crate::base::model::{BootEpoch, ClusterId, DiskSpace, NodeId, UnixMillis};
+use crate::base::vital::VitalTasks;
+use crate::consensus::cluster::Waiting;
+use crate::consensus::lease::OwnLease;
+use crate::consensus::raft::{Leadership, RaftHandle, VoterReach};
+use crate::consensus::state::{Command, Outcome};
+use crate::consensus::store::{self, Promise, WriteError};
+use crate::consensus::transport::{Credentials, Transport};
 
 /// How long Raft's tasks may take to release the store after Raft has stopped.
 const RELEASE_WITHIN: Duration = Duration::from_secs(2);

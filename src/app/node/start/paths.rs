@@ -8,12 +8,12 @@ use super::{
     assemble::{Parts, Services},
     member::ClusterMember,
 };
-use crate::gateway::api_origin;
-use crate::node::monitors::paths::PathMonitor;
-use crate::paths::Probe;
-use crate::placement::GatewayReach;
-use crate::proxy::serve_rest_detours;
-use crate::vital::vital;
+use crate::app::node::monitors::paths::PathMonitor;
+use crate::base::vital::vital;
+use crate::consensus::placement::GatewayReach;
+use crate::discord::gateway::api_origin;
+use crate::ports::paths::Probe;
+use crate::ports::proxy::serve_rest_detours;
 
 const CHECKED: &str = "the node has accepted this URL earlier in its start";
 

@@ -1,10 +1,10 @@
 //! Predicts whether a node would refuse its data directory, without changing the directory.
 
 use super::cluster_config::{self, WantedConfig};
-use crate::config::Config;
-use crate::model::ApplicationId;
-use crate::node::NodeError;
-use crate::{raft, store};
+use crate::app::node::NodeError;
+use crate::base::config::Config;
+use crate::base::model::ApplicationId;
+use crate::{consensus::raft, consensus::store};
 
 /// Returns the error with which a start would end, given the application of the token if it is known. Blocks, because
 /// it opens a copy of the store. No node may run on the directory.

@@ -3,10 +3,10 @@
 use std::{fmt, sync::Arc};
 
 use super::{assemble::Parts, local_shards::ipc_options, member::ClusterMember};
-use crate::agent::ShardRegistry;
-use crate::ipc::Handlers;
-use crate::lookup::{DiscordReader, GuildLookup};
-use crate::proxy::{BotMessages, PortKind, discord_reader};
+use crate::ports::proxy::{BotMessages, PortKind, discord_reader};
+use crate::services::ipc::Handlers;
+use crate::shards::agent::ShardRegistry;
+use crate::shards::lookup::{DiscordReader, GuildLookup};
 
 /// What any process can ask at any node.
 pub(in crate::app::node) struct Queries {

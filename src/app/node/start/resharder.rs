@@ -8,10 +8,10 @@ use super::{
     assemble::{Parts, bytes_in},
     member::ClusterMember,
 };
-use crate::agent::ShardRegistry;
-use crate::guilds::Guilds;
-use crate::reshard::{NodeFacts, Resharder};
-use crate::vital::vital;
+use crate::base::vital::vital;
+use crate::discord::guilds::Guilds;
+use crate::shards::agent::ShardRegistry;
+use crate::shards::reshard::{NodeFacts, Resharder};
 
 /// It runs until `stop`.
 pub(super) fn start(

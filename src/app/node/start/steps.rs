@@ -6,16 +6,16 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{assemble::Parts, discord::DiscordApi, entry::NodeEntry, member::ClusterMember};
-use crate::api;
-use crate::cluster::Waiting;
-use crate::config::Config;
-use crate::gateway::{DiscordRest, RestLimits};
-use crate::http::{self, HttpServer};
-use crate::listener::OpenPort;
-use crate::node::{
+use crate::app::node::{
     Node, NodeError, Options, admin::startup_status::StartupStatus, candidates, copies,
     default_ports, endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
 };
+use crate::base::config::Config;
+use crate::consensus::cluster::Waiting;
+use crate::discord::gateway::{DiscordRest, RestLimits};
+use crate::ports::api;
+use crate::ports::http::{self, HttpServer};
+use crate::ports::listener::OpenPort;
 
 /// Starts a node on `host`.
 pub(in crate::app::node) async fn start(
@@ -116,7 +116,7 @@ async fn become_member(
     let socket = async {
         match is_open.wait_for(|open| *open).await {
             Ok(_) => {
-                crate::data_dir::hide_from_git(&directory, "*");
+                crate::base::data_dir::hide_from_git(&directory, "*");
                 http.serve_socket(&directory).map_err(NodeError::Socket)
             }
             Err(_never_opened) => Ok(()),

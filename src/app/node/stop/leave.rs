@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::agent::JOBS_WITHIN;
-use crate::api::ChangeResult;
-use crate::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
-use crate::jobs::Jobs;
-use crate::log::{info, warn};
-use crate::model::NodeId;
-use crate::node::copies;
-use crate::raft::RaftHandle;
-use crate::state::{Command, State};
+use crate::app::node::copies;
+use crate::base::log::{info, warn};
+use crate::base::model::NodeId;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{Command, State};
+use crate::ports::api::ChangeResult;
+use crate::services::jobs::Jobs;
+use crate::shards::agent::JOBS_WITHIN;
+use crate::shards::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
 
 /// How long the other nodes may take to take the shards over. Handlers run for at most 8 s, but a drain moves all
 /// shards.

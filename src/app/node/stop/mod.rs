@@ -19,10 +19,10 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Node, NodeError, start::member::ClusterMember};
-use crate::agent::JOBS_WITHIN;
-use crate::kubernetes::Pod;
-use crate::log::{error, info, warn};
-use crate::state::{Command, claims::ClaimCommand};
+use crate::app::kubernetes::Pod;
+use crate::base::log::{error, info, warn};
+use crate::consensus::state::{Command, claims::ClaimCommand};
+use crate::shards::agent::JOBS_WITHIN;
 use leave::RemovalFailure;
 
 /// How long the agent may take to stop. After that, its tasks are dropped.

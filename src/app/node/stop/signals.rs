@@ -8,7 +8,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::log::{info, warn};
+use crate::base::log::{info, warn};
 
 /// The exit status that shells report for a process that SIGINT has ended.
 const EXIT_INTERRUPTED: i32 = 130;
@@ -38,6 +38,6 @@ pub async fn shutdown_requested(stop: CancellationToken) {
     stop.cancel();
     while next().await < first + SAME_SIGNAL_WITHIN {}
     warn!("received a second signal: ending at once");
-    crate::telemetry::flush_logs();
+    crate::base::telemetry::flush_logs();
     std::process::exit(EXIT_INTERRUPTED);
 }

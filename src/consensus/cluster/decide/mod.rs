@@ -7,8 +7,8 @@ use std::{
 };
 
 use crate::{
-    model::{ClusterId, NodeId},
-    store::{DirectoryIdentity, Promise, Recovered},
+    base::model::{ClusterId, NodeId},
+    consensus::store::{DirectoryIdentity, Promise, Recovered},
 };
 
 use super::{PeerAnswer, Waiting};

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::fails;
-use crate::model::NodeId;
-use crate::placement::COOL_DOWN;
-use crate::state::State;
+use crate::base::model::NodeId;
+use crate::consensus::placement::COOL_DOWN;
+use crate::consensus::state::State;
 
 /// How long a node that has just started may take to offer. A lost node is waited for about as long.
 const OFFERS_WITHIN: Duration = Duration::from_secs(2);

@@ -18,9 +18,9 @@ pub use memory::HostMemory;
 use std::collections::BTreeMap;
 
 use super::MOVES_MAX;
-use crate::model::{BotShard, NodeId};
-use crate::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
-use crate::state::{NodeRecord, State, claims::ClaimStatus};
+use crate::base::model::{BotShard, NodeId};
+use crate::consensus::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
+use crate::consensus::state::{NodeRecord, State, claims::ClaimStatus};
 
 /// After this many ends without getting ready, the cause may be the machine, such as a package that is missing there.
 const FAILED_STARTS_MAX: u32 = 3;

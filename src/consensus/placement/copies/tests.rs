@@ -5,9 +5,9 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::state::Command;
-use crate::state::claims::{ClaimChange, ClaimCommand};
-use crate::state::copies::{CopyCommand, CopyReport, tests::Hosts};
+use crate::consensus::state::Command;
+use crate::consensus::state::claims::{ClaimChange, ClaimCommand};
+use crate::consensus::state::copies::{CopyCommand, CopyReport, tests::Hosts};
 
 struct Rig {
     hosts: Hosts,

@@ -14,11 +14,11 @@ use std::{
 use uuid::Uuid;
 
 use super::*;
-use crate::model::{
+use crate::base::model::{
     ApplicationId, BootEpoch, ClusterId, Epoch, LogIndex, Session, SessionId, SessionNumber,
     ShardHealth, ShardId, ShardStatus, ShardTotal, UnixMillis,
 };
-use crate::state::{
+use crate::consensus::state::{
     ClusterConfig, Command, Drain, NodeLoss, NodePresence, Outcome, Shard, ShardReport,
 };
 

@@ -18,16 +18,18 @@ use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 use super::wire::{Forwarded, RaftReply, RaftRequest, SnapshotHead, decode, encode};
-use crate::model::{
+use crate::base::model::{
     ApplicationId, BootEpoch, ClusterId, JobId, LogIndex, NodeId, ShardId, ShardTotal, UnixMillis,
 };
-use crate::raft::types::{Entry, LogId, Membership, Proposal, SnapshotMeta, Types, Vote, log_id};
-use crate::state::{
+use crate::consensus::raft::types::{
+    Entry, LogId, Membership, Proposal, SnapshotMeta, Types, Vote, log_id,
+};
+use crate::consensus::state::{
     ClusterConfig, Command, CommandRefusal, Outcome,
     jobs::{AddedJob, JobOutcome, JobRefusal},
     kv::{KvOutcome, KvRefusal, RestoreId, RestoreRefusal, Restored, ValueKind},
 };
-use crate::store::LogPosition;
+use crate::consensus::store::LogPosition;
 
 const NODE: NodeId = NodeId(300);
 

@@ -29,9 +29,9 @@ use openraft::{
 };
 use tokio::sync::watch;
 
-use crate::model::{Format, LogIndex, NodeId};
-use crate::state::{Command, Outcome};
-use crate::transport::{Protocol, Transport};
+use crate::base::model::{Format, LogIndex, NodeId};
+use crate::consensus::state::{Command, Outcome};
+use crate::consensus::transport::{Protocol, Transport};
 
 use super::{
     machine::SnapshotState,

@@ -23,8 +23,8 @@ use super::{
     server::malformed,
     wire::{self, RaftReply, RaftRequest},
 };
-use crate::model::NodeId;
-use crate::transport::{Protocol, Stream, StreamError, StreamRefused};
+use crate::base::model::NodeId;
+use crate::consensus::transport::{Protocol, Stream, StreamError, StreamRefused};
 
 /// How many bytes may wait for a follower's disk. The checkpoints of a small cluster fill this in about 20 minutes.
 const UNANSWERED_BYTES_MAX: usize = 16 * 1024 * 1024;

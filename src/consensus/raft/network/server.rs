@@ -6,10 +6,12 @@ use bytes::Bytes;
 use openraft::{Raft, raft::VoteRequest};
 use tokio::time::timeout;
 
-use crate::log::{debug, info, warn};
-use crate::model::NodeId;
-use crate::state::decode_state;
-use crate::transport::{self, Peer, Protocol, Stream, StreamError, StreamRefused, Transport};
+use crate::base::log::{debug, info, warn};
+use crate::base::model::NodeId;
+use crate::consensus::state::decode_state;
+use crate::consensus::transport::{
+    self, Peer, Protocol, Stream, StreamError, StreamRefused, Transport,
+};
 
 use super::super::{
     config::VOTE_MS,
@@ -257,10 +259,10 @@ mod tests {
 
     use super::*;
     use crate::{
-        model::{BootEpoch, ClusterId, Profile},
-        raft::{self, types::Vote},
-        state::{Command, Outcome},
-        store::{MemoryStore, Recovered},
+        base::model::{BootEpoch, ClusterId, Profile},
+        consensus::raft::{self, types::Vote},
+        consensus::state::{Command, Outcome},
+        consensus::store::{MemoryStore, Recovered},
     };
 
     const GONE: NodeId = NodeId(2);

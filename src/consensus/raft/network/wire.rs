@@ -6,9 +6,9 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::codec::{self, CodecError};
-use crate::model::{LogIndex, NodeId};
-use crate::state::Outcome;
+use crate::base::codec::{self, CodecError};
+use crate::base::model::{LogIndex, NodeId};
+use crate::consensus::state::Outcome;
 
 use super::super::types::{SnapshotMeta, Types, Vote};
 

@@ -6,10 +6,12 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::*;
-use crate::model::Format;
-use crate::raft::{LogStandings, propose::PROPOSE_WITHIN};
-use crate::store::StoreWrite;
-use crate::transport::{CertificateIdentity, SimulatedNetwork, Transport, TransportOptions};
+use crate::base::model::Format;
+use crate::consensus::raft::{LogStandings, propose::PROPOSE_WITHIN};
+use crate::consensus::store::StoreWrite;
+use crate::consensus::transport::{
+    CertificateIdentity, SimulatedNetwork, Transport, TransportOptions,
+};
 
 /// A node that can be killed, and started again with its stored data.
 struct Member {
@@ -444,7 +446,8 @@ async fn the_nodes_that_a_recovery_forgets_are_known_before_it_is_applied() {
     }
     cluster.recover(NodeId(1)).await.unwrap();
 
-    let found = crate::raft::recover::forgotten(&cluster.memory(NodeId(1)).recovered()).unwrap();
+    let found =
+        crate::consensus::raft::recover::forgotten(&cluster.memory(NodeId(1)).recovered()).unwrap();
 
     assert!(found.is_superset(&[2, 3].map(NodeId).into()), "{found:?}");
 }

@@ -21,12 +21,14 @@ use super::{
     RecoverError, Recovery, log::RaftLog, machine::Machine, types::Types,
 };
 use crate::{
-    model::{BootEpoch, ClusterId, LogIndex, NodeId, Profile},
-    state::{
+    base::model::{BootEpoch, ClusterId, LogIndex, NodeId, Profile},
+    consensus::state::{
         Command, Outcome,
         kv::{self, KvBatch, KvOperation},
     },
-    store::{self, Backend, Barrier, Hold, MemoryStore, OpenStore, Recovered, WriteError},
+    consensus::store::{
+        self, Backend, Barrier, Hold, MemoryStore, OpenStore, Recovered, WriteError,
+    },
 };
 
 const PATIENCE: Duration = Duration::from_secs(20);

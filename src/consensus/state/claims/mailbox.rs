@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Epoch, Format, NodeId, SessionId};
-use crate::state::{NodePresence, Outcome, State};
+use crate::base::model::{Epoch, Format, NodeId, SessionId};
+use crate::consensus::state::{NodePresence, Outcome, State};
 
 /// The connection on which a process takes a bot shard's messages. It counts only while its session has the claim.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

@@ -27,7 +27,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{CommandRefusal, NodePresence, Outcome, State};
-use crate::model::{
+use crate::base::model::{
     BOT_SHARDS_MAX, BootEpoch, BotShard, Checkpoint, Epoch, Format, IdentifyFields, LogIndex,
     NodeId, SessionId, ShardId, ShardTotal,
 };

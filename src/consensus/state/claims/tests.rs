@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::{ClusterId, Format};
-use crate::state::{Command, NodeLoss, decode_state, encode_state};
+use crate::base::model::{ClusterId, Format};
+use crate::consensus::state::{Command, NodeLoss, decode_state, encode_state};
 
 const BOOT: BootEpoch = BootEpoch(1);
 
@@ -190,7 +190,7 @@ fn a_lost_claim_waits_for_its_own_address_unless_that_is_shared() {
         cluster.identify(1, (0, 1), ClaimRequest::Spare);
         cluster.change(
             1,
-            ClaimChange::Calls { joined: vec![crate::model::GuildId(5)], left: Vec::new() },
+            ClaimChange::Calls { joined: vec![crate::base::model::GuildId(5)], left: Vec::new() },
         );
         if is_shared {
             cluster.change(1, ClaimChange::SharesAddress);
@@ -255,7 +255,7 @@ fn the_fields_of_an_identify_keep_their_bytes_and_are_stored_from_format_10_on()
     let [os, browser, device] = ["o", "b", "d"].map(str::to_owned);
     let fields = IdentifyFields { os, browser, device, large_threshold: Some(100) };
     let (mut cluster, note) = (Cluster::new(), ClaimCommand::NoteIdentify(fields.clone()));
-    assert_eq!(crate::codec::encode(1, &note), b"\x01\x08\x01o\x01b\x01d\x01\x64");
+    assert_eq!(crate::base::codec::encode(1, &note), b"\x01\x08\x01o\x01b\x01d\x01\x64");
     assert_eq!(cluster.claims(note.clone()), Outcome::Stale);
 
     cluster.apply(Command::RaiseFormat(Format::IDENTIFY_FIELDS));
@@ -280,14 +280,14 @@ fn a_stopping_node_closes_only_its_own_mailboxes() {
     assert_eq!(cluster.claims(close(2)), Outcome::Applied);
 
     assert!(!cluster.0.has_mailboxes_at(NodeId(2)));
-    assert_eq!(crate::codec::encode(1, &close(2)), b"\x01\x0a\x02");
+    assert_eq!(crate::base::codec::encode(1, &close(2)), b"\x01\x0a\x02");
 }
 
 #[test]
 fn a_mailbox_keeps_its_bytes_and_is_stored_from_format_10_on() {
     let (mut cluster, open) = (Cluster::new(), open_mailbox(1, 2, 3));
     cluster.identify(1, (0, 1), ClaimRequest::Takeover);
-    assert_eq!(crate::codec::encode(1, &open), b"\x01\x09\x01\x00\x011\x02\x03");
+    assert_eq!(crate::base::codec::encode(1, &open), b"\x01\x09\x01\x00\x011\x02\x03");
     assert_eq!(cluster.claims(open.clone()), Outcome::Stale);
 
     cluster.apply(Command::RaiseFormat(Format::MAILBOXES));

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{CopyId, CopyReport, HostOffer, StartReason};
-use crate::model::{BotShard, NodeId, ShardTotal};
+use crate::base::model::{BotShard, NodeId, ShardTotal};
 
 /// A change of the copies. Each may be proposed twice. New variants go to the end.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{NodePresence, NodeRecord, Outcome, State};
-use crate::model::{BotShard, NodeId, ShardTotal};
+use crate::base::model::{BotShard, NodeId, ShardTotal};
 
 /// The copies of the bot that the cluster runs.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

@@ -1,9 +1,11 @@
 //! Tests of the commands about copies. `placement/copies` tests them together with the plan.
 
 use super::*;
-use crate::model::{BootEpoch, ClusterId, Format, LogIndex, SessionId};
-use crate::state::claims::{BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Ticket, Waiter};
-use crate::state::{Command, decode_state, encode_command, encode_state};
+use crate::base::model::{BootEpoch, ClusterId, Format, LogIndex, SessionId};
+use crate::consensus::state::claims::{
+    BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Ticket, Waiter,
+};
+use crate::consensus::state::{Command, decode_state, encode_command, encode_state};
 
 /// A cluster with the hosts 1, 2 and 3.
 pub(crate) struct Hosts(pub(crate) State);

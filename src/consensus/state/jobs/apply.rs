@@ -11,8 +11,8 @@ use super::{
     schedule::counted,
 };
 use crate::{
-    model::{Format, JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis},
-    state::{
+    base::model::{Format, JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis},
+    consensus::state::{
         NodeRecord, Shard,
         kv::{KvOperation, KvState},
     },

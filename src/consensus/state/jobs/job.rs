@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{DUE_MARGIN_MS, JOB_OVERHEAD_BYTES, SUSPECT_LOSSES};
-use crate::model::{
+use crate::base::model::{
     BootEpoch, Epoch, JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis,
 };
 

@@ -11,8 +11,8 @@ use super::{
     limits::{DATE_MS_MAX, DELAY_MS_MAX, RESTORED_ID_MAX},
 };
 use crate::{
-    model::{JobId, RunToken, UnixMillis},
-    state::kv::{BatchSender, KvOperation, KvRefusal},
+    base::model::{JobId, RunToken, UnixMillis},
+    consensus::state::kv::{BatchSender, KvOperation, KvRefusal},
 };
 
 /// Steps that are committed together, one after another. New variants of what it holds go to the end of their enums:

@@ -6,7 +6,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
 use super::{JobPriority, JobRecord, JobStatus, NodeLife};
-use crate::model::{JobId, RunToken, UnixMillis};
+use crate::base::model::{JobId, RunToken, UnixMillis};
 
 type Jobs = RedBlackTreeMapSync<JobId, JobRecord>;
 

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Attempt, CallChanges, ReshardCommand, ReshardOptions, Resharding, SideSet, Switch};
-use crate::hooks::{PlantedFault, is_planted};
-use crate::model::{
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::{
     Epoch, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis, shard_for_guild,
 };
-use crate::state::{ClusterConfig, Command, Outcome, Shard, State, shared::CopyOnWrite};
+use crate::consensus::state::{ClusterConfig, Command, Outcome, Shard, State, shared::CopyOnWrite};
 
 /// How many former configurations are remembered. Few manifests are further behind.
 const FORMER_MAX: usize = 8;

@@ -25,7 +25,7 @@ pub use command::{CallChanges, ReshardCommand, ReshardOptions, ReshardProgress, 
 pub use skipped::SkippedEvents;
 
 use super::{ClusterConfig, Shard, State, shared::CopyOnWrite};
-use crate::model::{
+use crate::base::model::{
     GuildId, LogIndex, NodeId, SessionId, SessionNumber, ShardId, ShardSet, UnixMillis,
     shard_for_guild,
 };

@@ -16,7 +16,7 @@ mod users;
 use uuid::Uuid;
 
 use super::*;
-use crate::model::{
+use crate::base::model::{
     ApplicationId, BootEpoch, Checkpoint, GuildId, Sequence, Session, SessionId, SessionNumber,
     ShardHealth, ShardStatus, ShardTotal, UnixMillis,
 };

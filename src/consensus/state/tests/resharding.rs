@@ -3,8 +3,8 @@
 use proptest::{collection::btree_set, prelude::*};
 
 use super::*;
-use crate::model::ShardSet;
-use crate::state::resharding::{
+use crate::base::model::ShardSet;
+use crate::consensus::state::resharding::{
     CallChanges, ReshardCommand, ReshardOptions, ReshardProgress, SkippedEvents, Switch,
 };
 

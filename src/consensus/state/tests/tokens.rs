@@ -1,7 +1,7 @@
 //! Tests that each token admits only one node.
 
 use super::*;
-use crate::model::TokenId;
+use crate::base::model::TokenId;
 
 pub(super) const TOKEN: TokenId = TokenId(0xbeef);
 

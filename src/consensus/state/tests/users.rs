@@ -1,7 +1,7 @@
 //! Tests of key-value data when nodes are removed or lost for good.
 
 use super::*;
-use crate::state::kv::{BatchSender, KeyPath, KvBatch, KvOperation, KvOutcome};
+use crate::consensus::state::kv::{BatchSender, KeyPath, KvBatch, KvOperation, KvOutcome};
 
 fn batch(node: NodeId) -> Command {
     let sent = Some(BatchSender { node, boot: BootEpoch(1), number: 1 });

@@ -4,8 +4,8 @@ use std::{cell::Cell, fs, io, path::Path};
 
 use super::{damage::copy_of, records, snapshot, start, write};
 use crate::{
-    model::{ClusterId, UnixMillis},
-    store::{
+    base::model::{ClusterId, UnixMillis},
+    consensus::store::{
         Backend as _, Damage, DepartureMarker, LogPosition, OpenError, OpenStore, Recovered,
         Repair, StoreOptions, StoreWrite, Tombstone, confirm_departure, has_left, intend_departure,
         open,
@@ -203,7 +203,7 @@ fn data_quarantined_for_another_reason_is_never_reinstated() {
     for reason in reasons {
         let (top, cluster, _) = lived();
         let node = start(top.path()).identity.node;
-        crate::store::set_aside(top.path(), cluster, node, reason.clone()).unwrap();
+        crate::consensus::store::set_aside(top.path(), cluster, node, reason.clone()).unwrap();
 
         let lost = reopen(top.path()).unwrap_err();
 

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::{PATIENCE, record, records, snapshot, start, vote, write};
 use crate::{
-    model::ClusterId,
-    store::{
+    base::model::ClusterId,
+    consensus::store::{
         Backend as _, Damage, LogPosition, OpenError, Recovered, Repair, StoreOptions, StoreWrite,
         open,
     },

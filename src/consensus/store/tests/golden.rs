@@ -6,8 +6,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{super::*, record, vote};
 use crate::{
-    model::{BootEpoch, ClusterId, NodeId, UnixMillis},
-    store::{
+    base::model::{BootEpoch, ClusterId, NodeId, UnixMillis},
+    consensus::store::{
         database::{Owner, Purged, decode_fact, encode_fact},
         frame::{self, Assembly, Linked},
         identity::{self, SLOT_BYTES},

@@ -13,8 +13,8 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 use super::{ANSWER_MAX, JOIN_PREFIX, REQUEST, REQUEST_MAX, TALK, transport};
-use crate::log::debug;
-use crate::transport::{
+use crate::base::log::debug;
+use crate::consensus::transport::{
     Credentials, PeerRefusal, StreamError, TransportStartError,
     counters::TransportCounters,
     frame::{FrameReader, FrameWriter},
@@ -122,7 +122,8 @@ impl JoinEndpoint {
 
 async fn talk(connection: &Connection, join_handler: &dyn JoinHandler) -> Result<(), StreamError> {
     let accepted = timeout(REQUEST, connection.accept_bi()).await.map_err(|_| StreamError::Late)?;
-    let (send, receive) = accepted.map_err(|error| crate::transport::quic::ended(&error))?;
+    let (send, receive) =
+        accepted.map_err(|error| crate::consensus::transport::quic::ended(&error))?;
     // Without this, QUIC would allow a new stream as soon as the first one has ended.
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(0));
     let mut reader = FrameReader::new(Box::new(receive), REQUEST_MAX);

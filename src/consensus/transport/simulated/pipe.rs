@@ -11,7 +11,7 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::transport::{
+use crate::consensus::transport::{
     ConnectionEnded, StreamError, StreamRefused,
     debug_text::DebugText,
     limits::STREAM_WINDOW,
@@ -19,7 +19,7 @@ use crate::transport::{
 };
 
 use super::SimulatedNetwork;
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 #[derive(Debug)]
 pub(super) struct Channel {

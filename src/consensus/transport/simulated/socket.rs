@@ -8,7 +8,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::transport::{
+use crate::consensus::transport::{
     CertificateIdentity, CloseCode, ConnectionEnded, PeerRefusal,
     limits::{HALF_OPEN_MAX, IDLE},
     network::{Connected, DialTarget, IncomingHandshake, Network, NetworkConnection},

@@ -11,12 +11,12 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use crate::transport::{
+use crate::consensus::transport::{
     CertificateIdentity, ConnectionEnded, debug_text::DebugText, network::IncomingHandshake,
 };
 
 use super::{SimulatedSocket, wire::Wire};
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// Delay and packet loss on the way from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -3,7 +3,7 @@
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 
 use super::{CertificateIdentity, NODE_CERTIFICATE_LIFETIME, PeerRefusal};
 

@@ -7,8 +7,8 @@ use rustls::{
 };
 
 use crate::{
-    model::{ClusterId, NodeId},
-    transport::counters::TransportCounters,
+    base::model::{ClusterId, NodeId},
+    consensus::transport::counters::TransportCounters,
 };
 
 use super::{

@@ -14,7 +14,7 @@ use rustls::{
 use tokio::sync::watch;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 
 use super::{
     AuthorityError, CertificateAuthority, CertificateIdentity, NodeCertificate, PeerRefusal, Pin,

@@ -11,8 +11,8 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::AuthorityError;
-use crate::log::debug;
-use crate::model::text;
+use crate::base::log::debug;
+use crate::base::model::text;
 
 /// The trusted CA certificates in PEM format. There is more than one while the CA is being replaced.
 pub(super) const CERTIFICATES: &str = "ca.crt";
@@ -159,7 +159,7 @@ pub(super) fn file_error(path: &Path, reason: io::Error) -> AuthorityError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::UnixMillis, transport::CertificateAuthority};
+    use crate::{base::model::UnixMillis, consensus::transport::CertificateAuthority};
 
     const NOW: UnixMillis = UnixMillis(1_790_000_000_000);
 

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use uuid::Uuid;
 
-use crate::model::{ClusterId, NodeId};
+use crate::base::model::{ClusterId, NodeId};
 
 use super::PeerRefusal;
 

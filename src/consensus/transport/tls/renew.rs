@@ -5,9 +5,9 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::hooks::spawn_blocking;
-use crate::log::{info, warn};
-use crate::model::UnixMillis;
+use crate::base::hooks::spawn_blocking;
+use crate::base::log::{info, warn};
+use crate::base::model::UnixMillis;
 
 use super::{AuthorityError, CertificateAuthority, Credentials, NODE_CERTIFICATE_LIFETIME};
 
@@ -96,8 +96,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        model::{ClusterId, NodeId},
-        transport::CertificateIdentity,
+        base::model::{ClusterId, NodeId},
+        consensus::transport::CertificateIdentity,
     };
 
     const HOUR: Duration = Duration::from_hours(1);

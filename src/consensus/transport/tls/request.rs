@@ -119,8 +119,8 @@ pub(super) fn check_request(
 mod tests {
     use super::*;
     use crate::{
-        model::{ClusterId, NodeId},
-        transport::CertificateAuthority,
+        base::model::{ClusterId, NodeId},
+        consensus::transport::CertificateAuthority,
     };
 
     #[test]

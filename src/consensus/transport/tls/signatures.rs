@@ -19,13 +19,13 @@ macro_rules! signature_methods {
             cert: &::rustls::pki_types::CertificateDer<'_>,
             dss: &::rustls::DigitallySignedStruct,
         ) -> Result<::rustls::client::danger::HandshakeSignatureValid, ::rustls::Error> {
-            let provider = $crate::transport::tls::credentials::provider();
+            let provider = $crate::consensus::transport::tls::credentials::provider();
             let algorithms = &provider.signature_verification_algorithms;
             ::rustls::crypto::verify_tls13_signature(message, cert, dss, algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<::rustls::SignatureScheme> {
-            let provider = $crate::transport::tls::credentials::provider();
+            let provider = $crate::consensus::transport::tls::credentials::provider();
             provider.signature_verification_algorithms.supported_schemes()
         }
     };

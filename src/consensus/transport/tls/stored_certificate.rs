@@ -167,8 +167,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        model::{ClusterId, NodeId, UnixMillis},
-        transport::{CertificateAuthority, NODE_CERTIFICATE_LIFETIME, SigningRequest},
+        base::model::{ClusterId, NodeId, UnixMillis},
+        consensus::transport::{CertificateAuthority, NODE_CERTIFICATE_LIFETIME, SigningRequest},
     };
 
     fn authority(directory: &Path) -> CertificateAuthority {

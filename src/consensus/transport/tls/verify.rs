@@ -16,7 +16,7 @@ use rustls::{
     },
 };
 
-use crate::transport::counters::TransportCounters;
+use crate::consensus::transport::counters::TransportCounters;
 
 use super::{
     CertificateIdentity, CertificateRole, Credentials, MEET, PeerRefusal,

@@ -6,7 +6,7 @@ use reqwest::{Certificate, ClientBuilder};
 use rustls::{RootCertStore, pki_types::CertificateDer};
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
-use crate::log::warn;
+use crate::base::log::warn;
 
 /// With `SSL_CERT_FILE`, the library reads nothing else. OpenSSL still reads this folder, and users expect that.
 const SYSTEM_FOLDER: &str = "/etc/ssl/certs";

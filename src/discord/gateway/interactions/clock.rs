@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::BELOW_TIME;
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 
 /// The epoch of Discord's ids.
 const DISCORD_EPOCH_MS: i128 = 1_420_070_400_000;

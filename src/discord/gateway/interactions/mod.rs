@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::model::{UnixMillis, Unpoisoned as _};
+use crate::base::model::{UnixMillis, Unpoisoned as _};
 use clock::AgeClock;
 pub(crate) use table::{InteractionRow, InteractionStage, InteractionTable, StageAges};
 

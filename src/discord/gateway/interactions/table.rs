@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::BELOW_TIME;
-use crate::model::whole_millis;
+use crate::base::model::whole_millis;
 
 /// How many interactions of each second are followed. These are the lowest ids, so all nodes choose the same ones.
 const PER_SECOND_MAX: usize = 50;

@@ -7,13 +7,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_websockets::{ClientBuilder, Message, ServerBuilder, WebSocketStream};
 use twilight_gateway::{Session, ShardId};
 
-use crate::gateway::{
+use crate::base::model::Token;
+use crate::discord::gateway::{
     IdentifyProfile, Intents,
     bridge::Bridge,
     identify_gate::IdentifyGate,
     link::{GatewayLink, SocketRead},
 };
-use crate::model::Token;
 
 /// A link that has read HELLO, so that its RESUME is due, and Discord's end of it.
 async fn greeted() -> (GatewayLink, WebSocketStream<TcpStream>) {

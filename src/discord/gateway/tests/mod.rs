@@ -19,7 +19,7 @@ use super::{
     script::{ClientMessage, Granted, RunningSupervisor, ScriptedGateway, within},
     *,
 };
-use crate::model::{Sequence, SessionNumber};
+use crate::base::model::{Sequence, SessionNumber};
 
 #[tokio::test(start_paused = true)]
 async fn a_new_shard_identifies_and_yields_its_session_before_its_events() {

@@ -8,14 +8,14 @@ use tokio::{net::TcpListener, sync::mpsc, time::timeout};
 use tokio_websockets::{CloseCode, Message, ServerBuilder};
 use twilight_gateway::{Session, ShardId};
 
-use crate::Token;
-use crate::gateway::{
+use crate::base::hooks::{DiscordFrame, DiscordSocket};
+use crate::base::model::Token;
+use crate::discord::gateway::{
     IdentifyProfile, Intents,
     identify_gate::IdentifyGate,
     link::{GatewayLink, SocketRead},
     twin::TwinLink,
 };
-use crate::hooks::{DiscordFrame, DiscordSocket};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 

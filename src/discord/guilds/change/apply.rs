@@ -4,7 +4,7 @@ use super::{
     json::{JsonNode, elements, field, fields},
     table::Change,
 };
-use crate::guilds::threads::{may_hide_threads, remove_hidden, visible_threads};
+use crate::discord::guilds::threads::{may_hide_threads, remove_hidden, visible_threads};
 
 /// A list in a guild, and the path to the id of its elements.
 struct ElementList {

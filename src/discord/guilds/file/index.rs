@@ -6,7 +6,7 @@ use super::{
     RecordPlace,
     record::{READY, RecordKind},
 };
-use crate::model::{GuildId, Sequence};
+use crate::base::model::{GuildId, Sequence};
 
 /// When the changes of a guild are folded into a new whole guild.
 #[derive(Clone, Copy, Debug)]

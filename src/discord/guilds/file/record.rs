@@ -1,6 +1,6 @@
 //! The format of a record in a file: length, CRC-32, kind, sequence, guild, and then the body.
 
-use crate::model::{GuildId, Sequence};
+use crate::base::model::{GuildId, Sequence};
 
 /// The size of everything before the body, in bytes.
 pub(in crate::discord::guilds) const HEAD: usize = 4 + 4 + 1 + 8 + 8;

@@ -4,12 +4,12 @@ use metrics::counter;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
 use super::{MemberRequest, block::user_of};
-use crate::guilds::{
+use crate::base::model::{GuildId, Sequence};
+use crate::discord::guilds::{
     GuildReader,
     change::json::{elements, field},
     queue::CopyWork,
 };
-use crate::model::{GuildId, Sequence};
 
 /// Guilds with more blocks of members are sent without their members. This is the size of 5,000 members, or two
 /// megabytes.

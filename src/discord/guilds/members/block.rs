@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::guilds::{
+use crate::discord::guilds::{
     change::{
         apply::without,
         fold::text,

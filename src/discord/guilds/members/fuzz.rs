@@ -5,7 +5,7 @@ use std::{io, path::Path};
 use serde::de::IgnoredAny;
 
 use super::{MemberRequest, block::MemberChange, file::MemberFile};
-use crate::model::{Sequence, SessionId};
+use crate::base::model::{Sequence, SessionId};
 
 /// Opens a file, answers requests from each of its lists, and changes, folds and rewrites them.
 pub(in crate::discord::guilds) fn file(path: &Path) -> io::Result<()> {

@@ -6,7 +6,7 @@ use super::{
     block::{self, Members},
     file::members,
 };
-use crate::guilds::{
+use crate::discord::guilds::{
     change::{
         fold::text,
         json::{JsonNode, elements, field},

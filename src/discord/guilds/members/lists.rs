@@ -14,7 +14,9 @@ use super::{
     gather::{Chunk, PartialAnswer},
     list::MemberList,
 };
-use crate::guilds::{
+use crate::base::log::warn;
+use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
+use crate::discord::guilds::{
     change::{
         json::field,
         table::{Change, DispatchEffect},
@@ -23,8 +25,6 @@ use crate::guilds::{
     queue::CopyWork,
     shard::id,
 };
-use crate::log::warn;
-use crate::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// The number of members in each chunk, except for the last one of an answer (Gateway docs, "Guild Members Chunk").
 const CHUNK: usize = 1_000;

@@ -37,7 +37,7 @@ pub(super) use lists::{MemberLists, MemberWork};
 pub(crate) use request::MemberRequest;
 
 use super::{GuildReader, queue::CopyWork};
-use crate::model::{GuildId, Sequence, ShardId};
+use crate::base::model::{GuildId, Sequence, ShardId};
 
 /// The most bytes that the lists of a node may have. At 64 bytes for a member, this is enough for 16 million members.
 /// The files can be half as large again. In memory, there are 32 bytes for every 30 KB, and for every change that is

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::MemberList;
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 
 /// The number of members in all chunks except the last one. discord.js considers a smaller chunk the last one (Gateway
 /// docs, "Guild Members Chunk").

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::{super::*, payload};
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 
 const SHARD: ShardId = ShardId(3);
 const NEWEST: Sequence = Sequence(u64::MAX);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::guilds::change::{
+use crate::discord::guilds::change::{
     fold::{fold, show, trim},
     table::Change,
 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::CopyWriter;
-use crate::guilds::folder;
+use crate::discord::guilds::folder;
 
 /// How often a part of the files is checked.
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -32,8 +32,8 @@ use super::{
     stall::StepTimer,
     volatile,
 };
-use crate::log::{info, warn};
-use crate::model::ShardId;
+use crate::base::log::{info, warn};
+use crate::base::model::ShardId;
 use check::CHECK_EVERY;
 
 /// With fewer free bytes than this, the copies are suspended, because the node's own data is on the same disk.

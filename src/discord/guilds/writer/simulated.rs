@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::CopyWriter;
-use crate::guilds::queue::{GATHERED_FOR, WorkQueue};
+use crate::discord::guilds::queue::{GATHERED_FOR, WorkQueue};
 
 /// How often the task looks at the queue, whose bell only wakes threads.
 const LOOK_EVERY: Duration = Duration::from_millis(10);

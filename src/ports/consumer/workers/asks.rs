@@ -3,15 +3,15 @@
 use serde_json::{Value, value::RawValue};
 
 use super::TooManyQueues;
-use crate::api::RequestError;
-use crate::consumer::{
+use crate::consensus::state::jobs::QUEUES_MAX;
+use crate::ports::api::RequestError;
+use crate::ports::consumer::{
     connection::ConsumerConnection,
     incoming::{FinishedJob, WorkRequest},
     outgoing::{self, RequestProblem},
     traffic,
 };
-use crate::jobs::{FinishedRun, JobsError};
-use crate::state::jobs::QUEUES_MAX;
+use crate::services::jobs::{FinishedRun, JobsError};
 
 impl ConsumerConnection<'_> {
     /// Sends jobs of a queue to this consumer.

@@ -31,13 +31,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::outgoing;
-use crate::groups::ConsumerId;
-use crate::jobs::{AssignedJob, FinishedRun, JobEnd, JobId, Jobs, JobsError, RunToken, Worker};
-use crate::log::{debug, warn};
-use crate::model::Unpoisoned as _;
-use crate::state::{
+use crate::base::log::{debug, warn};
+use crate::base::model::Unpoisoned as _;
+use crate::consensus::state::{
     State,
     jobs::{JobStatus, RunEnd},
+};
+use crate::ports::groups::ConsumerId;
+use crate::services::jobs::{
+    AssignedJob, FinishedRun, JobEnd, JobId, Jobs, JobsError, RunToken, Worker,
 };
 use table::{HeldRun, JobNews, Overdue, RunTable, TooManyQueues};
 

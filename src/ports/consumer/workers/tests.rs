@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{table::RECONNECT_WITHIN, *};
-use crate::jobs::{JobRecord, JobSpec};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
+use crate::services::jobs::{JobRecord, JobSpec};
 
 const ONE: ConsumerId = ConsumerId(1);
 const TWO: ConsumerId = ConsumerId(2);

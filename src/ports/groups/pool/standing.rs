@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::Pool;
-use crate::groups::group::Group;
+use crate::ports::groups::group::Group;
 
 /// The status of a group.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

@@ -1,8 +1,8 @@
 //! Checks whether a bot may begin a session. Pure.
 
 use super::bot_payload::Identify;
-use crate::config::Intents;
-use crate::model::{BOT_SHARDS_MAX, BotShard, ShardShare, ShardTotal, Token};
+use crate::base::config::Intents;
+use crate::base::model::{BOT_SHARDS_MAX, BotShard, ShardShare, ShardTotal, Token};
 
 /// The advice for a bot with a wrong token.
 pub(in crate::ports::proxy) const OTHER_TOKEN: &str =

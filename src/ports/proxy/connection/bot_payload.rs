@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Value, json, value::RawValue};
 
-use crate::config::Intents;
-use crate::model::{GuildId, IdentifyFields, ShardId, ShardTotal, shard_for_guild};
+use crate::base::config::Intents;
+use crate::base::model::{GuildId, IdentifyFields, ShardId, ShardTotal, shard_for_guild};
 
 /// The longest property of an IDENTIFY that is stored.
 const PROPERTY_BYTES_MAX: usize = 64;

@@ -14,16 +14,16 @@ use super::{
     frames::{BotDisconnect, BotFrame, Socket},
     socket::{BotMessage, BotSocket},
 };
-use crate::listener::Busy;
-use crate::log::{debug, info, warn};
-use crate::model::SessionId;
-use crate::proxy::{
+use crate::base::log::{debug, info, warn};
+use crate::base::model::SessionId;
+use crate::consensus::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
+use crate::ports::listener::Busy;
+use crate::ports::proxy::{
     GatewayPort, LastRefusal,
     session::{BotSession, LEASE_MISSED_MAX, SessionEnd},
     traffic,
 };
-use crate::relay::OwnTicket;
-use crate::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
+use crate::ports::relay::OwnTicket;
 
 /// How long a connection may stay without showing the token.
 const TOKEN_WITHIN: Duration = Duration::from_secs(10);

@@ -162,7 +162,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
     use super::*;
-    use crate::proxy::connection::frames;
+    use crate::ports::proxy::connection::frames;
 
     /// Close frames with the code 4000. That of a client has a mask.
     const NODE_CLOSES: &[u8] = b"\x88\x02\x0f\xa0";

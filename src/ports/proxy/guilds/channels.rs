@@ -10,7 +10,7 @@ use super::{
     library::Library,
     ready::{Availability, availability},
 };
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 
 /// The ids of the channels that a process has in each guild.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::value::RawValue;
 
 use super::ready::{Availability, availability, introduction};
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 
 /// The guilds that a process has, and whether it considers each available.
 #[derive(Debug, Default)]

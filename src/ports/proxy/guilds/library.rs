@@ -5,7 +5,7 @@
 //! in IDENTIFY. An unknown library has to identify again, which Discord requires of all libraries now and then.
 
 use super::ready::{Availability, availability};
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 
 /// The intent `GUILD_MEMBERS`.
 const MEMBERS: u64 = 1 << 1;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
-pub(in crate::ports::proxy) use crate::guilds::{Availability, availability};
-use crate::model::{GuildId, ShardShare};
+use crate::base::model::{GuildId, ShardShare};
+pub(in crate::ports::proxy) use crate::discord::guilds::{Availability, availability};
 
 /// The version of the gateway's API.
 const VERSION: u32 = 10;

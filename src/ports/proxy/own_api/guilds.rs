@@ -5,10 +5,10 @@ use reqwest::Body;
 use serde_json::json;
 
 use super::frames::Problem;
-use crate::lookup::{
+use crate::base::model::GuildId;
+use crate::shards::lookup::{
     GuildLookup, ListedGuild, LookupError, PAGE_MAX, UNKNOWN_GUILD, UNKNOWN_MEMBER,
 };
-use crate::model::GuildId;
 
 /// The most guilds that a user of Discord can be in. It is also the default size of a page.
 const IDS_MAX: usize = 200;

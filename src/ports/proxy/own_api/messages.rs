@@ -18,10 +18,10 @@ use super::{
     frames::{OutgoingMessage, Problem, Receivers, json},
     mailboxes::Mailboxes,
 };
-use crate::ipc::{self, Answers, Everyone, Ipc, IpcError, Plane, Receiver, Target};
-use crate::lease::OwnLease;
-use crate::model::{BOT_SHARDS_MAX, BotShard, Format, ShardId, ShardTotal, shard_for_guild};
-use crate::state::{State, claims::ClaimStatus};
+use crate::base::model::{BOT_SHARDS_MAX, BotShard, Format, ShardId, ShardTotal, shard_for_guild};
+use crate::consensus::lease::OwnLease;
+use crate::consensus::state::{State, claims::ClaimStatus};
+use crate::services::ipc::{self, Answers, Everyone, Ipc, IpcError, Plane, Receiver, Target};
 
 /// The names under which messages travel, by whether they may run twice. The bot's own name is in their data.
 const ONCE: &str = "bot-message";

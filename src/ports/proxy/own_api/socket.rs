@@ -20,14 +20,14 @@ use super::{
     frames::{Problem, ProcessFrame, ProcessRequest},
     outbox::Outbox,
 };
-use crate::ipc::DATA_MAX;
-use crate::log::warn;
-use crate::proxy::{
+use crate::base::log::warn;
+use crate::ports::proxy::{
     GatewayPort,
     connection::frames::{CLOSE_WITHIN, Socket},
     session::LEASE_MISSED_MAX,
     traffic,
 };
+use crate::services::ipc::DATA_MAX;
 
 /// The largest WebSocket message: the largest frame, behind a batch of small ones.
 const MESSAGE_BYTES_MAX: usize = 2 * DATA_MAX;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::Value;
 
-use crate::agent::ShardRegistry;
-use crate::gateway::CommandError;
-use crate::log::{debug, warn};
-use crate::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
-use crate::proxy::connection::bot_payload::Command;
-use crate::proxy::session::presence::{is_empty, presence_command};
+use crate::base::log::{debug, warn};
+use crate::base::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
+use crate::discord::gateway::CommandError;
+use crate::ports::proxy::connection::bot_payload::Command;
+use crate::ports::proxy::session::presence::{is_empty, presence_command};
+use crate::shards::agent::ShardRegistry;
 
 /// The most commands that wait because their shards' queues are full. A library sends at most 120 a minute.
 const WAITING_MAX: usize = 256;
@@ -116,8 +116,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::model::GuildId;
-    use crate::proxy::session::presence::in_full;
+    use crate::base::model::GuildId;
+    use crate::ports::proxy::session::presence::in_full;
 
     #[test]
     fn a_command_for_several_guilds_is_split_by_shard() {

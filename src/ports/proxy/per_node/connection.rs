@@ -23,12 +23,11 @@ use super::{
     succession::succession,
     voice::{CallChange, ProcessCalls},
 };
-use crate::bot::EventIdentity;
-use crate::groups::Subscription;
-use crate::listener::Busy;
-use crate::log::{debug, info, warn};
-use crate::model::{ShardSet, ShardShare};
-use crate::proxy::{
+use crate::base::log::{debug, info, warn};
+use crate::base::model::{ShardSet, ShardShare};
+use crate::ports::groups::Subscription;
+use crate::ports::listener::Busy;
+use crate::ports::proxy::{
     connection::admission::{self, Refusal},
     connection::answers,
     connection::bot_payload::{BotPayload, Command, Identify, Resume},
@@ -37,6 +36,7 @@ use crate::proxy::{
     guilds::library::Library,
     traffic,
 };
+use crate::shards::bot::EventIdentity;
 
 /// How many events are sent before the bot's frames are read again.
 const BURST: usize = 64;

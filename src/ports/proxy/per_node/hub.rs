@@ -7,10 +7,10 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
-use crate::agent::ShardRegistry;
-use crate::groups::{Group, Groups};
-use crate::model::{GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token};
-use crate::state::State;
+use crate::base::model::{GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token};
+use crate::consensus::state::State;
+use crate::ports::groups::{Group, Groups};
+use crate::shards::agent::ShardRegistry;
 
 /// The parts of the node that the endpoint uses once the node is a member of a cluster.
 pub(crate) struct Hub {

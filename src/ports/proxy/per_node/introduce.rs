@@ -13,10 +13,10 @@ use super::{
     session::{ClusterShards, PerNodeSession},
     succession::Predecessor,
 };
-use crate::groups::{Subscription, TakenEvent};
-use crate::log::{info, warn};
-use crate::model::{GuildId, ShardId, ShardShare};
-use crate::proxy::{
+use crate::base::log::{info, warn};
+use crate::base::model::{GuildId, ShardId, ShardShare};
+use crate::ports::groups::{Subscription, TakenEvent};
+use crate::ports::proxy::{
     connection::frames::BotDisconnect,
     guilds::library::Library,
     guilds::ready::{self, Ready},

@@ -16,18 +16,18 @@ use super::{
     succession::{Predecessor, Returned},
     voice::{ProcessCalls, is_leave_of},
 };
-use crate::bot::EventIdentity;
-use crate::groups::{Subscription, TakenEvent};
-use crate::model::{
+use crate::base::model::{
     GuildId, Sequence, ShardId, ShardSet, ShardShare, ShardTotal, UnixMillis, shard_for_guild,
 };
-use crate::proxy::{
+use crate::ports::groups::{Subscription, TakenEvent};
+use crate::ports::proxy::{
     connection::answers::dispatch,
     guilds::channels::CachedChannels,
     guilds::library::Prelude,
     guilds::ready::{Ready, introduction, unavailable},
     session::journal::Journal,
 };
+use crate::shards::bot::EventIdentity;
 
 /// How long the events of a shard wait for its guilds. After this, the bot gets the events without the guilds, and most
 /// libraries ignore them.

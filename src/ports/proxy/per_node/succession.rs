@@ -16,17 +16,17 @@ use tokio::{
 };
 
 use super::{connection::PerNodeConnection, session::interaction_id};
-use crate::bot::Event;
-use crate::bot::EventIdentity;
-use crate::groups::TakenEvent;
-use crate::guilds::changes_guilds;
-use crate::log::info;
-use crate::model::{GuildId, ShardShare};
-use crate::proxy::{
+use crate::base::log::info;
+use crate::base::model::{GuildId, ShardShare};
+use crate::discord::guilds::changes_guilds;
+use crate::ports::groups::TakenEvent;
+use crate::ports::proxy::{
     connection::answers::{self, dispatch},
     connection::frames::{BotDisconnect, BotFrame},
     session::journal::Journal,
 };
+use crate::shards::bot::Event;
+use crate::shards::bot::EventIdentity;
 
 /// How many events can wait until the old process reads them. If there are more, the new process gets them.
 const LENT_MAX: usize = 256;

@@ -14,11 +14,11 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use crate::agent::ShardRegistry;
-use crate::log::{debug, info};
-use crate::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
-use crate::proxy::connection::bot_payload::Command;
-use crate::relay::leave_call;
+use crate::base::log::{debug, info};
+use crate::base::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
+use crate::ports::proxy::connection::bot_payload::Command;
+use crate::ports::relay::leave_call;
+use crate::shards::agent::ShardRegistry;
 
 /// Stands for a process that has ended while the bot could not leave its voice channel.
 const ENDED: Uuid = Uuid::nil();

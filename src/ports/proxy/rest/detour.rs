@@ -28,11 +28,11 @@ use super::{
     route::Route,
     way::Answer,
 };
-use crate::codec;
-use crate::gateway::RefusedUrl;
-use crate::model::{Token, Unpoisoned as _};
-use crate::paths::{DiscordPath, Paths};
-use crate::transport::{Stream, StreamError, StreamReceiver, StreamSender};
+use crate::base::codec;
+use crate::base::model::{Token, Unpoisoned as _};
+use crate::consensus::transport::{Stream, StreamError, StreamReceiver, StreamSender};
+use crate::discord::gateway::RefusedUrl;
+use crate::ports::paths::{DiscordPath, Paths};
 
 const VERSION: u8 = 1;
 

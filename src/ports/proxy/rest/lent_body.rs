@@ -13,7 +13,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
 use super::body::BodyError;
-use crate::model::Unpoisoned as _;
+use crate::base::model::Unpoisoned as _;
 
 /// The lender's side.
 #[derive(Debug)]

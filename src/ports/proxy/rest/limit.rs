@@ -18,9 +18,9 @@ use super::{
     is_oauth, reply,
     route::{segments, wait_unit},
 };
-use crate::gateway::Interactions;
-use crate::paths::Paths;
-use crate::rest_limit::{
+use crate::discord::gateway::Interactions;
+use crate::ports::paths::Paths;
+use crate::ports::rest_limit::{
     Caller, Refusal, RefusalReason, RestLimiter, RestRequest, UNKNOWN_WEBHOOK, WaitUnit,
 };
 

@@ -26,10 +26,10 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::{LastRefusal, connection::admission::OTHER_TOKEN};
-use crate::log::warn;
+use crate::base::log::warn;
 use crate::{
-    gateway::{InteractionStage, RefusedUrl},
-    model::Token,
+    base::model::Token,
+    discord::gateway::{InteractionStage, RefusedUrl},
 };
 #[cfg(any(test, fuzzing))]
 pub(crate) use detour::fuzz_detour;

@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::{Rest, RestPort};
-use crate::gateway::RefusedUrl;
-use crate::lookup::DiscordReader;
-use crate::model::Token;
+use crate::base::model::Token;
+use crate::discord::gateway::RefusedUrl;
+use crate::shards::lookup::DiscordReader;
 
 /// The largest answer that is read. A member with all roles has some kilobytes.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;

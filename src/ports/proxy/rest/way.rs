@@ -17,7 +17,7 @@ use super::{
     forward::{CONNECT_TIME_MAX, ForwardError},
     lent_body::lend,
 };
-use crate::paths::{Paths, Reach};
+use crate::ports::paths::{Paths, Reach};
 
 /// Discord usually answers sooner. With the probe's second, an interaction can still be answered in time.
 const DOUBT_AFTER: Duration = Duration::from_millis(750);

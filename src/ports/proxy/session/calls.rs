@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::model::GuildId;
-use crate::state::claims::{Claim, ClaimChange, ClaimOrigin};
+use crate::base::model::GuildId;
+use crate::consensus::state::claims::{Claim, ClaimChange, ClaimOrigin};
 
 /// The voice calls of one process.
 #[derive(Debug, Default)]

@@ -10,15 +10,15 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::presence::{is_empty, presence_command};
-use crate::guilds::MemberRequest;
-use crate::model::{
+use crate::base::model::{
     BotShard, GuildId, SessionId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
 };
-use crate::relay::{CommandTarget, Relay, count_dropped_command};
-use crate::state::{
+use crate::consensus::state::{
     State,
     claims::{Claim, ClaimOrigin, ClaimStatus},
 };
+use crate::discord::guilds::MemberRequest;
+use crate::ports::relay::{CommandTarget, Relay, count_dropped_command};
 
 /// The most commands that wait for one shard. Discord takes 120 a minute, and a new process may have to end the calls of
 /// an earlier one in each of a shard's 2,500 guilds.

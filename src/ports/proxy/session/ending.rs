@@ -5,7 +5,7 @@ use std::{collections::HashMap, time::Duration};
 use tokio::{sync::watch, time::timeout};
 
 use super::BotSession;
-use crate::model::SessionId;
+use crate::base::model::SessionId;
 
 /// How long a process may take to handle its last events. An event counts as handled a second after it was read.
 const HANDLED_WITHIN: Duration = Duration::from_secs(3);

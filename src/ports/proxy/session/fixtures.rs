@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::backlog::WaitingEvent;
-use crate::gateway::EventName;
-use crate::model::{Checkpoint, GuildId, Sequence, SessionNumber};
+use crate::base::model::{Checkpoint, GuildId, Sequence, SessionNumber};
+use crate::discord::gateway::EventName;
+use crate::shards::backlog::WaitingEvent;
 
 pub(super) const GUILD: GuildId = GuildId(5);
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::gateway::{Intents, intents_needed};
+use crate::discord::gateway::{Intents, intents_needed};
 
 /// A process's intents.
 #[derive(Clone, Copy, Debug)]

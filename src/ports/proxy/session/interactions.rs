@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::backlog::WaitingEvent;
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
+use crate::shards::backlog::WaitingEvent;
 
 /// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
 const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
@@ -58,7 +58,7 @@ impl InteractionFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::session::fixtures::event;
+    use crate::ports::proxy::session::fixtures::event;
 
     /// Asks a session of this age about an interaction of this age.
     fn is_dropped(event: &WaitingEvent, age_ms: u64, session_ms: u64, follows_loss: bool) -> bool {

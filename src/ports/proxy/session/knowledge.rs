@@ -6,15 +6,15 @@ use super::{
     calls::{CallVerdict, Calls},
     intents::IntentFilter,
 };
-use crate::backlog::WaitingEvent;
-use crate::guilds::named_by_ready;
-use crate::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
-use crate::proxy::guilds::{
+use crate::base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use crate::discord::guilds::named_by_ready;
+use crate::ports::proxy::guilds::{
     channels::CachedChannels,
     known::{KnownGuilds, Showing},
     library::Library,
     ready::unavailable,
 };
+use crate::shards::backlog::WaitingEvent;
 
 #[derive(Debug)]
 pub(super) struct ProcessKnowledge {
@@ -199,7 +199,7 @@ const fn write(name: &'static str, data: String) -> Effect {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::session::fixtures::{GUILD, event};
+    use crate::ports::proxy::session::fixtures::{GUILD, event};
 
     /// A process whose READY has named the guild.
     fn process(library: Library) -> ProcessKnowledge {

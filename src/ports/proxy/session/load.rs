@@ -6,12 +6,12 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::Instant;
 
 use super::{BotSession, Interruption, Phase};
-use crate::backlog::Needs;
-use crate::log::{info, warn};
-use crate::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare};
-use crate::proxy::{connection::frames::BotDisconnect, guilds::ready::Ready, traffic};
-use crate::relay::{Listing, Relay};
-use crate::state::State;
+use crate::base::log::{info, warn};
+use crate::base::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare};
+use crate::consensus::state::State;
+use crate::ports::proxy::{connection::frames::BotDisconnect, guilds::ready::Ready, traffic};
+use crate::ports::relay::{Listing, Relay};
+use crate::shards::backlog::Needs;
 
 /// How many guilds are read at a time. This is about half a megabyte.
 const BATCH: usize = 32;

@@ -57,12 +57,12 @@ use super::{
     guilds::library::Library,
     traffic,
 };
-use crate::backlog::Needs;
-use crate::lease::Fence;
-use crate::log::info;
-use crate::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild};
-use crate::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
-use crate::state::claims::{Claim, ClaimChange, ClaimOrigin, ClaimStatus, Demand};
+use crate::base::log::info;
+use crate::base::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild};
+use crate::consensus::lease::Fence;
+use crate::consensus::state::claims::{Claim, ClaimChange, ClaimOrigin, ClaimStatus, Demand};
+use crate::ports::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
+use crate::shards::backlog::Needs;
 use calls::{Calls, is_voice_command};
 use commands::{CommandQueues, MemberAnswers, ShownPresence};
 use intents::IntentFilter;

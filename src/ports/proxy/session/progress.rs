@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use tokio::time::Instant;
 
 use super::journal::Journal;
-use crate::model::{Checkpoint, ShardId};
-use crate::proxy::connection::answers::{dispatch, resumed};
+use crate::base::model::{Checkpoint, ShardId};
+use crate::ports::proxy::connection::answers::{dispatch, resumed};
 
 /// How many bytes may be unread. The answer to a heartbeat waits behind them, and must come within its interval.
 const UNREAD_BYTES_MAX: u64 = 1024 * 1024;
@@ -159,7 +159,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::proxy::session::fixtures::at;
+    use crate::ports::proxy::session::fixtures::at;
 
     const fn written(sequence: u64) -> WrittenEvent {
         WrittenEvent { shard: ShardId(0), position: at(sequence), is_early: false }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{BotSession, Interruption, Phase, SessionEnd, subscriptions::LastMessage};
-use crate::backlog::DropReason;
-use crate::log::{info, warn};
-use crate::model::{Format, ShardId};
-use crate::proxy::connection::frames::BotDisconnect;
-use crate::state::claims::{ClaimChange, ClaimRequest, Demand};
+use crate::base::log::{info, warn};
+use crate::base::model::{Format, ShardId};
+use crate::consensus::state::claims::{ClaimChange, ClaimRequest, Demand};
+use crate::ports::proxy::connection::frames::BotDisconnect;
+use crate::shards::backlog::DropReason;
 
 /// How long a process may take to answer the last ping.
 const READS_WITHIN: Duration = Duration::from_secs(5);

@@ -3,10 +3,10 @@
 use tokio::time::Instant;
 
 use super::{BotSession, Interruption, Phase, subscriptions::OwnerNews};
-use crate::log::{info, warn};
-use crate::model::ShardId;
-use crate::relay::{Listing, Request, Tagged, ToEntry};
-use crate::state::{Shard, State};
+use crate::base::log::{info, warn};
+use crate::base::model::ShardId;
+use crate::consensus::state::{Shard, State};
+use crate::ports::relay::{Listing, Request, Tagged, ToEntry};
 
 impl BotSession<'_, '_> {
     /// Subscribes at the owners that this state shows.

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{BotSession, Phase, intents::IntentFilter, load::Loads};
-use crate::gateway::Intents;
-use crate::guilds::MemberRequest;
-use crate::model::{BotShard, ShardId, ShardSet, shard_for_guild};
-use crate::proxy::connection::bot_payload::Command;
-use crate::relay::Relay;
-use crate::state::State;
+use crate::base::model::{BotShard, ShardId, ShardSet, shard_for_guild};
+use crate::consensus::state::State;
+use crate::discord::gateway::Intents;
+use crate::discord::guilds::MemberRequest;
+use crate::ports::proxy::connection::bot_payload::Command;
+use crate::ports::relay::Relay;
 
 /// The intents that fill a guild, or keep it up to date. A process that has begun before the shards had one of them gets
 /// its guilds anew.

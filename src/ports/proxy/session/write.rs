@@ -8,9 +8,9 @@ use super::{
     progress::{Transmit, WrittenEvent},
     subscriptions::ShardEvent,
 };
-use crate::backlog::DropReason;
-use crate::bot::Event;
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
+use crate::shards::backlog::DropReason;
+use crate::shards::bot::Event;
 
 impl BotSession<'_, '_> {
     /// Writes as much as the process has room for: interactions first, then guilds, then the other events.

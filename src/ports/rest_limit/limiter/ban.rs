@@ -9,7 +9,7 @@ use super::{
     budget::ProbeBudget,
     holds::{Holds, Reach},
 };
-use crate::rest_limit::{
+use crate::ports::rest_limit::{
     outcome::{LimitScope, OutcomeKind, millis},
     route::RequestKey,
 };

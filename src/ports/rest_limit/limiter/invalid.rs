@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::rest_limit::outcome::{in_millis, millis};
+use crate::ports::rest_limit::outcome::{in_millis, millis};
 
 /// The span in which Discord counts.
 const COUNTED_FOR: Duration = Duration::from_secs(600);

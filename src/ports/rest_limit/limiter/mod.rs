@@ -34,7 +34,7 @@ use super::{
     outcome::{LimitScope, Outcome, OutcomeKind, in_millis, millis},
     route::{Caller, RequestKey},
 };
-use crate::api::INVALID_NEAR;
+use crate::ports::api::INVALID_NEAR;
 pub(super) use ban::AddressBan;
 use bucket::{BucketKey, Buckets};
 use budget::{PROBE_GAP, ProbeBudget};

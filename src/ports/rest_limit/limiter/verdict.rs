@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::rest_limit::outcome::in_millis;
+use crate::ports::rest_limit::outcome::in_millis;
 
 /// The shortest time after which a refused request should come again, in milliseconds.
 const RETRY_MS_MIN: u32 = 1_000;

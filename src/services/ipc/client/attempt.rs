@@ -7,7 +7,9 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::progress::Outcome;
-use crate::ipc::{
+use crate::base::model::{NodeId, UnixMillis};
+use crate::consensus::transport::{StreamError, StreamRefused, Transport};
+use crate::services::ipc::{
     handlers::Call,
     local::{Job, Local},
     message::{MessageId, MessageKind, Receiver, Sender},
@@ -16,8 +18,6 @@ use crate::ipc::{
     shared_stream::SharedRequest,
     wire::{self, Address, Failure, Json, ReplyFrame, RequestFrame},
 };
-use crate::model::{NodeId, UnixMillis};
-use crate::transport::{StreamError, StreamRefused, Transport};
 
 /// How long a stream to a node may take to open. After that, the receiver is looked up again, because it may have
 /// moved.

@@ -18,16 +18,16 @@ use super::{
     progress::{DeliveryProgress, Outcome, Results, Slot},
     slots::ReceiverSlots,
 };
-use crate::ipc::{
+use crate::base::model::{NodeId, ShardTotal};
+use crate::consensus::state::State;
+use crate::consensus::transport::Transport;
+use crate::services::ipc::{
     error::IpcError,
     local::Local,
     message::{MessageKind, Receiver},
     route::Location,
     wire::{Address, RECEIVERS_MAX},
 };
-use crate::model::{NodeId, ShardTotal};
-use crate::state::State;
-use crate::transport::Transport;
 
 /// The pause after the first attempt that did not reach its receiver. It doubles up to [`RETRY_MAX`]. So a thousand
 /// waiting messages cost little, and a receiver that has moved is found within twice the time that its move took.

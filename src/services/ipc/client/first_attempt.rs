@@ -7,7 +7,7 @@ use super::{
     attempt::{Header, run_here},
     progress::Outcome,
 };
-use crate::ipc::{
+use crate::services::ipc::{
     error::IpcError,
     local::slot_by,
     message::Receiver,

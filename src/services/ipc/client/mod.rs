@@ -28,10 +28,10 @@ use super::{
     traffic,
     wire::EVENT_MAX,
 };
-use crate::log::warn;
-use crate::model::{BootEpoch, NodeId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _};
-use crate::state::State;
-use crate::transport::Transport;
+use crate::base::log::warn;
+use crate::base::model::{BootEpoch, NodeId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _};
+use crate::consensus::state::State;
+use crate::consensus::transport::Transport;
 
 mod attempt;
 mod delivery;

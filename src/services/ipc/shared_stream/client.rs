@@ -18,15 +18,15 @@ use super::{
     FRAME_WITHIN, WRITE_WITHIN,
     wire::{self, CallerFrame, ReceiverFrame, SharedRequest},
 };
-use crate::ipc::{
-    message::Receiver,
-    wire::{Failure, Json},
-};
-use crate::log::debug;
-use crate::model::{BootEpoch, NodeId, Unpoisoned as _};
-use crate::transport::{
+use crate::base::log::debug;
+use crate::base::model::{BootEpoch, NodeId, Unpoisoned as _};
+use crate::consensus::transport::{
     FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamRefused, StreamSender,
     Transport,
+};
+use crate::services::ipc::{
+    message::Receiver,
+    wire::{Failure, Json},
 };
 
 /// The number of shared streams to one node. Each receiver always uses the same one. With several streams, a lost

@@ -23,7 +23,10 @@ use super::{
     FRAME_WITHIN, WRITE_WITHIN,
     wire::{self, CallerFrame, ReceiverFrame, SharedRequest},
 };
-use crate::ipc::{
+use crate::base::log::{debug, warn};
+use crate::base::model::Unpoisoned as _;
+use crate::consensus::transport::{FrameBatch, Peer, Protocol, Stream, StreamError, Transport};
+use crate::services::ipc::{
     client::TIMEOUT_MAX,
     deduplication::Key,
     handlers::{Answer, Call},
@@ -31,9 +34,6 @@ use crate::ipc::{
     message::{MessageKind, Sender},
     wire::{Address, Failure, Json},
 };
-use crate::log::{debug, warn};
-use crate::model::Unpoisoned as _;
-use crate::transport::{FrameBatch, Peer, Protocol, Stream, StreamError, Transport};
 
 /// Answers are sent once they have this many bytes, even if more requests have arrived. Their callers can then go on.
 const BATCH_BYTES: usize = 64 * 1024;

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, CodecError};
-use crate::ipc::{
+use crate::base::codec::{self, CodecError};
+use crate::base::model::{ShardId, UnixMillis};
+use crate::consensus::transport::FrameBatch;
+use crate::services::ipc::{
     message::{MessageId, Receiver},
     route::ReceiverEpoch,
     wire::{Failure, Json},
 };
-use crate::model::{ShardId, UnixMillis};
-use crate::transport::FrameBatch;
 
 const VERSION: u8 = 1;
 
@@ -75,7 +75,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::model::{Epoch, LogIndex};
+    use crate::base::model::{Epoch, LogIndex};
 
     #[test]
     fn frames_of_version_1_are_still_read_and_written_the_same() {

@@ -17,11 +17,13 @@ use tokio::{
 use uuid::Uuid;
 
 use super::*;
-use crate::model::{
+use crate::base::model::{
     ApplicationId, BootEpoch, ClusterId, Epoch, GuildId, LogIndex, NodeId, ShardId, ShardTotal,
 };
-use crate::state::{ClusterConfig, Command, NodeLoss, Outcome, ShardMove, ShardReport, State};
-use crate::transport::{
+use crate::consensus::state::{
+    ClusterConfig, Command, NodeLoss, Outcome, ShardMove, ShardReport, State,
+};
+use crate::consensus::transport::{
     CertificateIdentity, Protocol, SimulatedNetwork, Transport, TransportOptions,
 };
 

@@ -8,14 +8,14 @@ use std::{
 use futures_util::future::join_all;
 
 use super::*;
-use crate::kv::Kv;
-use crate::lease::{Clock, Timing};
-use crate::model::UnixMillis;
-use crate::raft::{
+use crate::base::model::UnixMillis;
+use crate::consensus::lease::{Clock, Timing};
+use crate::consensus::raft::{
     ProposeError,
     tests::cluster::{Cluster, until},
 };
-use crate::state::kv::KvBatch;
+use crate::consensus::state::kv::KvBatch;
+use crate::services::kv::Kv;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -4,10 +4,10 @@ use std::{future::pending, sync::Arc};
 
 use tokio::time::Instant;
 
-use crate::backlog::{Arrival, BacklogFeed, BacklogLimits};
-use crate::bot::EventPosition;
-use crate::gateway::EventName;
-use crate::model::{Checkpoint, Sequence};
+use crate::base::model::{Checkpoint, Sequence};
+use crate::discord::gateway::EventName;
+use crate::shards::backlog::{Arrival, BacklogFeed, BacklogLimits};
+use crate::shards::bot::EventPosition;
 
 /// A deliverer's link to the backlog, which keeps the events for processes on the cluster's gateway.
 #[derive(Debug, Default)]
@@ -102,8 +102,8 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::backlog::Backlogs;
-    use crate::model::{Epoch, SessionNumber, ShardId, ShardTotal};
+    use crate::base::model::{Epoch, SessionNumber, ShardId, ShardTotal};
+    use crate::shards::backlog::Backlogs;
 
     const START: Checkpoint = Checkpoint { session: SessionNumber(1), sequence: Sequence(10) };
 

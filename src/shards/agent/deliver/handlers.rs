@@ -14,11 +14,11 @@ use metrics::histogram;
 use tokio::{task::JoinError, time::Instant};
 
 use super::{Deliverer, unacknowledged::Acknowledging};
-use crate::agent::deliver::{lanes::Lane, outcome::HandlerFailure};
-use crate::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
-use crate::gateway::{EventName, EventTypeFlags};
-use crate::log::{debug, error, warn};
-use crate::model::{Checkpoint, GuildId, Sequence};
+use crate::base::log::{debug, error, warn};
+use crate::base::model::{Checkpoint, GuildId, Sequence};
+use crate::discord::gateway::{EventName, EventTypeFlags};
+use crate::shards::agent::deliver::{lanes::Lane, outcome::HandlerFailure};
+use crate::shards::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
 
 /// An event or a guild that a handler will be called for.
 pub(super) struct PendingEvent {

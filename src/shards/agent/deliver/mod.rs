@@ -53,14 +53,14 @@ use self::resharding::ShardRole;
 use super::report::{
     live_guild_counts::LiveGuildCounts, uncommitted_guild_counts::UncommittedGuildCounts,
 };
-use crate::backlog::BacklogFeed;
-use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
-use crate::gateway::{Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem};
-use crate::guilds::GuildCopy;
-use crate::log::debug;
-use crate::model::{Checkpoint, Format, Sequence, Session, SessionNumber};
-use crate::state::resharding::CallChanges;
-use crate::state::{State, claims::BacklogNote};
+use crate::base::log::debug;
+use crate::base::model::{Checkpoint, Format, Sequence, Session, SessionNumber};
+use crate::consensus::state::resharding::CallChanges;
+use crate::consensus::state::{State, claims::BacklogNote};
+use crate::discord::gateway::{Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem};
+use crate::discord::guilds::GuildCopy;
+use crate::shards::backlog::BacklogFeed;
+use crate::shards::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use backlog::BacklogLink;
 use guild_counter::GuildCounter;
 use lanes::Lanes;

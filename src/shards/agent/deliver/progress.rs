@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::model::{Checkpoint, Sequence, SessionNumber, Unpoisoned as _};
+use crate::base::model::{Checkpoint, Sequence, SessionNumber, Unpoisoned as _};
 
 use super::outcome::OutcomeTotals;
-use crate::agent::report::live_guild_counts::ShardGuildTotals;
+use crate::shards::agent::report::live_guild_counts::ShardGuildTotals;
 
 /// A shard's progress.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -11,8 +11,8 @@ use super::{
     Deliverer,
     handlers::{HandlerEnd, ended},
 };
-use crate::bot::PendingOutcome;
-use crate::model::Sequence;
+use crate::base::model::Sequence;
+use crate::shards::bot::PendingOutcome;
 
 /// An event whose handler has ended, but which is not acknowledged yet.
 pub(super) struct Acknowledging {

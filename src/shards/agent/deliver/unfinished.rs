@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, mem, sync::Arc};
 
 use super::{Deliverer, FenceClosed, HandlerWork, PendingEvent};
-use crate::model::Sequence;
+use crate::base::model::Sequence;
 
 /// The events that have left their lanes and are not handled yet, by generation and sequence. No RESUME brings them again.
 #[derive(Default)]

@@ -8,16 +8,16 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use crate::agent::{
+use crate::base::log::{error, warn};
+use crate::base::model::{Epoch, ShardId, ShardStatus, UnixMillis};
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{Command, ShardReport, State};
+use crate::discord::gateway::FatalClose;
+use crate::shards::agent::{
     Agent,
     report::{self, ObservedShard},
     shard::RunningShard,
 };
-use crate::gateway::FatalClose;
-use crate::log::{error, warn};
-use crate::model::{Epoch, ShardId, ShardStatus, UnixMillis};
-use crate::raft::RaftHandle;
-use crate::state::{Command, ShardReport, State};
 
 /// How long to try to commit a halt. The shard stays stopped for at least this long, even if the halt is not committed.
 const HALT_WITHIN: Duration = Duration::from_secs(30);

@@ -12,7 +12,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::model::{Sequence, ShardId};
+use crate::base::model::{Sequence, ShardId};
 
 /// A shard counts as silent once at least this many events were to be expected. If events are independent, the
 /// probability of seeing none of them is e⁻⁵⁰.

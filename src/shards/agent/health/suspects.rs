@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use crate::agent::{Agent, RunningShard};
-use crate::gateway::ConnectionPhase;
-use crate::log::{info, warn};
+use crate::base::log::{info, warn};
+use crate::discord::gateway::ConnectionPhase;
+use crate::shards::agent::{Agent, RunningShard};
 
 impl Agent {
     pub(in crate::shards::agent) fn look_for_suspects(&mut self, now: Instant) {

@@ -1,9 +1,9 @@
 //! Commits the guild counts of the node's shards.
 
 use super::{proposing::Proposing, uncommitted_guild_counts};
-use crate::log::debug;
-use crate::raft::RaftHandle;
-use crate::state::{Command, GuildCountReport, Outcome};
+use crate::base::log::debug;
+use crate::consensus::raft::RaftHandle;
+use crate::consensus::state::{Command, GuildCountReport, Outcome};
 
 /// Proposes guild counts, one proposal at a time.
 #[derive(Debug)]

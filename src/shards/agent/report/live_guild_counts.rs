@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use twilight_model::gateway::event::EventType;
 
-use crate::bot::guild_of;
-use crate::gateway::EventName;
-use crate::guilds::RecentJoins;
-use crate::model::{GuildId, Sequence, SessionNumber};
-use crate::state::{GuildCounts, GuildSize};
+use crate::base::model::{GuildId, Sequence, SessionNumber};
+use crate::consensus::state::{GuildCounts, GuildSize};
+use crate::discord::gateway::EventName;
+use crate::discord::guilds::RecentJoins;
+use crate::shards::bot::guild_of;
 
 /// A shard's guilds, and how many members each has.
 ///
@@ -215,11 +215,13 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::model::{
+    use crate::base::model::{
         ApplicationId, BootEpoch, Checkpoint, ClusterId, Epoch, LogIndex, NodeId, Session,
         SessionId, ShardId, ShardTotal,
     };
-    use crate::state::{ClusterConfig, Command, GuildCountReport, Outcome, ShardMove, State};
+    use crate::consensus::state::{
+        ClusterConfig, Command, GuildCountReport, Outcome, ShardMove, State,
+    };
 
     fn count_guild(
         live_counts: &mut LiveGuildCounts,

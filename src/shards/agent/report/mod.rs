@@ -14,8 +14,8 @@ pub(super) mod uncommitted_guild_counts;
 use std::time::Duration;
 
 use super::deliver::progress::Progress;
-use crate::model::{Checkpoint, Sequence, ShardHealth, ShardId, ShardStatus, UnixMillis};
-use crate::state::{Shard, ShardReport};
+use crate::base::model::{Checkpoint, Sequence, ShardHealth, ShardId, ShardStatus, UnixMillis};
+use crate::consensus::state::{Shard, ShardReport};
 use live_guild_counts::ShardGuildTotals;
 
 /// A shard as its owner sees it.
@@ -102,12 +102,12 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::model::{
+    use crate::base::model::{
         ApplicationId, BootEpoch, ClusterId, LogIndex, NodeId, Session, SessionId, SessionNumber,
         ShardTotal,
     };
-    use crate::placement;
-    use crate::state::{ClusterConfig, Command, State};
+    use crate::consensus::placement;
+    use crate::consensus::state::{ClusterConfig, Command, State};
 
     const SHARD: ShardId = ShardId(0);
     const INTERVAL: Duration = Duration::from_secs(30);

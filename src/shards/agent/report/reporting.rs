@@ -5,10 +5,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{guild_count_proposer, uncommitted_guild_counts};
-use crate::agent::{Agent, AgentOptions, lease_renewer};
-use crate::log::{debug, warn};
-use crate::model::{ShardStatus, UnixMillis, Unpoisoned as _};
-use crate::state::{Command, GuildCountReport, ShardReport, State};
+use crate::base::log::{debug, warn};
+use crate::base::model::{ShardStatus, UnixMillis, Unpoisoned as _};
+use crate::consensus::state::{Command, GuildCountReport, ShardReport, State};
+use crate::shards::agent::{Agent, AgentOptions, lease_renewer};
 
 /// How often to try to commit the last checkpoints before the process ends.
 const LAST_REPORTS_MAX: usize = 3;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::live_guild_counts::GuildCountChange;
-use crate::model::{Checkpoint, Epoch, GuildId, Sequence, SessionNumber, ShardId};
-use crate::state::{GuildCountReport, GuildCounts, GuildSize, Shard};
+use crate::base::model::{Checkpoint, Epoch, GuildId, Sequence, SessionNumber, ShardId};
+use crate::consensus::state::{GuildCountReport, GuildCounts, GuildSize, Shard};
 
 /// The most guilds in one log entry. Each takes up to 16 bytes, so an entry stays below 128 KiB.
 const ENTRY_GUILDS_MAX: usize = 7_000;
@@ -174,9 +174,9 @@ mod tests {
     use proptest::{collection::vec, prelude::*};
 
     use super::*;
-    use crate::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, NodeId};
-    use crate::model::{Session, SessionId, ShardTotal};
-    use crate::state::{ClusterConfig, Command, Outcome, ShardMove, State};
+    use crate::base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, NodeId};
+    use crate::base::model::{Session, SessionId, ShardTotal};
+    use crate::consensus::state::{ClusterConfig, Command, Outcome, ShardMove, State};
 
     const SHARD: ShardId = ShardId(0);
 
@@ -348,7 +348,7 @@ mod tests {
         reports.extend((0..16_384).flat_map(|_| small.reports(ShardId(u32::MAX), epoch, None)));
 
         for entry in entries(reports) {
-            let bytes = crate::state::encode_command(&Command::CountGuilds(entry)).len();
+            let bytes = crate::consensus::state::encode_command(&Command::CountGuilds(entry)).len();
             assert!(bytes <= 128 * 1024, "{bytes}");
         }
     }

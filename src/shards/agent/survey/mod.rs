@@ -21,11 +21,11 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{Agent, Progress, shard::RunningShard};
-use crate::gateway::{ConnectionPhase, Supervisor};
-use crate::log::{info, warn};
-use crate::model::{Session, SessionNumber, ShardId, Unpoisoned as _};
-use crate::standby::Copies;
-use crate::state::State;
+use crate::base::log::{info, warn};
+use crate::base::model::{Session, SessionNumber, ShardId, Unpoisoned as _};
+use crate::consensus::state::State;
+use crate::discord::gateway::{ConnectionPhase, Supervisor};
+use crate::shards::standby::Copies;
 
 use session::{Permit, Survey, SurveyEnd};
 use when::{ShardObservation, Stage, Step, SurveyBudget, decide, waits_after};
@@ -126,7 +126,7 @@ impl Agent {
         let Some(filler) = held.shared.guilds.filler() else { return };
         let permit = Permit::new(Arc::clone(&self.options.permits));
         // Without a session to resume, the supervisor identifies.
-        let options = crate::gateway::GatewayOptions { resume: None, ..options };
+        let options = crate::discord::gateway::GatewayOptions { resume: None, ..options };
         let (supervisor, handles) = Supervisor::new(options, Arc::new(permit.clone()))
             .expect("the gateway's URL was admitted when the node started");
         let withdraw = held.stop.child_token();

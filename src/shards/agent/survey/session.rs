@@ -15,12 +15,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::gateway::{
+use crate::base::model::ShardId;
+use crate::consensus::lease::Fence;
+use crate::discord::gateway::{
     self, ConnectionStatus, Feed, GatewayItem, PermitError, Permits, Stop, Supervisor,
 };
-use crate::guilds::{GuildFiller, GuildReader};
-use crate::lease::Fence;
-use crate::model::ShardId;
+use crate::discord::guilds::{GuildFiller, GuildReader};
 
 /// How many items are taken from the queue at once.
 const BATCH: usize = 64;
@@ -201,9 +201,9 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::gateway::{Granted, ScriptedGateway};
-    use crate::guilds::Guilds;
-    use crate::model::{Sequence, SessionId, SessionNumber};
+    use crate::base::model::{Sequence, SessionId, SessionNumber};
+    use crate::discord::gateway::{Granted, ScriptedGateway};
+    use crate::discord::guilds::Guilds;
 
     #[tokio::test]
     async fn a_copy_that_has_not_got_to_its_ready_yet_costs_no_identify() {

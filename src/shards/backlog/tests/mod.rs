@@ -5,8 +5,8 @@ mod totals;
 use std::sync::mpsc;
 
 use super::{shard::REPLAYED_MAX, *};
-use crate::gateway::EventName;
-use crate::model::{GuildId, LogIndex, Sequence, SessionNumber};
+use crate::base::model::{GuildId, LogIndex, Sequence, SessionNumber};
+use crate::discord::gateway::EventName;
 
 /// A guild of the first of two bot shards, and one of the second.
 const GUILDS: [GuildId; 2] = [GuildId(2 << 22), GuildId(3 << 22)];

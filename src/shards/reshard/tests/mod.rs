@@ -12,13 +12,15 @@ use super::{
     problem::Problem,
     wire::{NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample, encode},
 };
-use crate::agent::ShardActivity;
-use crate::model::{Checkpoint, Format, LogIndex, Sequence, SessionNumber, ShardId, ShardSet};
-use crate::state::{
+use crate::base::model::{
+    Checkpoint, Format, LogIndex, Sequence, SessionNumber, ShardId, ShardSet,
+};
+use crate::consensus::state::{
     Command, State,
     resharding::{ReshardCommand, ReshardOptions, Switch},
     tests::resharding::with_side_set,
 };
+use crate::shards::agent::ShardActivity;
 
 const OLD: ShardId = ShardId(1);
 const NEW: ShardId = ShardId(2).side();
@@ -45,7 +47,7 @@ impl Leader {
     fn in_format(format: Format, allows_repeats: bool) -> Self {
         let (mut state, now) = (with_side_set(), Instant::now());
         state.apply(LogIndex(state.applied().0 + 1), Command::RaiseFormat(format));
-        let sample = |(shard, held): (_, &crate::state::Shard)| ShardSample {
+        let sample = |(shard, held): (_, &crate::consensus::state::Shard)| ShardSample {
             shard,
             epoch: held.epoch().unwrap(),
             run: 1,

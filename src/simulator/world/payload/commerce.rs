@@ -1,7 +1,7 @@
 //! Purchases from the bot. They belong to no guild, so their events all go to shard 0.
 
 use super::{DAY, Scene};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 use crate::simulator::world::{profile::User, write::Json};
 
 /// The length of a subscription's period.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::{DAY, Scene};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 use crate::simulator::world::{
     lists::{ChangedMember, Listed as _, VoiceState},
     members::Chunk,

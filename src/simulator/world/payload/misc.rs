@@ -5,7 +5,7 @@ use super::{
     guild::moderator,
     member::{bot_user, user_field},
 };
-use crate::model::{GuildId, ShardId, ShardTotal, UnixMillis};
+use crate::base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
 use crate::simulator::world::{
     names::{self, pick},
     profile::Facet,

@@ -36,7 +36,7 @@ use super::{
     snowflake::{Mint, Random},
     write::Json,
 };
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 
 /// What an event is written from: a guild at a certain time. Writing the event also changes the guild accordingly.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Scheduled events.
 
 use super::{DAY, Scene, member::user_field};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 use crate::simulator::world::{
     lists::{Scheduled, maker},
     names::{self, pick},

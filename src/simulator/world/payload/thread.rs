@@ -1,7 +1,7 @@
 //! Threads.
 
 use super::{Scene, member::member_field};
-use crate::model::UnixMillis;
+use crate::base::model::UnixMillis;
 use crate::simulator::world::{
     lists::{Channel, Thread, maker},
     names::{self, pick},

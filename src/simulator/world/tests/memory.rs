@@ -8,7 +8,7 @@ use super::{
     client::{Client, sorted},
     json, world,
 };
-use crate::model::{GuildId, UnixMillis};
+use crate::base::model::{GuildId, UnixMillis};
 
 /// The kinds of events that change a guild.
 fn changing() -> Vec<EventKind> {

@@ -11,7 +11,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::cli::dev::poll::PolledNodes;
+use crate::app::cli::dev::poll::PolledNodes;
 
 /// The most connections at once, which is as many as a node's gateway accepts.
 const CONNECTIONS_MAX: usize = 8_192;

@@ -14,8 +14,8 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cli::CommandFailure;
-use crate::model::Token;
+use crate::app::cli::CommandFailure;
+use crate::base::model::Token;
 
 /// The file with the node's output.
 const LOG_FILE: &str = "node.log";

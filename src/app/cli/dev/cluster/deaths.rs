@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, process::ExitStatus, time::Duration};
 use tokio::time::Instant;
 
 use super::{child::Child, table::held, verdict::connected};
-use crate::api::StatusView;
-use crate::cli::CommandFailure;
+use crate::app::cli::CommandFailure;
+use crate::ports::api::StatusView;
 use crate::simulator::{ChatLink, Truth};
 
 /// How long a dead node stays down. The other nodes take over its shards well before this time is over.

@@ -11,12 +11,12 @@ use super::{
     child::Child,
     verdict::{judge, outstanding},
 };
-use crate::cli::{
+use crate::app::cli::{
     CommandFailure,
     dev::{complaint, gateway::conclusion, verdict::DeliveryVerdict},
     output::{say, thousands},
 };
-use crate::node::LastCall;
+use crate::app::node::LastCall;
 use crate::simulator::Truth;
 
 /// How long to wait for the last checkpoints. If a node was just killed, its loss has to be noticed first. If the

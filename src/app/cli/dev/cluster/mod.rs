@@ -34,24 +34,24 @@ use super::{
     reshard_command,
     verdict::of_live_shards,
 };
-use crate::api::StatusView;
-use crate::cli::launch::bypass::{BypassGuard, guarded};
-use crate::cli::{
+use crate::app::cli::launch::bypass::{BypassGuard, guarded};
+use crate::app::cli::{
     CommandFailure, ca,
     client::ApiClient,
     configure::configure,
     launch::{Supervisor, beside, caught},
     output::say,
 };
-use crate::config::{Config, Origin};
-use crate::consumer::PATH;
-use crate::http::Port;
-use crate::log::warn;
-use crate::model::{Sequence, Token};
-use crate::node::SAME_SIGNAL_WITHIN;
-use crate::node::{NodeError, identify_time};
+use crate::app::node::SAME_SIGNAL_WITHIN;
+use crate::app::node::{NodeError, identify_time};
+use crate::base::config::{Config, Origin};
+use crate::base::log::warn;
+use crate::base::model::{Sequence, Token};
+use crate::consensus::transport::CertificateAuthority;
+use crate::ports::api::StatusView;
+use crate::ports::consumer::PATH;
+use crate::ports::http::Port;
 use crate::simulator::{Simulator, Truth};
-use crate::transport::CertificateAuthority;
 
 use child::{Child, free_addresses};
 use deaths::Deaths;

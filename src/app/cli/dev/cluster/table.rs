@@ -1,12 +1,12 @@
 //! The tables and the summary line of a running cluster.
 
 use super::{child::Child, verdict::connected};
-use crate::api::{NodeRow, RaftRole, ShardRow, StatusView};
-use crate::cli::{
+use crate::app::cli::{
     dev::verdict::DeliveryVerdict,
     output::{table, thousands},
 };
-use crate::model::ShardStatus;
+use crate::base::model::ShardStatus;
+use crate::ports::api::{NodeRow, RaftRole, ShardRow, StatusView};
 use crate::simulator::Truth;
 
 /// The lines that belong to no node and no shard: headings, blank lines, the summary, the prompt, and a message about a
@@ -97,7 +97,7 @@ pub(super) fn held(view: Option<&StatusView>, name: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ShardId;
+    use crate::base::model::ShardId;
 
     fn rows(count: u32) -> Vec<ShardRow> {
         (0..count).map(|shard| ShardRow::new(ShardId(shard))).collect()

@@ -2,9 +2,9 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use crate::cli::dev::poll::Checkpoints;
-use crate::cli::dev::verdict::{DeliveryVerdict, broken};
-use crate::model::ShardId;
+use crate::app::cli::dev::poll::Checkpoints;
+use crate::app::cli::dev::verdict::{DeliveryVerdict, broken};
+use crate::base::model::ShardId;
 use crate::simulator::{SessionTruth, Truth};
 
 /// Compares the events with the checkpoints.
@@ -69,7 +69,7 @@ pub(super) fn connected(truth: &Truth) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::SessionNumber;
+    use crate::base::model::SessionNumber;
 
     fn session(began_ms: u64, last: u64) -> SessionTruth {
         SessionTruth { shard: 3, began_ms, last, connected: true, ..SessionTruth::default() }

@@ -8,7 +8,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{Finding, session::NotedEvent};
-use crate::model::GuildId;
+use crate::base::model::GuildId;
 
 /// Looks for each event of the `shared` guilds that a session got while it was `watched`, among all events of the other.
 pub(super) fn compare(
@@ -57,7 +57,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::cli::doctor::CheckVerdict;
+    use crate::app::cli::doctor::CheckVerdict;
 
     /// An event is its guild, its fingerprint and its second. Guild 1 is shared, and seconds 2 to 7 are watched.
     fn compared(first: &[[u64; 3]], second: &[[u64; 3]]) -> Finding {

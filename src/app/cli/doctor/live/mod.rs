@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use self::session::{TestBot, TrialSession};
 use super::{CheckVerdict, Finding, discord, gateway};
-use crate::cli::{CommandFailure, reshard::confirm};
-use crate::config::Config;
-use crate::model::{GuildId, ShardId, ShardTotal, escaped, shard_for_guild};
+use crate::app::cli::{CommandFailure, reshard::confirm};
+use crate::base::config::Config;
+use crate::base::model::{GuildId, ShardId, ShardTotal, escaped, shard_for_guild};
 
 /// One for each session.
 const IDENTIFIES: u32 = 2;

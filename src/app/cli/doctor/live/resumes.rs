@@ -100,7 +100,7 @@ fn judge_replay(wanted: &[NotedEvent], replayed: &[NotedEvent]) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::doctor::CheckVerdict;
+    use crate::app::cli::doctor::CheckVerdict;
 
     #[test]
     fn an_accepted_resume_fails_if_it_leaves_out_or_renumbers_an_event() {

@@ -6,10 +6,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::agent::fingerprint;
-use crate::bot::guild_of;
-use crate::gateway::{Hosts, Intents, checkup::BareSocket};
-use crate::model::{GuildId, ShardId, ShardTotal, Token};
+use crate::base::model::{GuildId, ShardId, ShardTotal, Token};
+use crate::discord::gateway::{Hosts, Intents, checkup::BareSocket};
+use crate::shards::agent::fingerprint;
+use crate::shards::bot::guild_of;
 
 /// Events that a user can easily cause. None of these intents is privileged.
 const INTENTS: Intents = Intents::GUILDS

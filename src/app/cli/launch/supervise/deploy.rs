@@ -9,8 +9,8 @@ use super::{
     readiness::ProcessClaims,
     restart::{StartedProcess, Supervision, described},
 };
-use crate::config::DeployOrder;
-use crate::log::{error, info};
+use crate::base::config::DeployOrder;
+use crate::base::log::{error, info};
 
 /// How long a new process may take to get all guilds. Libraries start a shard every five seconds.
 const READY_WITHIN: Duration = Duration::from_mins(15);

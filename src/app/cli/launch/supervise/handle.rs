@@ -6,7 +6,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{CopyOptions, Supervisor, restart::Supervision};
-use crate::cli::CommandFailure;
+use crate::app::cli::CommandFailure;
 
 /// Asks for a deploy, and takes its result.
 pub(super) type DeployRequest = oneshot::Sender<Result<(), String>>;

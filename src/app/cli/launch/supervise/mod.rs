@@ -19,11 +19,11 @@ use std::{future::pending, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 use super::BotCommand;
-use crate::cli::CommandFailure;
-use crate::config::DeployOrder;
-use crate::log::info;
-use crate::model::BotShard;
-use crate::node::{LastCall, Node, OwnBotLink};
+use crate::app::cli::CommandFailure;
+use crate::app::node::{LastCall, Node, OwnBotLink};
+use crate::base::config::DeployOrder;
+use crate::base::log::info;
+use crate::base::model::BotShard;
 
 /// Starts copies of a bot.
 #[derive(Clone, Debug)]

@@ -2,9 +2,9 @@
 
 use std::{collections::HashSet, future::pending, sync::Arc};
 
-use crate::model::{BotShard, NodeId, SessionId};
-use crate::node::{HeldEvents, OwnBotLink};
-use crate::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
+use crate::app::node::{HeldEvents, OwnBotLink};
+use crate::base::model::{BotShard, NodeId, SessionId};
+use crate::consensus::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
 
 /// The claims of a process: those at its node, on its bot shards, by sessions that are younger than the process.
 #[derive(Debug)]

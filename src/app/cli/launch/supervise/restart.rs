@@ -14,13 +14,13 @@ use super::{
     BotEnd, BotState, CopyOptions, Supervisor, handle::DeployRequest, readiness::ProcessClaims,
     tree::ProcessTree,
 };
-use crate::cli::launch::{
+use crate::app::cli::launch::{
     exec::{NOT_FOUND, NOT_RUNNABLE},
     shell_status, silence,
 };
-use crate::config::{BOT_URL_VARIABLE, Environment};
-use crate::log::{debug, warn};
-use crate::node::OwnBotLink;
+use crate::app::node::OwnBotLink;
+use crate::base::config::{BOT_URL_VARIABLE, Environment};
+use crate::base::log::{debug, warn};
 
 /// The first and the longest pause before a restart. It doubles with each crash in a row.
 const RESTART_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));

@@ -16,10 +16,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::{CommandFailure, launch::not_started};
-use crate::log::info;
-use crate::model::Unpoisoned as _;
-use crate::system;
+use crate::app::cli::{CommandFailure, launch::not_started};
+use crate::base::log::info;
+use crate::base::model::Unpoisoned as _;
+use crate::base::system;
 
 /// How often to check whether the terminal is still there.
 const TERMINAL_EVERY: Duration = Duration::from_secs(1);

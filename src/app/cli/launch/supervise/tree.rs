@@ -19,8 +19,8 @@ use tokio::{
 };
 
 use super::BotSignals;
-use crate::cli::tether::GroupTether;
-use crate::log::warn;
+use crate::app::cli::tether::GroupTether;
+use crate::base::log::warn;
 
 /// How long a process may take to end after its signal, as in Docker.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);

@@ -10,11 +10,11 @@ use super::{
     growth::{Retries, Shortage, next_total},
     plan::connect_ms,
 };
-use crate::api::{RequestError, ReshardRequest};
-use crate::model::ShardSet;
-use crate::raft::Leadership;
-use crate::reshard::Resharder;
-use crate::state::{State, resharding::ReshardCommand};
+use crate::base::model::ShardSet;
+use crate::consensus::raft::Leadership;
+use crate::consensus::state::{State, resharding::ReshardCommand};
+use crate::ports::api::{RequestError, ReshardRequest};
+use crate::shards::reshard::Resharder;
 
 /// How often the state is looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::model::{GuildId, ShardSet, ShardTotal, shard_count, shard_for_guild, shard_multiple};
-use crate::state::State;
+use crate::base::model::{
+    GuildId, ShardSet, ShardTotal, shard_count, shard_for_guild, shard_multiple,
+};
+use crate::consensus::state::State;
 
 /// A shard with this many guilds is nearly full. The remaining fifth leaves time for several attempts.
 const FULL_FROM: u32 = 2_000;
@@ -110,8 +112,8 @@ impl Retries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Format;
-    use crate::state::tests::resharding::{with_limits, with_side_set};
+    use crate::base::model::Format;
+    use crate::consensus::state::tests::resharding::{with_limits, with_side_set};
 
     #[test]
     fn the_next_total_has_room_suits_discord_and_does_not_grow_without_end() {

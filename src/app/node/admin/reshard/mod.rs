@@ -8,10 +8,10 @@ mod view;
 
 pub(super) use view::view;
 
-use crate::api::{ChangeResult, RequestError, ReshardEnd, ReshardPlan, ReshardRequest};
-use crate::model::{ShardSet, UnixMillis};
-use crate::reshard::Resharder;
-use crate::state::{ClusterConfig, Command, Outcome, resharding::ReshardCommand};
+use crate::base::model::{ShardSet, UnixMillis};
+use crate::consensus::state::{ClusterConfig, Command, Outcome, resharding::ReshardCommand};
+use crate::ports::api::{ChangeResult, RequestError, ReshardEnd, ReshardPlan, ReshardRequest};
+use crate::shards::reshard::Resharder;
 
 impl Resharder {
     /// Plans a resharding, and begins it unless the request is a dry run. Repeating a request changes nothing.

@@ -1,13 +1,13 @@
 //! Decides whether a resharding may begin, and what it costs. Pure.
 
-use crate::api::ReshardPlan;
-use crate::identify::limiter::identify_time;
-use crate::model::{
+use crate::base::model::{
     DISCORD_GUILDS_PER_SHARD_MAX, Format, PortProcess, ShardTotal, shard_for_guild, shard_multiple,
     whole_millis,
 };
-use crate::reshard::{NodeFacts, needs_other_intents};
-use crate::state::{ClusterConfig, State};
+use crate::consensus::state::{ClusterConfig, State};
+use crate::ports::api::ReshardPlan;
+use crate::shards::identify::limiter::identify_time;
+use crate::shards::reshard::{NodeFacts, needs_other_intents};
 
 /// How much of a disk must stay free. With less, a node suspends its copies of guilds.
 const FREE_MIN: u64 = 256 << 20;
@@ -163,8 +163,8 @@ fn check_node(name: &str, facts: &NodeFacts, to: ClusterConfig) -> Result<(), St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ApplicationId;
-    use crate::state::tests::resharding::{with_limits, with_side_set};
+    use crate::base::model::ApplicationId;
+    use crate::consensus::state::tests::resharding::{with_limits, with_side_set};
 
     #[test]
     fn a_plan_is_refused_with_its_cause() {

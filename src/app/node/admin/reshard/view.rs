@@ -1,8 +1,8 @@
 //! Shows the sets of shards to operators.
 
-use crate::api::{FullestShard, ReshardStage, ReshardView, SideSetView, SideShardRow};
-use crate::model::ShardStatus;
-use crate::state::{Shard, State, resharding::SideSet};
+use crate::base::model::ShardStatus;
+use crate::consensus::state::{Shard, State, resharding::SideSet};
+use crate::ports::api::{FullestShard, ReshardStage, ReshardView, SideSetView, SideShardRow};
 
 /// `None` until the number of shards is known.
 pub(crate) fn view(state: &State, obstacle: Option<String>) -> Option<ReshardView> {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::{CommandTimes, CommandsView};
-use crate::gateway::{
+use crate::discord::gateway::{
     InteractionStage::{Accepted, Answered, Received, Written},
     StageAges,
 };
+use crate::ports::api::{CommandTimes, CommandsView};
 
 /// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
 const ANSWERABLE_MS: u32 = 3_000;

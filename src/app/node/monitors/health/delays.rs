@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::model::whole_millis;
+use crate::base::model::whole_millis;
 
 /// How long the timer sleeps.
 pub(super) const TICK: Duration = Duration::from_millis(100);

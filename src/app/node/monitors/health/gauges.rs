@@ -2,7 +2,7 @@
 
 use metrics::gauge;
 
-use crate::api::StatusView;
+use crate::ports::api::StatusView;
 
 pub(in crate::app::node) fn publish(view: &StatusView) {
     for trouble in &view.troubles {

@@ -21,14 +21,14 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::groups::OwnGroups;
-use crate::agent::ShardRegistry;
-use crate::api::{CommandsView, StatusView, Trouble};
-use crate::consumer::{Consumers, GROUP_DEFAULT};
-use crate::gateway::Interactions;
-use crate::model::{NodeId, Unpoisoned as _, whole_millis};
-use crate::node::start::member::ClusterMember;
-use crate::raft::Beat;
-use crate::store::Pulse;
+use crate::app::node::start::member::ClusterMember;
+use crate::base::model::{NodeId, Unpoisoned as _, whole_millis};
+use crate::consensus::raft::Beat;
+use crate::consensus::store::Pulse;
+use crate::discord::gateway::Interactions;
+use crate::ports::api::{CommandsView, StatusView, Trouble};
+use crate::ports::consumer::{Consumers, GROUP_DEFAULT};
+use crate::shards::agent::ShardRegistry;
 use delays::{Delays, TICK};
 pub(in crate::app::node) use gauges::publish;
 use troubles::ObservedNode;
@@ -73,7 +73,7 @@ impl HealthMonitor {
     pub(in crate::app::node) fn add_to(&self, view: StatusView) -> StatusView {
         let known = self.known();
         let (bot_name, mut troubles) = (known.bot_name.clone(), known.troubles.clone());
-        troubles.extend(troubles::of_the_log(crate::telemetry::dropped_log_lines()));
+        troubles.extend(troubles::of_the_log(crate::base::telemetry::dropped_log_lines()));
         StatusView { bot_name, commands: known.commands, troubles, ..view }
     }
 

@@ -11,20 +11,20 @@ use super::{
     commands::CommandHistory,
     troubles::{NO_BOT, ObservedCluster, ObservedNode, SILENT_FROM},
 };
-use crate::api::{CommandsView, Trouble};
-use crate::backlog::Backlogs;
-use crate::lease::OwnLease;
-use crate::log::{info, warn};
-use crate::model::{Format, NodeId, UnixMillis};
-use crate::node::{
+use crate::app::node::{
     admin::{peer_status::PeerStatus, view::NodeView},
     start::member::ClusterMember,
     threads::Threads,
 };
-use crate::raft::{Leadership, RaftHandle};
-use crate::state::{NodePresence, State, claims::ClaimStatus};
-use crate::timeline::{Fact, Timeline};
-use crate::vital::vital;
+use crate::base::log::{info, warn};
+use crate::base::model::{Format, NodeId, UnixMillis};
+use crate::base::vital::vital;
+use crate::consensus::lease::OwnLease;
+use crate::consensus::raft::{Leadership, RaftHandle};
+use crate::consensus::state::{NodePresence, State, claims::ClaimStatus};
+use crate::ports::api::{CommandsView, Trouble};
+use crate::ports::timeline::{Fact, Timeline};
+use crate::shards::backlog::Backlogs;
 
 /// How often the nodes are asked, and how long they have to answer.
 const ROUND: Duration = Duration::from_secs(1);

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::gateway::InteractionRow;
-use crate::model::{NodeId, whole_millis};
-use crate::store::Pulse;
+use crate::base::model::{NodeId, whole_millis};
+use crate::consensus::store::Pulse;
+use crate::discord::gateway::InteractionRow;
 
 /// How far a node's interactions have been read.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

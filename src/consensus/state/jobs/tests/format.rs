@@ -1,8 +1,8 @@
 //! Tests of what the stored formats fix about jobs.
 
 use super::*;
-use crate::model::ClusterId;
-use crate::state::{Command, Outcome, State, decode_state, encode_state};
+use crate::base::model::ClusterId;
+use crate::consensus::state::{Command, Outcome, State, decode_state, encode_state};
 
 #[test]
 fn a_state_that_was_recovered_in_a_format_without_jobs_can_be_read_back() {

@@ -1,8 +1,8 @@
 //! Tests of the subscriptions, with one shard whose owner the test plays.
 
 use super::*;
-use crate::proxy::session::fixtures::{at, event};
-use crate::relay::Inbox;
+use crate::ports::proxy::session::fixtures::{at, event};
+use crate::ports::relay::Inbox;
 
 const SHARD: ShardId = ShardId(0);
 

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::*;
-use crate::rest_limit::WaitUnit;
+use crate::ports::rest_limit::WaitUnit;
 use crate::simulator::{RestAttempt, RestLimits, RestRules};
 
 /// The most time that a request or an answer is on its way, in milliseconds.

@@ -15,15 +15,15 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::ipc::{
+use crate::base::model::{NodeId, ShardTotal};
+use crate::consensus::state::State;
+use crate::services::ipc::{
     error::IpcError,
     message::Receiver,
     plane::Plane,
     route::{Location, is_lost, is_running, locate},
     wire::Address,
 };
-use crate::model::{NodeId, ShardTotal};
-use crate::state::State;
 
 #[cfg(test)]
 mod tests;

@@ -3,10 +3,10 @@
 use ring::digest::{Context, SHA256};
 use serde_json::Value;
 
-use crate::agent::tap::EventTag;
-use crate::bot::guild_of;
-use crate::gateway::{Intents, intents_needed};
-use crate::model::{data_within, field_of};
+use crate::base::model::{data_within, field_of};
+use crate::discord::gateway::{Intents, intents_needed};
+use crate::shards::agent::tap::EventTag;
+use crate::shards::bot::guild_of;
 
 /// Whether an event answers a command, so that only one session gets it.
 pub(super) fn is_answer(name: &str) -> bool {

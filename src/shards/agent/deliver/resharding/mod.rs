@@ -27,14 +27,14 @@ use self::{
     pause::{Pause, PauseStage},
 };
 use super::{Deliverer, FenceClosed};
-use crate::agent::tap::{ShardActivity, ShardTap, TapOrders, TappedEvent};
-use crate::backlog::{BacklogFeed, BacklogFlow};
-use crate::bot::{Context, EventPosition, Notice, guild_of};
-use crate::gateway::{EventName, ReceivedSequence};
-use crate::hooks::{PlantedFault, is_planted};
-use crate::log::warn;
-use crate::model::{Checkpoint, Sequence, SessionNumber, ShardId, data_within};
-use crate::state::{State, resharding::SkippedEvents};
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::log::warn;
+use crate::base::model::{Checkpoint, Sequence, SessionNumber, ShardId, data_within};
+use crate::consensus::state::{State, resharding::SkippedEvents};
+use crate::discord::gateway::{EventName, ReceivedSequence};
+use crate::shards::agent::tap::{ShardActivity, ShardTap, TapOrders, TappedEvent};
+use crate::shards::backlog::{BacklogFeed, BacklogFlow};
+use crate::shards::bot::{Context, EventPosition, Notice, guild_of};
 
 /// How often a paused shard checks whether it may stop. This is a hundredth of the longest pause.
 const PAUSE_CHECK_EVERY: Duration = Duration::from_millis(20);

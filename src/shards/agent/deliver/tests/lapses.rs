@@ -5,9 +5,9 @@ use std::future::pending;
 use tokio::time::Instant;
 
 use super::*;
-use crate::agent::lapse::Lapses;
-use crate::backlog::Backlogs;
-use crate::lease::{Clock, OwnLease, Timing};
+use crate::consensus::lease::{Clock, OwnLease, Timing};
+use crate::shards::agent::lapse::Lapses;
+use crate::shards::backlog::Backlogs;
 
 /// The first handler of this event never ends.
 const HANGING: u64 = 2;

@@ -6,11 +6,11 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::Rig;
-use crate::bot::{
+use crate::base::model::Sequence;
+use crate::discord::gateway::EventTypeFlags;
+use crate::shards::bot::{
     ClosureBot, Context, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
 };
-use crate::gateway::EventTypeFlags;
-use crate::model::Sequence;
 
 /// The error by which a handler leaves its event.
 const LEFT: &str = "left to the next owner";
@@ -56,7 +56,7 @@ async fn an_event_left_to_the_next_owner_holds_the_checkpoint_back() {
             async move {
                 if context.sequence() == Sequence(12) {
                     leave.cancelled().await;
-                    return Err::<(), crate::bot::HandlerError>(LEFT.into());
+                    return Err::<(), crate::shards::bot::HandlerError>(LEFT.into());
                 }
                 Ok(())
             }

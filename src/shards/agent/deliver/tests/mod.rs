@@ -17,18 +17,18 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use self::fake_log::FakeLog;
 use super::{window::AHEAD_MAX, *};
-use crate::bot::{ClosureBot, LostRange};
-use crate::gateway::{EventName, FeedLimits, Intake, LostReason, feed, test_commands};
-use crate::ipc::{self, Handlers, Ipc, Residents};
-use crate::jobs::Jobs;
-use crate::kv::Kv;
-use crate::lease::Fence;
-use crate::lookup::GuildLookup;
-use crate::model::{
+use crate::base::model::{
     ApplicationId, BootEpoch, ClusterId, Epoch, LogIndex, NodeId, SessionId, ShardHealth, ShardId,
     ShardTotal, UnixMillis,
 };
-use crate::state::{ClusterConfig, Command, Outcome, ShardMove, ShardReport};
+use crate::consensus::lease::Fence;
+use crate::consensus::state::{ClusterConfig, Command, Outcome, ShardMove, ShardReport};
+use crate::discord::gateway::{EventName, FeedLimits, Intake, LostReason, feed, test_commands};
+use crate::services::ipc::{self, Handlers, Ipc, Residents};
+use crate::services::jobs::Jobs;
+use crate::services::kv::Kv;
+use crate::shards::bot::{ClosureBot, LostRange};
+use crate::shards::lookup::GuildLookup;
 
 /// Messages to other shards, of which there are none.
 fn ipc_without_shards(states: &watch::Receiver<Arc<State>>) -> ipc::Options {

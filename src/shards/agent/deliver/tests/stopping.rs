@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::Rig;
-use crate::gateway::FeedMarker;
-use crate::model::Sequence;
+use crate::base::model::Sequence;
+use crate::discord::gateway::FeedMarker;
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_still_delivers_an_event_that_another_guilds_event_has_overtaken() {
