@@ -5,10 +5,10 @@ use tokio::{runtime::Runtime, try_join};
 
 use crate::{
     Failure,
-    child::{anonymous, established, until},
-    cluster::{Cluster, NODES},
+    cluster::{Cluster, NODES, established, until},
     quiet::{SHARDS, connect, start},
     report::Report,
+    usage::anonymous,
 };
 
 /// How many drains there are, and how many restarts. They fill Raft's log for two snapshots.
@@ -32,7 +32,7 @@ pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
                 connect(&cluster, leader).await
             };
             (bot, ()) = try_join!(restart, drain_to(&cluster, (home + cycle) % NODES))?;
-            samples.push(anonymous(&cluster.process(leader)?)? / 1e6);
+            samples.push(anonymous(&cluster.process(leader))? / 1e6);
             if samples.len() == PART {
                 let name = format!("up to {cycle} drains and restarts: resident without files");
                 report.add(name, "MB", None, samples.split_off(0));

@@ -1,39 +1,38 @@
-//! A cluster of real nodes (`apolo join`), with a simulated Discord in this process.
+//! Real nodes with a simulated Discord in this process, and what the benchmarks read from them.
 
-use std::{fs, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use apolo::{
-    UnixMillis,
+    ShardTotal, UnixMillis,
     http::{RaftRole, StatusView},
-    simulator::Simulator,
-    transport::CertificateAuthority,
+    simulator::{Simulator, Truth},
+};
+use harness::{
+    http::post,
+    nodes::{Nodes, name},
 };
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::{
-    process::Child,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use crate::{
-    Failure,
-    child::{established, peak, processor_time, resident, until},
-    mortal, ports,
+    Failure, mortal,
+    usage::{peak, processor_time, resident},
 };
 
 /// The usual number of nodes.
 pub(crate) const NODES: usize = 3;
 
-/// The token for changes through the nodes' API.
-const API_TOKEN: &str = "a.benchmark.api.token";
+/// The flags of nodes without bots in any library. Such nodes keep no copies of the guilds.
+pub(crate) const WITHOUT_BOTS: &[&str] = &["--discord-addr=none", "--gateway-addr=none"];
+
+/// The time limit for everything. No measurement takes this long.
+const PATIENCE: Duration = Duration::from_secs(900);
 
 /// How long the cluster may take to recover or to move shards. It usually takes seconds.
 const WELL_WITHIN: Duration = Duration::from_secs(60);
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-
-/// How long the nodes may take to copy a million guilds.
-const ZERO_WITHIN: Duration = Duration::from_secs(900);
+/// The measured times come from the simulator and the logs, so they are more precise.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The nodes set their gauges more often than this.
 const STAYS_FOR: Duration = Duration::from_secs(2);
@@ -43,23 +42,9 @@ const GAUGE_EVERY: Duration = Duration::from_millis(250);
 
 /// A running cluster. One node may be dead.
 pub(crate) struct Cluster {
-    pub(crate) simulator: Simulator,
-    nodes: Vec<Node>,
+    pub(crate) simulator: Arc<Simulator>,
+    pub(crate) nodes: Nodes,
     pub(crate) shards: usize,
-    client: reqwest::Client,
-    directory: TempDir,
-    has_bots: bool,
-    flags: &'static [&'static str],
-}
-
-struct Node {
-    name: String,
-    http: SocketAddr,
-    quic: SocketAddr,
-    /// Where bots in any library connect, if the cluster has them.
-    discord: SocketAddr,
-    gateway: SocketAddr,
-    process: Option<Child>,
 }
 
 /// A line in a node's log.
@@ -70,100 +55,50 @@ pub(crate) struct Line {
 }
 
 impl Cluster {
-    /// Starts all nodes, and waits until every shard is ready.
-    pub(crate) async fn start(simulator: Simulator, shards: usize) -> Result<Self, Failure> {
-        Self::start_with(simulator, shards, false).await
-    }
-
-    /// The same, for bots in any library or without them. For such bots, the nodes keep copies of the guilds.
-    pub(crate) async fn start_with(
-        simulator: Simulator,
-        shards: usize,
-        has_bots: bool,
-    ) -> Result<Self, Failure> {
-        Self::start_nodes(simulator, NODES, shards, has_bots, &[]).await
-    }
-
-    /// The same with any number of nodes, and more flags for them.
-    pub(crate) async fn start_nodes(
+    /// Starts the nodes, and waits until every shard is ready.
+    pub(crate) async fn start(
         simulator: Simulator,
         count: usize,
         shards: usize,
-        has_bots: bool,
-        flags: &'static [&'static str],
+        flags: &[&str],
     ) -> Result<Self, Failure> {
-        let directory = TempDir::new()?;
-        CertificateAuthority::create(&directory.path().join("ca"), UnixMillis::now())?;
-        let addresses = ports::free(4 * count)?;
-        let nodes = (1..).zip(addresses.chunks(4)).map(|(nth, own)| Node {
-            name: format!("node-{nth}"),
-            http: own[0],
-            quic: own[1],
-            discord: own[2],
-            gateway: own[3],
-            process: None,
-        });
-        let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).build()?;
-        let nodes = nodes.collect();
-        let mut cluster = Self { simulator, nodes, shards, client, directory, has_bots, flags };
-        for node in 0..count {
-            cluster.launch(node)?;
-        }
-        let all = |truth: &_| established(truth) == shards;
-        until(&cluster.simulator, "all shards ready", all).await?;
+        let (program, total) = (env!("CARGO_BIN_EXE_apolo"), ShardTotal::new(shards.try_into()?)?);
+        let mut nodes = Nodes::prepare(program.as_ref(), simulator, total, count)?;
+        nodes.wrapper = mortal::wrapper();
+        nodes.settings = vec![format!("--total-shards={shards}"), "--log-format=json".to_owned()];
+        nodes.settings.extend(flags.iter().map(|it| (*it).to_owned()));
+        nodes.set("DISCORD_TOKEN", "a.benchmark.token");
+        (0..count).for_each(|nth| nodes.run(nth));
+        let cluster = Self { simulator: Arc::clone(&nodes.discord), nodes, shards };
+        cluster.connected().await?;
         Ok(cluster)
     }
 
-    pub(crate) fn launch(&mut self, node: usize) -> Result<(), Failure> {
-        let peers: Vec<_> = self.nodes.iter().map(|node| node.quic.to_string()).collect();
-        let (directory, log) = (self.directory.path(), self.log(node));
-        let node = &mut self.nodes[node];
-        let [discord, gateway] = [node.discord, node.gateway]
-            .map(|address| if self.has_bots { address.to_string() } else { "none".to_owned() });
-        let child = mortal::command(env!("CARGO_BIN_EXE_apolo"), &log)?
-            .arg("join")
-            .args(&peers)
-            .args(["--expect", &peers.len().to_string(), "--name", &node.name])
-            .args(["--http-addr", &node.http.to_string(), "--quic-addr", &node.quic.to_string()])
-            .args(["--total-shards", &self.shards.to_string(), "--log-format", "json"])
-            .args(["--bot-addr", "none", "--discord-addr", &discord, "--gateway-addr", &gateway])
-            .args(self.flags)
-            .arg("--ca-dir")
-            .arg(directory.join("ca"))
-            .arg("--data-dir")
-            .arg(directory.join(&node.name))
-            .env("DISCORD_TOKEN", "a.benchmark.token")
-            .env("DISCORD_API", self.simulator.api_url())
-            .env("APOLO_API_TOKEN", API_TOKEN)
-            .spawn()?;
-        node.process = Some(child);
-        Ok(())
+    /// Waits until every shard has got READY or RESUMED. Returns when the last one did, in the simulator's milliseconds.
+    pub(crate) async fn connected(&self) -> Result<u64, Failure> {
+        let truth =
+            until(&self.simulator, "all shards ready", |it| established(it) == self.shards).await?;
+        let open = truth.connections.iter().filter(|it| it.end.is_none());
+        Ok(open.filter_map(|it| it.established_ms).max().unwrap_or_default())
     }
 
     /// Kills a node with `kill -9`. Returns the time, in milliseconds since 1970.
-    pub(crate) async fn kill(&mut self, node: usize) -> Result<f64, Failure> {
-        let mut process = self.nodes[node].process.take().ok_or("the node is dead")?;
+    pub(crate) fn kill(&mut self, node: usize) -> f64 {
         let at = UnixMillis::now().0 as f64;
-        process.start_kill()?;
-        process.wait().await?;
-        Ok(at)
+        self.nodes.kill(node);
+        at
     }
 
-    pub(crate) fn name(&self, node: usize) -> &str {
-        &self.nodes[node].name
-    }
-
-    pub(crate) fn gateway(&self, node: usize) -> SocketAddr {
-        self.nodes[node].gateway
-    }
-
-    pub(crate) fn per_node(&self, node: usize) -> SocketAddr {
-        self.nodes[node].discord
+    /// Kills the only node, and starts it again. Returns the milliseconds from that start until all shards had resumed.
+    pub(crate) async fn restart(&mut self) -> Result<f64, Failure> {
+        self.nodes.kill(0);
+        let ended = until(&self.simulator, "no connection", |it| established(it) == 0).await?;
+        self.nodes.run(0);
+        Ok((self.connected().await? - ended.at_ms) as f64)
     }
 
     pub(crate) async fn leader(&self) -> Option<usize> {
-        let leader = self.view().await?.leader?;
-        self.nodes.iter().position(|node| node.name == leader)
+        self.nodes.index_of(&self.view().await?.leader?)
     }
 
     /// Moves all shards to one node that does not lead, and returns this node.
@@ -172,21 +107,20 @@ impl Cluster {
         let mut asked = None;
         loop {
             let view = self.view().await;
-            if let Some(view) = view.filter(|view| is_whole(view, self.nodes.len())) {
+            if let Some(view) = view.filter(|view| is_whole(view, self.nodes.count())) {
                 let leads = |node: usize| {
-                    let row = view.nodes.iter().find(|row| row.name == self.nodes[node].name);
+                    let row = view.nodes.iter().find(|row| row.name == name(node));
                     row.is_some_and(|row| row.role == RaftRole::Leader)
                 };
                 let home = asked.filter(|node| !leads(*node));
-                let home = home.or_else(|| (0..self.nodes.len()).find(|node| !leads(*node)));
+                let home = home.or_else(|| (0..self.nodes.count()).find(|node| !leads(*node)));
                 let home = home.ok_or("everybody leads")?;
                 // A node that has just started answers before it knows the others.
                 if asked != Some(home) && self.empty_all_but(home).await.is_ok() {
                     asked = Some(home);
                 }
-                let name = &self.nodes[home].name;
                 let ready = established(&self.simulator.truth()) == self.shards;
-                let row = view.nodes.iter().find(|row| row.name == *name);
+                let row = view.nodes.iter().find(|row| row.name == name(home));
                 if ready && asked == Some(home) && row.is_some_and(|row| row.shards == self.shards)
                 {
                     return Ok(home);
@@ -200,40 +134,34 @@ impl Cluster {
     }
 
     async fn view(&self) -> Option<StatusView> {
-        let node = self.nodes.iter().find(|node| node.process.is_some())?;
-        let answer = self.client.get(format!("http://{}/api/v1/status", node.http)).send();
-        answer.await.ok()?.json().await.ok()
+        self.nodes.view(self.nodes.running().next()?).await
     }
 
     /// Drains all other nodes. A drained node still gets shards if no other node can run them.
     pub(crate) async fn empty_all_but(&self, home: usize) -> Result<(), Failure> {
-        for (nth, node) in self.nodes.iter().enumerate() {
+        for nth in 0..self.nodes.count() {
             let change = if nth == home { "undrain" } else { "drain" };
-            let url = format!("http://{}/api/v1/{change}/{}", self.nodes[home].http, node.name);
-            self.client.post(url).bearer_auth(API_TOKEN).send().await?.error_for_status()?;
+            let path = format!("/api/v1/{change}/{}", name(nth));
+            if post(self.nodes.addresses[home].http, &path).await != Some(true) {
+                return Err(format!("{path} has failed").into());
+            }
         }
         Ok(())
     }
 
-    fn log(&self, node: usize) -> PathBuf {
-        self.directory.path().join(format!("{}.log", self.nodes[node].name))
-    }
-
     /// A gauge of a node that runs.
     pub(crate) async fn gauge(&self, node: usize, name: &str) -> Option<f64> {
-        let url = format!("http://{}/metrics", self.nodes[node].http);
-        let answer = self.client.get(url).bearer_auth(API_TOKEN).send().await.ok()?;
-        let metrics = answer.error_for_status().ok()?.text().await.ok()?;
+        let metrics = self.nodes.get(node, "metrics").await?;
         let values = metrics.lines().filter_map(|line| line.split_once(' '));
         values.filter(|(found, _)| *found == name).find_map(|(_, value)| value.parse().ok())
     }
 
     /// Waits until a gauge is 0 on every node, and stays so. Returns since when.
     pub(crate) async fn until_zero(&self, gauge: &str) -> Result<Instant, Failure> {
-        let deadline = Instant::now() + ZERO_WITHIN;
+        let deadline = Instant::now() + PATIENCE;
         let mut since = Instant::now();
         while since.elapsed() < STAYS_FOR {
-            for node in self.living() {
+            for node in self.nodes.running() {
                 if self.gauge(node, gauge).await != Some(0.0) {
                     since = Instant::now();
                 }
@@ -246,37 +174,31 @@ impl Cluster {
         Ok(since)
     }
 
-    /// The nodes that run.
-    pub(crate) fn living(&self) -> impl Iterator<Item = usize> {
-        (0..self.nodes.len()).filter(|node| self.nodes[*node].process.is_some())
-    }
-
     /// A node's resident memory, in bytes.
     pub(crate) fn resident(&self, node: usize) -> Result<f64, Failure> {
-        resident(&self.process(node)?)
+        resident(&self.process(node))
     }
 
     /// The most resident memory that a node has had, in bytes.
     pub(crate) fn peak(&self, node: usize) -> Result<f64, Failure> {
-        peak(&self.process(node)?)
+        peak(&self.process(node))
     }
 
     /// How long the running nodes together have used the processors.
     pub(crate) fn processor_time(&self) -> Result<Duration, Failure> {
-        self.living().map(|node| processor_time(&self.process(node)?)).sum()
+        self.nodes.running().map(|node| processor_time(&self.process(node))).sum()
     }
 
     /// The id of a node's process.
-    pub(crate) fn process(&self, node: usize) -> Result<String, Failure> {
-        let process = self.nodes[node].process.as_ref().and_then(Child::id);
-        Ok(process.ok_or("the node is dead")?.to_string())
+    pub(crate) fn process(&self, node: usize) -> String {
+        self.nodes.process_id(node).to_string()
     }
 
     /// The log lines of all nodes since this time.
-    pub(crate) fn lines(&self, since: f64) -> Result<Vec<Line>, Failure> {
+    pub(crate) fn lines(&self, since: f64) -> Vec<Line> {
         let mut lines = Vec::new();
-        for node in 0..self.nodes.len() {
-            let text = fs::read_to_string(self.log(node))?;
+        for node in 0..self.nodes.count() {
+            let text = self.nodes.log(node);
             let fields = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             let timed = fields.filter_map(|fields| {
                 let at: jiff::Timestamp = fields["timestamp"].as_str()?.parse().ok()?;
@@ -284,7 +206,7 @@ impl Cluster {
             });
             lines.extend(timed.filter(|line| line.at >= since));
         }
-        Ok(lines)
+        lines
     }
 }
 
@@ -299,4 +221,29 @@ fn is_whole(view: &StatusView, nodes: usize) -> bool {
     view.leader.is_some()
         && view.nodes.iter().filter(|row| !row.lost).count() == nodes
         && view.nodes.iter().any(|row| row.role == RaftRole::Leader)
+}
+
+/// Waits until the simulator has reached a state.
+pub(crate) async fn until(
+    simulator: &Simulator,
+    what: &str,
+    wanted: impl Fn(&Truth) -> bool,
+) -> Result<Truth, Failure> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let truth = simulator.truth();
+        if wanted(&truth) {
+            return Ok(truth);
+        }
+        if Instant::now() >= deadline {
+            return Err(format!("never came: {what}").into());
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// The number of shards with an open connection that has got READY or RESUMED.
+pub(crate) fn established(truth: &Truth) -> usize {
+    let open = truth.connections.iter().filter(|it| it.end.is_none());
+    open.filter(|it| it.established_ms.is_some()).count()
 }

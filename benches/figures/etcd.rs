@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{Failure, member::ATTEMPT_EVERY, mortal, ports};
+use crate::{Failure, member::ATTEMPT_EVERY, mortal};
 
 /// The program's name, as in Debian's package etcd-server.
 const PROGRAM: &str = "etcd";
@@ -56,7 +56,7 @@ struct Member {
 impl Etcd {
     /// Starts the members with additional arguments, and waits until one of them leads.
     pub(crate) async fn start(words: &[&'static str]) -> Result<Self, Failure> {
-        let addresses = ports::free(6)?;
+        let addresses = (0..6).map(|_| harness::free_address()).collect::<Vec<_>>();
         let members: Vec<Member> = (1..)
             .zip(addresses.chunks(2))
             .map(|(nth, pair)| Member {

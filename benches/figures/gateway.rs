@@ -19,10 +19,10 @@ use tokio::{runtime::Runtime, time::sleep};
 
 use crate::{
     Failure,
-    child::processor_time,
-    cluster::Cluster,
+    cluster::{Cluster, NODES},
     gateway_client::{Arrivals, Client, PATIENCE},
     report::{Goal, Report, quantile},
+    usage::processor_time,
 };
 
 /// The guilds of the bot. It is also the most that Discord allows on one shard.
@@ -89,16 +89,17 @@ struct Turn {
 async fn compare(report: &mut Report, rounds: u32, case: Case) -> Result<(), Failure> {
     let shards = case.shards;
     eprintln!("the gateway with {shards} shards, {rounds} rounds");
-    let cluster = Cluster::start_with(simulator(case).await?, shards as usize, true).await?;
+    let cluster = Cluster::start(simulator(case).await?, NODES, shards as usize, &[]).await?;
     let home = cluster.gather().await?;
-    let other = cluster.living().find(|node| *node != home).ok_or("no other node")?;
+    let other = cluster.nodes.running().find(|node| *node != home).ok_or("no other node")?;
     let mut turns = ROUTES.map(|_| Vec::new());
     for round in 0..rounds as usize {
         for at in (0..ROUTES.len()).map(|nth| (round + nth) % ROUTES.len()) {
             let turn = match ROUTES[at].0 {
                 Route::Direct => take_turn(&cluster, &simulator(case).await?, None, shards).await,
                 route => {
-                    let entry = cluster.gateway(if route == Route::Local { home } else { other });
+                    let entry =
+                        cluster.nodes.gateway(if route == Route::Local { home } else { other });
                     take_turn(&cluster, &cluster.simulator, Some(entry), shards).await
                 }
             };
@@ -211,9 +212,9 @@ async fn fill(report: &mut Report) -> Result<(), Failure> {
     let ((shards, limit), (per_second, lasts)) = (FULL_NODE, FILLS);
     eprintln!("filling the backlogs of {shards} shards");
     let case = Case { shards, has_name: true };
-    let cluster = Cluster::start_with(simulator(case).await?, shards as usize, true).await?;
+    let cluster = Cluster::start(simulator(case).await?, NODES, shards as usize, &[]).await?;
     let home = cluster.gather().await?;
-    let url = format!("ws://{}/?v=10&encoding=json", cluster.gateway(home));
+    let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(home));
     let _client = Client::start(&url, [0, 1], &Arrivals::default(), SLOW_FOR).await?;
     let idle = cluster.resident(home)?;
     cluster.simulator.set_event_rate(per_second);

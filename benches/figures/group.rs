@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep};
 use crate::{
     Failure,
     member::{Answer, Ask, Seat},
-    ports,
     process::Process,
 };
 
@@ -38,7 +37,9 @@ impl Group {
         let directory = TempDir::new()?;
         let authority = directory.path().join("ca");
         CertificateAuthority::create(&authority, UnixMillis::now())?;
-        let addresses = (1..=MEMBERS).map(NodeId).zip(ports::free(MEMBERS as usize)?);
+        let addresses = (1..=MEMBERS)
+            .map(NodeId)
+            .zip((0..MEMBERS as usize).map(|_| harness::free_address()).collect::<Vec<_>>());
         let addresses: BTreeMap<_, _> = addresses.collect();
         let cluster = ClusterId::mint();
         let mut members = Vec::new();

@@ -16,14 +16,12 @@ use apolo::{
 };
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::json;
-use tempfile::TempDir;
 use tokio::{runtime::Runtime, time::sleep};
 use tokio_websockets::{ClientBuilder, Limits, Message};
 
 use crate::{
     Failure,
-    child::{Node, established, until},
-    ports,
+    cluster::Cluster,
     report::{Goal, Report},
 };
 
@@ -83,13 +81,10 @@ impl Drop for Bot {
 }
 
 async fn restarts(report: &mut Report, rounds: u32) -> Result<(), Failure> {
-    let directory = TempDir::new()?;
     let options = Options { guilds: GUILDS, event_rate: 100.0, ..Options::default() };
     let simulator = Simulator::start(options).await?;
-    let data = directory.path().join("data");
-    let address = ports::free(1)?[0];
-    let endpoint = format!("--discord-addr={address}");
-    let _node = Node::start_with(&simulator, &data, 1, &[&endpoint, "--wait-for=bot"])?;
+    let node = Cluster::start(simulator, 1, 1, &["--wait-for=bot"]).await?;
+    let address = node.nodes.addresses[0].per_node;
     let url = format!("http://{address}");
     // The first start includes waiting for Discord's guilds.
     let mut bot = Bot::start(&url)?;
@@ -110,7 +105,7 @@ async fn restarts(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     let name = "a discord.js bot with 2,500 guilds restarts";
     report.add(format!("{name}: until ready"), "s", Some(Goal::AtMost(3.0)), took);
     report.add(format!("{name}: the node's part"), "s", Some(Goal::AtMost(0.3)), own);
-    let identifies = simulator.truth().identifies_accepted;
+    let identifies = node.simulator.truth().identifies_accepted;
     if identifies == 1 { Ok(()) } else { Err(format!("{identifies} identifies").into()) }
 }
 
@@ -168,7 +163,6 @@ async fn sizes(report: &mut Report, rounds: u32) -> Result<(), Failure> {
 
 async fn large_node(switch: &str) -> Result<NodeSize, Failure> {
     let (shards, guilds) = LARGE;
-    let directory = TempDir::new()?;
     let options = Options {
         guilds,
         recommended_shards: ShardTotal::new(shards)?,
@@ -176,17 +170,15 @@ async fn large_node(switch: &str) -> Result<NodeSize, Failure> {
         ..Options::default()
     };
     let simulator = Simulator::start(options).await?;
-    let data = directory.path().join("data");
-    let endpoint = format!("--discord-addr={}", ports::free(1)?[0]);
-    let node = Node::start_with(&simulator, &data, shards, &[&endpoint, switch])?;
-    until(&simulator, "all shards ready", |truth| established(truth) == shards as usize).await?;
+    let node = Cluster::start(simulator, 1, shards as usize, &[switch]).await?;
+    let data = &node.nodes.data_dirs[0];
     let mut before = None;
     // This also waits until all guilds have arrived.
     loop {
         sleep(WRITTEN).await;
         let disk = size(&data.join("guilds"))?;
         if before.replace(disk) == Some(disk) {
-            return Ok(NodeSize { disk, resident: node.resident()?, peak: node.peak()? });
+            return Ok(NodeSize { disk, resident: node.resident(0)?, peak: node.peak(0)? });
         }
     }
 }

@@ -26,10 +26,10 @@ use tokio::{
 
 use crate::{
     Failure,
-    child::processor_time,
     recording::{Recording, SHARDS},
     replay::Replay,
     report::{Goal, Report},
+    usage::processor_time,
 };
 
 /// The time limit for everything that a bot does.

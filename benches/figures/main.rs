@@ -10,7 +10,6 @@
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 mod bullmq;
-mod child;
 mod churn;
 mod cluster;
 mod commits;
@@ -29,7 +28,6 @@ mod member;
 mod memory;
 mod million;
 mod mortal;
-mod ports;
 mod process;
 mod quiet;
 mod recording;
@@ -42,6 +40,7 @@ mod server;
 mod starts;
 mod throughput;
 mod transcoder;
+mod usage;
 mod volume;
 
 use std::{fs, path::PathBuf, process::ExitCode};

@@ -12,15 +12,11 @@ use apolo::{
 };
 use reqwest::StatusCode;
 use serde_json::json;
-use tempfile::TempDir;
-use tokio::{
-    runtime::Runtime,
-    time::{Instant, sleep},
-};
+use tokio::{runtime::Runtime, time::sleep};
 
 use crate::{
     Failure,
-    child::{Node, established, until},
+    cluster::Cluster,
     report::{Goal, Report},
 };
 
@@ -100,23 +96,17 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
 
 /// What a full queue adds to a node's memory, for each job. This includes the log that has brought them.
 async fn waiting_job() -> Result<f64, Failure> {
-    let directory = TempDir::new()?;
-    let simulator = Simulator::start(idle()).await?;
-    let node = Node::start(&simulator, directory.path(), FEW)?;
-    until(&simulator, "all shards ready", |truth| established(truth) == FEW as usize).await?;
-    let empty = node.resident()?;
-    let jobs = add_jobs(directory.path()).await?;
+    let node = Cluster::start(Simulator::start(idle()).await?, 1, FEW as usize, &[]).await?;
+    let empty = node.resident(0)?;
+    let jobs = add_jobs(&node.nodes.data_dirs[0]).await?;
     sleep(SETTLE).await;
-    Ok((node.resident()? - empty) / jobs as f64)
+    Ok((node.resident(0)? - empty) / jobs as f64)
 }
 
 /// Fills a node. Returns its peak memory in MB before and after a `kill -9`, and the seconds that it took to start again.
 async fn filled(what: Full) -> Result<[f64; 3], Failure> {
-    let directory = TempDir::new()?;
-    let data = directory.path().join("data");
-    let simulator = Simulator::start(idle()).await?;
-    let node = Node::start(&simulator, &data, FEW)?;
-    until(&simulator, "all shards ready", |truth| established(truth) == FEW as usize).await?;
+    let mut node = Cluster::start(Simulator::start(idle()).await?, 1, FEW as usize, &[]).await?;
+    let data = node.nodes.data_dirs[0].clone();
     let value = "x".repeat(VALUE_BYTES);
     let mut keys = 0;
     while put(&data, keys, &value)? {
@@ -129,15 +119,11 @@ async fn filled(what: Full) -> Result<[f64; 3], Failure> {
         eprintln!("  {} jobs are added", add_jobs(&data).await?);
     }
     sleep(SETTLE).await;
-    let running = node.peak()?;
+    let running = node.peak(0)?;
 
-    node.kill()?;
-    let began = Instant::now();
-    let node = Node::start(&simulator, &data, FEW)?;
-    until(&simulator, "all shards resumed", |truth| established(truth) == FEW as usize).await?;
-    let took = began.elapsed();
+    let took_ms = node.restart().await?;
     sleep(SETTLE).await;
-    Ok([running / 1e6, node.peak()? / 1e6, took.as_secs_f64()])
+    Ok([running / 1e6, node.peak(0)? / 1e6, took_ms / 1e3])
 }
 
 /// Writes a value. Returns `false` if there is no space left.
@@ -168,10 +154,7 @@ async fn add_jobs(data: &Path) -> Result<usize, Failure> {
 }
 
 async fn resident(total: u32) -> Result<f64, Failure> {
-    let directory = TempDir::new()?;
-    let simulator = Simulator::start(idle()).await?;
-    let node = Node::start(&simulator, &directory.path().join("data"), total)?;
-    until(&simulator, "all shards ready", |truth| established(truth) == total as usize).await?;
+    let node = Cluster::start(Simulator::start(idle()).await?, 1, total as usize, &[]).await?;
     sleep(SETTLE).await;
-    node.resident()
+    node.resident(0)
 }

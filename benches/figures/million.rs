@@ -11,8 +11,7 @@ use tokio::{runtime::Runtime, time::Instant};
 
 use crate::{
     Failure,
-    child::{established, until},
-    cluster::{Cluster, NODES},
+    cluster::{Cluster, NODES, established, until},
     gateway_client::{Arrivals, Client},
     report::{Goal, Report},
 };
@@ -57,17 +56,17 @@ async fn run(report: &mut Report, guilds: u32) -> Result<(), Failure> {
 
     // 1. The first start.
     let began = Instant::now();
-    let mut cluster = Cluster::start_nodes(simulator, NODES, shards as usize, true, FLAGS).await?;
+    let mut cluster = Cluster::start(simulator, NODES, shards as usize, FLAGS).await?;
     add(report, "first start to all READY", began.elapsed());
     tell_copies(report, &cluster, "first start", began).await?;
-    let url = format!("ws://{}/?v=10&encoding=json", cluster.gateway(ENTRY));
+    let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(ENTRY));
     let (began, arrivals, mut bot) = (Instant::now(), Arrivals::default(), Vec::new());
     for index in 0..bot_shards {
         bot.push(Client::start(&url, [index, bot_shards], &arrivals, Duration::ZERO).await?);
     }
     add(report, "the bot gets its guilds, shard after shard", began.elapsed());
     let (mut bytes, mut resident) = (Vec::new(), Vec::new());
-    for node in cluster.living() {
+    for node in cluster.nodes.running() {
         let size = cluster.gauge(node, "apolo_guild_copies_bytes").await;
         bytes.push(size.ok_or("a node does not say how large its copies are")? / 1e9);
         resident.push(cluster.resident(node)? / 1e6);
@@ -78,15 +77,15 @@ async fn run(report: &mut Report, guilds: u32) -> Result<(), Failure> {
 
     // 2. A node is killed, and starts at once.
     let began = Instant::now();
-    cluster.kill(0).await?;
-    cluster.launch(0)?;
+    cluster.kill(0);
+    cluster.nodes.run(0);
     resumed(&cluster).await?;
     add(report, "restart of a node to all RESUMED", began.elapsed());
     tell_copies(report, &cluster, "restart of a node", began).await?;
 
     // 3. A node is killed, and stays away.
     let began = Instant::now();
-    cluster.kill(1).await?;
+    cluster.kill(1);
     resumed(&cluster).await?;
     add(report, "loss of a node to all RESUMED", began.elapsed());
     tell_copies(report, &cluster, "loss of a node", began).await?;
@@ -104,7 +103,7 @@ fn add(report: &mut Report, what: &str, took: Duration) {
 }
 
 fn tell_peaks(report: &mut Report, cluster: &Cluster, after: &str) -> Result<(), Failure> {
-    let peaks = cluster.living().map(|node| Ok(cluster.peak(node)? / 1e6));
+    let peaks = cluster.nodes.running().map(|node| Ok(cluster.peak(node)? / 1e6));
     let peaks = peaks.collect::<Result<_, Failure>>()?;
     report.add(format!("{NAME}: a node's peak after the {after}"), "MB", None, peaks);
     Ok(())
@@ -114,8 +113,7 @@ fn tell_peaks(report: &mut Report, cluster: &Cluster, after: &str) -> Result<(),
 async fn resumed(cluster: &Cluster) -> Result<(), Failure> {
     let all = cluster.shards;
     until(&cluster.simulator, "connections are gone", |truth| established(truth) < all).await?;
-    until(&cluster.simulator, "all shards resumed", |truth| established(truth) == all).await?;
-    Ok(())
+    cluster.connected().await.map(drop)
 }
 
 /// Tells when each node had all guilds of its shards, and when another node had them too.

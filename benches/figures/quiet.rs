@@ -13,10 +13,10 @@ use tokio::{runtime::Runtime, time::sleep};
 
 use crate::{
     Failure,
-    child::{anonymous, processor_time, resident, written},
     cluster::Cluster,
     gateway_client::{Arrivals, Client},
     report::{Goal, Report},
+    usage::{anonymous, processor_time, resident, written},
 };
 
 pub(crate) const SHARDS: u32 = 3;
@@ -62,12 +62,12 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
 pub(crate) async fn start(nodes: usize, per_second: u32) -> Result<Cluster, Failure> {
     let (recommended_shards, event_rate) = (ShardTotal::new(SHARDS)?, per_second.into());
     let options = Options { guilds: GUILDS, recommended_shards, event_rate, ..Options::default() };
-    Cluster::start_nodes(Simulator::start(options).await?, nodes, SHARDS as usize, true, &[]).await
+    Cluster::start(Simulator::start(options).await?, nodes, SHARDS as usize, &[]).await
 }
 
 /// Connects the bot to a node, and waits for its guilds.
 pub(crate) async fn connect(cluster: &Cluster, node: usize) -> Result<Client, Failure> {
-    let url = format!("ws://{}/?v=10&encoding=json", cluster.gateway(node));
+    let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(node));
     Client::start(&url, [0, 1], &Arrivals::default(), Duration::ZERO).await
 }
 
@@ -77,14 +77,15 @@ async fn observe(nodes: usize, per_second: u32, rounds: u32) -> Result<Vec<Usage
     sleep(SETTLES_FOR).await;
     let mut usages = Vec::new();
     for _ in 0..rounds {
-        usages.extend(try_join_all(cluster.living().map(|node| round(&cluster, node))).await?);
+        usages
+            .extend(try_join_all(cluster.nodes.running().map(|node| round(&cluster, node))).await?);
     }
     bot.close().await?;
     Ok(usages)
 }
 
 async fn round(cluster: &Cluster, node: usize) -> Result<Usage, Failure> {
-    let process = cluster.process(node)?;
+    let process = cluster.process(node);
     let (time, bytes) = (processor_time(&process)?, written(&process)?);
     sleep(ROUND).await;
     Ok(Usage {

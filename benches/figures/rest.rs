@@ -22,7 +22,7 @@ use tokio::{
 
 use crate::{
     Failure,
-    cluster::Cluster,
+    cluster::{Cluster, NODES},
     report::{Goal, Report, quantile},
 };
 
@@ -62,7 +62,7 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
             recommended_shards: ShardTotal::ONE,
             ..Options::default()
         };
-        let cluster = Cluster::start_with(Simulator::start(options).await?, 1, true).await?;
+        let cluster = Cluster::start(Simulator::start(options).await?, NODES, 1, &[]).await?;
         let follower = cluster.gather().await?;
         let leader = cluster.leader().await.ok_or("no leader")?;
         until(&cluster, follower, "apolo_rest_alone", |alone| alone == 0.0).await?;
@@ -70,9 +70,9 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         upload(report, &cluster, follower).await?;
         let routes = [
             ("direct", cluster.simulator.addr()),
-            ("without permits", cluster.per_node(follower)),
-            ("permits, at the leader", cluster.gateway(leader)),
-            ("permits, at a follower", cluster.gateway(follower)),
+            ("without permits", cluster.nodes.addresses[follower].per_node),
+            ("permits, at the leader", cluster.nodes.gateway(leader)),
+            ("permits, at a follower", cluster.nodes.gateway(follower)),
         ];
         let mut turns = routes.map(|_| Vec::new());
         for round in 0..rounds as usize {
@@ -147,7 +147,7 @@ async fn time(address: SocketAddr, path: &str) -> Result<Vec<f64>, Failure> {
 async fn upload(report: &mut Report, cluster: &Cluster, node: usize) -> Result<(), Failure> {
     let before = cluster.resident(node)?;
     let request =
-        post(&reqwest::Client::new(), cluster.gateway(node), 1).body(vec![7; UPLOAD_BYTES]);
+        post(&reqwest::Client::new(), cluster.nodes.gateway(node), 1).body(vec![7; UPLOAD_BYTES]);
     let (mut sending, mut most) = (Box::pin(request.send()), before);
     let answer = loop {
         let ended = timeout(LOOK_EVERY, &mut sending).await;
@@ -172,7 +172,7 @@ async fn interactions(
     limit(cluster, 1);
     let (client, mut flood) = (reqwest::Client::new(), JoinSet::new());
     for _ in 0..FLOOD {
-        let (client, address) = (client.clone(), cluster.gateway(node));
+        let (client, address) = (client.clone(), cluster.nodes.gateway(node));
         flood.spawn(async move {
             while post(&client, address, 1_000).send().await.is_ok() {
                 sleep(10 * LOOK_EVERY).await;
@@ -182,7 +182,7 @@ async fn interactions(
     let (path, mut added) = ("interactions/1/token/callback", Vec::new());
     for _ in 0..rounds {
         until(cluster, node, "apolo_rest_waiting", |waiting| waiting >= 500.0).await?;
-        let through = time(cluster.gateway(node), path).await?;
+        let through = time(cluster.nodes.gateway(node), path).await?;
         let direct = time(cluster.simulator.addr(), path).await?;
         added.push(quantile(&through, 0.99) - quantile(&direct, 0.99));
     }

@@ -24,7 +24,7 @@ use tokio::{
 
 use crate::{
     Failure,
-    cluster::{Cluster, Line},
+    cluster::{Cluster, Line, NODES, WITHOUT_BOTS},
     report::Report,
 };
 
@@ -56,7 +56,7 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     let mut phases = Phases::default();
     Runtime::new()?.block_on(async {
         let simulator = Simulator::start(discord()?).await?;
-        let mut cluster = Cluster::start(simulator, SHARDS as usize).await?;
+        let mut cluster = Cluster::start(simulator, NODES, SHARDS as usize, WITHOUT_BOTS).await?;
         cluster.gather().await?;
         sleep(LOAD).await;
         // The identifies at the start don't count.
@@ -64,10 +64,10 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         for _ in 0..kills {
             let owner = cluster.gather().await?;
             sleep(LOAD).await;
-            let killed = cluster.kill(owner).await?;
+            let killed = cluster.kill(owner);
             let resumed = until_resumed(&cluster, killed).await?;
             phases.add(&cluster, owner, killed, &resumed)?;
-            cluster.launch(owner)?;
+            cluster.nodes.run(owner);
         }
         let truth = cluster.simulator.truth();
         if truth.identifies_accepted != spent || !truth.broken.is_empty() {
@@ -87,9 +87,9 @@ async fn until_resumed(cluster: &Cluster, killed: f64) -> Result<BTreeMap<u32, f
     let deadline = Instant::now() + RESUMED_WITHIN;
     loop {
         let mut resumed = BTreeMap::new();
-        for line in cluster.lines(killed)? {
+        for line in cluster.lines(killed) {
             if line.says("connected") && line.fields["resumed"] == true {
-                let shard = line.fields["shard"].as_str().and_then(|shard| shard.parse().ok());
+                let shard = line.fields["shard"].as_u64().and_then(|shard| shard.try_into().ok());
                 resumed.entry(shard.ok_or("a shard without a number")?).or_insert(line.at);
             }
         }
@@ -123,10 +123,10 @@ impl Phases {
         killed: f64,
         resumed: &BTreeMap<u32, f64>,
     ) -> Result<(), Failure> {
-        let lines = cluster.lines(killed)?;
+        let lines = cluster.lines(killed);
         let told = |what: &str| {
             let mut told = lines.iter().filter(|line| line.says(what));
-            let found = told.find(|line| line.fields["node"] == cluster.name(owner));
+            let found = told.find(|line| line.fields["node"] == harness::nodes::name(owner));
             found.ok_or_else(|| Failure::from(format!("no node logged {what:?}")))
         };
         let lost: &Line = told("the node is lost")?;

@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{Failure, mortal, ports};
+use crate::{Failure, mortal};
 
 /// How long a server may take until it listens.
 const LISTENS_WITHIN: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ impl Server {
                 return Ok(None);
             }
         }
-        let address = ports::free(1)?[0];
+        let address = harness::free_address();
         let log = directory.join(format!("{package}.log"));
         let mut process = mortal::command(program, &log)?
             .current_dir(directory)

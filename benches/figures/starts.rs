@@ -1,17 +1,16 @@
 //! Measures how long a start takes: from nothing to READY, and from a kill to RESUMED.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use apolo::{
     ShardTotal,
     simulator::{Options, Simulator},
 };
-use tempfile::TempDir;
 use tokio::{runtime::Runtime, time::sleep};
 
 use crate::{
     Failure,
-    child::{Node, established, established_at, until},
+    cluster::Cluster,
     report::{Goal, Report},
 };
 
@@ -62,20 +61,15 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
 }
 
 async fn round(starts: &mut Vec<f64>, restarts: &mut Vec<f64>) -> Result<(), Failure> {
-    let directory = TempDir::new()?;
-    let data_dir = directory.path().join("data");
     let simulator = Simulator::start(discord()?).await?;
-    let (mut node, took) = start(&simulator, &data_dir).await?;
-    starts.push(took);
+    let began = simulator.truth().at_ms;
+    let mut node = Cluster::start(simulator, 1, SHARDS as usize, &[]).await?;
+    starts.push((node.connected().await? - began) as f64);
     for _ in 0..RESTARTS {
         sleep(DURABLE).await;
-        node.kill()?;
-        until(&simulator, "the end of all connections", |truth| established(truth) == 0).await?;
-        let (next, took) = start(&simulator, &data_dir).await?;
-        restarts.push(took);
-        node = next;
+        restarts.push(node.restart().await?);
     }
-    let truth = simulator.truth();
+    let truth = node.simulator.truth();
     if truth.identifies_accepted != u64::from(SHARDS) || !truth.broken.is_empty() {
         let (identifies, broken) = (truth.identifies_accepted, truth.broken);
         return Err(
@@ -83,13 +77,4 @@ async fn round(starts: &mut Vec<f64>, restarts: &mut Vec<f64>) -> Result<(), Fai
         );
     }
     Ok(())
-}
-
-/// Starts a node, and waits for all its shards. Returns how long this took, in milliseconds.
-async fn start(simulator: &Simulator, data_dir: &Path) -> Result<(Node, f64), Failure> {
-    let began = simulator.truth().at_ms;
-    let node = Node::start(simulator, data_dir, SHARDS)?;
-    let all = |truth: &apolo::simulator::Truth| established(truth) == SHARDS as usize;
-    let truth = until(simulator, "all shards", all).await?;
-    Ok((node, (established_at(&truth) - began) as f64))
 }

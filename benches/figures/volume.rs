@@ -6,7 +6,6 @@ use apolo::{
     ShardTotal,
     simulator::{Options, Simulator, Truth},
 };
-use tempfile::TempDir;
 use tokio::{
     runtime::Runtime,
     time::{Instant, sleep},
@@ -14,8 +13,9 @@ use tokio::{
 
 use crate::{
     Failure,
-    child::{Node, established, established_at, own_resident, until},
+    cluster::Cluster,
     report::{Goal, Report},
+    usage::own_resident,
 };
 
 const SHARDS: u32 = 448;
@@ -31,7 +31,6 @@ pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
 }
 
 async fn run(report: &mut Report) -> Result<(), Failure> {
-    let directory = TempDir::new()?;
     let before = own_resident()?;
     let options = Options {
         guilds: GUILDS,
@@ -42,10 +41,8 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
     };
     let simulator = Simulator::start(options).await?;
     let began = simulator.truth().at_ms;
-    let node = Node::start(&simulator, &directory.path().join("data"), SHARDS)?;
-    let all = |truth: &Truth| established(truth) == SHARDS as usize;
-    let truth = until(&simulator, "all shards ready", all).await?;
-    let took = (established_at(&truth) - began) as f64;
+    let node = Cluster::start(simulator, 1, SHARDS as usize, &[]).await?;
+    let (took, simulator) = ((node.connected().await? - began) as f64, &node.simulator);
 
     let (from, at) = (sent(&simulator.truth()), Instant::now());
     sleep(WATCHED).await;
@@ -63,7 +60,7 @@ async fn run(report: &mut Report) -> Result<(), Failure> {
     let ratio = vec![took / SCHEDULE_MS];
     report.add(format!("{name}: the same, of what Discord allows"), "ratio", schedule, ratio);
     report.add(format!("{name}: events taken"), "1/s", None, vec![rate]);
-    report.add(format!("{name}: node, resident"), "MB", None, vec![node.resident()? / 1e6]);
+    report.add(format!("{name}: node, resident"), "MB", None, vec![node.resident(0)? / 1e6]);
     let simulated = own_resident()? - before;
     report.add(format!("{name}: simulator, resident"), "MB", None, vec![simulated / 1e6]);
     Ok(())

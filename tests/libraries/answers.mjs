@@ -1,7 +1,8 @@
-// A plain bot that answers every message. It fails to start while the file `broken` exists.
+// A plain bot that answers every message. It fails to start while the file `broken` exists, and hangs after SIGUSR2.
 import { existsSync } from "node:fs";
 
 if (existsSync("broken")) throw new Error("this version is broken");
+process.on("SIGUSR2", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));
 
 const { Client, Events, GatewayIntentBits } = await import("discord.js");
 const { Guilds, GuildMessages, MessageContent } = GatewayIntentBits;

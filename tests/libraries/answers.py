@@ -1,8 +1,12 @@
-"""A plain bot that answers every message."""
+"""A plain bot that answers every message. It hangs after SIGUSR2."""
 
 import os
+import signal
+import threading
 
 import discord
+
+signal.signal(signal.SIGUSR2, lambda *_: threading.Event().wait())
 
 client = discord.Client(intents=discord.Intents(guilds=True, guild_messages=True, message_content=True))
 

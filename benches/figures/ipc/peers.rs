@@ -17,8 +17,7 @@ use super::{
 };
 use crate::{
     Failure,
-    child::{established, until},
-    ports,
+    cluster::{established, until},
     process::Process,
     server::Server,
 };
@@ -69,11 +68,11 @@ impl Peers {
             Rivals::All => (
                 Server::redis(directory.path()).await?,
                 Server::nats(directory.path()).await?,
-                Some(bare::Place::new(ports::free(1)?[0])?),
+                Some(bare::Place::new(harness::free_address())?),
             ),
             Rivals::None => (None, None, None),
         };
-        let addresses = ports::free(2 * nodes)?;
+        let addresses = (0..2 * nodes).map(|_| harness::free_address()).collect::<Vec<_>>();
         let (http, quic) = addresses.split_at(nodes);
         let mut processes = Vec::new();
         for nth in 0..nodes {

@@ -1,20 +1,24 @@
 //! Starts a cluster with a simulated Discord, and waits for its states.
 
-use std::{collections::BTreeMap, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, io, net::SocketAddr, path::PathBuf, process::ExitStatus, sync::Arc,
+    time::Duration,
+};
 
 use apolo::{
     ShardTotal,
     http::{RaftRole, StatusView},
     simulator::{self, Simulator, Truth},
 };
-use tempfile::TempDir;
+use harness::{
+    holds_within,
+    http::{post, view},
+    nodes::{Nodes, name},
+};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{
-    account::{Account, Totals},
-    nodes::{Nodes, view},
-};
+use super::account::{Account, Totals};
 use crate::kills::{Life, audit};
 
 /// The size of the cluster, and its load.
@@ -56,7 +60,7 @@ pub enum ClusterError {
 }
 
 /// How long a cluster may take to form and to connect every shard. The machine may be busy.
-const UP_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const UP_WITHIN: Duration = Duration::from_secs(120);
 
 /// How long a cluster may take to recover. It should take seconds, but a test must not fail on a busy machine.
 pub(super) const WELL_WITHIN: Duration = Duration::from_secs(60);
@@ -68,7 +72,7 @@ const SPREAD_WITHIN: Duration = Duration::from_secs(120);
 pub(super) const LOAD: Duration = Duration::from_millis(700);
 
 /// How long the last events may take to be handled.
-const SETTLED_WITHIN: Duration = Duration::from_secs(60);
+pub(crate) const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 
 /// How long a node may take to stop. apolo's own limit is 10 s.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
@@ -81,12 +85,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How often the nodes are asked over HTTP, which costs them some work.
 const VIEW_EVERY: Duration = Duration::from_millis(50);
 
-pub(super) struct Cluster {
-    pub(super) nodes: Nodes,
-    pub(super) simulator: Arc<Simulator>,
+pub(crate) struct Cluster {
+    pub(crate) nodes: Nodes,
+    pub(crate) simulator: Arc<Simulator>,
     pub(super) shards: usize,
-    /// Deleted when the nodes are no longer used.
-    _directory: TempDir,
+    /// The files with the records of each node's processes.
+    pub(super) lives: Vec<Vec<PathBuf>>,
+    /// Bots add jobs while this file exists.
+    pub(super) jobs: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -94,7 +100,7 @@ impl Cluster {
     pub(super) async fn start(options: &ClusterOptions) -> Result<Self, ClusterError> {
         let mut cluster = Self::prepare(options).await?;
         for nth in 0..options.nodes {
-            cluster.nodes.start(nth)?;
+            cluster.run(nth)?;
         }
         cluster.up(options.nodes).await?;
         Ok(cluster)
@@ -130,14 +136,14 @@ impl Cluster {
     }
 
     /// Like [`Self::prepare`], with another simulator.
-    pub(super) fn prepare_on(
+    pub(crate) fn prepare_on(
         options: &ClusterOptions,
         simulator: Simulator,
     ) -> Result<Self, ClusterError> {
-        let directory = TempDir::new()?;
-        let nodes = Nodes::new(&options.program, directory.path(), options.nodes, &simulator)?;
-        let simulator = Arc::new(simulator);
-        Ok(Self { nodes, simulator, shards: options.shards as usize, _directory: directory })
+        let total = ShardTotal::new(options.shards).map_err(io::Error::other)?;
+        let nodes = Nodes::prepare(&options.program, simulator, total, options.nodes)?;
+        let (simulator, lives) = (Arc::clone(&nodes.discord), vec![Vec::new(); options.nodes]);
+        Ok(Self { nodes, simulator, shards: options.shards as usize, lives, jobs: None })
     }
 
     /// Waits until every shard has a connection that gets events.
@@ -152,7 +158,7 @@ impl Cluster {
         self.until(what, WELL_WITHIN, |truth| established(truth) < shards).await
     }
 
-    pub(super) async fn until(
+    pub(crate) async fn until(
         &self,
         what: &str,
         within: Duration,
@@ -178,13 +184,13 @@ impl Cluster {
         what: &str,
         within: Duration,
     ) -> Result<StatusView, ClusterError> {
-        let living: Vec<usize> = self.nodes.living().collect();
+        let living: Vec<usize> = self.nodes.running().collect();
         let mut seen = String::new();
         let whole = async {
             loop {
                 let mut views = Vec::new();
                 for nth in &living {
-                    views.extend(self.nodes.view_of(*nth).await);
+                    views.extend(self.nodes.view(*nth).await);
                 }
                 let up = self.established();
                 if up >= self.shards && agree(&views, living.len()) {
@@ -198,39 +204,50 @@ impl Cluster {
         waited.map_err(|_| self.late(what, within, seen))
     }
 
-    /// Kills a node, and waits for the end of its process.
-    pub(super) async fn kill(&mut self, nth: usize) -> Result<(), ClusterError> {
-        if let Some(mut child) = self.nodes.nodes[nth].child.take() {
-            child.start_kill()?;
-            child.wait().await?;
-        }
-        Ok(())
-    }
-
     /// Tells a node to stop, and waits for the end of its process.
     pub(super) async fn stop(&mut self, nth: usize) -> Result<(), ClusterError> {
-        self.nodes.signal(nth, nix::sys::signal::Signal::SIGTERM)?;
+        self.nodes.signal(nth, "TERM");
         self.ended(nth).await
     }
 
     /// Tells a node to leave the cluster, and waits for the end of its process.
     pub(super) async fn leave(&mut self, nth: usize) -> Result<(), ClusterError> {
-        if self.nodes.ask_to_leave(nth).await.is_none() {
+        if post(self.nodes.addresses[nth].http, "/api/v1/leave").await.is_none() {
             return Err(self.late("an answer", STOPPED_WITHIN, "none".to_owned()));
         }
         self.ended(nth).await
     }
 
     pub(super) async fn ended(&mut self, nth: usize) -> Result<(), ClusterError> {
-        let Some(mut child) = self.nodes.nodes[nth].child.take() else { return Ok(()) };
-        let Ok(status) = timeout(STOPPED_WITHIN, child.wait()).await else {
-            return Err(self.late("a node stops", STOPPED_WITHIN, "it goes on".to_owned()));
-        };
-        let status = status?;
+        let status = self.exit(nth, STOPPED_WITHIN).await?;
         if status.success() {
             return Ok(());
         }
         Err(self.late("a node stops with status 0", STOPPED_WITHIN, status.to_string()))
+    }
+
+    /// Waits for the end of a node's process.
+    pub(crate) async fn exit(
+        &mut self,
+        nth: usize,
+        within: Duration,
+    ) -> Result<ExitStatus, ClusterError> {
+        let mut status = None;
+        let has_ended = async || {
+            status = self.nodes.take_exit(nth);
+            status.is_some()
+        };
+        let _ = holds_within(within, has_ended).await;
+        status.ok_or_else(|| self.late("a node stops", within, "it goes on".to_owned()))
+    }
+
+    /// The nodes' ports for QUIC, in order.
+    pub(super) fn quic_ports(&self) -> Vec<u16> {
+        self.nodes.addresses.iter().map(|it| it.quic.port()).collect()
+    }
+
+    pub(super) fn last_line(&self, nth: usize) -> String {
+        self.nodes.log(nth).lines().last().unwrap_or_default().to_owned()
     }
 
     /// Watches the shards for `span`, and then until all run. Returns the time from now to the last moment at which one
@@ -251,25 +268,25 @@ impl Cluster {
     /// A connection alone proves nothing, because a node without a lease keeps it.
     async fn runs_all_shards(&self) -> bool {
         let mut leased = 0;
-        for nth in self.nodes.living() {
-            let view = self.nodes.view_of(nth).await.filter(|view| view.lease);
+        for nth in self.nodes.running() {
+            let view = self.nodes.view(nth).await.filter(|view| view.lease);
             let owners = view.into_iter().flat_map(|view| view.shards).filter_map(|it| it.node);
-            leased += owners.filter(|owner| *owner == self.nodes.nodes[nth].name).count();
+            leased += owners.filter(|owner| *owner == name(nth)).count();
         }
         leased >= self.shards && self.established() >= self.shards
     }
 
     pub(super) fn late(&self, what: &str, within: Duration, seen: String) -> ClusterError {
-        let log = self.nodes.logs();
+        let log = self.nodes.last_lines();
         ClusterError::Late { what: what.to_owned(), within, seen, log }
     }
 
     /// Stops the events, waits for the last ones, and compares what the bots have recorded with what the simulator
     /// knows.
     pub(super) async fn account(self) -> Account {
-        let (all, living) = (self.nodes.http_addresses(), self.nodes.living());
+        let (all, living) = (self.nodes.http_addresses(), self.nodes.running());
         let living: Vec<_> = living.map(|nth| all[nth]).collect();
-        settle(&self.simulator, self.shards, || self.nodes.lives(), &living).await
+        settle(&self.simulator, self.shards, || self.lives(), &living).await
     }
 }
 

@@ -6,7 +6,6 @@ use apolo::{
     http::RaftRole,
     simulator::{ConnectionTruth, Truth},
 };
-use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
 use super::{
@@ -69,15 +68,15 @@ pub async fn freeze(
         let leads = |role| (role == RaftRole::Leader) == (round % 2 == 0);
         let most = view.nodes.iter().filter(|node| leads(node.role)).max_by_key(|node| node.shards);
         let nth = most.and_then(|node| cluster.nodes.index_of(&node.name)).unwrap_or(0);
-        cluster.nodes.signal(nth, Signal::SIGSTOP)?;
+        cluster.nodes.signal(nth, "STOP");
         let froze = cluster.simulator.truth();
         sleep(frozen_for).await;
         let asleep = cluster.simulator.truth();
         taken_over.push(resumed_since(&froze, &asleep));
-        let wrote = cluster.nodes.last_life(nth).len();
-        cluster.nodes.signal(nth, Signal::SIGCONT)?;
+        let wrote = cluster.last_life(nth).len();
+        cluster.nodes.signal(nth, "CONT");
         cluster.whole("it takes part again", WELL_WITHIN).await?;
-        late_events += late(&cluster.nodes.last_life(nth)[wrote..], &asleep);
+        late_events += late(&cluster.last_life(nth)[wrote..], &asleep);
         late_bytes += sent_since(&asleep, &cluster.simulator.truth());
         told(round + 1);
     }

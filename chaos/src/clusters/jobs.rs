@@ -4,7 +4,6 @@
 use std::{collections::BTreeMap, fmt, fs::File, io, time::Duration};
 
 use apolo::http::{KvAsk, KvRequest, KvRow, RaftRole};
-use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -84,10 +83,10 @@ pub async fn jobs(
 ) -> Result<JobsReport, ClusterError> {
     let began = Instant::now();
     let mut cluster = Cluster::prepare(options).await?;
-    let adds = cluster.nodes.add_jobs();
+    let adds = cluster.add_jobs();
     File::create(&adds)?;
     for nth in 0..options.nodes {
-        cluster.nodes.start(nth)?;
+        cluster.run(nth)?;
     }
     cluster.up(options.nodes).await?;
     let mut test = Test { cluster, disturbed: vec![vec![Vec::new()]; options.nodes] };
@@ -126,31 +125,31 @@ impl Test {
         let killed = Disturbance { from_ms, to_ms: u64::MAX, is_total: false };
         match fault {
             Fault::KillLeader | Fault::KillFollower => {
-                self.cluster.kill(nth).await?;
+                self.cluster.nodes.kill(nth);
                 self.ends(nth, killed);
                 sleep(AWAY).await;
-                self.cluster.nodes.start(nth)?;
+                self.cluster.run(nth)?;
             }
             Fault::KillAll => {
                 let nodes = 0..self.disturbed.len();
                 for nth in nodes.clone() {
-                    self.cluster.kill(nth).await?;
+                    self.cluster.nodes.kill(nth);
                 }
                 for nth in nodes {
                     self.ends(nth, Disturbance { is_total: true, ..killed });
-                    self.cluster.nodes.start(nth)?;
+                    self.cluster.run(nth)?;
                 }
             }
             Fault::Restart => {
                 self.cluster.stop(nth).await?;
                 // An orderly stop waits for the handlers, so it is no reason to run a job again.
                 self.disturbed[nth].push(Vec::new());
-                self.cluster.nodes.start(nth)?;
+                self.cluster.run(nth)?;
             }
             Fault::Freeze => {
-                self.cluster.nodes.signal(nth, Signal::SIGSTOP)?;
+                self.cluster.nodes.signal(nth, "STOP");
                 sleep(AWAY).await;
-                self.cluster.nodes.signal(nth, Signal::SIGCONT)?;
+                self.cluster.nodes.signal(nth, "CONT");
                 self.recovers(nth, from_ms);
             }
             Fault::Isolate => {
@@ -179,7 +178,7 @@ impl Test {
 
     fn lives(&self) -> Vec<JobLife> {
         let lives = self.disturbed.iter().enumerate().flat_map(|(nth, lives)| {
-            let files = self.cluster.nodes.job_records(nth);
+            let files = self.cluster.job_records(nth);
             files.into_iter().zip(lives).map(|(file, disturbed)| JobLife {
                 records: JobRecord::read(&file),
                 disturbed: disturbed.clone(),

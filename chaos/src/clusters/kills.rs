@@ -70,13 +70,13 @@ async fn kill(cluster: &mut Cluster, whom: Whom) -> Result<Failover, ClusterErro
         return Err(cluster.late("somebody to kill", Duration::ZERO, format!("{view:?}")));
     };
     let failed = Instant::now();
-    cluster.kill(nth).await?;
+    cluster.nodes.kill(nth);
     if victim.shards > 0 {
         cluster.broken("its connections are gone").await?;
     }
     cluster.connected("every shard is resumed", WELL_WITHIN).await?;
     let resumed_in = failed.elapsed();
-    cluster.nodes.start(nth)?;
+    cluster.run(nth)?;
     Ok(Failover { leader: victim.role == RaftRole::Leader, shards: victim.shards, resumed_in })
 }
 

@@ -1,6 +1,6 @@
 //! Scenarios in which nodes lose their data directory, their address, or unsynced data.
 
-use std::{fmt, time::Duration};
+use std::{fmt, fs, io, process::Command, time::Duration};
 
 use apolo::http::{NodeRow, RaftRole, StatusView};
 use tokio::time::{Instant, sleep};
@@ -45,10 +45,10 @@ pub async fn wipe_one(
         sleep(LOAD).await;
         let nth = nth % options.nodes;
         cluster.whole("all is well", WELL_WITHIN).await?;
-        cluster.kill(nth).await?;
-        cluster.nodes.wipe(nth)?;
+        cluster.nodes.kill(nth);
+        fs::remove_dir_all(&cluster.nodes.data_dirs[nth])?;
         let began = Instant::now();
-        cluster.nodes.start(nth)?;
+        cluster.run(nth)?;
         voters(&cluster, options.nodes).await?;
         well_after.push(began.elapsed());
     }
@@ -83,15 +83,15 @@ pub async fn wipe_majority(options: &ClusterOptions) -> Result<Vec<String>, Clus
     let mut cluster = Cluster::start(options).await?;
     sleep(LOAD).await;
     for nth in 1..options.nodes {
-        cluster.kill(nth).await?;
-        cluster.nodes.wipe(nth)?;
+        cluster.nodes.kill(nth);
+        fs::remove_dir_all(&cluster.nodes.data_dirs[nth])?;
     }
     for nth in 1..options.nodes {
-        cluster.nodes.start(nth)?;
+        cluster.run(nth)?;
     }
     lapsed(&cluster, 0).await?;
     // Paused shards keep their connections, so only the bots' records show whether a shard runs.
-    let handled = || cluster.nodes.lives().iter().map(|life| life.records.len()).sum::<usize>();
+    let handled = || cluster.lives().iter().map(|life| life.records.len()).sum::<usize>();
     sleep(LOAD).await;
     let before = handled();
     let mut said = Vec::new();
@@ -99,7 +99,7 @@ pub async fn wipe_majority(options: &ClusterOptions) -> Result<Vec<String>, Clus
     while began.elapsed() < HOLD_STILL {
         said.clear();
         for nth in 0..options.nodes {
-            if let Some(view) = cluster.nodes.view_of(nth).await {
+            if let Some(view) = cluster.nodes.view(nth).await {
                 if view.lease {
                     let seen = format!("{} has a lease", view.node.name);
                     return Err(cluster.late("nobody may run shards", HOLD_STILL, seen));
@@ -118,7 +118,7 @@ pub async fn wipe_majority(options: &ClusterOptions) -> Result<Vec<String>, Clus
 /// Waits until a node says that it has no lease.
 async fn lapsed(cluster: &Cluster, nth: usize) -> Result<(), ClusterError> {
     let began = Instant::now();
-    while cluster.nodes.view_of(nth).await.is_none_or(|view| view.lease) {
+    while cluster.nodes.view(nth).await.is_none_or(|view| view.lease) {
         if began.elapsed() > WELL_WITHIN {
             return Err(cluster.late("the lease ends", WELL_WITHIN, "it goes on".to_owned()));
         }
@@ -138,15 +138,19 @@ pub async fn restore_old_copy(options: &ClusterOptions) -> Result<MemoryReport, 
     let view = cluster.whole("all is well", WELL_WITHIN).await?;
     let follows = view.nodes.iter().find(|row| row.role != RaftRole::Leader);
     let nth = follows.and_then(|row| cluster.nodes.index_of(&row.name)).unwrap_or(0);
-    cluster.kill(nth).await?;
-    cluster.nodes.copy(nth)?;
-    cluster.nodes.start(nth)?;
+    cluster.nodes.kill(nth);
+    let (data, copy) = (cluster.nodes.data_dirs[nth].clone(), cluster.nodes.file(nth, "copy"));
+    if !Command::new("cp").arg("-a").args([&data, &copy]).status()?.success() {
+        return Err(io::Error::other("failed to copy a data directory").into());
+    }
+    cluster.run(nth)?;
     cluster.whole("it is back", WELL_WITHIN).await?;
     sleep(LOAD).await;
-    cluster.kill(nth).await?;
-    cluster.nodes.restore(nth)?;
+    cluster.nodes.kill(nth);
+    fs::remove_dir_all(&data)?;
+    fs::rename(copy, data)?;
     let began = Instant::now();
-    cluster.nodes.start(nth)?;
+    cluster.run(nth)?;
     voters(&cluster, options.nodes).await?;
     let well_after = vec![began.elapsed()];
     let after = cluster.whole("all is well at the end", WELL_WITHIN).await?;
@@ -170,12 +174,12 @@ pub async fn move_all(options: &ClusterOptions) -> Result<MemoryReport, ClusterE
     let mut cluster = Cluster::start(options).await?;
     sleep(LOAD).await;
     for nth in 0..options.nodes {
-        cluster.kill(nth).await?;
+        cluster.nodes.kill(nth);
     }
-    cluster.nodes.readdress()?;
+    cluster.nodes.addresses.iter_mut().for_each(|it| it.quic = harness::free_address());
     let began = Instant::now();
     for nth in 0..options.nodes {
-        cluster.nodes.start(nth)?;
+        cluster.run(nth)?;
     }
     cluster.whole("all found each other at new addresses", WELL_WITHIN).await?;
     let well_after = vec![began.elapsed()];
@@ -196,8 +200,8 @@ pub async fn power_loss(
     let mut volumes = Vec::new();
     for nth in 0..options.nodes {
         let volume = Volume::mount(VolumeOptions::default())?;
-        cluster.nodes.keep_data_in(nth, volume.path().join("data"));
-        cluster.nodes.start(nth)?;
+        cluster.nodes.data_dirs[nth] = volume.path().join("data");
+        cluster.run(nth)?;
         volumes.push(volume);
     }
     cluster.up(options.nodes).await?;
@@ -209,12 +213,12 @@ pub async fn power_loss(
             volume.power_cut(if round % 2 == 0 { Loss::Everything } else { Loss::Subset { seed } });
         }
         for nth in 0..options.nodes {
-            cluster.kill(nth).await?;
+            cluster.nodes.kill(nth);
         }
         let began = Instant::now();
         for (nth, volume) in volumes.iter().enumerate() {
             volume.restore();
-            cluster.nodes.start(nth)?;
+            cluster.run(nth)?;
         }
         cluster.whole("all is well after the power is back", WELL_WITHIN).await?;
         well_after.push(began.elapsed());

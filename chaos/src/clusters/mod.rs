@@ -9,7 +9,7 @@
 //! ```
 
 mod account;
-mod cluster;
+pub(crate) mod cluster;
 mod firewall;
 mod freeze;
 mod jobs;
@@ -17,7 +17,6 @@ mod kills;
 mod kubelet;
 mod linear;
 mod memory;
-mod nodes;
 mod outage;
 mod partition;
 mod probes;
@@ -28,6 +27,7 @@ mod spans;
 mod storm;
 pub mod troubles;
 mod upgrade;
+mod victims;
 mod writes;
 
 pub use account::{Account, Totals};

@@ -145,7 +145,7 @@ pub(super) fn drop_in(cluster: &Cluster, view: &StatusView, shape: Shape) -> io:
 fn in_a_row(cluster: &Cluster, view: &StatusView) -> Vec<u16> {
     let mut rows: Vec<_> = view.nodes.iter().filter(|row| !row.lost).collect();
     rows.sort_by_key(|row| (row.role != RaftRole::Leader, row.shards));
-    let ports = cluster.nodes.quic_ports();
+    let ports = cluster.quic_ports();
     rows.iter().filter_map(|row| Some(ports[cluster.nodes.index_of(&row.name)?])).collect()
 }
 

@@ -3,13 +3,12 @@
 
 use std::{fmt, net::SocketAddr, time::Duration};
 
-use nix::sys::signal::Signal;
+use harness::http::request;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     account::Account,
     cluster::{Cluster, ClusterError, ClusterOptions, LOAD, WELL_WITHIN},
-    nodes::request,
     spans::Spans,
 };
 
@@ -53,20 +52,20 @@ pub async fn probes(
         let (first, others) = (round % 3, [(round + 1) % 3, (round + 2) % 3]);
         sleep(LOAD).await;
         for other in others {
-            cluster.kill(other).await?;
+            cluster.nodes.kill(other);
         }
         quorum_lost.push(until(&cluster, &addresses[first..=first], false).await?);
         for other in others {
-            cluster.nodes.start(other)?;
+            cluster.run(other)?;
         }
         cluster.connected("every shard is back", WELL_WITHIN).await?;
         well.push(until(&cluster, &addresses, true).await?);
         cluster.whole("all nodes are back", WELL_WITHIN).await?;
         sleep(LOAD).await;
-        cluster.nodes.signal(first, Signal::SIGTERM)?;
+        cluster.nodes.signal(first, "TERM");
         stopping.push(until(&cluster, &addresses[first..=first], false).await?);
         cluster.ended(first).await?;
-        cluster.nodes.start(first)?;
+        cluster.run(first)?;
         started.push(until(&cluster, &addresses[first..=first], true).await?);
         cluster.whole("all nodes are back", WELL_WITHIN).await?;
         told(round + 1);

@@ -45,7 +45,7 @@ pub async fn rolling_restart(
         let nth = restart % options.nodes;
         sleep(LOAD).await;
         cluster.stop(nth).await?;
-        cluster.nodes.start(nth)?;
+        cluster.run(nth)?;
         cluster.whole("the node is back, and every shard runs", WELL_WITHIN).await?;
         told(restart + 1);
     }

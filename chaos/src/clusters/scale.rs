@@ -17,14 +17,14 @@ pub async fn scale(options: &ClusterOptions) -> Result<MemoryReport, ClusterErro
     let mut cluster = Cluster::prepare(options).await?;
     cluster.nodes.expect = options.nodes.min(3);
     for nth in 0..cluster.nodes.expect {
-        cluster.nodes.start(nth)?;
+        cluster.run(nth)?;
     }
     cluster.up(cluster.nodes.expect).await?;
     let mut well_after = Vec::new();
     for nth in cluster.nodes.expect..options.nodes {
         sleep(LOAD).await;
         let began = Instant::now();
-        cluster.nodes.start(nth)?;
+        cluster.run(nth)?;
         cluster.whole("it has joined", WELL_WITHIN).await?;
         well_after.push(began.elapsed());
     }

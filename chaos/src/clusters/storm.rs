@@ -74,22 +74,22 @@ pub async fn storm(
     let before = balanced(&cluster).await?;
     let most = before.nodes.iter().max_by_key(|node| node.shards);
     let storms = most.and_then(|node| cluster.nodes.index_of(&node.name)).unwrap_or(0);
-    let process = cluster.nodes.process(storms)?;
+    let process = cluster.nodes.process_id(storms);
     let half = HalfProcessor::hold(process)?;
-    fs::write(cluster.nodes.storm_of(storms), "")?;
+    fs::write(cluster.storm_of(storms), "")?;
     let began = Instant::now();
     let (mut behind_elsewhere, mut behind_there) = (0, 0);
     while began.elapsed() < lasting {
         sleep(LOOK_EVERY).await;
         let truth = cluster.simulator.truth();
-        let [there, elsewhere] = behind(&truth, &cluster.nodes.lives(), storms);
+        let [there, elsewhere] = behind(&truth, &cluster.lives(), storms);
         behind_there = behind_there.max(there);
         behind_elsewhere = behind_elsewhere.max(elsewhere);
     }
     let lasted = began.elapsed();
     // This comes before the node can recover, so it shows the effect of the requests.
     let after = cluster.whole("all nodes are still there", WELL_WITHIN).await?;
-    let file = cluster.nodes.storm_of(storms);
+    let file = cluster.storm_of(storms);
     let told = fs::read_to_string(counts_of(&file))?;
     fs::remove_file(file)?;
     drop(half);

@@ -77,18 +77,17 @@ pub async fn upgrade(
     earlier: Earlier,
 ) -> Result<UpgradeReport, ClusterError> {
     let mut cluster = Cluster::prepare(options).await?;
-    cluster.nodes.earlier = Some(earlier.clone());
     for nth in 0..options.nodes {
-        cluster.nodes.start_earlier(nth)?;
+        run_earlier(&mut cluster, nth, &earlier, Format::MIN)?;
     }
     cluster.up(options.nodes).await?;
     let mut began = Instant::now();
     for nth in 0..options.nodes {
         began = Instant::now();
-        replace(&mut cluster, nth, false).await?;
+        replace(&mut cluster, nth, None).await?;
         if nth == 0 {
-            replace(&mut cluster, nth, true).await?;
-            replace(&mut cluster, nth, false).await?;
+            replace(&mut cluster, nth, Some(&earlier)).await?;
+            replace(&mut cluster, nth, None).await?;
         }
     }
     let raised = async {
@@ -101,7 +100,7 @@ pub async fn upgrade(
     }
     let raised_after = began.elapsed();
     let return_after = match earlier {
-        Earlier::Program(_) => Some(go_back(&mut cluster).await?),
+        Earlier::Program(_) => Some(go_back(&mut cluster, &earlier).await?),
         Earlier::Bounded => None,
     };
     sleep(LOAD).await;
@@ -110,20 +109,39 @@ pub async fn upgrade(
     Ok(UpgradeReport { account, gaps, raised_after, return_after, nodes: options.nodes })
 }
 
+fn run_earlier(
+    cluster: &mut Cluster,
+    nth: usize,
+    earlier: &Earlier,
+    format_max: Format,
+) -> std::io::Result<()> {
+    let newest = cluster.nodes.program.clone();
+    if let Earlier::Program(program) = earlier {
+        cluster.nodes.program.clone_from(program);
+    }
+    let started = cluster.run_reading(nth, format_max);
+    cluster.nodes.program = newest;
+    started
+}
+
 /// Ends a node's process, and restarts it on the same data. With `back`, it runs the earlier version.
-async fn replace(cluster: &mut Cluster, nth: usize, back: bool) -> Result<(), ClusterError> {
+async fn replace(
+    cluster: &mut Cluster,
+    nth: usize,
+    back: Option<&Earlier>,
+) -> Result<(), ClusterError> {
     sleep(LOAD).await;
-    for other in cluster.nodes.living().collect::<Vec<_>>() {
+    for other in cluster.nodes.running().collect::<Vec<_>>() {
         // An earlier version may not know about data formats.
         if format(cluster, other).await.is_some_and(|format| format != Format::MIN) {
             return Err(cluster.late("an old format while one node is old", LOAD, "a new".into()));
         }
     }
     cluster.stop(nth).await?;
-    if back {
-        cluster.nodes.start_earlier(nth)?;
+    if let Some(earlier) = back {
+        run_earlier(cluster, nth, earlier, Format::MIN)?;
     } else {
-        cluster.nodes.start(nth)?;
+        cluster.run(nth)?;
     }
     cluster.whole("the node is back, and every shard runs", WELL_WITHIN).await?;
     Ok(())
@@ -131,23 +149,17 @@ async fn replace(cluster: &mut Cluster, nth: usize, back: bool) -> Result<(), Cl
 
 /// Starts the earlier version on data in the new format, and then the new version again. The earlier version either
 /// reads the data and runs its shards, or ends with an error.
-async fn go_back(cluster: &mut Cluster) -> Result<LateReturn, ClusterError> {
+async fn go_back(cluster: &mut Cluster, earlier: &Earlier) -> Result<LateReturn, ClusterError> {
     cluster.stop(0).await?;
     // So that it says what it reads.
-    cluster.nodes.set("APOLO_FORMAT_MAX", Format::MAX.to_string());
-    cluster.nodes.start_earlier(0)?;
-    let Some(mut child) = cluster.nodes.nodes[0].child.take() else {
-        return Err(std::io::Error::from(std::io::ErrorKind::NotFound).into());
-    };
-    let reads = async {
-        while !reads_newest(cluster, 0).await {
-            sleep(LOAD).await;
-        }
-    };
+    run_earlier(cluster, 0, earlier, Format::MAX)?;
     let ended = timeout(WELL_WITHIN, async {
-        tokio::select! {
-            status = child.wait() => Some(status),
-            () = reads => None,
+        loop {
+            let status = cluster.nodes.take_exit(0);
+            if status.is_some() || reads_newest(cluster, 0).await {
+                return status;
+            }
+            sleep(LOAD).await;
         }
     });
     let outcome = match ended.await {
@@ -156,15 +168,14 @@ async fn go_back(cluster: &mut Cluster) -> Result<LateReturn, ClusterError> {
             return Err(cluster.late(what, WELL_WITHIN, "neither".into()));
         }
         Ok(None) => {
-            cluster.nodes.nodes[0].child = Some(child);
             cluster.whole("the earlier apolo runs its shards", WELL_WITHIN).await?;
             sleep(LOAD).await;
             cluster.stop(0).await?;
             LateReturn::WentOn
         }
         Ok(Some(status)) => {
-            let said = cluster.nodes.last_line(0);
-            if status?.success() {
+            let said = cluster.last_line(0);
+            if status.success() {
                 return Err(cluster.late(
                     "the earlier apolo ends with an error",
                     WELL_WITHIN,
@@ -174,21 +185,21 @@ async fn go_back(cluster: &mut Cluster) -> Result<LateReturn, ClusterError> {
             LateReturn::Ended(said)
         }
     };
-    cluster.nodes.start(0)?;
+    cluster.run(0)?;
     cluster.whole("the node is back as it was", WELL_WITHIN).await?;
     Ok(outcome)
 }
 
 /// Whether a node has told another one that it reads the newest format.
 async fn reads_newest(cluster: &Cluster, nth: usize) -> bool {
-    let Some(other) = cluster.nodes.living().find(|other| *other != nth) else { return false };
-    let Some(view) = cluster.nodes.view_of(other).await else { return false };
-    let row = view.nodes.into_iter().find(|row| row.name == cluster.nodes.nodes[nth].name);
+    let Some(other) = cluster.nodes.running().find(|other| *other != nth) else { return false };
+    let Some(view) = cluster.nodes.view(other).await else { return false };
+    let row = view.nodes.into_iter().find(|row| row.name == harness::nodes::name(nth));
     row.and_then(|row| row.said).is_some_and(|said| said.format_max == Some(Format::MAX))
 }
 
 async fn format(cluster: &Cluster, nth: usize) -> Option<Format> {
-    cluster.nodes.view_of(nth).await.map(|view| view.format)
+    cluster.nodes.view(nth).await.map(|view| view.format)
 }
 
 impl fmt::Display for UpgradeReport {

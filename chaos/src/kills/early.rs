@@ -3,7 +3,8 @@
 
 use std::{fmt, time::Duration};
 
-use super::{KillError, KillOptions, KillReport, kills};
+use super::{KillOptions, KillReport, kills};
+use crate::clusters::ClusterError;
 
 /// When the node is killed, counted from when all its shards are connected.
 const EARLY: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(3));
@@ -29,12 +30,12 @@ pub struct EarlyReport {
 ///
 /// # Errors
 ///
-/// [`KillError`]. Violations are not errors: see [`EarlyReport::holds`].
+/// [`ClusterError`]. Violations are not errors: see [`EarlyReport::holds`].
 pub async fn early_kills(
     options: &KillOptions,
     calm: u64,
     told: impl Fn(u64),
-) -> Result<EarlyReport, KillError> {
+) -> Result<EarlyReport, ClusterError> {
     let few = KillOptions { rounds: calm, life: CALM, ..options.clone() };
     let calm_report = kills(&few, &told).await?;
     let many = KillOptions { life: EARLY, ..options.clone() };

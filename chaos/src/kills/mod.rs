@@ -18,5 +18,5 @@ pub(crate) use audit::audit;
 pub use audit::{Audit, Life};
 pub use early::{EarlyReport, early_kills};
 pub use record::{Record, Records};
-pub use rounds::{KillError, KillOptions, KillReport, LIFE, kills};
+pub use rounds::{KillOptions, KillReport, LIFE, kills};
 pub use victim::{VictimError, VictimOptions, victim};

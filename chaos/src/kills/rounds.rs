@@ -1,27 +1,21 @@
 //! Starts a node, lets it run, kills it, and starts it again.
 
-use std::{
-    fmt, io,
-    path::{Path, PathBuf},
-    process::{ExitStatus, Stdio},
-    time::Duration,
-};
+use std::{fmt, path::PathBuf, process::ExitStatus, time::Duration};
 
 use apolo::{
     ShardTotal,
     simulator::{self, Simulator, Truth},
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use tempfile::TempDir;
-use thiserror::Error;
-use tokio::{
-    process::{Child, Command},
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep};
 
 use super::{
-    Record, Records,
+    Record,
     audit::{Audit, Life, audit},
+};
+use crate::clusters::{
+    ClusterError, ClusterOptions,
+    cluster::{Cluster, SETTLED_WITHIN, UP_WITHIN},
 };
 
 /// The options of the test.
@@ -69,92 +63,58 @@ pub struct KillReport {
     shards: u32,
 }
 
-/// Why the test could not be completed.
-#[derive(Debug, Error)]
-pub enum KillError {
-    /// An error of a file or a process.
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    /// An error of the simulator.
-    #[error(transparent)]
-    Simulator(#[from] simulator::StartError),
-    /// An expected state was not reached in time.
-    #[error("round {round}: {what} within {within:?}; the last lines of its log:\n{log}")]
-    Late {
-        /// The round.
-        round: u64,
-        /// The expected state.
-        what: &'static str,
-        /// The time limit.
-        within: Duration,
-        /// The last lines of the log.
-        log: String,
-    },
-}
-
-/// How long all shards may take to resume or to identify. The first start has to wait for the identify limits, and gets
-/// every guild. The machine may be busy.
-const UP_WITHIN: Duration = Duration::from_secs(120);
-
-/// How long the last events may take to be handled.
-const SETTLED_WITHIN: Duration = Duration::from_secs(60);
-
 /// How long an orderly stop may take.
 const ENDED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The usual [`KillOptions::life`]. With it, a kill happens during the first replay, or after several checkpoints.
 pub const LIFE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1_800));
 
-/// How often the state is checked.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
-
-/// How many lines of the log an error shows.
-const LOG_LINES: usize = 15;
-
 /// Runs the test. Calls `told` after each kill.
 ///
 /// # Errors
 ///
-/// [`KillError`]. Violations are not errors: see [`KillReport::holds`].
-pub async fn kills(options: &KillOptions, told: impl Fn(u64)) -> Result<KillReport, KillError> {
-    let directory = TempDir::new()?;
-    let simulator = Simulator::start(simulated(options)).await?;
+/// [`ClusterError`]. Violations are not errors: see [`KillReport::holds`].
+pub async fn kills(options: &KillOptions, told: impl Fn(u64)) -> Result<KillReport, ClusterError> {
+    let KillOptions { shards, guilds, event_rate, .. } = *options;
+    let one =
+        ClusterOptions { program: options.program.clone(), nodes: 1, shards, guilds, event_rate };
+    let mut cluster = Cluster::prepare_on(&one, Simulator::start(simulated(options)).await?)?;
     let mut rng = StdRng::seed_from_u64(options.seed);
-    let mut lives = Vec::new();
-    let mut resumed_in = Vec::new();
+    let (mut starts_ms, mut resumed_in) = (Vec::new(), Vec::new());
     for round in 0..=options.rounds {
-        let started = Instant::now();
-        let began_ms = simulator.truth().at_ms;
-        let mut child = spawn(options, &simulator, directory.path(), round)?;
-        lives.push(Life { began_ms, ..Life::default() });
-        wait(round, "the shards are up", UP_WITHIN, directory.path(), || {
-            is_up(&simulator.truth(), options.shards, began_ms)
-        })
-        .await?;
+        let (started, began_ms) = (Instant::now(), cluster.simulator.truth().at_ms);
+        cluster.run(0)?;
+        starts_ms.push(began_ms);
+        let what = format!("the shards are up in round {round}");
+        cluster.until(&what, UP_WITHIN, |truth| is_up(truth, shards, began_ms)).await?;
         if round > 0 {
             resumed_in.push(started.elapsed());
         } else {
             // Before this, the sessions may not be stored yet. Then only Discord knows them, and the node can't resume
             // them.
-            wait(round, "READY is handled", SETTLED_WITHIN, directory.path(), || {
-                sessions(&records(directory.path(), round)) >= options.shards as usize
-            })
-            .await?;
+            let are_stored = |_: &Truth| sessions(&cluster.last_life(0)) >= shards as usize;
+            cluster.until("READY is handled", SETTLED_WITHIN, are_stored).await?;
         }
-        if round == options.rounds {
-            let end = finish(&simulator, &mut child, directory.path(), &mut lives, round).await?;
-            let truth = simulator.truth();
-            resumed_in.sort_unstable();
-            simulator.stop().await;
-            return Ok(report(options, &lives, &truth, resumed_in, end));
+        if round < options.rounds {
+            sleep(rng.random_range(options.life.0..options.life.1)).await;
+            cluster.nodes.kill(0);
+            told(round + 1);
         }
-        // The time of the kill is random.
-        sleep(rng.random_range(options.life.0..options.life.1)).await;
-        child.start_kill()?;
-        child.wait().await?;
-        told(round + 1);
     }
-    unreachable!("the last round returns")
+
+    cluster.simulator.set_event_rate(0.0);
+    // If Discord has ended a session, its events are lost for good. All others must be handled.
+    let is_handled = |truth: &Truth| {
+        let audit = audit(&lives(&cluster, &starts_ms), truth);
+        audit.lost == audit.told
+    };
+    // Missing events are part of the report, so a timeout is not an error.
+    let _ = cluster.until("everything is handled", SETTLED_WITHIN, is_handled).await;
+    let asked = Instant::now();
+    cluster.nodes.signal(0, "TERM");
+    let end = (cluster.exit(0, ENDED_WITHIN).await?, asked.elapsed());
+    resumed_in.sort_unstable();
+    Ok(report(options, &lives(&cluster, &starts_ms), &cluster.simulator.truth(), resumed_in, end))
 }
 
 fn simulated(options: &KillOptions) -> simulator::Options {
@@ -170,40 +130,8 @@ fn simulated(options: &KillOptions) -> simulator::Options {
     }
 }
 
-fn records(directory: &Path, round: u64) -> PathBuf {
-    directory.join(format!("records-{round}"))
-}
-
-fn log(directory: &Path, round: u64) -> PathBuf {
-    directory.join(format!("log-{round}"))
-}
-
-fn spawn(
-    options: &KillOptions,
-    simulator: &Simulator,
-    directory: &Path,
-    round: u64,
-) -> io::Result<Child> {
-    let log = std::fs::File::create(log(directory, round))?;
-    Command::new(&options.program)
-        .arg("victim")
-        .arg("--records")
-        .arg(records(directory, round))
-        .env_clear()
-        .env("DISCORD_TOKEN", "victim")
-        .env("DISCORD_API", simulator.api_url())
-        .env("APOLO_DATA_DIR", directory.join("data"))
-        .env("APOLO_HTTP_ADDR", "127.0.0.1:0")
-        .env("APOLO_QUIC_ADDR", "127.0.0.1:0")
-        .stdout(Stdio::null())
-        .stderr(log)
-        .kill_on_drop(true)
-        .spawn()
-}
-
 /// How many sessions have begun in these records.
-fn sessions(records: &Path) -> usize {
-    let records = Records::read(records);
+fn sessions(records: &[Record]) -> usize {
     records.iter().filter(|record| matches!(record, Record::Session { .. })).count()
 }
 
@@ -215,69 +143,10 @@ fn is_up(truth: &Truth, shards: u32, began_ms: u64) -> bool {
     up.count() >= shards as usize
 }
 
-async fn wait(
-    round: u64,
-    what: &'static str,
-    within: Duration,
-    directory: &Path,
-    mut done: impl FnMut() -> bool,
-) -> Result<(), KillError> {
-    let until = async {
-        while !done() {
-            sleep(LOOK_EVERY).await;
-        }
-    };
-    timeout(within, until).await.map_err(|_| {
-        let text = std::fs::read_to_string(log(directory, round)).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        let log = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
-        KillError::Late { round, what, within, log }
-    })
-}
-
-/// Stops the events, waits for the last ones, tells the process to stop, and reads all records.
-async fn finish(
-    simulator: &Simulator,
-    child: &mut Child,
-    directory: &Path,
-    lives: &mut [Life],
-    round: u64,
-) -> Result<(ExitStatus, Duration), KillError> {
-    simulator.set_event_rate(0.0);
-    // If Discord has ended a session, its events are lost for good. All others must be handled.
-    let settled = wait(round, "everything is handled", SETTLED_WITHIN, directory, || {
-        read(lives, directory);
-        let audit = audit(lives, &simulator.truth());
-        audit.lost == audit.told
-    })
-    .await;
-    if let Err(late) = settled {
-        // Missing events are part of the report, so a timeout is not an error.
-        drop(late);
-    }
-    let asked = Instant::now();
-    if let Some(id) = child.id().and_then(|id| i32::try_from(id).ok()) {
-        let _ = nix::sys::signal::kill(
-            nix::unistd::Pid::from_raw(id),
-            nix::sys::signal::Signal::SIGTERM,
-        );
-    }
-    let status = timeout(ENDED_WITHIN, child.wait()).await.map_err(|_| KillError::Late {
-        round,
-        what: "the process ends",
-        within: ENDED_WITHIN,
-        log: std::fs::read_to_string(log(directory, round)).unwrap_or_default(),
-    })??;
-    read(lives, directory);
-    Ok((status, asked.elapsed()))
-}
-
-fn read(lives: &mut [Life], directory: &Path) {
-    for (round, life) in (0..).zip(lives) {
-        if let Ok(records) = Records::open(&records(directory, round)) {
-            life.records = records.collect();
-        }
-    }
+/// The records of all processes, each with the time of its start.
+fn lives(cluster: &Cluster, starts_ms: &[u64]) -> Vec<Life> {
+    let lives = cluster.lives().into_iter().zip(starts_ms);
+    lives.map(|(life, &began_ms)| Life { began_ms, ..life }).collect()
 }
 
 fn report(

@@ -5,6 +5,11 @@ use std::{
     process::{Child, Command, ExitStatus, Output},
 };
 
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+
 use crate::until;
 
 /// The command `apolo`, with an empty environment.
@@ -23,8 +28,14 @@ pub fn said(output: &Output) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
+/// Sends a signal, such as `STOP`. Returns whether the process exists.
+pub(crate) fn send_signal(process: u32, signal: &str) -> bool {
+    let signal: Signal = format!("SIG{signal}").parse().expect("the name of a signal");
+    kill(Pid::from_raw(process.cast_signed()), signal).is_ok()
+}
+
 /// A node's process. It gets SIGKILL when this is dropped.
-pub struct NodeProcess(Child);
+pub struct NodeProcess(pub(crate) Child);
 
 impl NodeProcess {
     pub fn start(command: &mut Command) -> Self {
@@ -33,8 +44,7 @@ impl NodeProcess {
 
     /// Sends a signal, such as `STOP`.
     pub fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args(["-s", signal, &self.0.id().to_string()]).status();
-        assert!(sent.expect("a command of every system").success());
+        assert!(send_signal(self.0.id(), signal), "the process is gone");
     }
 
     pub async fn ended(mut self) -> ExitStatus {

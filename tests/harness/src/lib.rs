@@ -1,6 +1,7 @@
-//! What apolo's quick and system tests share.
+//! What apolo's tests, `chaos` and the benchmarks share.
 //!
-//! [`nodes::Nodes`] are processes, which a test can kill. An [`embedded::Cluster`] runs in the test's process, as in a
+//! [`nodes::Nodes`] are processes, which a test can kill. On [`machines`], they run a real bot.
+//! An [`embedded::Cluster`] runs in the test's process, as in a
 //! bot in Rust. Both have a simulated [`discord`]. A test waits for them with [`until`].
 #![expect(missing_docs, missing_debug_implementations, reason = "only tests use this crate")]
 
@@ -8,6 +9,8 @@ mod address;
 mod binary;
 pub mod discord;
 pub mod embedded;
+pub mod http;
+pub mod machines;
 pub mod manual;
 pub mod nodes;
 pub mod process;

@@ -10,16 +10,14 @@ use std::{
 };
 
 use apolo::{model::UnixMillis, transport::CertificateAuthority};
+use harness::nodes::API_TOKEN;
 use tokio::process::{Child, Command};
 
 use super::{
     api::Api,
     manifest::{Manifest, Variable},
 };
-use crate::{
-    clusters::nodes::API_TOKEN,
-    kills::{Life, Records},
-};
+use crate::kills::{Life, Records};
 
 /// The contents of the Secrets, by the names under which the manifest mounts them.
 const SECRETS: [(&str, &str); 3] =

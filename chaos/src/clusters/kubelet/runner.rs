@@ -5,6 +5,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use harness::http::request;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -22,7 +23,6 @@ use super::{
     pod::{Pod, Site},
     probe::{Kind, Probes},
 };
-use crate::clusters::nodes::request;
 
 /// How often a real kubelet checks which containers have ended.
 const RELIST_EVERY: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use apolo::{http::StatusView, simulator::Simulator};
+use harness::{http::view, nodes::last_lines};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -10,7 +11,6 @@ use super::{KubeletOptions, api::Api, pod::Site, runner::Status, statefulset::St
 use crate::clusters::{
     account::Account,
     cluster::{ClusterError, agree, discord, established, settle, summary},
-    nodes::{last_lines, view},
 };
 
 /// The time limit of a step. The longest steps are a liveness probe that fails for 30 s with a grace period of 60 s,

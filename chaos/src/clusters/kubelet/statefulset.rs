@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use apolo::model::UnixMillis;
-use rand::{SeedableRng as _, rngs::StdRng};
+use harness::free_address;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 use super::{
@@ -11,7 +10,6 @@ use super::{
     pod::{Pod, Site},
     runner::{Kubelet, Status},
 };
-use crate::clusters::nodes::free_port;
 
 /// The desired state.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +77,6 @@ pub(super) struct StatefulSet {
     site: Arc<Site>,
     pods: BTreeMap<u32, Held>,
     kubelets: JoinSet<io::Result<()>>,
-    random: StdRng,
     /// The last status of deleted pods.
     past: Vec<Status>,
 }
@@ -99,7 +96,6 @@ impl StatefulSet {
             site,
             pods: BTreeMap::new(),
             kubelets: JoinSet::new(),
-            random: StdRng::seed_from_u64(seed()),
             past: Vec::new(),
         }
     }
@@ -162,8 +158,8 @@ impl StatefulSet {
             ordinal,
             name: format!("{}-{ordinal}", self.site.manifest.name()),
             revision: self.wanted.revision,
-            http: free_port(&mut self.random)?,
-            quic: free_port(&mut self.random)?,
+            http: free_address(),
+            quic: free_address(),
         };
         self.site.announce(&pod);
         let (status, seen) = watch::channel(Status::default());
@@ -231,12 +227,6 @@ impl StatefulSet {
         };
         self.pods.values().map(one).collect::<Vec<_>>().join("; ")
     }
-}
-
-/// A seed that differs between processes. Otherwise, two processes that start in the same millisecond would try the
-/// same ports.
-fn seed() -> u64 {
-    UnixMillis::now().0 ^ (u64::from(std::process::id()) << 48)
 }
 
 #[cfg(test)]

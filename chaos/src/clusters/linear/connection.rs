@@ -6,13 +6,13 @@ use apolo::{
     http::{KvDone, KvRequest, KvRow},
     kv::KvRefusal,
 };
+use harness::nodes::API_TOKEN;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufStream},
     net::TcpStream,
 };
 
-use super::super::nodes::API_TOKEN;
 use crate::linear::{Answer, Ask, Held, Row};
 
 /// The maximum size of an answer. The clients of these tests get smaller ones.

@@ -3,7 +3,6 @@
 use std::{fmt, sync::atomic::Ordering};
 
 use apolo::http::StatusView;
-use nix::sys::signal::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -85,11 +84,11 @@ impl Fault {
         let leader = leader.unwrap_or(0);
         let victims: Vec<usize> = match self {
             Self::KillLeader | Self::FreezeLeader => vec![leader],
-            Self::KillFollower => vec![(leader + 1) % cluster.nodes.nodes.len()],
-            Self::KillAll => cluster.nodes.living().collect(),
+            Self::KillFollower => vec![(leader + 1) % cluster.nodes.count()],
+            Self::KillAll => cluster.nodes.running().collect(),
             Self::Cut(_) => Vec::new(),
         };
-        let _firewall = self.begin(cluster, &before, &victims).await?;
+        let _firewall = self.begin(cluster, &before, &victims)?;
         let mut after = None;
         if self.takes_the_lead() {
             let what = format!("{self}: another node leads");
@@ -110,7 +109,7 @@ impl Fault {
         Ok(Struck { terms: after.term.saturating_sub(before.term), new_leader })
     }
 
-    async fn begin(
+    fn begin(
         self,
         cluster: &mut Cluster,
         view: &StatusView,
@@ -121,9 +120,9 @@ impl Fault {
         }
         for nth in victims {
             if self == Self::FreezeLeader {
-                cluster.nodes.signal(*nth, Signal::SIGSTOP)?;
+                cluster.nodes.signal(*nth, "STOP");
             } else {
-                cluster.kill(*nth).await?;
+                cluster.nodes.kill(*nth);
             }
         }
         Ok(None)
@@ -132,9 +131,9 @@ impl Fault {
     fn end(self, cluster: &mut Cluster, victims: &[usize]) -> Result<(), ClusterError> {
         for nth in victims {
             if self == Self::FreezeLeader {
-                cluster.nodes.signal(*nth, Signal::SIGCONT)?;
+                cluster.nodes.signal(*nth, "CONT");
             } else {
-                cluster.nodes.start(*nth)?;
+                cluster.run(*nth)?;
             }
         }
         Ok(())
@@ -150,7 +149,7 @@ async fn led(
     let wait = async {
         loop {
             // The nodes are asked at the same time, because a frozen one does not answer.
-            let asked = cluster.nodes.living().map(|nth| cluster.nodes.view_of(nth));
+            let asked = cluster.nodes.running().map(|nth| cluster.nodes.view(nth));
             let views = futures_util::future::join_all(asked).await.into_iter().flatten();
             let newest = views.filter(|view| view.leader.is_some()).max_by_key(|view| view.term);
             if let Some(view) = newest.filter(&is_expected) {

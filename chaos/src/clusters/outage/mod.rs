@@ -113,7 +113,7 @@ pub async fn outage(
     running.nodes.set("SHARD_TIMEOUT", options.shard_timeout.as_millis().to_string());
     running.nodes.set("HEALTH_CHECK_INTERVAL", look_every.as_millis().to_string());
     for nth in 0..cluster.nodes {
-        running.nodes.start(nth)?;
+        running.run(nth)?;
     }
     running.up(cluster.nodes).await?;
     // A node that owns all shards could not tell an outage of Discord from its own problem.

@@ -3,13 +3,11 @@
 use std::{collections::BTreeMap, fmt, net::SocketAddr, time::Duration};
 
 use apolo::http::Readiness;
+use harness::http::request;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    super::{
-        cluster::{Cluster, ClusterError},
-        nodes::request,
-    },
+    super::cluster::{Cluster, ClusterError},
     OutageOptions,
 };
 
@@ -81,8 +79,8 @@ pub(super) async fn probe_while_down(
     let half = options.lasts / 2;
     let (before, told_before) = probe(&living(running), half, &told).await;
     if options.kills {
-        let last = running.nodes.living().last().unwrap_or_default();
-        running.kill(last).await?;
+        let last = running.nodes.running().last().unwrap_or_default();
+        running.nodes.kill(last);
     }
     let told = |second| told(half.as_secs() + second);
     let (after, told_after) = probe(&living(running), options.lasts - half, told).await;
@@ -93,7 +91,7 @@ pub(super) async fn probe_while_down(
 /// The HTTP addresses of the running nodes.
 pub(super) fn living(running: &Cluster) -> Vec<SocketAddr> {
     let all = running.nodes.http_addresses();
-    running.nodes.living().map(|nth| all[nth]).collect()
+    running.nodes.running().map(|nth| all[nth]).collect()
 }
 
 async fn probe(

@@ -8,6 +8,7 @@ use std::{
 
 use apolo::{http::Readiness, model::UnixMillis};
 use futures_util::{SinkExt as _, StreamExt as _};
+use harness::{http::read_json, nodes::TOKEN};
 use serde_json::{Value, json};
 use tokio::{
     io::{self, AsyncWriteExt as _},
@@ -19,7 +20,6 @@ use tokio::{
 use tokio_websockets::{ClientBuilder, Message, WebSocketStream};
 
 use super::tally::Arrivals;
-use crate::clusters::nodes::{DISCORD_TOKEN, read_json};
 
 /// discord.js waits this long before it connects again.
 const RECONNECT_AFTER: Duration = Duration::from_millis(500);
@@ -206,7 +206,7 @@ impl BotShard {
     }
 
     fn login(&mut self) -> Value {
-        let token = DISCORD_TOKEN;
+        let token = TOKEN;
         if let Some(id) = &self.session {
             return json!({ "op": 6, "d": { "token": token, "session_id": id, "seq": self.sequence } });
         }

@@ -3,7 +3,6 @@
 use std::{io, sync::atomic::Ordering, time::Duration};
 
 use apolo::{Format, simulator::Fault};
-use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -61,7 +60,7 @@ impl Stage {
             Trouble::SlowSyncsKill => {
                 self.delay_syncs(&all, Some(SLOW_SYNC));
                 sleep(LOAD).await;
-                self.cluster.kill(leader).await?;
+                self.cluster.nodes.kill(leader);
                 sleep(lasts).await;
                 self.delay_syncs(&all, None);
             }
@@ -75,9 +74,9 @@ impl Stage {
             Trouble::EntryDiscord => self.cut_from_discord(entry).await?,
             Trouble::FollowerDiscord => self.cut_from_discord(follower).await?,
             Trouble::EntryPause => {
-                self.cluster.nodes.signal(entry, Signal::SIGSTOP)?;
+                self.cluster.nodes.signal(entry, "STOP");
                 self.direct.pause(lasts).await;
-                self.cluster.nodes.signal(entry, Signal::SIGCONT)?;
+                self.cluster.nodes.signal(entry, "CONT");
             }
             Trouble::DiscordRefuses => observed = self.refuse().await?,
             Trouble::DiskFull => {
@@ -129,7 +128,7 @@ impl Stage {
 
     /// The ports of both directions of each link.
     fn ports(&self, links: &[(usize, usize)]) -> Vec<(u16, u16)> {
-        let ports = self.cluster.nodes.quic_ports();
+        let ports = self.cluster.quic_ports();
         let links = links.iter().map(|&(one, other)| (ports[one], ports[other]));
         links.flat_map(|(one, other)| [(one, other), (other, one)]).collect()
     }
@@ -162,7 +161,7 @@ impl Stage {
     /// Stops these nodes, and starts them when all have ended.
     async fn restart(&mut self, nodes: &[usize]) -> Result<(), ClusterError> {
         for nth in nodes {
-            self.cluster.nodes.signal(*nth, Signal::SIGTERM)?;
+            self.cluster.nodes.signal(*nth, "TERM");
             sleep(SIGNALS_APART).await;
         }
         for nth in nodes {
@@ -196,7 +195,7 @@ impl Stage {
     /// Returns the time from the kill until the node's shards have resumed.
     async fn fail_over(&mut self, nth: usize) -> Result<Duration, ClusterError> {
         let killed = Instant::now();
-        self.cluster.kill(nth).await?;
+        self.cluster.nodes.kill(nth);
         self.cluster.broken("its connections are gone").await?;
         self.cluster.connected("every shard is resumed", WELL_WITHIN).await?;
         let took = killed.elapsed();

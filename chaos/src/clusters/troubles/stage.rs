@@ -1,6 +1,6 @@
 //! Sets up the nodes, the simulators and the bots of a trial, and measures it.
 
-use std::{fs, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{fs, io, os::unix::process::CommandExt as _, path::Path, sync::Arc, time::Duration};
 
 use apolo::{
     ShardTotal,
@@ -9,6 +9,7 @@ use apolo::{
     simulator::{self, Simulator},
 };
 use futures_util::future::join_all;
+use harness::{http::post, nodes::name};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -19,10 +20,7 @@ use super::{
     warnings::{Cause, watch},
 };
 use crate::{
-    clusters::{
-        cluster::{Cluster, ClusterError, ClusterOptions, WELL_WITHIN},
-        nodes::ask,
-    },
+    clusters::cluster::{Cluster, ClusterError, ClusterOptions, WELL_WITHIN},
     powerloss::{Faults, Volume, VolumeOptions},
 };
 
@@ -96,7 +94,7 @@ impl Stage {
             })?;
             let fsync_stall = (trial.trouble == Trouble::SlowSyncsForm).then_some(SLOWEST_SYNC);
             volume.set_faults(Faults { fsync_stall, ..Faults::default() });
-            cluster.nodes.keep_data_in(nth, volume.path().join("data"));
+            cluster.nodes.data_dirs[nth] = volume.path().join("data");
             volumes.push(volume);
         }
         let direct_discord = Arc::new(Simulator::start(discord).await?);
@@ -118,7 +116,7 @@ impl Stage {
         sleep(BEFORE).await;
 
         // 2. The trouble comes and goes.
-        let names: Vec<_> = self.cluster.nodes.nodes.iter().map(|node| node.name.clone()).collect();
+        let names: Vec<_> = (0..trouble.nodes()).map(name).collect();
         let (cause, stop) = (Cause::of(trouble, self.roles, &names), self.load.stop.clone());
         let nodes = names.iter().zip(self.cluster.nodes.http_addresses());
         let watched = nodes.map(|(name, address)| watch(name, address, cause.as_ref(), &stop));
@@ -137,10 +135,10 @@ impl Stage {
             settle(&bot, &sent, &self.cluster.simulator, began),
             settle(&self.direct, &sent_direct, &self.direct_discord, began),
         );
-        let living = self.cluster.nodes.living().filter(|_| cause.is_some());
+        let living = self.cluster.nodes.running().filter(|_| cause.is_some());
         let named_after = living.map(|nth| said[nth].named_after).collect();
-        let children = self.cluster.nodes.nodes.iter_mut().filter_map(|node| node.child.as_mut());
-        let exits = children.filter_map(|child| child.try_wait().ok()?).count();
+        let exits =
+            (0..trouble.nodes()).filter_map(|nth| self.cluster.nodes.take_exit(nth)).count();
         let (leader, entry) = (&names[self.roles.leader], &names[self.roles.entry]);
         let mut warnings = vec![format!(
             "began at {}: {leader} leads, {entry} is the entry node",
@@ -180,30 +178,21 @@ impl Stage {
             let rich = view.nodes.iter().find(|node| node.shards > each).map(|node| &node.name);
             if let Some(row) = view.shards.iter().find(|row| row.node.as_ref() == rich) {
                 let path = format!("/api/v1/move/{}/{}", row.shard.0, poor.name);
-                ask(self.cluster.nodes.http_addresses()[0], "POST", &path).await;
+                post(self.cluster.nodes.addresses[0].http, &path).await;
             }
             sleep(LOOK_EVERY).await;
         }
     }
 
     pub(super) fn start_node(&mut self, nth: usize, program: &Path) -> io::Result<()> {
-        let mut command = self.cluster.nodes.command(nth, program)?;
-        if self.trial.trouble.nodes() == 1 {
-            command.arg("run").env_remove("APOLO_PEERS");
-        } else {
-            command.arg("join");
-        }
-        command
-            .env("APOLO_GATEWAY_ADDR", gateway_of(nth).to_string())
-            .env("APOLO_BOT_ADDR", "127.0.0.1:0")
-            .env("APOLO_DISCORD_ADDR", "127.0.0.1:0")
-            .envs(std::env::var_os("APOLO_LOG").map(|level| ("APOLO_LOG", level)));
+        program.clone_into(&mut self.cluster.nodes.program);
+        let mut command = self.cluster.nodes.node_command(nth);
+        command.envs(std::env::var_os("APOLO_LOG").map(|level| ("APOLO_LOG", level)));
         // A FUSE volume admits only the group that has mounted it.
         if self.volumes.is_empty() {
             command.gid(group_of(nth));
         }
-        self.cluster.nodes.nodes[nth].child = Some(command.spawn()?);
-        Ok(())
+        self.cluster.nodes.spawn(nth, command)
     }
 
     /// Waits until the cluster is whole, and writes the newest data format that its nodes read.
@@ -228,10 +217,9 @@ impl Stage {
 
     /// Starts a bot with one bot shard at the entry node, and waits until both bots have their guilds.
     async fn connect_bot(&self) -> Result<Bot, ClusterError> {
-        let probes = self.cluster.nodes.http_addresses().into_iter().enumerate();
-        let mut servers: Vec<_> = probes
-            .map(|(nth, probe)| Server { gateway: gateway_of(nth), probe: Some(probe) })
-            .collect();
+        let nodes = self.cluster.nodes.addresses.iter();
+        let mut servers: Vec<_> =
+            nodes.map(|it| Server { gateway: it.gateway, probe: Some(it.http) }).collect();
         servers.rotate_left(self.roles.entry);
         let bot = Bot::start(servers, 1);
         let loaded = || [&bot, &self.direct].iter().all(|bot| bot.arrivals().guilds >= GUILDS);
@@ -241,9 +229,11 @@ impl Stage {
 
     pub(super) fn copy_logs(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
-        for (nth, node) in self.cluster.nodes.nodes.iter().enumerate() {
-            let log = fs::read(self.cluster.nodes.log_of(nth)).unwrap_or_default();
-            fs::write(directory.join(&node.name).with_extension("log"), log)?;
+        for nth in 0..self.cluster.nodes.count() {
+            fs::write(
+                directory.join(name(nth)).with_extension("log"),
+                self.cluster.nodes.log(nth),
+            )?;
         }
         Ok(())
     }
@@ -263,10 +253,6 @@ async fn settle(bot: &Bot, sent: &[Sent], discord: &Simulator, began: UnixMillis
         sleep(LOOK_EVERY * 2).await;
     }
     Tally::new(sent, &bot.arrivals(), &discord.truth(), began)
-}
-
-fn gateway_of(nth: usize) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], 7_420 + nth as u16))
 }
 
 /// The Unix group of a node's process, by which the firewall knows its connections.

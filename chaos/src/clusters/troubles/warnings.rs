@@ -3,11 +3,11 @@
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use apolo::http::Readiness;
+use harness::http::read_json;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{Trouble, stage::Roles};
-use crate::clusters::nodes::read_json;
 
 const READ_EVERY: Duration = Duration::from_millis(500);
 

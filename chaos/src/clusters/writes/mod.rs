@@ -198,27 +198,29 @@ impl Rounds {
             self.acknowledged(writes).await?;
         }
         for nth in (0..nodes).filter(|nth| all || *nth == one) {
-            let child = self.cluster.nodes.nodes[nth].child.as_mut();
-            if let Some(status) = child.map(|it| it.try_wait()).transpose()?.flatten() {
-                let said = self.cluster.nodes.last_line(nth);
+            if let Some(status) = self.cluster.nodes.take_exit(nth) {
+                let said = self.cluster.last_line(nth);
                 self.report.ended.push(format!("node {}, {status}: {said}", nth + 1));
+            } else {
+                self.cluster.nodes.kill(nth);
             }
-            self.cluster.kill(nth).await?;
             self.report.kills += 1;
             self.report.kills_in_starts += usize::from(in_start);
             self.report.look(&self.cluster, nth)?;
         }
         for nth in (0..nodes).filter(|nth| all || *nth == one) {
-            self.cluster.nodes.start(nth)?;
+            self.cluster.run(nth)?;
         }
         Ok(())
     }
 
     /// Waits until a node has stored a snapshot, but only for a limited time.
     async fn snapshot(&mut self, nth: usize) {
-        let before = self.cluster.nodes.snapshot_at(nth);
+        let file = self.cluster.nodes.data_dirs[nth].join("snapshot");
+        let stored_at = || file.metadata().and_then(|it| it.modified()).ok();
+        let before = stored_at();
         let stored = async {
-            while self.cluster.nodes.snapshot_at(nth) == before {
+            while stored_at() == before {
                 sleep(LOOK_EVERY).await;
             }
         };
@@ -270,9 +272,12 @@ impl WritesReport {
     }
 
     fn look(&mut self, cluster: &Cluster, nth: usize) -> io::Result<()> {
-        let found = cluster.nodes.quarantined(nth)?.into_iter();
-        let kills = self.kills;
-        self.quarantined.extend(found.map(|it| format!("node {}, kill {kills}: {it}", nth + 1)));
+        for entry in std::fs::read_dir(&cluster.nodes.data_dirs[nth])? {
+            let found = entry?.file_name().display().to_string();
+            if found.starts_with("quarantine-") {
+                self.quarantined.push(format!("node {}, kill {}: {found}", nth + 1, self.kills));
+            }
+        }
         Ok(())
     }
 }

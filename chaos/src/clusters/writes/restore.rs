@@ -6,12 +6,10 @@ use apolo::{
     backup::read,
     state::kv::{RestoreId, RestorePlan, Restored},
 };
+use harness::{http::request, nodes::API_TOKEN};
 use tokio::time::{sleep, timeout};
 
-use super::super::{
-    linear::connection::Connection,
-    nodes::{API_TOKEN, request},
-};
+use super::super::linear::connection::Connection;
 
 /// The time limit of a restore, which includes the kills during it.
 const WITHIN: Duration = Duration::from_secs(40);

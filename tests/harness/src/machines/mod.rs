@@ -1,0 +1,241 @@
+//! Three machines with their own names, networks and copies of a real bot's folder, and users who keep writing.
+//!
+//! A test calls [`Machines::new`], [`Machines::form`] and [`Machines::keep_writing`]. It then gives a list of timed
+//! troubles to [`Machines::suffer`], and checks what the users have got.
+
+pub(crate) mod network;
+mod troubles;
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::symlink,
+    path::PathBuf,
+    process::{Command, Output},
+    sync::Arc,
+    time::Duration,
+};
+
+use apolo::{
+    ShardTotal,
+    api::CopiesView,
+    simulator::{Options, Simulator, world::EventKind},
+};
+use tokio::{sync::watch, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
+pub use troubles::Trouble;
+
+use crate::{
+    apolo,
+    discord::{happen, quiet_discord},
+    manual::root,
+    nodes::{Nodes, TOKEN},
+    said, until,
+};
+
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The library of the bot, which answers every message (`tests/libraries/answers.*`).
+#[derive(Clone, Copy, Debug)]
+pub enum Library {
+    DiscordJs,
+    DiscordPy,
+}
+
+impl Library {
+    /// Starts the bot in its folder.
+    pub const fn command(self) -> &'static str {
+        match self {
+            Self::DiscordJs => "node answers.mjs",
+            Self::DiscordPy => ".venv/bin/python answers.py",
+        }
+    }
+
+    /// The installer, the folder that it fills, and the bot's own file.
+    const fn parts(self) -> [&'static str; 3] {
+        match self {
+            Self::DiscordJs => ["npm", "node_modules", "answers.mjs"],
+            Self::DiscordPy => ["pip", ".venv", "answers.py"],
+        }
+    }
+}
+
+pub struct Machines {
+    pub nodes: Nodes,
+    library: Library,
+    /// The ids of all messages so far.
+    sent: watch::Sender<Vec<String>>,
+    users: Option<AbortOnDropHandle<()>>,
+}
+
+impl Machines {
+    /// Gives each machine the bot's folder, with its token in `.env`. No node runs yet.
+    ///
+    /// With `None`, the test has nothing more to do: it was skipped, or has just passed in a network of its own.
+    pub async fn new(library: Library) -> Option<Self> {
+        let [installer, packages, script] = library.parts();
+        (skips::installs(installer, "tests/libraries") && network::is_isolated()).then_some(())?;
+        let options = Options { addr: (network::OWN_HOST, 0).into(), ..quiet_discord() };
+        let shards = options.recommended_shards;
+        let discord = Simulator::start(options).await.expect("it starts");
+        let program = fs::canonicalize(apolo().get_program()).expect("it was built");
+        let mut nodes = Nodes::prepare(&program, discord, shards, 3).expect("a directory");
+        nodes.move_to_machines();
+        nodes.set("BOTS_OWN_TOKEN", TOKEN);
+        nodes.set("NPM_CONFIG_UPDATE_NOTIFIER", false);
+        let source = root().join("tests/libraries");
+        let package = serde_json::json!({ "scripts": { "start": library.command() } }).to_string();
+        for folder in (0..3).map(|nth| nodes.file(nth, "")) {
+            fs::create_dir(&folder).expect("a folder");
+            fs::copy(source.join(script), folder.join(script)).expect("a file");
+            symlink(source.join(packages), folder.join(packages)).expect("a link");
+            fs::write(folder.join("package.json"), &package).expect("a file");
+            fs::write(folder.join(".env"), format!("DISCORD_TOKEN={TOKEN}\n")).expect("a file");
+        }
+        Some(Self { nodes, library, sent: watch::Sender::default(), users: None })
+    }
+
+    pub fn folder(&self, nth: usize) -> PathBuf {
+        self.nodes.file(nth, "")
+    }
+
+    /// A command line of apolo, typed in the bot's folder. No word has a space.
+    pub fn typed(&self, nth: usize, line: &str) -> Command {
+        let mut command = self.nodes.command(nth);
+        command.args(line.strip_prefix("apolo ").expect("a command of apolo").split_whitespace());
+        command
+    }
+
+    /// Starts a command line that keeps running.
+    pub fn start(&mut self, nth: usize, line: &str) {
+        self.nodes.spawn(nth, self.typed(nth, line)).expect("it starts");
+    }
+
+    /// Runs a command line to its end.
+    pub fn run(&self, nth: usize, line: &str) -> Output {
+        self.typed(nth, line).output().expect("it starts")
+    }
+
+    /// The same, and returns what it has said. It must succeed.
+    pub fn succeed(&self, nth: usize, line: &str) -> String {
+        let output = self.run(nth, line);
+        assert!(output.status.success(), "{line}: {}", said(&output));
+        said(&output)
+    }
+
+    /// Copies the first machine's CA to the others.
+    pub fn share_ca(&self) {
+        for nth in [1, 2] {
+            let copied = Command::new("cp")
+                .arg("-a")
+                .args([self.folder(0).join("ca"), self.folder(nth)])
+                .status();
+            assert!(copied.expect("a command of every system").success());
+        }
+    }
+
+    /// Starts a new cluster that runs the bot, with these flags, and waits until the bot is ready.
+    pub async fn form(&mut self, flags: &str) {
+        self.succeed(0, "apolo ca create --ca-dir ca");
+        self.share_ca();
+        let settings = format!("{flags} -- {}", self.library.command());
+        self.nodes.settings = settings.split_whitespace().map(str::to_owned).collect();
+        (0..3).for_each(|nth| self.nodes.run(nth));
+        self.are_whole().await;
+    }
+
+    /// Stops a node with this signal. It must end with status 0.
+    pub async fn stop(&mut self, nth: usize, signal: &str) {
+        self.nodes.signal(nth, signal);
+        assert!(self.nodes.ended(nth).await.success());
+    }
+
+    /// From now on, users write a message at this interval.
+    pub fn keep_writing(&mut self, every: Duration) {
+        let (discord, sent) = (Arc::clone(&self.nodes.discord), self.sent.clone());
+        self.users = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            // The simulator knows a guild once its shard has connected. A bot without apolo has one shard.
+            let totals = [quiet_discord().recommended_shards, ShardTotal::ONE];
+            let mut guilds = Vec::new();
+            while guilds.is_empty() {
+                sleep(Duration::from_millis(10)).await;
+                for total in totals {
+                    guilds.extend(total.shards().flat_map(|shard| discord.guild_ids(shard, total)));
+                }
+            }
+            guilds.sort_unstable();
+            for guild in guilds.into_iter().cycle() {
+                sent.send_modify(|it| it.push(happen(&discord, guild, EventKind::MessageCreate)));
+                sleep(every).await;
+            }
+        })));
+    }
+
+    /// Waits until the bot answers a message that is written from now on.
+    pub async fn answers(&self) {
+        let from = self.sent.borrow().len();
+        let has_answered = async || {
+            let answered = self.answered();
+            self.sent.borrow()[from..].iter().any(|id| answered.contains(id))
+        };
+        until("the bot answers", has_answered).await;
+    }
+
+    /// Checks that every message so far gets an answer, and that each shard has identified once. Returns their number.
+    pub async fn assert_nothing_lost(&self) -> usize {
+        let sent: BTreeSet<_> = self.sent.borrow().iter().cloned().collect();
+        until("every message has an answer", async || self.answered().is_superset(&sent)).await;
+        assert_eq!(self.nodes.identifies_spent(), 0);
+        sent.len()
+    }
+
+    fn answered(&self) -> BTreeSet<String> {
+        (0..3).flat_map(|nth| self.reported(nth, "answered ")).collect()
+    }
+
+    /// The rest of each line of a machine's output that begins like this.
+    pub fn reported(&self, nth: usize, start: &str) -> Vec<String> {
+        self.nodes
+            .log(nth)
+            .lines()
+            .filter_map(|it| it.strip_prefix(start))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// The ids of the bot's processes on a machine that have got ready, and still run.
+    pub fn bots(&self, nth: usize) -> Vec<String> {
+        let runs = |pid: &String| fs::read_link(format!("/proc/{pid}/exe")).is_ok();
+        self.reported(nth, "ready ").into_iter().filter(runs).collect()
+    }
+
+    pub async fn copies(&self, nth: usize) -> Option<CopiesView> {
+        // Each answer costs the nodes processor time.
+        sleep(LOOK_EVERY).await;
+        self.nodes.view(nth).await?.gateway?.copies
+    }
+
+    /// The machine of each copy, once all are ready and none is moving, as this machine knows it.
+    pub async fn places(&self, nth: usize) -> Vec<usize> {
+        let mut seen = CopiesView::default();
+        let is_settled = async || {
+            seen = self.copies(nth).await.unwrap_or_default();
+            seen.ready > 0 && seen.ready == seen.wanted && seen.rows.len() == seen.ready as usize
+        };
+        until("all copies are ready", is_settled).await;
+        seen.rows.iter().filter_map(|row| self.nodes.index_of(&row.node)).collect()
+    }
+
+    /// Waits until the cluster can lose any machine.
+    pub async fn are_whole(&self) {
+        let can_move = |it: CopiesView| it.hosts.len() == 3 && it.ready == it.wanted;
+        let is_whole = async || {
+            let mut is_whole = true;
+            for nth in 0..3 {
+                is_whole = is_whole && self.copies(nth).await.is_some_and(can_move);
+            }
+            is_whole && self.nodes.is_whole().await
+        };
+        until("the cluster is whole", is_whole).await;
+    }
+}
