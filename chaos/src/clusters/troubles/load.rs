@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{bot::event_id, tally::Sent};
 
 /// The other events are messages. Each command costs a request, so their number does not grow with the rate.
-const COMMANDS_PER_SECOND: u64 = 12;
+pub(super) const COMMANDS_PER_SECOND: u64 = 12;
 
 /// The longest trouble for which the simulator can store all answers, with a minute to spare.
 pub const SECONDS_MAX: u64 = RECORDS_MAX as u64 / COMMANDS_PER_SECOND - 60;

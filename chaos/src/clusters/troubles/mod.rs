@@ -6,12 +6,13 @@
 //! ```
 //!
 //! A trial is a process in its own network and mount namespaces. It sets up a `stage`, lets `cause` make the trouble,
-//! and reads the nodes' `warnings` meanwhile. `outcome` compares the result with the row's goal.
+//! and reads the nodes' `warnings` meanwhile. `outcome` compares the result with the row's `limits`.
 
 mod bot;
 mod busy;
 mod cause;
 mod delay;
+mod limits;
 mod load;
 mod outcome;
 mod stage;

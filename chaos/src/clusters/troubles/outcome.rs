@@ -4,13 +4,15 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Trouble, cause::Observed, tally::Tally};
+use super::{
+    Trouble,
+    cause::Observed,
+    limits::{Loss, SLOW_FAILOVER_SECONDS, losses},
+    tally::Tally,
+};
 
 /// How soon every node's status must name the cause.
 const NAMED_WITHIN: Duration = Duration::from_secs(10);
-
-/// The two pauses do not end at the same instant, so this many more commands may be late than for the direct bot.
-const AS_DIRECT_BUT_FOR: usize = 2;
 
 /// More attempts to connect than this, for each shard and minute, are a storm.
 const ATTEMPTS_MAX: f64 = 30.0;
@@ -27,6 +29,7 @@ pub struct Outcome {
     pub rate: u64,
     /// The nodes' roles, and then each warning with its node and time. A star marks those that name the cause.
     pub warnings: Vec<String>,
+    pub(super) lasts: Duration,
     pub(super) bot: Tally,
     pub(super) direct: Tally,
     pub(super) observed: Observed,
@@ -44,9 +47,11 @@ impl Outcome {
         let (bot, took) = (&self.bot, self.observed.took);
         let (name, value, limit_ms) = match self.trouble {
             T::SlowSyncsForm => ("formed in", took, None),
-            T::SlowSyncsKill | T::FollowerLink | T::LeaderLink => {
-                ("longest wait", bot.delays[2].max(bot.silence), Some(6_000))
-            }
+            T::SlowSyncsKill | T::FollowerLink | T::LeaderLink => (
+                "longest wait",
+                bot.delays[2].max(bot.silence),
+                Some(SLOW_FAILOVER_SECONDS * 1_000),
+            ),
             T::EntryDiscord => ("answers fail", bot.answers_failed_for, Some(10_000)),
             T::FollowerDiscord => ("silent for", bot.silence, Some(20_000)),
             T::EntryAlone => ("held for", bot.silence, Some(8_000)),
@@ -57,55 +62,41 @@ impl Outcome {
         (name, value, limit_ms.map(Duration::from_millis))
     }
 
-    /// The parts of the goal that were missed.
+    /// The parts of the goal that were missed. A loss within a known limit is none.
     #[must_use]
-    pub fn misses(&self) -> Vec<&'static str> {
+    pub fn misses(&self) -> Vec<String> {
         use Trouble as T;
         let (bot, (figure, value, limit)) = (&self.bot, self.figure());
-        let messages = ("messages lost", bot.lost_messages == 0);
-        let commands = ("commands lost", bot.lost_commands == 0);
-        let sessions = ("identifies", bot.identifies == 0);
-        let mut goals = match self.trouble {
-            T::FollowerDisk
-            | T::LeaderDisk
-            | T::AllDisks
-            | T::RoundTrip80
-            | T::RoundTrip150
-            | T::Lossy
-            | T::SlowSyncsForm
-            | T::DiskFull => {
-                let share = bot.percent(bot.reached.min(bot.answered));
-                vec![("below 99 %", share >= 99.0), messages, sessions]
-            }
-            T::SlowSyncsKill | T::FollowerLink | T::LeaderLink => vec![messages],
-            // A bot that gets no commands has no answers that could fail.
-            T::EntryDiscord => vec![("no answers", bot.percent(bot.answered) >= 25.0)],
-            T::FollowerDiscord | T::EntryAlone => Vec::new(),
-            T::EntryPause => {
-                let late = |tally: &Tally| tally.commands - tally.reached;
-                vec![
-                    ("below direct", late(bot) <= late(&self.direct) + AS_DIRECT_BUT_FOR),
-                    messages,
-                ]
-            }
-            T::NoQuorum | T::KillFollower | T::KillLeader => vec![messages, sessions],
-            T::DiscordRefuses => {
-                vec![("storm", self.observed.attempts.is_some_and(|it| it <= ATTEMPTS_MAX))]
-            }
-            T::RestartAll => vec![sessions, ("no events", bot.reached * 4 >= bot.commands)],
-            T::Upgrade | T::Deploy => {
-                vec![messages, commands, sessions, ("repeats", bot.repeated == 0)]
-            }
-            T::Busy => vec![commands],
-        };
-        goals.extend([
+        let is_planned = matches!(self.trouble, T::Upgrade | T::Deploy);
+        let goals = [
             (figure, limit.is_none_or(|limit| value <= limit)),
+            ("lost commands", bot.lost_commands == 0 || !(is_planned || self.trouble == T::Busy)),
+            ("repeats", bot.repeated == 0 || !is_planned),
+            ("storm", self.observed.attempts.is_none_or(|it| it <= ATTEMPTS_MAX)),
+            ("no commands were sent", bot.commands > 0),
             ("machine overloaded", self.direct.delays[0] <= DIRECT_MEDIAN_MAX),
             ("double answer", bot.answered_twice == 0),
             ("a node exited", self.exits == 0),
             ("status", self.named_after.iter().all(|it| it.is_some_and(|it| it <= NAMED_WITHIN))),
-        ]);
-        goals.into_iter().filter(|(_, holds)| !holds).map(|(miss, _)| miss).collect()
+        ];
+        let others = goals.into_iter().filter(|(_, holds)| !holds).map(|(miss, _)| miss.to_owned());
+        self.losses_above(Loss::limit).into_iter().chain(others).collect()
+    }
+
+    fn losses_above(&self, bound: fn(Loss) -> usize) -> Vec<String> {
+        let all = losses(self.trouble, (self.rate, self.lasts), &self.bot, &self.direct);
+        let above = all.into_iter().filter(|loss| loss.count > bound(*loss));
+        above
+            .map(|loss| format!("{} {} (at most {})", loss.name, loss.count, loss.limit()))
+            .collect()
+    }
+
+    fn verdict(&self) -> String {
+        match (self.misses().as_slice(), self.losses_above(|loss| loss.goal).as_slice()) {
+            ([], []) => "met".to_owned(),
+            ([], known) => format!("known limit: {}", known.join(", ")),
+            (misses, _) => format!("MISSED: {}", misses.join(", ")),
+        }
     }
 
     /// When the last node named the cause, or how many did.
@@ -152,10 +143,55 @@ impl fmt::Display for Outcome {
         if let Some((from, to)) = self.observed.formats {
             write!(f, ", format {from} to {to}")?;
         }
-        match self.misses().as_slice() {
-            [] => writeln!(f, "; met")?,
-            misses => writeln!(f, "; MISSED: {}", misses.join(", "))?,
-        }
+        writeln!(f, "; {}", self.verdict())?;
         write!(f, "{:<23} {}", "  direct", self.direct)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum as _;
+
+    use super::*;
+
+    /// The verdict on 420 commands.
+    fn verdict(
+        trouble: Trouble,
+        rate: u64,
+        [lost_messages, late, identifies]: [usize; 3],
+    ) -> String {
+        let direct = Tally { commands: 420, reached: 420, answered: 420, ..Tally::default() };
+        let bot = Tally { answered: 420 - late, lost_messages, identifies, ..direct };
+        let (observed, warnings, named_after) = Default::default();
+        let lasts = trouble.lasts(None);
+        Outcome { trouble, rate, warnings, lasts, bot, direct, observed, named_after, exits: 0 }
+            .verdict()
+    }
+
+    #[test]
+    fn every_row_limits_messages_commands_and_identifies_at_both_rates() {
+        for (&trouble, rate) in
+            Trouble::value_variants().iter().flat_map(|it| [(it, 50), (it, 2_000)])
+        {
+            assert_eq!(verdict(trouble, rate, [0; 3]), "met");
+            for loss in [[11_000, 0, 0], [0, 380, 0], [0, 0, 2]] {
+                assert!(verdict(trouble, rate, loss).starts_with("MISSED"), "{trouble}: {loss:?}");
+            }
+            assert_ne!(verdict(trouble, rate, [1, 0, 0]), "met");
+        }
+    }
+
+    #[test]
+    fn a_loss_that_the_trouble_forces_is_a_known_limit_and_any_other_a_miss() {
+        let (forced, avoidable) = (Trouble::NoQuorum, Trouble::FollowerDiscord);
+
+        assert_eq!(
+            verdict(forced, 50, [0, 324, 0]),
+            "known limit: late commands 324 (at most 360)"
+        );
+        assert_eq!(
+            verdict(avoidable, 2_000, [9_357, 56, 1]),
+            "MISSED: lost messages 9357 (at most 0), identifies 1 (at most 0)"
+        );
     }
 }

@@ -27,7 +27,7 @@ use crate::{
 const GUILDS: u64 = 60;
 
 /// The events that Discord keeps for a RESUME of a large shard.
-const REPLAYED_MAX: usize = 3_500;
+pub(super) const REPLAYED_MAX: usize = 3_500;
 
 /// So much that no node warns of its free space. Only what is written takes memory.
 pub(super) const VOLUME_BYTES: u64 = 8 << 30;
@@ -106,7 +106,7 @@ impl Stage {
 
     pub(super) async fn measure(&mut self) -> Result<Outcome, ClusterError> {
         // 1. Events flow through a healthy cluster.
-        let Trial { trouble, rate, .. } = self.trial;
+        let Trial { trouble, rate, lasts, .. } = self.trial;
         self.form().await?;
         let mut bot = self.connect_bot().await?;
         let [sent, sent_direct] = [&self.cluster.simulator, &self.direct_discord].map(|discord| {
@@ -145,7 +145,7 @@ impl Stage {
             time_of_day(began)
         )];
         warnings.extend(said.into_iter().flat_map(|node| node.texts));
-        Ok(Outcome { trouble, rate, warnings, bot, direct, observed, named_after, exits })
+        Ok(Outcome { trouble, rate, lasts, warnings, bot, direct, observed, named_after, exits })
     }
 
     /// Starts the nodes, and gives each the same number of shards.

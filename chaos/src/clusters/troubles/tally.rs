@@ -111,6 +111,11 @@ impl Tally {
         }
     }
 
+    /// Commands that reached the bot too late or never, or whose answer did.
+    pub(super) fn late_commands(&self) -> usize {
+        self.commands - self.reached.min(self.answered)
+    }
+
     /// `count` as a percentage of all commands.
     pub(super) fn percent(&self, count: usize) -> f64 {
         100.0 * count as f64 / self.commands.max(1) as f64
