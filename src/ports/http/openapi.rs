@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_to_a_schema() {
+    fn every_reference_leads_to_a_component() {
         let document = document();
 
         for rest in DOCUMENT.split("\"$ref\": \"#").skip(1) {
