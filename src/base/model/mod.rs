@@ -18,7 +18,6 @@ mod id;
 mod identify_fields;
 mod json_scan;
 mod panic;
-mod poison;
 mod profile;
 mod secret;
 mod session;
@@ -47,8 +46,7 @@ pub use id::{
 #[doc(hidden)]
 pub use identify_fields::IdentifyFields;
 pub(crate) use json_scan::{data_within, field_of, fields_of};
-pub(crate) use panic::panic_text;
-pub(crate) use poison::Unpoisoned;
+pub(crate) use panic::{Unpoisoned, panic_text};
 pub use profile::{NoProfile, Profile};
 pub use secret::Token;
 pub use session::{Checkpoint, Sequence, Session, SessionId, SessionNumber};

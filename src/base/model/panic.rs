@@ -1,11 +1,26 @@
-//! Reads the message of a panic.
+//! What a panic leaves behind: its message, and the locks that its thread has held.
 
-use std::any::Any;
+use std::{
+    any::Any,
+    sync::{LockResult, PoisonError},
+};
 
 /// The message of a caught panic.
 pub(crate) fn panic_text(payload: &(dyn Any + Send)) -> &str {
     let text = payload.downcast_ref::<&str>().copied();
     text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("(no text)")
+}
+
+/// Takes a lock even if a thread has panicked while it held it. A panic in apolo's own code ends the node, which still
+/// needs its locks to stop.
+pub(crate) trait Unpoisoned<T> {
+    fn unpoisoned(self) -> T;
+}
+
+impl<T> Unpoisoned<T> for LockResult<T> {
+    fn unpoisoned(self) -> T {
+        self.unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[cfg(test)]

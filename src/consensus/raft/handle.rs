@@ -1,4 +1,4 @@
-//! The handle of a running Raft node: its state, its leadership and its health.
+//! The handle of a running Raft node: its state, linearizable reads, its leadership and its health.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,13 +7,15 @@ use std::{
     time::Duration,
 };
 
-use openraft::{Instant as _, Raft, async_runtime::watch::WatchReceiver as _};
-use tokio::{sync::watch, time::Instant};
-
-use crate::{
-    base::model::{Format, NodeId, Unpoisoned as _},
-    consensus::state::State,
-    consensus::store::Pulse,
+use openraft::{
+    Instant as _, Raft,
+    async_runtime::watch::WatchReceiver as _,
+    errors::{LinearizableReadError, RaftError},
+    raft::ReadPolicy,
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{
@@ -26,10 +28,13 @@ use super::{
     log::Tail,
     machine::Machine,
     members::ClusterMembers,
-    network::PeerNetwork,
-    propose::ProposalPlaces,
+    network::{PeerNetwork, READ_INDEX_WITHIN},
+    propose::{FIND_LEADER_EVERY, PROPOSE_WITHIN, ProposalPlaces},
     types::Types,
 };
+use crate::base::model::{Format, LogIndex, NodeId, Unpoisoned as _};
+use crate::consensus::state::State;
+use crate::consensus::store::Pulse;
 
 /// A running Raft node. Clones refer to the same node.
 #[derive(Clone)]
@@ -230,6 +235,79 @@ impl RaftHandle {
     pub async fn shutdown(&self) {
         // This only reports a panic of the core, which `fatal` has reported already.
         let _joined = self.raft.shutdown().await;
+    }
+
+    /// Whether this node's writes wait for room on its disk.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.pulse.is_full()
+    }
+
+    /// Why nothing can be committed, if this node is the only voter and its disk is the cause.
+    pub(crate) fn blocking_disk(&self) -> Option<&'static str> {
+        let cause = if self.is_disk_full() {
+            "the node's disk is full"
+        } else if self.write_under_way()? >= PROPOSE_WITHIN {
+            "the node's disk does not answer"
+        } else {
+            return None;
+        };
+        self.members.borrow().voters.iter().eq([&self.node]).then_some(cause)
+    }
+
+    /// Waits until this node's [`states`](Self::states) contain everything that was committed before this call. For
+    /// that, the leader confirms with a quorum that it still leads, and names its read index. This node then waits
+    /// until it has applied that entry. Nothing is written to the log.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError::NotLeader`] if no leader has answered before the deadline, or if this node has not caught up by
+    /// then.
+    pub async fn catch_up(&self, deadline: Instant) -> Result<(), ProposeError> {
+        loop {
+            let mut leadership = self.leadership_from_now();
+            let leader = match self.read_index_here().await {
+                Ok(index) => return self.applied(index, deadline).await,
+                Err(leader) => leader.filter(|leader| *leader != self.id()),
+            };
+            if let Some(leader) = leader {
+                let index = tokio::select! {
+                    biased;
+                    index = self.network().ask_read_index(self.id(), leader) => index,
+                    () = self.superseded(leader, &mut leadership) => None,
+                };
+                if let Some(index) = index {
+                    return self.applied(index, deadline).await;
+                }
+            }
+            if Instant::now() >= deadline {
+                return Err(ProposeError::NotLeader { leader });
+            }
+            sleep(FIND_LEADER_EVERY).await;
+        }
+    }
+
+    /// The read index, if this node leads. Otherwise the error contains the leader, if it is known.
+    pub(super) async fn read_index_here(&self) -> Result<LogIndex, Option<NodeId>> {
+        if let Leadership::Following { leader: Some(leader) } = *self.leadership().borrow() {
+            return Err(Some(leader));
+        }
+        let read = self.raft().get_read_linearizer(ReadPolicy::ReadIndex);
+        match timeout(READ_INDEX_WITHIN, read).await {
+            Ok(Ok(linearizer)) => Ok(LogIndex(linearizer.read_log_id().index())),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
+                Err(to.leader_id)
+            }
+            _ => Err(None),
+        }
+    }
+
+    async fn applied(&self, index: LogIndex, deadline: Instant) -> Result<(), ProposeError> {
+        let mut states = self.states();
+        let seen = states.wait_for(|state| state.applied() >= index);
+        match timeout_at(deadline, seen).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(ProposeError::NotLeader { leader: None }),
+        }
     }
 }
 

@@ -20,13 +20,9 @@
 
 mod beat;
 mod codec;
-mod config;
-mod disk;
 mod durable;
 mod elections;
-mod electorate;
 mod error;
-mod forwarding;
 mod handle;
 mod leader_clock;
 mod leadership;
@@ -38,7 +34,6 @@ mod network;
 mod propose;
 mod proposer;
 mod reach;
-mod reading;
 mod recover;
 mod standing;
 mod start;
@@ -50,11 +45,11 @@ mod types;
 pub(crate) use network::fuzz;
 
 pub(crate) use beat::Beat;
-pub(crate) use electorate::{Electorate, MembershipId};
 pub use error::{FormError, ProposeError, RaftStartError};
 pub use handle::{AcknowledgedRound, RaftHandle};
 pub use leadership::{Leadership, RaftFailure};
 pub use members::{ChangeError, ClusterMembers};
+pub(crate) use members::{Electorate, MembershipId};
 pub(crate) use proposer::Proposer;
 pub use reach::VoterReach;
 pub(crate) use recover::stored_state;

@@ -1,6 +1,6 @@
-//! The only way to change the state: proposes commands, which the leader writes into the log.
+//! The only way to change the state: proposes commands. A follower forwards them to the leader, which logs them.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use openraft::{
     errors::{ClientWriteError, RaftError},
@@ -8,17 +8,18 @@ use openraft::{
     vote::leader_id_std::CommittedLeaderId,
 };
 use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, timeout},
+    sync::{Semaphore, watch},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{
     error::{COMMAND_BYTES_MAX, IN_FLIGHT_MAX, ProposeError},
     handle::RaftHandle,
     leadership::Leadership,
+    network::ForwardError,
     types::{Proposal, Types},
 };
-use crate::base::model::{LogIndex, UnixMillis};
+use crate::base::model::{LogIndex, NodeId, UnixMillis};
 use crate::consensus::state::{Command, Outcome, encode_command};
 
 /// How long a proposal may take. This is enough for several elections.
@@ -200,6 +201,74 @@ impl RaftHandle {
             Err(_) => Err(ProposeError::Unknown { why: "raft dropped it" }),
         }
     }
+
+    /// Sends a command to the leader, and waits until this node has applied it. Returns `None` if `leader` does not
+    /// lead or can't be reached; then nothing was proposed.
+    pub(super) async fn forward(
+        &self,
+        leader: NodeId,
+        command: &Command,
+        deadline: Instant,
+        mut leadership: watch::Receiver<Leadership>,
+    ) -> Result<Option<Outcome>, ProposeError> {
+        let Ok(Ok(_slot)) = timeout_at(deadline, self.places.forwards.acquire()).await else {
+            return Err(ProposeError::Overloaded);
+        };
+        let left = deadline.saturating_duration_since(Instant::now());
+        let answer = tokio::select! {
+            biased;
+            answer = self.network().forward(leader, command, left) => answer,
+            () = self.superseded(leader, &mut leadership) => Err(ForwardError::Unknown),
+        };
+        match answer {
+            Ok((index, outcome)) => {
+                let mut states = self.states();
+                let seen = states.wait_for(|state| state.applied() >= index);
+                match timeout_at(deadline, seen).await {
+                    Ok(Ok(_)) => Ok(Some(outcome)),
+                    _ => Err(ProposeError::Unknown {
+                        why: "it is committed, but this node is behind",
+                    }),
+                }
+            }
+            Err(ForwardError::NotLeader | ForwardError::Unreachable) => Ok(None),
+            Err(ForwardError::Overloaded) => Err(ProposeError::Overloaded),
+            Err(ForwardError::Unknown) => {
+                Err(ProposeError::Unknown { why: "the leader did not answer" })
+            }
+        }
+    }
+
+    /// Waits until a node other than `leader` leads. The caller can then stop waiting for an answer from `leader`.
+    ///
+    /// `leadership` must date from before `leader` was named, so that no change is missed. A leader that hands over its
+    /// leadership may still answer for a moment, so this waits a little longer than the change itself.
+    pub(super) async fn superseded(
+        &self,
+        leader: NodeId,
+        leadership: &mut watch::Receiver<Leadership>,
+    ) {
+        let yields_within = self.elections.silence / 2;
+        loop {
+            if leadership.changed().await.is_err() {
+                // The node is stopping. The callers have their own deadlines.
+                pending::<()>().await;
+            }
+            if is_another(&leadership.borrow_and_update(), leader) {
+                sleep(yields_within).await;
+                if is_another(&leadership.borrow_and_update(), leader) {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// A view of the leadership that reports only changes from now on.
+    pub(super) fn leadership_from_now(&self) -> watch::Receiver<Leadership> {
+        let mut leadership = self.leadership();
+        leadership.mark_unchanged();
+        leadership
+    }
 }
 
 fn refused(error: &ClientWriteError<Types>) -> ProposeError {
@@ -213,5 +282,12 @@ fn refused(error: &ClientWriteError<Types>) -> ProposeError {
         ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {
             ProposeError::Unknown { why: "raft treated it as a membership change" }
         }
+    }
+}
+
+fn is_another(now: &Leadership, leader: NodeId) -> bool {
+    match now {
+        Leadership::Leading { .. } => true,
+        Leadership::Following { leader: known } => known.is_some_and(|known| known != leader),
     }
 }

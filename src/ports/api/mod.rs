@@ -14,7 +14,6 @@ mod gateway;
 mod job_errors;
 mod jobs;
 mod kv;
-mod kv_write;
 mod notes;
 mod paths;
 mod ready;

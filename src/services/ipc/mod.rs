@@ -16,7 +16,7 @@
 //! A message for one receiver, from the call to the answer:
 //!
 //! 1. `client` encodes the data, reserves room, and waits for a slot at the receiver (`client/slots.rs`).
-//! 2. `client/first_attempt.rs` finds the receiver's node in the replicated state (`route.rs`). On this node it calls
+//! 2. `client/attempt.rs` finds the receiver's node in the replicated state (`route.rs`). On this node it calls
 //!    `local.rs`. Otherwise it sends the message over a stream that many callers share (`shared_stream`).
 //! 3. If that brings no answer, `client/delivery.rs` makes further attempts until the deadline. `client/progress`
 //!    tracks how far the message has come for each receiver, and `client/attempt.rs` sends request frames (`wire.rs`).

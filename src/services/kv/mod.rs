@@ -20,12 +20,10 @@
 //! To use it, call [`Kv::new`] and run the returned future. Then call [`Kv::namespace`], and read and write through the
 //! [`Namespace`].
 
-mod change;
 mod error;
 mod leaderboard;
 mod lock;
 mod namespace;
-mod reader;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -58,12 +56,10 @@ use crate::base::model::{BootEpoch, NodeId};
 use crate::consensus::lease::Clock;
 use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::{
-    Command, State,
-    kv::{KvBatch, KvOperation, KvOutcome},
+    Command, Outcome, State,
+    kv::{BATCH_BYTES_MAX, BATCH_OPS_MAX, BatchSender, KvBatch, KvOperation, KvOutcome},
 };
-use crate::services::batcher::{BatchQueue, DueWork};
-
-use reader::{READS_MAX, Read};
+use crate::services::batcher::{BatchQueue, BatchedChange, DueWork, SubmitError};
 
 /// The most operations that may wait on one node. This is one batch of small operations, or at most 16 MiB with the
 /// longest values.
@@ -118,8 +114,8 @@ impl Kv {
         let running = Box::pin(async move {
             tokio::join!(
                 batcher.run(),
-                reader::run(raft.clone(), to_read),
-                EXPIRY.run(raft.clone()),
+                serve_reads(raft.clone(), to_read),
+                EXPIRY.run(raft.clone())
             )
         });
         let running = async move {
@@ -183,6 +179,72 @@ impl Kv {
             Ok(Ok(state)) => state,
             Ok(Err(_)) => Err(KvError::Stopped),
             Err(_) => Err(KvError::Unavailable),
+        }
+    }
+}
+
+impl BatchedChange for KvOperation {
+    type Outcome = KvOutcome;
+    const WEIGHT_MAX: usize = BATCH_OPS_MAX;
+    const BYTES_MAX: usize = BATCH_BYTES_MAX;
+
+    fn bytes(&self) -> usize {
+        self.bytes()
+    }
+
+    fn command(sent: BatchSender, ops: Vec<Self>) -> Command {
+        Command::Kv(KvBatch { sent: Some(sent), now_ms: 0, ops })
+    }
+
+    fn outcomes(outcome: Outcome) -> Option<Vec<KvOutcome>> {
+        if let Outcome::User(outcomes) = outcome { Some(outcomes) } else { None }
+    }
+
+    /// Releases a lock that was acquired for a caller that had given up.
+    fn undo(self, outcome: &KvOutcome) -> Option<Self> {
+        match (self, outcome) {
+            (Self::Acquire { path, .. }, KvOutcome::Held { token }) => {
+                Some(Self::Release { path, token: *token })
+            }
+            _ => None,
+        }
+    }
+}
+
+impl From<SubmitError> for KvError {
+    fn from(error: SubmitError) -> Self {
+        match error {
+            SubmitError::Unavailable => Self::Unavailable,
+            SubmitError::InDoubt => Self::InDoubt,
+            SubmitError::Busy => Self::Busy,
+            SubmitError::Stopped => Self::Stopped,
+        }
+    }
+}
+
+/// The most reads that may wait on one node. One request serves all of them, so this many can wait only if no leader
+/// answers.
+const READS_MAX: usize = 1_024;
+
+/// How long to search for a leader. This is enough for several elections.
+const FIND_WITHIN: Duration = Duration::from_secs(5);
+
+/// The channel for the result of a read.
+type Read = oneshot::Sender<Result<Arc<State>, KvError>>;
+
+/// Serves reads until all senders are dropped.
+async fn serve_reads(raft: RaftHandle, mut inbox: mpsc::Receiver<Read>) {
+    let mut waiting = Vec::new();
+    // All of these reads began before the leader is asked, so its answer is valid for each of them.
+    while inbox.recv_many(&mut waiting, READS_MAX).await > 0 {
+        let caught_up = raft.catch_up(Instant::now() + FIND_WITHIN).await;
+        let state = match caught_up {
+            Ok(()) => Ok(Arc::clone(&raft.states().borrow())),
+            Err(_) => Err(KvError::Unavailable),
+        };
+        for read in waiting.drain(..) {
+            // The caller may have given up.
+            let _ = read.send(state.clone());
         }
     }
 }

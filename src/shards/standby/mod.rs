@@ -15,13 +15,15 @@
 //! Order of calls: [`Copies::new`] starts to serve other nodes. [`Copies::arrange`] is called with every report, and
 //! chooses the standbys. [`Copies::fetch`] is called when a shard has come here and its copy is incomplete.
 //! [`Copies::linger`] is called when the node stops.
+//!
+//! A new owner resumes at once, so its checkpoint soon passes every other copy. If it stopped too before it had the
+//! guilds, no copy would fit any more, and the shard would need a survey.
 
 mod choose;
 mod fetch;
 mod give;
 mod intake;
 mod keep;
-mod linger;
 mod message;
 mod sending;
 
@@ -31,13 +33,15 @@ pub(crate) use message::fuzz;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
+use futures_util::future::join_all;
 use metrics::gauge;
 use tokio::{
     runtime,
     sync::{Semaphore, watch},
-    time::Instant,
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -45,10 +49,9 @@ use crate::base::model::{NodeId, SessionId, ShardId};
 use crate::base::vital::vital;
 use crate::consensus::state::{Drain, NodePresence, State};
 use crate::consensus::transport::Transport;
-use crate::discord::guilds::{GuildReader, Guilds};
-
+use crate::discord::guilds::{CopyPosition, GuildReader, Guilds};
 use choose::standby;
-use fetch::CopyFetcher;
+use fetch::{CopyFetcher, ask_reaches};
 use give::CopySender;
 
 /// How many copies are fetched at the same time. Two are enough, because a copy takes a fraction of a second, and there
@@ -75,6 +78,12 @@ struct Standby {
     complete: watch::Receiver<usize>,
     _sending: AbortOnDropHandle<()>,
 }
+
+/// How long a stop waits. A fetch usually takes a fraction of a second.
+const LINGER_MAX: Duration = Duration::from_secs(3);
+
+/// How often an owner is asked whether it has its copies.
+const ASK_EVERY: Duration = Duration::from_millis(50);
 
 impl Copies {
     /// Also starts to serve the requests of other nodes.
@@ -156,5 +165,47 @@ impl Copies {
         let present =
             state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
         present.map(|(id, _)| *id).filter(|id| *id != self.me).collect()
+    }
+
+    /// Waits until no other node needs a copy from this one.
+    pub(crate) fn linger(&self) -> impl Future<Output = ()> + use<> {
+        let state = Arc::clone(&self.states.borrow());
+        let owners = self.others(&state).into_iter().map(|owner| {
+            wait_for_owner(self.guilds.clone(), self.transport.clone(), owner, needs(&state, owner))
+        });
+        let owners = join_all(owners.collect::<Vec<_>>());
+        async move { drop(timeout(LINGER_MAX, owners).await) }
+    }
+}
+
+/// How far the copies of a node's shards have to reach.
+fn needs(state: &State, owner: NodeId) -> Vec<(ShardId, CopyPosition)> {
+    let needs = state.all_owned_by(owner).filter_map(|(id, shard)| {
+        let (session, position) = (shard.session()?.id.clone(), shard.checkpoint().sequence);
+        Some((state.key_of(id), CopyPosition { session, position }))
+    });
+    needs.collect()
+}
+
+async fn wait_for_owner(
+    guilds: Guilds,
+    transport: Transport,
+    owner: NodeId,
+    mut needs: Vec<(ShardId, CopyPosition)>,
+) {
+    while !needs.is_empty() && transport.connected().iter().any(|peer| peer.node == owner) {
+        let shards = needs.iter().map(|(shard, _)| *shard).collect();
+        let Some(reaches) = ask_reaches(&transport, owner, shards).await else { return };
+        for (shard, need) in std::mem::take(&mut needs) {
+            let has_it = reaches.iter().any(|(id, reach)| {
+                *id == shard && reach.session == need.session && reach.position >= need.position
+            });
+            if !has_it && guilds.held(shard).await.is_some_and(|own| own.session == need.session) {
+                needs.push((shard, need));
+            }
+        }
+        if !needs.is_empty() {
+            sleep(ASK_EVERY).await;
+        }
     }
 }

@@ -1,6 +1,9 @@
-//! All kinds of events: Discord's name, how often they happen, and which intents include them.
+//! All kinds of events: Discord's name, how often they happen, which intents include them, and the choice of the next.
 
+use rand::RngExt as _;
 use twilight_model::gateway::Intents;
+
+use super::snowflake::Random;
 
 /// The table of kinds: variant, name, weight, intents.
 macro_rules! kinds {
@@ -154,6 +157,43 @@ impl EventKind {
         self as u32 > Self::MessageCreate as u32
             && self as u32 <= Self::MessagePollVoteRemove as u32
             && self as u32 != Self::TypingStart as u32
+    }
+}
+
+/// The kinds that can happen, with their cumulated weights.
+#[derive(Debug)]
+pub(super) struct Mix {
+    wanted: u64,
+    sums: Box<[(u32, EventKind)]>,
+}
+
+impl Mix {
+    /// The kinds that can happen on a shard, and that a session with the intents `wanted` gets.
+    pub(super) fn new(first_shard: bool, wanted: u64) -> Self {
+        let mut sum = 0;
+        let sums = EventKind::ALL
+            .iter()
+            .copied()
+            .filter(|kind| kind.weight() > 0 && kind.reaches(wanted))
+            .filter(|kind| first_shard || !kind.is_direct())
+            .map(|kind| {
+                sum += kind.weight();
+                (sum, kind)
+            })
+            .collect();
+        Self { wanted, sums }
+    }
+
+    /// The intents that it was made for.
+    pub(super) const fn wanted(&self) -> u64 {
+        self.wanted
+    }
+
+    /// Draws the next kind. There always is one, because `USER_UPDATE` needs no intent.
+    pub(super) fn draw(&self, random: &mut Random) -> EventKind {
+        let Some(&(total, _)) = self.sums.last() else { return EventKind::UserUpdate };
+        let target = random.random_range(0..total);
+        self.sums[self.sums.partition_point(|(sum, _)| *sum <= target)].1
     }
 }
 

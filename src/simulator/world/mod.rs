@@ -32,7 +32,6 @@ mod kind;
 mod lists;
 mod lookup;
 mod members;
-mod mix;
 mod names;
 mod payload;
 mod population;

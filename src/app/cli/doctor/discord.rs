@@ -1,8 +1,11 @@
-//! Checks that need Discord's API: the token, the intents, the number of shards, today's identifies and the clock.
+//! Checks that need Discord: the token, the intents, the number of shards, today's identifies, the clock, and the way
+//! to the gateway as far as HELLO.
 
 use std::time::Duration;
 
 use reqwest::header::DATE;
+use tokio::time::Instant;
+use url::Url;
 
 use super::Finding;
 use crate::base::config::Config;
@@ -11,7 +14,8 @@ use crate::base::model::{
     recommended_total, shard_multiple,
 };
 use crate::discord::gateway::{
-    ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits, dial,
+    ApplicationInfo, DiscordRest, GatewayInfo, Hosts, RestError, RestLimits, checkup::await_hello,
+    dial,
 };
 
 /// The time limit of a request.
@@ -48,7 +52,7 @@ pub(super) async fn checks(
         Ok(gateway) => {
             findings.push(shards(config, application.as_ref().ok(), gateway));
             findings.push(identifies(config, application.as_ref().ok(), gateway));
-            findings.push(super::gateway::hello(config, &gateway.url, token).await);
+            findings.push(hello(config, &gateway.url, token).await);
         }
         // The finding about the token says it already.
         Err(RestError::Unauthorized) => {}
@@ -205,6 +209,36 @@ fn compared(node: &str, now: UnixMillis, discord: UnixMillis) -> Finding {
     let wrong = WrongClock { node: node.to_owned(), ahead_ms, than: None };
     let fix = "run an NTP client: a wrong clock makes the nodes' certificates invalid";
     Finding::failure("clock", wrong.to_string(), fix)
+}
+
+/// `None` if the API has no TLS.
+pub(super) fn roots(config: &Config) -> Option<Finding> {
+    let roots = (config.discord_api.scheme() == "https").then(dial::machine_roots)?;
+    let count = roots.usable.len();
+    Some(match &roots.problem {
+        Some(problem) => {
+            Finding::warning("roots", problem, "correct SSL_CERT_FILE or SSL_CERT_DIR")
+        }
+        None => {
+            Finding::ok("roots", format!("Mozilla's, and {count} certificates of this machine"))
+        }
+    })
+}
+
+/// The hosts that a node would trust, if the API names this gateway. They refuse a URL that is not trusted.
+pub(super) fn hosts(config: &Config, url: &str) -> Hosts {
+    let hosts = Hosts::of_api(&config.discord_api);
+    hosts.clone().with_gateway(url).unwrap_or(hosts)
+}
+
+pub(super) async fn hello(config: &Config, url: &str, token: &Token) -> Finding {
+    let began = Instant::now();
+    if let Err(cause) = Box::pin(await_hello(&hosts(config, url), url, token)).await {
+        let fix = "let this machine open WebSockets to Discord, directly or through HTTPS_PROXY";
+        return Finding::failure("gateway", cause, fix);
+    }
+    let way = Url::parse(url).map(|url| dial::way_to(&url)).unwrap_or_default();
+    Finding::ok("gateway", format!("HELLO from {way} after {} ms", began.elapsed().as_millis()))
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! spends identifies.
 
 mod discord;
-mod gateway;
 mod live;
 mod machine;
 mod network;
@@ -118,7 +117,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         tell(vec![machine::udp_buffers(), machine::descriptors()])?;
         tell(network::ports(&config).await)?;
         tell(network::names(&config).await)?;
-        tell(Vec::from_iter(gateway::roots(&config)))?;
+        tell(Vec::from_iter(discord::roots(&config)))?;
         let (application, found) = discord::checks(&config, no_token).await;
         tell(found)?;
         tell(vec![start(&config, application).await])?;

@@ -1,24 +1,21 @@
 //! Answers the API of a node: what operators, scripts and probes ask, and what they change.
 //!
-//! `startup_status` answers from the first moment on, and `node_core` adds Raft and the disk to it. Once the node runs,
-//! `view` answers:
+//! `startup_status` answers from the first moment on, and soon also about Raft and the disk. Once the node runs, `view`
+//! answers:
 //!
 //! - Status: `rows`, `bot_shards` and `gauges` describe the state. `peer_status` asks the other nodes.
-//! - Data: `kv`, `jobs`, `backup` and `guilds`.
-//! - Changes: `changes`, `reshard`, `respawn` and `tokens`.
+//! - Data: `kv`, `jobs` and `backup`.
+//! - Changes: `changes`, `reshard` and `tokens`.
 
 mod backup;
 pub(super) mod bot_shards;
 mod changes;
 pub(super) mod copies;
 mod gauges;
-mod guilds;
 pub(super) mod jobs;
 pub(super) mod kv;
-pub(super) mod node_core;
 pub(super) mod peer_status;
 mod reshard;
-mod respawn;
 mod rows;
 pub(super) mod startup_status;
 mod tokens;

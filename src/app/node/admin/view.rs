@@ -1,6 +1,6 @@
 //! The data that a running node shows over HTTP.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::{sync::Notify, time::Instant};
@@ -9,15 +9,15 @@ use tokio_util::sync::CancellationToken;
 use super::{
     backup,
     bot_shards::OwnGateway,
-    changes, copies,
+    changes::{self, name_of},
+    copies,
     gauges::{self, ExtraGauges},
-    guilds,
     jobs::{self, JobsApi},
     kv,
-    node_core::NodeCore,
     peer_status::{OwnStatus, PeerStatus},
-    reshard, respawn,
+    reshard,
     rows::{add, as_known_here, halt, row},
+    startup_status::NodeCore,
     tokens,
 };
 use crate::app::node::{
@@ -31,12 +31,16 @@ use crate::app::node::{
     start::member::without_leader,
     stop::leave,
 };
-use crate::base::model::{GuildId, NodeId, ShardId, UnixMillis, whole_millis};
+use crate::base::model::{
+    Format, GuildId, NodeId, Sequence, ShardId, UnixMillis, shard_for_guild, whole_millis,
+};
 use crate::base::telemetry::Metrics;
 use crate::consensus::lease::OwnLease;
 use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::kv::{RestoreStep, Restored};
-use crate::consensus::state::{self, Command, Drain, NodePresence, Outcome, Shard, State};
+use crate::consensus::state::{
+    self, Command, Drain, NodePresence, Outcome, Shard, State,
+    kv::{RestoreStep, Restored},
+};
 use crate::consensus::transport::Credentials;
 use crate::ports::api::{
     self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
@@ -48,7 +52,7 @@ use crate::ports::rest_limit;
 use crate::services::kv::{Kv, TOTAL_BYTES_MAX};
 use crate::shards::agent::{ShardNow, ShardRegistry};
 use crate::shards::control::AdminServer;
-use crate::shards::lookup::GuildLookup;
+use crate::shards::lookup::{GuildLookup, LookupError};
 use crate::shards::reshard::Resharder;
 
 /// A running node, as the source of the API's data.
@@ -251,7 +255,7 @@ impl Operations for NodeView {
     fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
         if let ChangeRequest::Respawn { shard } = change {
             let (state, registry) = (self.state(), &self.registry);
-            return respawn::respawn(state, self.me, registry, &self.peer_status, shard).boxed();
+            return changes::respawn(state, self.me, registry, &self.peer_status, shard).boxed();
         }
         if change != ChangeRequest::Leave {
             return changes::change(&self.raft, &self.admin, change).boxed();
@@ -279,7 +283,7 @@ impl Operations for NodeView {
     }
 
     fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
-        guilds::show(self.state(), &self.registry, &self.lookup, guild).boxed()
+        show_guild(self.state(), &self.registry, &self.lookup, guild).boxed()
     }
 
     fn backup(
@@ -312,4 +316,35 @@ impl Operations for NodeView {
         }
         .boxed()
     }
+}
+
+/// Long enough for a failover, and shorter than the patience of `apolo guild`.
+const ANSWER_WITHIN: Duration = Duration::from_secs(4);
+
+/// Returns a guild as it is now.
+pub(in crate::app::node) async fn show_guild(
+    state: Arc<State>,
+    registry: &ShardRegistry,
+    lookup: &GuildLookup,
+    guild: GuildId,
+) -> Result<String, GuildProblem> {
+    let Some(cluster_config) = state.cluster_config() else {
+        let why = "the number of shards is not known yet";
+        return Err(GuildProblem::Unavailable(why.to_owned()));
+    };
+    let shard = shard_for_guild(guild, cluster_config.total);
+    // An operator also sees a copy that is outdated, or whose node has no lease.
+    if let Some(guilds) = registry.guilds(shard) {
+        if let Some(found) = guilds.guild(guild, Sequence(u64::MAX)).await {
+            return Ok(found);
+        }
+    } else if state.format() < Format::LOOKUPS {
+        let owner = state.shards().get(&shard).and_then(Shard::assignment);
+        let node = owner.map(|owner| name_of(&state, owner.node));
+        return Err(GuildProblem::Elsewhere { shard, node });
+    }
+    lookup.stored_guild(guild, ANSWER_WITHIN).await.map_err(|error| match error {
+        LookupError::UnknownGuild => GuildProblem::Unknown(shard),
+        other => GuildProblem::Unavailable(other.to_string()),
+    })
 }

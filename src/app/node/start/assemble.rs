@@ -18,8 +18,11 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    discord::DiscordApi, local_shards::ipc_options, member::ClusterMember, paths, presence,
-    queries::Queries, resharder,
+    discord::DiscordApi,
+    member::ClusterMember,
+    paths, presence,
+    queries::{Queries, ipc_options},
+    resharder,
 };
 use crate::app::kubernetes::Pod;
 use crate::app::node::{
@@ -28,9 +31,8 @@ use crate::app::node::{
         bot_shards::OwnGateway,
         jobs::JobsApi,
         kv,
-        node_core::NodeCore,
         peer_status::{self, PeerStatus},
-        startup_status::StartupStatus,
+        startup_status::{NodeCore, StartupStatus},
         view::NodeView,
     },
     consumers::{self, BotPort},

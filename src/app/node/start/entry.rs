@@ -21,7 +21,7 @@ use super::{
 use crate::app::node::host::Host;
 use crate::app::node::{
     NodeError,
-    admin::node_core::NodeCore,
+    admin::startup_status::NodeCore,
     monitors::{clocks::NodeClocks, space, ticks::Ticks},
 };
 use crate::base::config::Config;

@@ -4,7 +4,7 @@
 //!    The result is a `member`.
 //! 2. `discord` asks Discord about the bot. `cluster_config` and `budget` decide on shards, intents and identifies, and
 //!    `commit` commits that.
-//! 3. `assemble` starts everything else, with the help of `presence`, `queries`, `resharder` and `local_shards`.
+//! 3. `assemble` starts everything else, with the help of `presence`, `queries` and `resharder`.
 //!
 //! `preview` predicts whether the data directory would be refused.
 
@@ -16,7 +16,6 @@ pub(super) mod discord;
 mod enrol;
 pub(super) mod entry;
 pub(super) mod identity;
-mod local_shards;
 pub(super) mod member;
 mod paths;
 mod presence;

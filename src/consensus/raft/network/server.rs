@@ -14,11 +14,11 @@ use crate::consensus::transport::{
 };
 
 use super::super::{
-    config::VOTE_MS,
     error::ProposeError,
     handle::RaftHandle,
     leadership::Leadership,
     machine::{Machine, SnapshotState},
+    start::VOTE_MS,
     types::{Proposal, Types},
 };
 use super::wire::{self, Forwarded, RaftReply, RaftRequest, SnapshotHead};

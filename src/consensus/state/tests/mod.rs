@@ -11,7 +11,6 @@ mod random;
 pub(crate) mod resharding;
 mod sessions;
 mod tokens;
-mod users;
 
 use uuid::Uuid;
 

@@ -18,7 +18,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::{
     AuthorityError, CertificateRole, Credentials, PeerRefusal, Pin, bundle::roots_of,
-    credentials::provider, inspect, signatures::signature_methods,
+    credentials::provider, inspect, verify::signature_methods,
 };
 
 /// The protocol's name in the TLS handshake (ALPN). It keeps these connections apart from those of `apolo/1`.

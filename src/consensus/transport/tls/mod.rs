@@ -28,7 +28,6 @@ mod join;
 mod refusal;
 mod renew;
 mod request;
-mod signatures;
 mod stored_certificate;
 mod token;
 mod verify;

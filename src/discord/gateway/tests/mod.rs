@@ -2,7 +2,6 @@
 
 mod bridge;
 mod commands;
-mod numbering;
 mod pauses;
 mod readings;
 #[cfg(simulation)]

@@ -1,8 +1,8 @@
 //! The thread that owns all files of a node's copies.
 //!
-//! It suspends the copies while the disk is nearly full or can't be written, and `check` looks for damaged files.
+//! It suspends the copies while the disk is nearly full or can't be written, and reads all open files again and
+//! again, slowly. So damage is found and repaired before a bot or a new owner needs them.
 
-mod check;
 #[cfg(simulation)]
 mod simulated;
 #[cfg(test)]
@@ -34,7 +34,7 @@ use super::{
 };
 use crate::base::log::{info, warn};
 use crate::base::model::ShardId;
-use check::CHECK_EVERY;
+use crate::discord::guilds::folder;
 
 /// With fewer free bytes than this, the copies are suspended, because the node's own data is on the same disk.
 pub(super) const FREE_MIN: u64 = 256 * 1024 * 1024;
@@ -83,6 +83,12 @@ pub(super) fn free_bytes(folder: &Path) -> io::Result<u64> {
     let found = statvfs(folder)?;
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
 }
+
+/// How often a part of the files is checked.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// How many bytes are read each time. That takes about a millisecond, and covers a million guilds in an hour.
+const CHECKED_AT_ONCE: u64 = 1024 * 1024;
 
 impl CopyWriter {
     pub(super) fn new(folder: PathBuf, free_bytes: FreeBytes) -> Self {
@@ -406,6 +412,33 @@ impl CopyWriter {
             }
             is_kept
         });
+    }
+
+    /// Checks the next part of the files, if that is due.
+    fn check_files(&mut self, now: Instant) {
+        if now < self.next_check {
+            return;
+        }
+        self.next_check = now + CHECK_EVERY;
+        if !self.folder.is_dir() {
+            // It was deleted. If it can't be created again, the next write says why.
+            let _ = self.folder.parent().map(folder);
+        }
+        if self.given_up.is_some() {
+            return;
+        }
+        let mut budget_bytes = CHECKED_AT_ONCE;
+        for kept in self.copies.values_mut() {
+            kept.copy.iter_mut().for_each(|copy| copy.check(&mut budget_bytes));
+            kept.members.iter_mut().for_each(|lists| lists.check(&mut budget_bytes));
+        }
+        if budget_bytes == 0 {
+            return;
+        }
+        for kept in self.copies.values_mut() {
+            kept.copy.iter_mut().for_each(|copy| copy.file.begin_check());
+            kept.members.iter_mut().for_each(|lists| lists.begin_check());
+        }
     }
 }
 

@@ -4,7 +4,6 @@
 //! steps, and a socket whose writes wait. Both read `frames`.
 
 pub(super) mod admission;
-pub(super) mod answers;
 pub(super) mod bot_payload;
 pub(super) mod compression;
 pub(super) mod frames;

@@ -8,10 +8,9 @@ use uuid::Uuid;
 
 use super::{
     admission::{self, Refusal},
-    answers,
     bot_payload::{BotPayload, Command, Identify, Resume},
     compression::Compression,
-    frames::{BotDisconnect, BotFrame, Socket},
+    frames::{self, BotDisconnect, BotFrame, Socket},
     socket::{BotMessage, BotSocket},
 };
 use crate::base::log::{debug, info, warn};
@@ -103,7 +102,7 @@ impl<'a> GatewayConnection<'a> {
 
     /// Serves one session after the other, until the connection ends.
     async fn talk(&mut self) -> Result<std::convert::Infallible, BotDisconnect> {
-        self.socket.write(answers::GATEWAY_HELLO.to_owned());
+        self.socket.write(frames::GATEWAY_HELLO.to_owned());
         let (mut within, mut working) = (TOKEN_WITHIN, None);
         loop {
             // 1. Let the process wait for its bot shard.
@@ -136,7 +135,7 @@ impl<'a> GatewayConnection<'a> {
                     break;
                 }
             }
-            self.socket.write(answers::INVALID_SESSION.to_owned());
+            self.socket.write(frames::INVALID_SESSION.to_owned());
             within = IDENTIFIES_WITHIN;
         }
     }
@@ -230,7 +229,7 @@ impl<'a> GatewayConnection<'a> {
         match claims.waiter(ticket.ticket) {
             // Without an answer, its library would connect again and again.
             Some(waiter) if waiter.request == ClaimRequest::Fallback => {
-                self.socket.write(answers::resumed(sequence.saturating_add(1)))
+                self.socket.write(frames::resumed(sequence.saturating_add(1)))
             }
             None if claims.with_ticket(ticket.ticket).is_none() => traffic::began("resume_refused"),
             _ => {}

@@ -13,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_websockets::{CloseCode, Message};
 
 use super::{
-    answers::{HEARTBEAT_ACK, HEARTBEAT_ACK_AFTER},
     bot_payload::{BotPayload, Command},
     compression::Compression,
     frames::{
-        BotDisconnect, BotFrame, CLOSE_WITHIN, INCOMING_MAX, Socket, checked, listen, packed,
+        BotDisconnect, BotFrame, CLOSE_WITHIN, HEARTBEAT_ACK, HEARTBEAT_ACK_AFTER, INCOMING_MAX,
+        Socket, checked, listen, packed,
     },
 };
 

@@ -28,11 +28,12 @@ use crate::base::model::{ShardSet, ShardShare};
 use crate::ports::groups::Subscription;
 use crate::ports::listener::Busy;
 use crate::ports::proxy::{
-    connection::admission::{self, Refusal},
-    connection::answers,
-    connection::bot_payload::{BotPayload, Command, Identify, Resume},
-    connection::frames::{BotDisconnect, BotFrame, Socket, checked},
-    connection::serve::Accepted,
+    connection::{
+        admission::{self, Refusal},
+        bot_payload::{BotPayload, Command, Identify, Resume},
+        frames::{self, BotDisconnect, BotFrame, Socket, checked},
+        serve::Accepted,
+    },
     guilds::library::Library,
     traffic,
 };
@@ -150,7 +151,7 @@ impl<'a> PerNodeConnection<'a> {
 
     /// Serves one session after the other, until the connection ends.
     async fn talk(&mut self) -> BotDisconnect {
-        if let Err(end) = self.socket.write(answers::HELLO.to_owned()).await {
+        if let Err(end) = self.socket.write(frames::HELLO.to_owned()).await {
             return end;
         }
         loop {
@@ -193,7 +194,7 @@ impl<'a> PerNodeConnection<'a> {
                         }
                         None => {
                             traffic::began("resume_refused");
-                            self.socket.write(answers::INVALID_SESSION.to_owned()).await?;
+                            self.socket.write(frames::INVALID_SESSION.to_owned()).await?;
                         }
                     }
                 }
@@ -226,7 +227,7 @@ impl<'a> PerNodeConnection<'a> {
         traffic::began("resumed");
         info!(session = session.id(), "the bot has resumed its session with this node");
         let resumed = session.journal.next_sequence();
-        self.socket.write(answers::resumed(resumed)).await?;
+        self.socket.write(frames::resumed(resumed)).await?;
         Ok(Some((guard, session)))
     }
 
@@ -300,7 +301,7 @@ impl<'a> PerNodeConnection<'a> {
                     "the node's guilds have changed, so the bot has to identify again"
                 );
                 session.finish();
-                self.socket.write(answers::INVALID_SESSION.to_owned()).await
+                self.socket.write(frames::INVALID_SESSION.to_owned()).await
             }
             Ok(Leaving::Handover) => {
                 let share = guard.share();
@@ -501,8 +502,8 @@ impl<'a> PerNodeConnection<'a> {
     ) -> Result<(), BotDisconnect> {
         match checked(heard)? {
             BotFrame::Payload(BotPayload::Heartbeat | BotPayload::LastHeartbeat(_)) => {
-                sleep(answers::HEARTBEAT_ACK_AFTER).await;
-                self.socket.write(answers::HEARTBEAT_ACK.to_owned()).await
+                sleep(frames::HEARTBEAT_ACK_AFTER).await;
+                self.socket.write(frames::HEARTBEAT_ACK.to_owned()).await
             }
             BotFrame::Payload(BotPayload::Command(_)) if !self.has_token => {
                 Err(BotDisconnect::Refused(4003, "a command before IDENTIFY"))

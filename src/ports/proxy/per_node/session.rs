@@ -21,10 +21,12 @@ use crate::base::model::{
 };
 use crate::ports::groups::{Subscription, TakenEvent};
 use crate::ports::proxy::{
-    connection::answers::dispatch,
-    guilds::channels::CachedChannels,
-    guilds::library::Prelude,
-    guilds::ready::{Ready, introduction, unavailable},
+    connection::frames::dispatch,
+    guilds::{
+        channels::CachedChannels,
+        library::Prelude,
+        ready::{Ready, introduction, unavailable},
+    },
     session::journal::Journal,
 };
 use crate::shards::bot::EventIdentity;

@@ -21,8 +21,7 @@ use crate::base::model::{GuildId, ShardShare};
 use crate::discord::guilds::changes_guilds;
 use crate::ports::groups::TakenEvent;
 use crate::ports::proxy::{
-    connection::answers::{self, dispatch},
-    connection::frames::{BotDisconnect, BotFrame},
+    connection::frames::{self, BotDisconnect, BotFrame, dispatch},
     session::journal::Journal,
 };
 use crate::shards::bot::Event;
@@ -183,7 +182,7 @@ impl PerNodeConnection<'_> {
         self.assist_until_end(share, &mut lent, &mut places).await?;
         info!("the new process of the bot has ended, so the one before it takes over again");
         self.hub.claims.successor_failed(share, Instant::now());
-        self.socket.write(answers::INVALID_SESSION.to_owned()).await?;
+        self.socket.write(frames::INVALID_SESSION.to_owned()).await?;
         Ok(places)
     }
 

@@ -3,18 +3,18 @@
 mod body;
 mod detour;
 mod forward;
-mod lent_body;
 mod limit;
-mod reader;
 mod route;
 #[cfg(test)]
 mod tests;
 mod way;
 
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
+use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
-use http_body_util::Either;
+use http_body_util::{BodyExt as _, Either, Empty, Limited};
 use hyper::body::Incoming;
 use reqwest::Body;
 use serde_json::{Value, json};
@@ -27,19 +27,16 @@ use url::Url;
 
 use super::{LastRefusal, connection::admission::OTHER_TOKEN};
 use crate::base::log::warn;
-use crate::{
-    base::model::Token,
-    discord::gateway::{InteractionStage, RefusedUrl},
-};
+use crate::base::model::Token;
+use crate::discord::gateway::{InteractionStage, RefusedUrl};
+use crate::shards::lookup::DiscordReader;
+use forward::Forward;
+use route::{Route, answered_interaction};
+
 #[cfg(any(test, fuzzing))]
 pub(crate) use detour::fuzz_detour;
 pub(crate) use detour::serve_rest_detours;
 pub(crate) use limit::{PortKind, RestPort};
-pub(crate) use reader::discord_reader;
-use {
-    forward::Forward,
-    route::{Route, answered_interaction},
-};
 
 /// How long a request for the gateway's URL waits until the node is a member of a cluster. Bot and node often start
 /// together. discord.js gives up after 15 s.
@@ -273,4 +270,33 @@ fn reply(status: StatusCode, body: &Value) -> Response<Body> {
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
+}
+
+/// The largest answer that is read. A member with all roles has some kilobytes.
+const ANSWER_BYTES_MAX: usize = 256 * 1024;
+
+/// Reads from the API at `api`.
+///
+/// # Errors
+///
+/// If the token must not be sent to `api`.
+pub(crate) fn discord_reader(
+    api: &Url,
+    token: Token,
+    port: RestPort,
+) -> Result<DiscordReader, RefusedUrl> {
+    let (_, is_member) = watch::channel(true);
+    let rest = Arc::new(Rest::new(api, token, is_member, port, CancellationToken::new())?);
+    Ok(Box::new(move |path| read(Arc::clone(&rest), path).boxed()))
+}
+
+async fn read(rest: Arc<Rest>, path: String) -> Result<(StatusCode, Bytes), String> {
+    let token = HeaderValue::try_from(format!("Bot {}", rest.token.expose()));
+    let mut token = token.expect("a token is printable");
+    token.set_sensitive(true);
+    let request = Request::get(format!("/api/v10/{path}")).header(header::AUTHORIZATION, token);
+    let request = request.body(Either::Right(Empty::new())).map_err(|it| it.to_string())?;
+    let (head, body) = rest.send(request).await.map_err(|it| it.to_string())?.into_parts();
+    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+    Ok((head.status, body.map_err(|it| it.to_string())?.to_bytes()))
 }

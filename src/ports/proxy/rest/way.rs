@@ -12,10 +12,9 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     Rest,
-    body::{ForwardedBody, RequestBody},
+    body::{ForwardedBody, RequestBody, lend},
     detour,
     forward::{CONNECT_TIME_MAX, ForwardError},
-    lent_body::lend,
 };
 use crate::ports::paths::{Paths, Reach};
 

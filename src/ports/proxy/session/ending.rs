@@ -1,4 +1,9 @@
-//! Sessions whose process is about to get a signal to end. They get no more events, and their end is no crash.
+//! Ends of a process that are no crash. One that is about to get a signal gets no more events. Another ends on
+//! purpose, as after a `!restart` command.
+//!
+//! The events of a process's last second usually come again, because one of them may have crashed it. Neither an exit
+//! status nor a close code rules that out: libraries close in an orderly way after an error too. So the scripts of
+//! `cli/launch`, which see why the process ends, send a last heartbeat with the number of its last handled event.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -47,5 +52,15 @@ impl BotSession<'_, '_> {
         if self.is_ending && self.progress.journal().unhandled().next().is_none() {
             ending.send_modify(|all| all.get_mut(session).into_iter().for_each(|it| *it = true));
         }
+    }
+
+    /// Counts exactly the announced events as handled. Returns `false` if the process has announced no end.
+    pub(super) fn settle_deliberate_end(&mut self) -> bool {
+        let Some(sequence) = self.connection.socket.ends_after else { return false };
+        self.subscriptions.handle(self.progress.remove_through(sequence));
+        // No handler has seen the later ones, so even interactions must come again.
+        self.progress.remove_if(|it| it.is_early);
+        self.subscriptions.rewind_to_handled();
+        true
     }
 }

@@ -16,11 +16,10 @@
 //! 4. `release` tells the owners what the process has, and lets the claim move.
 //!
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
-//! `switch` follows a resharding, and `ending` prepares for the end of a supervised process.
+//! `subscribe` also follows a resharding, and `ending` prepares for the end of a supervised process.
 
 mod calls;
 mod commands;
-mod deliberate_end;
 pub(super) mod ending;
 mod feed;
 #[cfg(test)]
@@ -33,10 +32,8 @@ mod load;
 pub(super) mod presence;
 mod progress;
 mod release;
-mod reports;
 mod subscribe;
 mod subscriptions;
-mod switch;
 mod write;
 
 use std::{sync::Arc, time::Duration};
@@ -70,9 +67,9 @@ use interactions::InteractionFilter;
 use knowledge::ProcessKnowledge;
 use load::Loads;
 use progress::ReadProgress;
-use reports::ClaimReports;
+use release::ClaimReports;
+use subscribe::OldCallServers;
 use subscriptions::Subscriptions;
-use switch::OldCallServers;
 
 /// How long a node without a lease keeps its connections. After that, their processes are better off at another node.
 /// With the lease before it and the close after it, a node that is cut off holds a process for about 7 s.

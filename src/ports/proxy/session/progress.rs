@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::journal::Journal;
 use crate::base::model::{Checkpoint, ShardId};
-use crate::ports::proxy::connection::answers::{dispatch, resumed};
+use crate::ports::proxy::connection::frames::{dispatch, resumed};
 
 /// How many bytes may be unread. The answer to a heartbeat waits behind them, and must come within its interval.
 const UNREAD_BYTES_MAX: u64 = 1024 * 1024;

@@ -1,12 +1,67 @@
-//! Keeps a session subscribed to its shards while they move, and takes what their owners send.
+//! Keeps a session subscribed to its shards while they move or are replaced, and takes what their owners send.
+//!
+//! The process has acknowledged every event of the old shards, and the new ones skip those. So the session keeps its
+//! claim, its numbering and its guilds, and only begins its subscriptions anew.
 
-use tokio::time::Instant;
+use std::collections::BTreeSet;
 
-use super::{BotSession, Interruption, Phase, subscriptions::OwnerNews};
+use tokio::{sync::mpsc, task::JoinSet, time::Instant};
+
+use super::{
+    BotSession, Interruption, Phase, intents::IntentFilter, load::Loads, subscriptions::OwnerNews,
+};
 use crate::base::log::{info, warn};
-use crate::base::model::ShardId;
+use crate::base::model::{BotShard, ShardId, ShardSet, shard_for_guild};
 use crate::consensus::state::{Shard, State};
-use crate::ports::relay::{Listing, Request, Tagged, ToEntry};
+use crate::discord::gateway::Intents;
+use crate::discord::guilds::MemberRequest;
+use crate::ports::proxy::connection::bot_payload::Command;
+use crate::ports::relay::{Listing, Relay, Request, Tagged, ToEntry};
+
+/// The intents that fill a guild, or keep it up to date. A process that has begun before the shards had one of them gets
+/// its guilds anew.
+const CACHED: Intents = Intents::GUILD_MEMBERS
+    .union(Intents::GUILD_PRESENCES)
+    .union(Intents::GUILD_VOICE_STATES)
+    .union(Intents::GUILD_EMOJIS_AND_STICKERS)
+    .union(Intents::GUILD_SCHEDULED_EVENTS);
+
+/// Brings the new voice servers of calls that have kept their old session. Only that session gets them from Discord.
+#[derive(Debug)]
+pub(super) struct OldCallServers {
+    /// The data of each VOICE_SERVER_UPDATE.
+    pub(super) servers: mpsc::Receiver<String>,
+    sender: mpsc::Sender<String>,
+    /// The set whose shards are asked.
+    set: Option<ShardSet>,
+    tasks: JoinSet<()>,
+}
+
+impl Default for OldCallServers {
+    fn default() -> Self {
+        let (sender, servers) = mpsc::channel(1);
+        Self { servers, sender, set: None, tasks: JoinSet::new() }
+    }
+}
+
+impl OldCallServers {
+    /// Asks the old shards that have calls of this bot shard.
+    pub(super) fn follow(&mut self, bot_shard: BotShard, state: &State, relay: &Relay) {
+        let old = state.resharding().side.as_ref().filter(|side| side.attempt.is_none());
+        if self.set == old.map(|old| old.set) {
+            return;
+        }
+        (self.set, self.tasks) = (old.map(|old| old.set), JoinSet::new());
+        let Some(old) = old else { return };
+        let own = old.calls.iter().filter(|guild| bot_shard.has(**guild));
+        let keys: BTreeSet<ShardId> =
+            own.map(|guild| old.set.key(shard_for_guild(*guild, old.config.total))).collect();
+        for key in keys {
+            let (relay, servers) = (relay.clone(), self.sender.clone());
+            self.tasks.spawn(async move { relay.voice_servers(key, bot_shard, servers).await });
+        }
+    }
+}
 
 impl BotSession<'_, '_> {
     /// Subscribes at the owners that this state shows.
@@ -57,5 +112,42 @@ impl BotSession<'_, '_> {
         if self.phase == Phase::Live {
             self.subscriptions.start_loaded();
         }
+    }
+
+    /// Forgets the old shards, if others have replaced them.
+    pub(super) fn follow_switch(&mut self, state: &State) {
+        let live = state.resharding().live;
+        let Some(config) = state.cluster_config().filter(|_| live != self.set) else { return };
+        (self.set, self.shards) = (live, config.total);
+        self.knowledge.set_intents(IntentFilter::new(self.claim.process.intents, config.intents));
+        self.progress.remove_if(|_| true);
+        self.loads = Loads::default();
+        let shards = self.claim.process.bot_shard.shards(config.total);
+        self.subscriptions.switch_to(shards.filter(|_| self.phase != Phase::Assisting));
+        let before = state.resharding().former.last().map_or(config.intents, |it| it.intents);
+        if self.claim.process.intents & config.intents & !before & CACHED.bits() != 0 {
+            let loading = self.subscriptions.ask_for_guilds();
+            self.release_commands(|shard| !loading.contains(&shard));
+        }
+    }
+
+    /// Passes on the held commands for some shards. A shard must have sent its guilds first, because it takes earlier
+    /// answers for those of another process.
+    pub(super) fn release_commands(&mut self, is_loaded: impl Fn(ShardId) -> bool) {
+        for command in std::mem::take(&mut self.connection.commands) {
+            match command {
+                Command::Guild { guild, .. } if !is_loaded(shard_for_guild(guild, self.shards)) => {
+                    self.connection.commands.push(command);
+                }
+                _ => self.command(command),
+            }
+        }
+    }
+
+    /// Whether only the shards after a switch can answer this command.
+    pub(super) fn awaits_intent(&self, command: &Command) -> bool {
+        let Command::Guild { guild, frame } = command else { return false };
+        self.claim.process.intents & !self.gateway.intents() & Intents::GUILD_MEMBERS.bits() != 0
+            && MemberRequest::read(*guild, frame).is_some_and(|it| it.is_for_all())
     }
 }

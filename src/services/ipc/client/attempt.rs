@@ -3,19 +3,23 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout_at},
+};
 use tokio_util::sync::CancellationToken;
 
-use super::progress::Outcome;
+use super::{ClientState, progress::Outcome};
 use crate::base::model::{NodeId, UnixMillis};
 use crate::consensus::transport::{StreamError, StreamRefused, Transport};
 use crate::services::ipc::{
+    error::IpcError,
     handlers::Call,
-    local::{Job, Local},
+    local::{Job, Local, slot_by},
     message::{MessageId, MessageKind, Receiver, Sender},
     plane::Plane,
-    route::ReceiverEpoch,
-    shared_stream::SharedRequest,
+    route::{Location, ReceiverEpoch},
+    shared_stream::{REQUEST_MAX, Reply, SharedRequest},
     wire::{self, Address, Failure, Json, ReplyFrame, RequestFrame},
 };
 
@@ -37,7 +41,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn time_left(&self) -> Duration {
+    fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
@@ -55,11 +59,7 @@ impl Header {
     }
 
     /// The message for one receiver, in the form for a shared stream.
-    pub(super) fn shared_request(
-        &self,
-        receiver: Receiver,
-        epoch: ReceiverEpoch,
-    ) -> SharedRequest<'_> {
+    fn shared_request(&self, receiver: Receiver, epoch: ReceiverEpoch) -> SharedRequest<'_> {
         SharedRequest {
             number: 0,
             id: self.id,
@@ -211,5 +211,38 @@ const fn has_arrived(error: &StreamError) -> Arrived {
         | StreamError::TooLarge { .. }
         | StreamError::Truncated
         | StreamError::Late => Arrived::Perhaps,
+    }
+}
+
+impl ClientState {
+    /// Sends the message to the receiver's node. Returns `None` if that is impossible without a stream of its own.
+    pub(super) async fn first_attempt(
+        &self,
+        header: &Header,
+        receiver: Receiver,
+        to: Location,
+    ) -> Option<Outcome> {
+        let late = |may_have_run| Outcome::Finished(Err(IpcError::TimedOut { may_have_run }));
+        let is_here = to.node == self.local.me;
+        if !is_here && header.data.len() + header.event.len() > REQUEST_MAX {
+            return None;
+        }
+        let slots = self.slots.shared(receiver);
+        let Some(_slot) = slot_by(&slots, header.deadline).await else { return Some(late(false)) };
+        if is_here {
+            let address = Address { receiver, epoch: to.epoch, earlier_boot: None };
+            let running = timeout_at(header.deadline, run_here(&self.local, header, address, true));
+            let ran = Box::pin(self.closed.run_until_cancelled(running)).await;
+            return Some(ran.and_then(Result::ok).unwrap_or_else(|| late(true)));
+        }
+        let stream = self.streams.to(to.node, receiver, || self.transport().clone())?;
+        let request = header.shared_request(receiver, to.epoch);
+        Some(match stream.request(request, header.deadline).await? {
+            Reply::Answered(answer) => header.outcome(answer),
+            Reply::Busy => Outcome::Busy,
+            Reply::Unsent => Outcome::Unsent,
+            Reply::InDoubt if self.closed.is_cancelled() => late(true),
+            Reply::InDoubt => Outcome::InDoubt,
+        })
     }
 }

@@ -35,7 +35,6 @@ use crate::consensus::transport::Transport;
 
 mod attempt;
 mod delivery;
-mod first_attempt;
 mod progress;
 mod slots;
 

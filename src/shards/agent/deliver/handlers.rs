@@ -13,7 +13,7 @@ use futures_util::future::FutureExt as _;
 use metrics::histogram;
 use tokio::{task::JoinError, time::Instant};
 
-use super::{Deliverer, unacknowledged::Acknowledging};
+use super::{Deliverer, unfinished::Acknowledging};
 use crate::base::log::{debug, error, warn};
 use crate::base::model::{Checkpoint, GuildId, Sequence};
 use crate::discord::gateway::{EventName, EventTypeFlags};

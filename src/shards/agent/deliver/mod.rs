@@ -7,7 +7,7 @@
 //! | `window` | how far delivery may be ahead of the committed checkpoint, and which events are repeats |
 //! | `lanes` | which events wait: handlers of one guild run in order, those of different guilds concurrently |
 //! | `tracker` | which events are finished |
-//! | `unfinished` | which events have to start again after a lapse of the lease |
+//! | `unfinished` | which events await their acknowledgement, or start again after a lapse of the lease |
 //! | `backlog` | the limits that the cluster's gateway sets |
 //! | `guild_counter`, `outcome`, `progress` | what the agent reports: the shard's [`Progress`] |
 //! | `introductions`, `points` | what the bot has to be told about its guilds |
@@ -29,7 +29,6 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 mod tracker;
-mod unacknowledged;
 mod unfinished;
 mod window;
 
@@ -71,7 +70,7 @@ use tracker::Tracker;
 use handlers::{FinishedHandler, HandlerWork, PendingEvent};
 use introductions::Introductions;
 use points::PointRequests;
-use unacknowledged::Acknowledging;
+use unfinished::Acknowledging;
 use unfinished::UnfinishedEvents;
 use window::{AHEAD_WITH_BACKLOG_MAX, BATCH, DeliveryWindow, WindowSize};
 

@@ -16,7 +16,7 @@ use std::{
 use tokio::time::Instant;
 
 use self::session::{TestBot, TrialSession};
-use super::{CheckVerdict, Finding, discord, gateway};
+use super::{CheckVerdict, Finding, discord};
 use crate::app::cli::{CommandFailure, reshard::confirm};
 use crate::base::config::Config;
 use crate::base::model::{GuildId, ShardId, ShardTotal, escaped, shard_for_guild};
@@ -52,7 +52,7 @@ pub(super) async fn checks(
         let detail = format!("only {left} left today, and the trial wants {IDENTIFIES_LEFT_MIN}");
         return Ok(vec![Finding::failure("identifies", detail, "wait, or use another test bot")]);
     }
-    let hello = gateway::hello(config, &info.url, token).await;
+    let hello = discord::hello(config, &info.url, token).await;
     if hello.verdict == CheckVerdict::Failure {
         return Ok(vec![hello]);
     }
@@ -64,7 +64,7 @@ pub(super) async fn checks(
     if !is_confirmed {
         confirm()?;
     }
-    let bot = TestBot { token, hosts: gateway::hosts(config, &info.url), url: &info.url };
+    let bot = TestBot { token, hosts: discord::hosts(config, &info.url), url: &info.url };
     let found = Box::pin(trial(&bot, info.shards, watch)).await;
     let mut findings = vec![hello];
     findings.extend(found.unwrap_or_else(|cause| vec![unfinished("sessions", &cause)]));

@@ -6,7 +6,6 @@
 
 mod commands;
 mod delays;
-mod gauges;
 mod rounds;
 mod troubles;
 mod wire;
@@ -17,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use metrics::gauge;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -30,9 +30,9 @@ use crate::ports::api::{CommandsView, StatusView, Trouble};
 use crate::ports::consumer::{Consumers, GROUP_DEFAULT};
 use crate::shards::agent::ShardRegistry;
 use delays::{Delays, TICK};
-pub(in crate::app::node) use gauges::publish;
 use troubles::ObservedNode;
 use wire::NodeSigns;
+
 pub(in crate::app::node) use wire::{HealthCursor, HealthReport};
 
 /// How often the bot's name is read, while it is unknown and afterwards.
@@ -164,4 +164,34 @@ pub(in crate::app::node) async fn bot_name(registry: &ShardRegistry) -> Option<S
     let guilds = registry.shards().into_iter().find_map(|it| registry.guilds(it.shard))?;
     let ready: Value = serde_json::from_str(&guilds.ready().await?).ok()?;
     ready["user"]["username"].as_str().map(str::to_owned)
+}
+
+/// Sets the gauges of the cluster's health. Their series come and go, so they must not outlast the scrape.
+pub(in crate::app::node) fn publish(view: &StatusView) {
+    for trouble in &view.troubles {
+        let peer = trouble.node.clone().unwrap_or_default();
+        gauge!("apolo_trouble", "kind" => trouble.kind.clone(), "peer" => peer).set(1.0);
+    }
+    let Some(commands) = view.commands else { return };
+    let outcomes = [
+        ("in_time", commands.in_time),
+        ("undelivered", commands.undelivered),
+        ("unanswered", commands.unanswered),
+        ("late", commands.late),
+        ("failed", commands.failed),
+    ];
+    for (outcome, count) in outcomes {
+        gauge!("apolo_commands", "outcome" => outcome).set(count);
+    }
+    if commands.received > 0 {
+        let share = f64::from(commands.in_time) / f64::from(commands.received);
+        gauge!("apolo_commands_in_time_ratio").set(share);
+    }
+    for (part, times) in commands.parts() {
+        let Some(times) = times else { continue };
+        for (percentile, ms) in [("50", times.median_ms), ("95", times.p95_ms)] {
+            gauge!("apolo_command_seconds", "part" => part, "percentile" => percentile)
+                .set(f64::from(ms) / 1_000.0);
+        }
+    }
 }

@@ -1,7 +1,6 @@
 //! What becomes of jobs, batch by batch.
 
 mod format;
-mod format_8;
 mod random;
 mod rules;
 

@@ -6,7 +6,6 @@ mod fake_log;
 mod known;
 mod lapses;
 mod leaving;
-mod stopping;
 
 use std::{
     sync::{OnceLock, atomic::Ordering},
