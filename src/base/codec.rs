@@ -104,8 +104,22 @@ pub(crate) fn recorded<T: Serialize + DeserializeOwned>(
 ) -> String {
     let bytes = encode(version, message);
     assert_eq!(encode(version, &decode::<T>(version, &bytes).unwrap()), bytes, "{name}");
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{name} {hex}\n")
+    format!("{name} {}\n", hex(&bytes))
+}
+
+/// Bytes as `tests/data` records them.
+#[cfg(test)]
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The reverse of [`hex`].
+#[cfg(test)]
+pub(crate) fn unhex(text: &str) -> Vec<u8> {
+    (0..text.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap())
+        .collect()
 }
 
 /// Decodes any bytes. A message that has been read can be written, and is then read as the same.

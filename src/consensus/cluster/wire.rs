@@ -252,12 +252,11 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClusterWireError> {
 
 #[cfg(test)]
 mod tests {
-    use std::fmt::Write as _;
-
     use proptest::prelude::*;
     use uuid::Uuid;
 
     use super::*;
+    use crate::base::codec::hex;
 
     const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(0x0102_0304));
 
@@ -301,10 +300,7 @@ mod tests {
     #[test]
     fn bytes_of_version_1_are_still_read_and_written_the_same() {
         let mut written = String::new();
-        let mut note = |name: &str, bytes: &[u8]| {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            let _ = writeln!(written, "{name} {hex}");
-        };
+        let mut note = |name: &str, bytes: &[u8]| written.extend([name, " ", &hex(bytes), "\n"]);
         for (name, question) in questions() {
             note(name, &question.encode());
             assert_eq!(PeerQuestion::decode(&question.encode()), Ok(question));

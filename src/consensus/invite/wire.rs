@@ -92,20 +92,16 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use std::fmt::Write as _;
-
     use proptest::prelude::*;
 
     use super::*;
 
-    /// Encodes a message, checks that decoding and encoding it again changes nothing, and returns the bytes.
-    fn again<T: Serialize + DeserializeOwned>(message: &T) -> Vec<u8> {
-        let bytes = encode(message);
-        assert_eq!(encode(&decode::<T>(&bytes).expect("it is read")), bytes);
-        bytes
+    fn line<T: Serialize + DeserializeOwned>(name: &str, message: &T) -> String {
+        codec::recorded(VERSION, name, message)
     }
 
-    fn messages() -> Vec<(&'static str, Vec<u8>)> {
+    #[test]
+    fn bytes_of_version_1_are_still_read_and_written_the_same() {
         let authorities: TrustBundle =
             codec::read(&[1, 2, 7, 8, 0xac, 2, 2, 5, 6]).expect("a bundle");
         let signed =
@@ -119,30 +115,22 @@ mod tests {
             name: "a".to_owned(),
             request: vec![4, 5],
         };
-        vec![
-            ("knock", again(&join_request)),
-            ("in", again(&JoinResponse::In { signed: signed.clone(), members: members.clone() })),
-            ("refused", again(&JoinResponse::Refused { reason: reason() })),
-            ("later", again(&JoinResponse::Later { reason: reason() })),
-            ("no-key", again(&JoinResponse::NoKey { members: vec![members[0].1] })),
-            ("ask-authorities", again(&RenewalRequest::Authorities)),
-            ("ask-leaf", again(&RenewalRequest::Certificate { request: vec![4, 5] })),
-            ("authorities", again(&RenewalReply::Authorities(authorities))),
-            ("leaf", again(&RenewalReply::Certificate(signed))),
-            ("reply-no-key", again(&RenewalReply::NoKey)),
-            ("reply-refused", again(&RenewalReply::Refused { reason: reason() })),
-        ]
-    }
 
-    #[test]
-    fn bytes_of_version_1_are_still_read_and_written_the_same() {
-        let mut written = String::new();
-        for (name, bytes) in messages() {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            let _ = writeln!(written, "{name} {hex}");
-        }
+        let lines = [
+            line("knock", &join_request),
+            line("in", &JoinResponse::In { signed: signed.clone(), members: members.clone() }),
+            line("refused", &JoinResponse::Refused { reason: reason() }),
+            line("later", &JoinResponse::Later { reason: reason() }),
+            line("no-key", &JoinResponse::NoKey { members: vec![members[0].1] }),
+            line("ask-authorities", &RenewalRequest::Authorities),
+            line("ask-leaf", &RenewalRequest::Certificate { request: vec![4, 5] }),
+            line("authorities", &RenewalReply::Authorities(authorities)),
+            line("leaf", &RenewalReply::Certificate(signed)),
+            line("reply-no-key", &RenewalReply::NoKey),
+            line("reply-refused", &RenewalReply::Refused { reason: reason() }),
+        ];
 
-        assert_eq!(written, include_str!("../../../tests/data/invite/messages-v1.txt"));
+        assert_eq!(lines.concat(), include_str!("../../../tests/data/invite/messages-v1.txt"));
     }
 
     #[test]

@@ -164,8 +164,6 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use std::fmt::Write as _;
-
     use uuid::Uuid;
 
     use super::*;
@@ -176,8 +174,7 @@ mod tests {
         let mut recorded = String::new();
         let mut note = |name: &str, bytes: Vec<u8>, again: Vec<u8>| {
             assert_eq!(again, bytes, "{name}");
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            let _ = writeln!(recorded, "{name} {hex}");
+            recorded.extend([name, " ", &codec::hex(&bytes), "\n"]);
         };
         let shard = Address {
             receiver: Receiver::Shard(ShardId(300)),

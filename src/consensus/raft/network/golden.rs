@@ -1,10 +1,7 @@
 //! The encoded bytes of every request and reply between Raft peers, including openraft's own. They must not change,
 //! because nodes of two versions talk to each other during an upgrade.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{
     EmptyNode, EntryPayload,
@@ -17,7 +14,8 @@ use openraft::{
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-use super::wire::{Forwarded, RaftReply, RaftRequest, SnapshotHead, decode, encode};
+use super::wire::{Forwarded, RaftReply, RaftRequest, SnapshotHead, VERSION};
+use crate::base::codec;
 use crate::base::model::{
     ApplicationId, BootEpoch, ClusterId, JobId, LogIndex, NodeId, ShardId, ShardTotal, UnixMillis,
 };
@@ -39,11 +37,7 @@ struct Recorded(String);
 
 impl Recorded {
     fn note<T: Serialize + DeserializeOwned>(&mut self, name: &str, message: &T) {
-        let bytes = encode(message);
-        let read: T = decode(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert_eq!(encode(&read), bytes, "{name}");
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let _ = writeln!(self.0, "{name} {hex}");
+        self.0 += &codec::recorded(VERSION, name, message);
     }
 }
 

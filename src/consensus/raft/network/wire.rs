@@ -13,7 +13,7 @@ use crate::consensus::state::Outcome;
 use super::super::types::{SnapshotMeta, Types, Vote};
 
 /// The version that is written.
-const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 1;
 
 /// A request to another node's Raft.
 #[derive(Debug, Serialize, Deserialize)]

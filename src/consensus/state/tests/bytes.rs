@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::base::codec::{hex, unhex};
 use crate::base::model::{BotShard, GuildId, JobId, RunToken};
 use crate::consensus::state::{
     claims::{BacklogNote, BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Ticket, Waiter},
@@ -65,12 +66,11 @@ fn the_state_is_written_in_the_old_format_until_the_format_is_raised() {
 fn commands_written_by_version_1_are_still_read() {
     let golden = include_str!("../../../../tests/data/state/commands-v1.txt");
     for (line, command) in golden.lines().zip(one_of_each()) {
-        let (_, hex) = line.split_once(' ').expect("a line is a kind and its bytes");
-        let bytes = unhex(hex);
+        let bytes = unhex(line.split_once(' ').expect("a line is a kind and its bytes").1);
         assert_eq!(decode_command(&bytes), Ok(command.clone()), "{line}");
         assert_eq!(encode_command(&command), bytes, "{line}");
     }
-    let hex = |command| encode_command(command).iter().map(|it| format!("{it:02x}")).collect();
+    let hex = |command| hex(&encode_command(command));
     let all = one_of_each();
     let lacking: Vec<String> = all.iter().skip(golden.lines().count()).map(hex).collect();
     assert_eq!(golden.lines().count(), all.len(), "every kind has its golden bytes: {lacking:?}");
@@ -110,8 +110,7 @@ fn a_state_written_by_version_4_is_still_read() {
 fn a_state_written_by_version_5_is_still_read_and_written_the_same() {
     let golden = unhex(include_str!("../../../../tests/data/state/state-v5.txt").trim());
 
-    let bytes: String = encode_state(&state()).iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(encode_state(&state()), golden, "{bytes}");
+    assert_eq!(hex(&encode_state(&state())), hex(&golden));
     assert_eq!(decode_state(&golden), Ok(state()));
 }
 
@@ -120,8 +119,7 @@ fn a_state_written_by_version_6_is_still_read_and_written_the_same() {
     let golden = unhex(include_str!("../../../../tests/data/state/state-v6.txt").trim());
 
     let state = State { format: Format(6), ..state() };
-    let bytes: String = encode_state(&state).iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(encode_state(&state), golden, "{bytes}");
+    assert_eq!(hex(&encode_state(&state)), hex(&golden));
     assert_eq!(decode_state(&golden), Ok(state));
 }
 
@@ -138,8 +136,7 @@ fn a_state_written_by_version_7_is_still_read_and_written_the_same() {
         assert!(!outcomes.iter().any(|it| matches!(it, JobOutcome::Refused(_))), "{outcomes:?}");
     }
     let state = log.state;
-    let bytes: String = encode_state(&state).iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(encode_state(&state), golden, "{bytes}");
+    assert_eq!(hex(&encode_state(&state)), hex(&golden));
     assert_eq!(decode_state(&golden), Ok(state));
 }
 
@@ -326,12 +323,6 @@ fn before_tokens() -> Log {
     log.ok(Command::DrainNode { node: NODE, wanted: true });
     log.hand_off(ShardId(1), OTHER);
     log
-}
-
-fn unhex(text: &str) -> Vec<u8> {
-    let digits = text.as_bytes().chunks(2);
-    let byte = |pair| u8::from_str_radix(str::from_utf8(pair).expect("ASCII"), 16).expect("hex");
-    digits.map(byte).collect()
 }
 
 /// One command of each kind, in the order of their numbers.

@@ -1,10 +1,11 @@
 //! Tests that data written by earlier versions of apolo can still be read, and is still written in the same way.
 
-use std::fmt::{Debug, Write as _};
+use std::fmt::Debug;
 
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{super::*, record, vote};
+use crate::base::codec::{hex, unhex};
 use crate::{
     base::model::{BootEpoch, ClusterId, NodeId, UnixMillis},
     consensus::store::{
@@ -20,17 +21,11 @@ const GOLDEN: &str = include_str!("../../../../tests/data/store/records-v1.txt")
 
 fn golden(name: &str) -> Vec<u8> {
     let line = GOLDEN.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let digits = line.unwrap_or_else(|| panic!("no golden bytes of {name}")).as_bytes().chunks(2);
-    let byte = |pair| u8::from_str_radix(str::from_utf8(pair).expect("ASCII"), 16).expect("hex");
-    digits.map(byte).collect()
+    unhex(line.unwrap_or_else(|| panic!("no golden bytes of {name}")))
 }
 
 fn assert_written(name: &str, bytes: &[u8]) {
-    let hex = bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    });
-    assert!(golden(name) == bytes, "{name} is now written as {hex}");
+    assert!(golden(name) == bytes, "{name} is now written as {}", hex(bytes));
 }
 
 fn fact<T: Serialize + DeserializeOwned + Debug + PartialEq>(

@@ -70,8 +70,6 @@ pub(in crate::services::ipc) fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use std::fmt::Write as _;
-
     use uuid::Uuid;
 
     use super::*;
@@ -102,10 +100,7 @@ mod tests {
         ];
 
         let mut recorded = String::new();
-        let mut note = |bytes: Vec<u8>| {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            let _ = writeln!(recorded, "{hex}");
-        };
+        let mut note = |bytes: Vec<u8>| recorded.extend([&codec::hex(&bytes), "\n"]);
         for frame in &from_caller {
             let bytes = codec::encode(VERSION, frame);
             assert_eq!(&decode::<CallerFrame<'_>>(&bytes).unwrap(), frame);
