@@ -1,7 +1,5 @@
 //! The versions of the data that the nodes of a cluster write for each other.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 /// The version of commands and states, as they are stored and sent.
@@ -57,12 +55,6 @@ impl Default for Format {
     }
 }
 
-impl fmt::Display for Format {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// The formats that a node can read, and that it writes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Formats {
@@ -81,3 +73,5 @@ impl Formats {
         Self { reads: Format::MAX, allows: format_max.min(Format::MAX), writes: Format::MIN }
     }
 }
+
+super::display_as_number!(Format);

@@ -38,12 +38,6 @@ impl BootEpoch {
     }
 }
 
-impl fmt::Display for BootEpoch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// A cluster's id, chosen when the cluster is formed.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -70,33 +64,15 @@ impl fmt::Display for ClusterId {
 #[serde(transparent)]
 pub struct LogIndex(pub u64);
 
-impl fmt::Display for LogIndex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// The id of a Discord guild.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct GuildId(pub u64);
 
-impl fmt::Display for GuildId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// The id of a Discord application, which tells one bot from another.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ApplicationId(pub u64);
-
-impl fmt::Display for ApplicationId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// The id of a job. Later jobs have higher ids.
 #[derive(
@@ -106,12 +82,6 @@ impl fmt::Display for ApplicationId {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct JobId(pub u64);
 
-impl fmt::Display for JobId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// Names one run of a job. Later runs have higher tokens, so that a storage service can refuse what an earlier run
 /// still sends.
 #[derive(
@@ -119,12 +89,6 @@ impl fmt::Display for JobId {
 )]
 #[serde(transparent)]
 pub struct RunToken(pub u64);
-
-impl fmt::Display for RunToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// The id of a join token, by which it is listed and revoked.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
@@ -152,3 +116,5 @@ impl FromStr for TokenId {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("a token's id has eight hexadecimal digits, as `apolo token list` shows them")]
 pub struct TokenIdError;
+
+super::display_as_number!(ApplicationId, BootEpoch, GuildId, JobId, LogIndex, RunToken);

@@ -62,3 +62,15 @@ pub use share::ShardShare;
 pub(crate) use test_clock::step_paused_clock;
 pub use time::UnixMillis;
 pub(crate) use time::whole_millis;
+
+/// Shows each of these newtypes as the number in it.
+macro_rules! display_as_number {
+    ($($name:ty),+) => {$(
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Display::fmt(&self.0, f)
+            }
+        }
+    )+};
+}
+use display_as_number;

@@ -20,12 +20,6 @@ impl Sequence {
     }
 }
 
-impl fmt::Display for Sequence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// The number of a shard's session: 1 for the first, and one more with every READY. 0 means that there was none yet.
 ///
 /// Discord's session ids have no order. This number gives them one, so that a late checkpoint of an older session does
@@ -42,12 +36,6 @@ impl SessionNumber {
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
-    }
-}
-
-impl fmt::Display for SessionNumber {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 
@@ -98,6 +86,8 @@ impl fmt::Display for Checkpoint {
         write!(f, "{}:{}", self.session, self.sequence)
     }
 }
+
+super::display_as_number!(Sequence, SessionNumber);
 
 #[cfg(test)]
 mod tests {

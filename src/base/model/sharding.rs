@@ -1,6 +1,6 @@
 //! The number of shards, and which shard a guild belongs to.
 
-use std::{fmt, num::NonZeroU32};
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -22,12 +22,6 @@ pub const SHARDS_MAX: u32 = 65_536;
 #[serde(transparent)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct ShardId(pub u32);
-
-impl fmt::Display for ShardId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// The bot's number of shards (Discord's `num_shards`), from 1 to [`SHARDS_MAX`].
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
@@ -78,12 +72,6 @@ impl TryFrom<u32> for ShardTotal {
 impl From<ShardTotal> for u32 {
     fn from(total: ShardTotal) -> Self {
         total.get()
-    }
-}
-
-impl fmt::Display for ShardTotal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 
@@ -145,3 +133,5 @@ pub fn shard_for_guild(guild: GuildId, total: ShardTotal) -> ShardId {
     let shard = (guild.0 >> 22) % u64::from(total.get());
     ShardId(u32::try_from(shard).unwrap_or(0))
 }
+
+super::display_as_number!(ShardId, ShardTotal);
