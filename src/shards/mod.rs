@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `control` | the leader's loop, which notices a loss and moves shards |
 //! | `agent` | every node's loop, which runs its shards and reports their checkpoints and health |
-//! | `agent/deliver` | passes each event to the copy, the backlog and the handlers; finds the checkpoint |
+//! | `agent/deliver` | passes each event to the guild copy, the backlog and the handlers; finds the checkpoint |
 //! | `bot` | the interface for bots in Rust |
 //! | `backlog` | a shard's events that wait for processes on the cluster's gateway |
 //! | `standby` | copies of guilds on other nodes; `agent/survey` opens a second session if there is none |

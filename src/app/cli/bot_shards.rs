@@ -30,7 +30,7 @@ pub(super) fn summary_of_copies(CopiesView { ready, wanted, hosts, .. }: &Copies
     format!("copies of the bot: {ready} of {wanted} ready; nodes with its command: {}", hosts.len())
 }
 
-/// The tables of copies, bot shards and waiting processes, each followed by a blank line.
+/// The tables of bot copies, bot shards and waiting processes, each followed by a blank line.
 pub(super) fn tables(gateway: &GatewayView) -> String {
     let mut shown = gateway.clone();
     shown.abridge(ROWS_MAX);

@@ -66,7 +66,7 @@ fn step(copies: &CopiesView) -> Result<Option<String>, String> {
         let nth = (copies.wanted as usize).saturating_sub(outdated().count()) + 1;
         return Ok(Some(format!("{nth} of {}: replacing {name}", copies.wanted)));
     }
-    // A copy that has moved meanwhile has started with the new code, but no node has judged it.
+    // A bot copy that has moved meanwhile has started with the new code, but no node has judged it.
     match copies.rows.iter().find_map(CopyRow::crash) {
         Some(crash) => Err(crash),
         None => {

@@ -1,9 +1,9 @@
 //! Sends guilds to consumers, and remembers which ones each consumer has.
 //!
 //! Discord sends the guilds when a session begins, but not when a bot's process starts. A consumer that asks for guilds
-//! therefore gets them from the node's copy. Each guild is sent just before its first event, or earlier, when the shard
-//! offers its guilds one after another. Only the connection's writer decides what is sent, so a guild is never older
-//! than an event that was sent before it.
+//! therefore gets them from the node's guild copy. Each guild is sent just before its first event, or earlier, when the
+//! shard offers its guilds one after another. Only the connection's writer decides what is sent, so a guild is never
+//! older than an event that was sent before it.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -53,7 +53,7 @@ pub(super) struct SentGuilds {
 struct SentShard {
     holding: Holding,
     guilds: HashSet<GuildId>,
-    /// Whether the copy was outdated. All guilds are sent again when it no longer is.
+    /// Whether the guild copy was outdated. All guilds are sent again when it no longer is.
     is_outdated: bool,
 }
 
@@ -169,7 +169,7 @@ impl SentGuilds {
             let data = read(guilds, guild, *sequence).await;
             frames.extend(data.map(|data| outgoing::guild(*shard, &data)));
         }
-        // Only after a read, because the copy may not have taken the session's READY before.
+        // Only after a read, because the guild copy may not have taken the session's READY before.
         let has_read =
             news == GuildNews::Shard || news == GuildNews::Guild && event.name() != "GUILD_CREATE";
         if has_read && guilds.is_outdated() {

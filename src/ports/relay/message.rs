@@ -34,7 +34,7 @@ pub(crate) enum Request {
     },
     /// Sends a gateway command to Discord.
     Command(String),
-    /// Answers a request for members from the copy.
+    /// Answers a request for members from the guild copy.
     Members {
         guild: GuildId,
         frame: String,
@@ -52,7 +52,7 @@ pub(crate) enum ToEntry {
     /// The process has missed events, or its guilds were incomplete. It must subscribe for its guilds. After a request
     /// for members: only Discord knows them.
     Outdated,
-    /// The data of each requested guild. `None` if the copy does not have it.
+    /// The data of each requested guild. `None` if the guild copy does not have it.
     Guilds(Vec<Option<String>>),
     /// The data of a GUILD_MEMBERS_CHUNK, or of a VOICE_SERVER_UPDATE.
     Chunk(String),
@@ -68,7 +68,7 @@ pub(crate) struct Listing {
     pub(crate) guilds: Vec<ListedGuild>,
     /// The process needs no event up to this one.
     pub(crate) after: Checkpoint,
-    /// Whether the copy is complete. If not, [`ToEntry::Outdated`] follows when it is.
+    /// Whether the guild copy is complete. If not, [`ToEntry::Outdated`] follows when it is.
     pub(crate) is_whole: bool,
 }
 

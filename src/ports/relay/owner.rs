@@ -25,7 +25,7 @@ use crate::shards::backlog::{Backlogs, Needs, Subscribe, SubscribeRefusal};
 /// guilds that there are, and the others later.
 const WHOLE_WITHIN: Duration = Duration::from_secs(30);
 
-/// How often to check whether the copy is complete.
+/// How often to check whether the guild copy is complete.
 const WHOLE_EVERY: Duration = Duration::from_millis(25);
 
 /// The intent `GUILD_MEMBERS`. Without it, Discord sends no joins and leaves, so no list of members is complete.
@@ -85,7 +85,7 @@ impl Owner {
         replies: Arc<Outlet<ToEntry>>,
         retired: CancellationToken,
     ) -> Option<()> {
-        // 1. Wait for the copy, if the process needs it.
+        // 1. Wait for the guild copy, if the process needs it.
         let ready = match subscribe.needs {
             Needs::Nothing => None,
             Needs::Guilds | Needs::List => tokio::select! {
@@ -108,7 +108,7 @@ impl Owner {
         if let Some(ready) = ready {
             listed = reader.revision();
             let held = reader.ids_before(opening.taken.sequence.next()).await;
-            // A copy that has been closed meanwhile has no guilds, which must not look like a list.
+            // A guild copy that has been closed meanwhile has no guilds, which must not look like a list.
             reader.ready().await?;
             is_whole = listed.is_some() && listed == reader.revision();
             let guilds = opening.list(held, self.unavailable(shard, is_whole).into_iter());
@@ -139,7 +139,7 @@ impl Owner {
                 }
             };
             match message {
-                // The copy has lost guilds while the process got them.
+                // The guild copy has lost guilds while the process got them.
                 ToOwner::Start if listed.is_some() && listed != reader.revision() => {
                     replies.send(ToEntry::Outdated);
                 }
@@ -161,7 +161,7 @@ impl Owner {
         }
     }
 
-    /// The shard's READY, as soon as its copy is complete. `None` if the shard stops before that.
+    /// The shard's READY, as soon as its guild copy is complete. `None` if the shard stops before that.
     async fn ready(&self, shard: ShardId, reader: &GuildReader) -> Option<String> {
         let (epoch, late) = (self.registry.epoch(shard)?, Instant::now() + WHOLE_WITHIN);
         while self.registry.epoch(shard) == Some(epoch) {
@@ -173,7 +173,8 @@ impl Owner {
         None
     }
 
-    /// The shard's guilds that the copy may lack: those that Discord has only named, or all if the copy is incomplete.
+    /// The shard's guilds that the guild copy may lack: those that Discord has only named, or all if the copy is
+    /// incomplete.
     fn unavailable(&self, shard: ShardId, is_whole: bool) -> Vec<GuildId> {
         let state = self.states.borrow();
         let counted = state.guild_counts().get(&shard).map(|it| it.guilds()).unwrap_or_default();
@@ -218,7 +219,7 @@ async fn read_guilds(
 ) -> Option<()> {
     let read = |(guild, before)| reader.guild_for_bot(guild, before, with_members);
     let guilds = join_all(guilds.into_iter().map(read)).await;
-    // A copy that has been closed meanwhile has no guilds, which must not look like an outage.
+    // A guild copy that has been closed meanwhile has no guilds, which must not look like an outage.
     reader.ready().await?;
     replies.send(ToEntry::Guilds(guilds));
     Some(())

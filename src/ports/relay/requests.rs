@@ -101,7 +101,7 @@ impl Relay {
         }
     }
 
-    /// Answers a request for members from the owner's copy. Returns `false` if only Discord can answer it.
+    /// Answers a request for members from the owner's guild copy. Returns `false` if only Discord can answer it.
     pub(crate) async fn members(
         &self,
         guild: GuildId,

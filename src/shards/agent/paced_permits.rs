@@ -1,7 +1,7 @@
 //! Holds a node's identifies back while its copies of the guilds can't keep up.
 //!
 //! A new session brings all guilds of its shard at once, some 35 MB. If they came faster than they are written, the
-//! copy would lose some, and a survey would cost a second identify. A shard without a session misses nothing that
+//! guild copy would lose some, and a survey would cost a second identify. A shard without a session misses nothing that
 //! Discord keeps, so this is the place to wait.
 
 use std::{sync::Arc, time::Duration};
@@ -15,7 +15,7 @@ use tokio::{
 use crate::base::model::ShardId;
 use crate::discord::gateway::{Permit, PermitError, Permits};
 
-/// If the copies are behind for this long, the disk probably hangs, and shards identify all the same.
+/// If the guild copies are behind for this long, the disk probably hangs, and shards identify all the same.
 const BEHIND_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ impl Permits for PacedPermits {
                 {
                     continue;
                 }
-                // A request that waits at the leader is withdrawn when the copies fall behind.
+                // A request that waits at the leader is withdrawn when the guild copies fall behind.
                 tokio::select! {
                     biased;
                     permit = permits.acquire(shard) => return permit,
@@ -65,7 +65,7 @@ mod tests {
         }
     }
 
-    /// The second in which a permit comes, if the copies are behind between these two.
+    /// The second in which a permit comes, if the guild copies are behind between these two.
     async fn granted_at(from: u64, to: u64) -> u64 {
         let (behind, behind_since) = watch::channel(None);
         let began = Instant::now();

@@ -46,7 +46,7 @@ impl BacklogFeed {
         Self { backlogs, shared, unserved: None, handled: Checkpoint::default() }
     }
 
-    /// The earliest point at which the copy must still show guilds, if the shard starts after `start`.
+    /// The earliest point at which the guild copy must still show guilds, if the shard starts after `start`.
     pub(crate) fn shown_from(&self, start: Checkpoint) -> Sequence {
         self.shared.lock().shown_from(start)
     }

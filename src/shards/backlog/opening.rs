@@ -45,7 +45,7 @@ pub(crate) struct Opening {
 }
 
 impl Opening {
-    /// The guilds that the process is in before its first event. `held` are those of the copy after
+    /// The guilds that the process is in before its first event. `held` are those of the guild copy after
     /// [`taken`](Self::taken), and `unavailable` those that the cluster knows only by their ids.
     pub(crate) fn list(
         &self,
@@ -131,7 +131,7 @@ impl EventQueue {
         }
     }
 
-    /// Removes the changes that the copy can't leave out, because Discord has sent their guilds anew since.
+    /// Removes the changes that the guild copy can't leave out, because Discord has sent their guilds anew since.
     fn supersede(&mut self, from: usize, taken: Checkpoint) {
         let mut whole = HashSet::new();
         for at in (from..self.entries.len()).rev() {

@@ -116,7 +116,7 @@ impl EventQueue {
             self.heard = now;
         }
         if matches!(entry.kind, EntryKind::Ready | EntryKind::Whole) && !self.is_held() {
-            // The next process gets these from the copy. The entry only marks earlier changes as superseded.
+            // The next process gets these from the guild copy. The entry only marks earlier changes as superseded.
             (entry.raw, self.gap) = (None, Some(entry.position));
         }
         let is_interaction = entry.kind == EntryKind::Interaction;

@@ -80,7 +80,8 @@ pub(super) struct ShardBacklog {
     /// The event before the first one that this backlog has got.
     start: Checkpoint,
     taken: Checkpoint,
-    /// The copy shows the guilds correctly from this event on. Earlier ones may be skipped, although they change guilds.
+    /// The guild copy shows the guilds correctly from this event on. Earlier ones may be skipped, although they change
+    /// guilds.
     pub(super) shows_guilds_from: Checkpoint,
     /// The sequences of the last events of the session, beginning with the one before the last [`REPLAYED_MAX`].
     recent: VecDeque<Sequence>,
@@ -398,7 +399,7 @@ impl ShardBacklog {
         waits.fold(sequence, Sequence::min)
     }
 
-    /// The earliest point at which the copy must still show guilds, if the shard starts after `start`.
+    /// The earliest point at which the guild copy must still show guilds, if the shard starts after `start`.
     pub(super) fn shown_from(&self, start: Checkpoint) -> Sequence {
         let is_same = self.is_serving && self.taken.session == start.session;
         if is_same { self.oldest().min(start.sequence) } else { start.sequence }

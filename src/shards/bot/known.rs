@@ -23,7 +23,7 @@ pub(crate) struct KnownGuilds {
     rounds: watch::Sender<u64>,
 }
 
-/// The guilds of one shard, and whether the bot has got each from a copy that was outdated.
+/// The guilds of one shard, and whether the bot has got each from a guild copy that was outdated.
 type ShardGuilds = HashMap<GuildId, bool>;
 
 impl Default for KnownGuilds {
@@ -53,8 +53,8 @@ impl KnownGuilds {
         self.missing(context, guild, context.sequence(), typed).await
     }
 
-    /// A guild as it was before the event `before`, if the bot does not know it yet, or has got it from a copy that has
-    /// been brought up to date since.
+    /// A guild as it was before the event `before`, if the bot does not know it yet, or has got it from a guild copy
+    /// that has been brought up to date since.
     pub(crate) async fn missing(
         &self,
         context: &Context,
@@ -68,9 +68,9 @@ impl KnownGuilds {
         if known.is_some_and(|is_outdated| !is_outdated || was_outdated) {
             return None;
         }
-        // If there is no copy yet, one may still come from another node or from a survey.
+        // If there is no guild copy yet, one may still come from another node or from a survey.
         let data = copy.guild(guild, before).await?;
-        // Noted only now, because the shard may stop meanwhile. The copy may also be filled just after the read.
+        // Noted only now, because the shard may stop meanwhile. The guild copy may also be filled just after the read.
         let is_filled = copy.revision().is_some_and(|now| now != revision.unwrap_or_default());
         let is_outdated = was_outdated || is_filled || copy.is_outdated();
         self.change(context, |guilds| guilds.insert(guild, is_outdated));

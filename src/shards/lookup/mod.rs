@@ -155,7 +155,7 @@ impl GuildLookup {
         counted(self.read_state(cost, |state| list::page(state, after, limit)).await)
     }
 
-    /// A member of a guild. If the copy does not have it, Discord is asked, within the cluster's rate limit.
+    /// A member of a guild. If the guild copy does not have it, Discord is asked, within the cluster's rate limit.
     ///
     /// # Errors
     ///

@@ -25,7 +25,7 @@ const SUSPENDED: &str = "the disk of the guild's node is full or can't be writte
 
 const NO_COPIES: &str = "the guild's node keeps no guilds: that needs --guild-state on, and `on_guild` for a bot in Rust";
 
-/// How many queries may wait for the thread of the copies. Changes of guilds queue behind them.
+/// How many queries may wait for the thread of the guild copies. Changes of guilds queue behind them.
 const READS_MAX: usize = 32;
 
 pub(super) fn serve(
@@ -56,7 +56,7 @@ async fn answer(
     GuildQuery { guild, member }: GuildQuery,
 ) -> Option<OwnerAnswer> {
     let revision = copy.revision();
-    // The copy keeps READY under the id 0.
+    // The guild copy keeps READY under the id 0.
     let found = if guild.0 == 0 { None } else { copy.guild(guild, Sequence(u64::MAX)).await };
     let state = Arc::clone(&states.borrow());
     // Only the counts have the guilds that READY has named, and Discord has not sent yet.

@@ -1,4 +1,4 @@
-//! Tests with one node, whose state, copy and Discord the test controls.
+//! Tests with one node, whose state, guild copy and Discord the test controls.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::base::model::GuildId;
 use crate::consensus::state::State;
 
-/// How many guilds the live shards are asked about. Each costs a read of their copies.
+/// How many guilds the live shards are asked about. Each costs a read of their guild copies.
 const DOUBTED_MAX: usize = 16;
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

@@ -333,7 +333,7 @@ pub(in crate::app::node) async fn show_guild(
         return Err(GuildProblem::Unavailable(why.to_owned()));
     };
     let shard = shard_for_guild(guild, cluster_config.total);
-    // An operator also sees a copy that is outdated, or whose node has no lease.
+    // An operator also sees a guild copy that is outdated, or whose node has no lease.
     if let Some(guilds) = registry.guilds(shard) {
         if let Some(found) = guilds.guild(guild, Sequence(u64::MAX)).await {
             return Ok(found);

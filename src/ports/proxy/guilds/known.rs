@@ -15,7 +15,7 @@ use crate::base::model::GuildId;
 #[derive(Debug, Default)]
 pub(in crate::ports::proxy) struct KnownGuilds(BTreeMap<GuildId, bool>);
 
-/// What to send for a guild that Discord or the copy has shown.
+/// What to send for a guild that Discord or the guild copy has shown.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(in crate::ports::proxy) struct Showing {
     /// Whether a GUILD_DELETE must first say that the guild is unavailable.

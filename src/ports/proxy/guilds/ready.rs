@@ -67,7 +67,7 @@ pub(in crate::ports::proxy) fn unavailable(guild: GuildId) -> serde_json::Value 
     json!({ "id": guild.0.to_string(), "unavailable": true })
 }
 
-/// The data for a GUILD_CREATE that is not a join. If `unavailable` is missing in the copy, it is added, because
+/// The data for a GUILD_CREATE that is not a join. If `unavailable` is missing in the guild copy, it is added, because
 /// libraries would report a join. `None` while the guild is unavailable.
 pub(in crate::ports::proxy) fn introduction(data: String) -> Option<String> {
     match availability(&data) {

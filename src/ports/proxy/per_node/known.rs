@@ -50,7 +50,7 @@ struct KnownShard {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum GuildsSent {
     All,
-    /// Those of a copy that was incomplete or suspended.
+    /// Those of a guild copy that was incomplete or suspended.
     Outdated,
     Missing,
 }
@@ -99,7 +99,7 @@ pub(super) struct Running {
     pub(super) epoch: Epoch,
     /// The committed checkpoint.
     pub(super) checkpoint: (SessionNumber, Sequence),
-    /// Whether the node's copy has all guilds of the shard.
+    /// Whether the node's guild copy has all guilds of the shard.
     pub(super) is_shown: bool,
 }
 
@@ -141,12 +141,13 @@ impl ProcessCache {
         self.shards.entry(shard).and_modify(|known| known.guilds = GuildsSent::Missing);
     }
 
-    /// Records that the process has got what there was of a shard's guilds. It gets them anew when the copy is up to date.
+    /// Records that the process has got what there was of a shard's guilds. It gets them anew when the guild copy is up
+    /// to date.
     pub(super) fn outdate_guilds(&mut self, shard: ShardId) {
         self.shards.entry(shard).and_modify(|known| known.guilds = GuildsSent::Outdated);
     }
 
-    /// Whether only a copy that is up to date has anything new for the process.
+    /// Whether only a guild copy that is up to date has anything new for the process.
     pub(super) fn has_outdated_guilds(&self, shard: ShardId, epoch: Epoch) -> bool {
         let known = self.shards.get(&shard);
         known.is_some_and(|known| known.epoch == epoch && known.guilds == GuildsSent::Outdated)

@@ -1,5 +1,5 @@
-//! Answers a bot's requests for members from the node's copy. If the copy does not have the members, the request goes
-//! to Discord.
+//! Answers a bot's requests for members from the node's guild copy. If the copy does not have the members, the request
+//! goes to Discord.
 //!
 //! The answers are sent between the bot's events, because a large guild has hundreds of chunks.
 
@@ -56,7 +56,7 @@ impl MemberAnswers {
     /// Takes a request that the node may be able to answer. Returns all other commands.
     pub(super) fn take(&mut self, command: Command, hub: &Hub) -> Option<Command> {
         let Command::Guild { guild, frame } = &command else { return Some(command) };
-        // Without this intent, Discord does not send joins and leaves, so the copy can't be complete.
+        // Without this intent, Discord does not send joins and leaves, so the guild copy can't be complete.
         let knows_members = hub.intents() & MEMBERS != 0;
         let request = MemberRequest::read(*guild, frame).filter(|_| knows_members);
         let reader =

@@ -90,7 +90,7 @@ pub(super) struct GuildAtSequence {
     pub(super) reader: GuildReader,
 }
 
-/// A shard's copy, and its revision when its guilds were listed.
+/// A shard's guild copy, and its revision when its guilds were listed.
 #[derive(Debug)]
 pub(super) struct ListedCopy {
     shard: ShardId,
@@ -102,7 +102,7 @@ impl ListedCopy {
     async fn of(points: &BTreeMap<ShardId, DeliveryPoint>) -> Vec<Self> {
         let mut copies = Vec::new();
         for DeliveryPoint { shard, guilds, .. } in points.values() {
-            // With the answer, the copy has taken all events up to the point.
+            // With the answer, the guild copy has taken all events up to the point.
             guilds.ready().await;
             copies.push(Self {
                 shard: *shard,
@@ -116,7 +116,7 @@ impl ListedCopy {
     /// Call this after the guilds were sent. If they may be wrong, the process gets them again later.
     pub(super) async fn review(&self, known: &mut ProcessCache) {
         if self.reader.ready().await.is_none() {
-            // The shard has stopped, and a closed copy shows no guilds.
+            // The shard has stopped, and a closed guild copy shows no guilds.
             known.miss_guilds(self.shard);
         } else if self.revision.is_none() || self.revision != self.reader.revision() {
             known.outdate_guilds(self.shard);
@@ -145,7 +145,8 @@ impl Sources<'_> {
             let ready = self.whole(subscription, &mut gathered, &mut began).await;
             let shards: Vec<_> = self.shards().into_iter().map(|(shard, _)| shard).collect();
             let points = subscription.points(&shards, POINTS_WITHIN).await;
-            // The copy gets a READY before the subscription does. So it may only show now that guilds are on their way.
+            // The guild copy gets a READY before the subscription does. So it may only show now that guilds are on
+            // their way.
             gathered.take_from(subscription);
             let has_all = points.len() == shards.len() && gathered.has_all_guilds();
             if has_all || began.elapsed() >= SHARDS_WITHIN {
@@ -363,7 +364,7 @@ impl Gathered {
         let firsts = FirstUnhandled::new(self, points);
         let mut guilds = Vec::new();
         for point in points.values() {
-            // When Discord repeats events, the copy can already contain later joins and leaves.
+            // When Discord repeats events, the guild copy can already contain later joins and leaves.
             let mut there = point.guilds.ids_before(point.taken.next()).await;
             // As at Discord, a guild that is late is named, and unavailable until it comes.
             there.extend(self.named.awaited(point));

@@ -39,7 +39,7 @@ pub(super) struct CommandQueues {
 
 type CommandQueue = mpsc::Sender<(CommandTarget, String)>;
 
-/// Answers a process's requests for members from the owners' copies, one after the other.
+/// Answers a process's requests for members from the owners' guild copies, one after the other.
 #[derive(Debug)]
 pub(super) struct MemberAnswers {
     requests: mpsc::Sender<(GuildId, String)>,
@@ -99,7 +99,7 @@ impl MemberAnswers {
         Self { requests, chunks, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Takes a command that a copy may be able to answer. Returns any other.
+    /// Takes a command that a guild copy may be able to answer. Returns any other.
     pub(super) fn take(&self, guild: GuildId, frame: String) -> Option<String> {
         if MemberRequest::read(guild, &frame).is_none() {
             return Some(frame);

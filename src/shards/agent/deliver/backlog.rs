@@ -69,7 +69,7 @@ impl BacklogLink {
         self.limits()?.queue_bytes
     }
 
-    /// The earliest event after which the copy must still be able to show its guilds.
+    /// The earliest event after which the guild copy must still be able to show its guilds.
     pub(super) fn oldest_needed(&self, committed: Sequence) -> Sequence {
         self.limits().map_or(committed, |limits| committed.min(limits.oldest))
     }

@@ -1,8 +1,8 @@
 //! Sends guilds to a bot that does not know them yet.
 //!
 //! When a bot starts, or when a shard moves to it, Discord sends no GUILD_CREATE, because the session continues. So the
-//! guilds come from the node's copy. Each is queued in its guild's lane, between two events. There, the copy can show
-//! the guild exactly as it was at that point.
+//! guilds come from the node's guild copy. Each is queued in its guild's lane, between two events. There, the copy can
+//! show the guild exactly as it was at that point.
 
 use std::future::pending;
 

@@ -64,7 +64,7 @@ impl ProgressPublisher {
         self.waits_for_copy = progress.kept() < progress.handled;
     }
 
-    /// Whether the published progress has handled events that the copy had not written by then.
+    /// Whether the published progress has handled events that the guild copy had not written by then.
     pub(super) const fn waits_for_copy(&self) -> bool {
         self.waits_for_copy
     }

@@ -1,8 +1,8 @@
 //! Surveys bring a shard's guilds when no node has a copy of them.
 //!
 //! A RESUME brings no guilds. So a survey opens a second, short session of the same shard, which writes READY and all
-//! GUILD_CREATEs into the copy and is then closed. It costs one identify. The shard's own session is not affected, not
-//! even if the survey fails.
+//! GUILD_CREATEs into the guild copy and is then closed. It costs one identify. The shard's own session is not
+//! affected, not even if the survey fails.
 //!
 //! Order of calls: with every report, the agent calls `Agent::fetch_missing_copies` and then `Agent::survey`. `decide`
 //! says which surveys are due, and [`Survey::run`] is the task of each.
@@ -39,14 +39,14 @@ const STOP_LOOKS_EVERY: Duration = Duration::from_millis(20);
 /// The state of a shard's surveys.
 #[derive(Debug, Default)]
 pub(super) struct Surveyed {
-    /// Since when the shard has been connected with an incomplete copy.
+    /// Since when the shard has been connected with an incomplete guild copy.
     lacking_since: Option<Instant>,
     failures: u32,
     not_before: Option<Instant>,
     running: Option<Running>,
     /// Asks other nodes for the guilds, which costs no identify.
     fetching: Option<AbortOnDropHandle<bool>>,
-    /// Whether the copy was incomplete at the last check.
+    /// Whether the guild copy was incomplete at the last check.
     was_lacking: bool,
     /// Since when a handoff has waited for the guilds.
     handoff_waits_since: Option<Instant>,
@@ -61,7 +61,7 @@ struct Running {
 }
 
 impl Agent {
-    /// Asks the other nodes for the guilds that the copies lack, for example after a failover.
+    /// Asks the other nodes for the guilds that the guild copies lack, for example after a failover.
     pub(super) fn fetch_missing_copies(&mut self, state: &State) {
         let Some(copies) = &self.copies else { return };
         for (shard, held) in &mut self.running {
@@ -156,7 +156,7 @@ impl RunningShard {
         is_fetching && now < *handoff_waits_since.get_or_insert(now) + HANDOFF_WAITS_MAX
     }
 
-    /// Asks the other nodes for the guilds as soon as the copy becomes incomplete.
+    /// Asks the other nodes for the guilds as soon as the guild copy becomes incomplete.
     fn fetch(&mut self, copies: &Copies, session: Option<&Session>) {
         let (surveyed, guilds) = (&mut self.surveyed, &self.shared.guilds);
         if surveyed.fetching.as_ref().is_some_and(AbortOnDropHandle::is_finished) {
@@ -202,8 +202,8 @@ impl RunningShard {
     }
 }
 
-/// The session whose events the deliverer passes to the copy. A new session's READY first waits for a commit, and the
-/// copy looks incomplete for as long as that takes.
+/// The session whose events the deliverer passes to the guild copy. A new session's READY first waits for a commit, and
+/// the copy looks incomplete for as long as that takes.
 fn taken_session(progress: &Progress) -> Option<SessionNumber> {
     let has_begun = progress.handled.max(progress.delivered).0 > 0 || progress.open > 0;
     has_begun.then_some(progress.session)

@@ -35,7 +35,7 @@ const WITHIN: Duration = Duration::from_secs(5 * 60);
 /// How a survey ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum SurveyEnd {
-    /// The copy is complete.
+    /// The guild copy is complete.
     Filled {
         guilds: usize,
     },
@@ -103,7 +103,8 @@ pub(super) struct Survey {
 
 impl Survey {
     pub(super) async fn run(self) -> SurveyEnd {
-        // 1. Make sure that it is needed. After the shard's own READY, a copy looks incomplete until its thread gets to that.
+        // 1. Make sure that it is needed. After the shard's own READY, a guild copy looks incomplete until its thread
+        //    gets to that.
         let Self { supervisor, mut feed, guilds, mut filler, permit, own, fence, stop } = self;
         let is_needed = tokio::select! {
             biased;
@@ -141,7 +142,7 @@ impl Survey {
                 () = async { while feed.recv_many(&mut rest, BATCH).await > 0 { rest.clear() } } => {}
             }
         }
-        // 4. Complete the copy.
+        // 4. Complete the guild copy.
         let guilds = filler.guilds();
         match end {
             Some(end) => end,

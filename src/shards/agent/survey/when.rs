@@ -8,8 +8,8 @@ use crate::base::model::ShardId;
 use crate::consensus::state::State;
 
 /// How long the shard's own session must have followed its guilds before a survey starts. Discord's answer to the
-/// survey may lack the latest changes, which the shard's own session has then seen. Another node's copy also arrives
-/// within this time.
+/// survey may lack the latest changes, which the shard's own session has then seen. Another node's guild copy also
+/// arrives within this time.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// How many surveys a node runs at the same time, but never more than there are identify buckets. A shard that loses
@@ -49,7 +49,7 @@ pub(super) enum Stage {
 /// What the decision needs to know about a shard.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShardObservation {
-    /// Since when it has been connected with an incomplete copy.
+    /// Since when it has been connected with an incomplete guild copy.
     pub(super) lacking_since: Option<Instant>,
     /// Whether other nodes are still being asked for its guilds.
     pub(super) is_fetching: bool,

@@ -73,7 +73,7 @@ pub(super) fn plan(
         let facts = facts
             .as_ref()
             .ok_or_else(|| format!("{name} does not answer; try again when it is back or lost"))?;
-        // The old copies are deleted at once.
+        // The old guild copies are deleted at once.
         let facts =
             &NodeFacts { copy_bytes: if replaces { 0 } else { facts.copy_bytes }, ..facts.clone() };
         check_node(name, facts, to)?;

@@ -18,7 +18,7 @@ const LATER: Sequence = Sequence(1_000);
 const READY: &str = r#"{"d":{"user":{"id":"1"},"guilds":[{"id":"5"}]}}"#;
 const CREATE: &str = r#"{"d":{"id":"5"}}"#;
 
-/// A copy with one guild, which has the events up to 2, for a shard with this checkpoint.
+/// A guild copy with one guild, which has the events up to 2, for a shard with this checkpoint.
 async fn copy_at(checkpoint: u64) -> (TempDir, GuildCopy, Context) {
     let directory = TempDir::new().unwrap();
     fs::write(directory.path().join("identity"), "").unwrap();
