@@ -2,7 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `control` | the leader's loop, which notices a loss and moves shards |
+//! | `control` | the leader's loop, which notices a loss, and moves shards and copies of the bot |
 //! | `agent` | every node's loop, which runs its shards and reports their checkpoints and health |
 //! | `agent/deliver` | passes each event to the guild copy, the backlog and the handlers; finds the checkpoint |
 //! | `bot` | the interface for bots in Rust |
@@ -11,6 +11,7 @@
 //! | `lookup` | answers queries about any guild at any node |
 //! | `identify` | the identify rate limiter of the whole cluster |
 //! | `reshard` | the leader's comparison, pause and switch |
+//! | `leader_leases` | the leases that the leader grants below data format 10; idle from then on |
 
 #[doc(hidden)]
 pub mod agent;
@@ -20,6 +21,7 @@ pub mod bot;
 pub mod control;
 #[doc(hidden)]
 pub mod identify;
+mod leader_leases;
 pub mod lookup;
 #[doc(hidden)]
 pub mod reshard;

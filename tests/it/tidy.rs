@@ -45,11 +45,15 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("bot", "model state gateway guilds ipc lookup kv jobs lease"),
     ("standby", "model vital codec state guilds transport"),
     ("backlog", "model state gateway guilds bot"),
-    ("control", "model codec state placement raft lease promises identify transport"),
+    ("leader_leases", "model state placement raft lease"),
+    (
+        "control",
+        "model vital codec state placement raft lease promises identify transport leader_leases",
+    ),
     (
         "agent",
         "model vital codec state placement raft ipc lookup kv jobs gateway guilds bot backlog \
-         standby lease promises transport",
+         standby lease promises transport leader_leases",
     ),
     ("timeline", "model state"),
     ("api", "model state jobs timeline"),

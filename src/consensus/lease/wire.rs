@@ -1,4 +1,4 @@
-//! The messages that renew leases.
+//! The messages that carry reports to the leader. Below data format 10 they also renew leases.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

@@ -12,20 +12,19 @@
 //! ```text
 //! State (watch) ──▶ Agent ── starts and stops ──▶ Supervisor ── Feed ──▶ Deliverer ──▶ bot
 //!                                                                            │
-//! leader ◀── LeaseRenewer ◀── ShardReport ◀── Agent ◀── Progress ◀───────────┘
+//! leader ◀── ReportSender ◀── ShardReport ◀── Agent ◀── Progress ◀───────────┘
 //! ```
 //!
-//! Order of calls: [`Agent::new`], then [`Agent::run`], which also starts the lease renewer and keeps it until all
-//! shards have stopped.
+//! Order of calls: [`Agent::new`], then [`Agent::run`], which also renews the lease until all shards have stopped.
 
 mod decide;
 mod deliver;
 mod health;
 mod lapse;
-mod lease_renewer;
 mod ownership;
 mod paced_permits;
 mod report;
+mod report_sender;
 mod resharding;
 mod session_log;
 mod shard;
@@ -38,8 +37,8 @@ mod tap;
 pub(crate) use deliver::resharding::fingerprint::fingerprint;
 pub use deliver::{outcome::OutcomeTotals, progress::Progress};
 pub use health::token::TokenStanding;
-pub use lease_renewer::LocalReports;
 pub use report::live_guild_counts::ShardGuildTotals;
+pub use report_sender::LocalReports;
 pub use shard_registry::{ShardNow, ShardRegistry};
 pub(crate) use {
     shard_registry::RegisteredShard,
@@ -72,18 +71,19 @@ use crate::services::jobs::Jobs;
 use crate::services::kv::Kv;
 use crate::shards::backlog::Backlogs;
 use crate::shards::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
+use crate::shards::leader_leases::renew_with_leader;
 use crate::shards::lookup::GuildLookup;
 
 use crate::shards::standby::Copies;
 use decide::{CurrentShards, ShardAction, decide};
 use health::halted::Halts;
 use health::silence::Silence;
-use lease_renewer::LeaseRenewer;
 use ownership::fence_of_owner;
 use paced_permits::PacedPermits;
 use report::final_reports::{FinalReport, FinalReports};
 use report::guild_count_proposer::GuildCountProposer;
 use report::uncommitted_guild_counts::UncommittedGuildCounts;
+use report_sender::ReportSender;
 use shard::{HANDLER_GRACE, RunningShard, ShardEnd};
 
 /// How often the shards' progress is reported. The leader commits small steps less often.
@@ -167,8 +167,8 @@ pub struct Agent {
     final_reports: FinalReports,
     guild_counts: GuildCountProposer,
     reports: watch::Sender<Arc<Vec<ShardReport>>>,
-    /// Asks for an early lease renewal, which carries the reports.
-    renew_early: Arc<Notify>,
+    /// Wakes the sender of the reports.
+    reports_published: Arc<Notify>,
     /// Signalled by shards that are far ahead of their committed checkpoint, to ask for an early report.
     report_early: Arc<Notify>,
     silence: Silence,
@@ -197,7 +197,7 @@ impl Agent {
             fatal_sender,
             halts: Halts::default(),
             reports: watch::Sender::default(),
-            renew_early: Arc::default(),
+            reports_published: Arc::default(),
             report_early: Arc::default(),
             silence: Silence::default(),
             sets: resharding::KnownSets::default(),
@@ -216,8 +216,8 @@ impl Agent {
         early_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut begun = self.options.lease.begun();
         let kept = CancellationToken::new();
-        let lease_renewer =
-            tokio::spawn(vital("the renewal of the lease", self.lease_renewer().run(kept.clone())));
+        let renewing = kept.clone().run_until_cancelled_owned(self.renew_and_report());
+        let renewing = tokio::spawn(vital("the renewal of the lease", renewing));
         loop {
             // 1. Start and stop shards, so that the node runs what it owns.
             let state = Arc::clone(&states.borrow_and_update());
@@ -253,20 +253,24 @@ impl Agent {
         tokio::join!(self.stop(), jobs.close(JOBS_WITHIN), lingering);
         // The lease is renewed up to here, because handlers may only finish while the node may run shards.
         kept.cancel();
-        let _ = lease_renewer.await;
+        let _ = renewing.await;
     }
 
-    fn lease_renewer(&self) -> LeaseRenewer {
-        LeaseRenewer {
-            me: self.options.me,
+    /// Renews the lease and sends the reports. The future never ends.
+    fn renew_and_report(&self) -> impl Future<Output = ()> + use<> {
+        let voter = self.options.voter.clone();
+        let sender = ReportSender {
             boot: self.options.boot,
-            raft: self.raft.clone(),
-            lease: self.options.lease.clone(),
-            voter: self.options.voter.clone(),
             transport: self.options.transport.clone(),
             reports: self.reports.subscribe(),
             local: self.options.local.clone(),
-            renew_early: Arc::clone(&self.renew_early),
+            published: Arc::clone(&self.reports_published),
+        };
+        async move {
+            let (raft, lease) = (&voter.raft, &voter.lease);
+            let send = |leadership| sender.send(leadership, lease.timing().renew_within);
+            renew_with_leader(raft, lease, &sender.published, send).await;
+            tokio::join!(voter.renew(), sender.run(raft, lease.timing()));
         }
     }
 

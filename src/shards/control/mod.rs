@@ -1,30 +1,31 @@
 //! The leader's loop: assigns every shard to a node that is present, and lets shards identify one after another.
 //!
 //! The loop runs on every node, and acts only while that node leads. In each round it looks at the state and at the
-//! lease renewals, decides ([`placement`], [`identify`](crate::identify), [`LeaderTerm`]), and proposes the result. A
-//! decision takes effect when it is committed. Nodes learn of it from the replicated state.
+//! voters' verdicts, decides ([`placement`], [`identify`](crate::identify)), and proposes the result. A decision takes
+//! effect when it is committed. Nodes learn of it from the replicated state.
 //!
 //! It promises that a shard is taken from a node only when no lease of that node can be valid, and that the last
 //! reports of a lost node are committed together with its loss. It does not run shards; `agent` does.
 //!
 //! ```text
-//!  lease renewals of all nodes ─▶ LeaseServer ──reports, silent nodes──▶ LeaderLoop ─▶ Proposer ─▶ the log
-//!  shards that want to identify ─▶ PermitServer ───────────────────────────▲ ▲
-//!  admin requests ─▶ AdminServer ────────────────────────────────────────────┘
+//!  reports of all nodes ─▶ ReportReceiver ──────▶ LeaderLoop ─▶ Proposer ─▶ the log
+//!  shards that want to identify ─▶ PermitServer ───▲ ▲
+//!  admin requests ─▶ AdminServer ────────────────────┘
 //! ```
 //!
 //! The calls in a failover: `follow_leases` commits the loss of a node whose lease has expired. The same entry gives
-//! its shards to others.
+//! its shards to others. `bot_copies` places the copies of the bot, in a task of its own.
 
 mod admin_request;
 mod admin_server;
 mod autopilot;
+mod bot_copies;
 mod first_shards;
 mod handoffs;
-mod lease_server;
 mod losses;
 mod membership;
 mod removal;
+mod report_receiver;
 mod reports;
 mod transfer;
 
@@ -34,6 +35,7 @@ pub(crate) use admin_request::fuzz;
 pub use admin_request::{AdminRefusal, AdminRequest, AdminResponse};
 pub use admin_server::{AdminError, AdminServer};
 pub use autopilot::VOTERS_MAX;
+pub(crate) use bot_copies::place_bot_copies;
 pub use reports::report_pause;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -45,21 +47,26 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::base::log::{debug, info};
-use crate::base::model::{BootEpoch, Format, NodeId, ShardStatus};
-use crate::consensus::lease::{LeaderTerm, OwnLease};
+use crate::base::model::{Format, NodeId, ShardStatus};
+use crate::consensus::lease::OwnLease;
 use crate::consensus::placement::{self, GatewayReach, NodeGroups};
 use crate::consensus::promises::{Verdicts, Voter};
 use crate::consensus::raft::{Leadership, Proposer, RaftHandle};
-use crate::consensus::state::{Command, NodePresence, ShardReport, State};
+use crate::consensus::state::{Command, ShardReport, State};
 use crate::shards::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
+use crate::shards::leader_leases::LeaderLeases;
 
 use admin_request::AdminResult;
 use admin_server::PendingRequest;
 use first_shards::FirstShards;
 use handoffs::Handoffs;
-use lease_server::LeaseServer;
 use membership::MembershipChanges;
+use report_receiver::ReportReceiver;
 use reports::PendingReports;
+
+/// How many batches of reports may wait for the loop: a few from each of a hundred nodes. If there are more, they are
+/// dropped, because the next reports contain the same.
+const REPORTS_MAX: usize = 512;
 
 /// The pause after a proposal that failed.
 const RETRY: Duration = Duration::from_millis(100);
@@ -84,7 +91,9 @@ pub struct LeaderLoop {
     verdicts: watch::Sender<Verdicts>,
     /// When this node last gave the leadership away because of a broken link.
     yielded: Option<Instant>,
-    lease_server: LeaseServer,
+    /// The term in which this node leads, once it has committed that.
+    term: Option<u64>,
+    leader_leases: LeaderLeases,
     permit_issuer: PermitIssuer,
     inbox: mpsc::Receiver<Vec<ShardReport>>,
     admin: mpsc::Receiver<PendingRequest>,
@@ -96,8 +105,6 @@ pub struct LeaderLoop {
     groups: watch::Sender<BTreeMap<NodeId, NodeGroups>>,
     /// What the nodes say about their paths to Discord's gateway.
     reach: watch::Sender<GatewayReach>,
-    /// The nodes as last seen in this term: boot epoch, number of losses, presence.
-    nodes: BTreeMap<NodeId, (BootEpoch, u32, NodePresence)>,
 }
 
 /// The settings of the leader's loop.
@@ -128,14 +135,16 @@ impl LeaderLoop {
         let (raft, lease, transport) =
             (voter.raft.clone(), voter.lease.clone(), voter.transport.as_ref());
         let (permits, asks) = LocalPermits::new();
-        let (lease_server, inbox) = LeaseServer::new(raft.clone(), lease.clone());
+        let (reports, inbox) = mpsc::channel(REPORTS_MAX);
+        let leader_leases = LeaderLeases::new(raft.clone(), lease.clone());
         let (admin, asked) = AdminServer::new(raft.clone(), transport.cloned());
         if let Some(transport) = transport {
-            lease_server.serve(transport);
+            let (reports, leader_leases) = (reports.clone(), leader_leases.clone());
+            ReportReceiver { raft: raft.clone(), reports, leader_leases }.serve(transport);
             PermitServer::new(raft.clone(), permits.clone()).serve(transport);
             admin.serve(transport);
         }
-        let handles = LoopHandles { permits, reports: lease_server.reports(), admin };
+        let handles = LoopHandles { permits, reports, admin };
         let control = Self {
             me: raft.id(),
             first_shards: FirstShards::default(),
@@ -145,7 +154,8 @@ impl LeaderLoop {
             voter: voter.clone(),
             verdicts: watch::Sender::default(),
             yielded: None,
-            lease_server,
+            term: None,
+            leader_leases,
             permit_issuer: PermitIssuer::new(asks, options.spawn_delay),
             membership: MembershipChanges::new(raft.clone(), lease.clone(), options.voters),
             raft,
@@ -153,7 +163,6 @@ impl LeaderLoop {
             inbox,
             admin: asked,
             reports: PendingReports::default(),
-            nodes: BTreeMap::new(),
         };
         (control, handles)
     }
@@ -177,7 +186,7 @@ impl LeaderLoop {
             () = voter.watch_losses(&verdicts) => {}
             () = self.run_rounds() => {}
         }
-        self.lease_server.begin(None);
+        self.leader_leases.end_term();
     }
 
     async fn run_rounds(&mut self) {
@@ -195,8 +204,8 @@ impl LeaderLoop {
                 Leadership::Following { .. } => None,
             };
             if leads != leading {
-                leading = leads;
-                self.lease_server.begin(None);
+                (leading, self.term) = (leads, None);
+                self.leader_leases.end_term();
             }
 
             // 2. Decide and propose, if it does.
@@ -221,8 +230,8 @@ impl LeaderLoop {
                 changed = changes.changed() => if changed.is_err() { return },
                 changed = leadership.changed() => if changed.is_err() { return },
                 Some(reports) = self.inbox.recv() => self.reports.add(reports),
-                Some(asked) = self.admin.recv() => self.handle_admin_request(asked, leads).await,
-                () = self.lease_server.back() => {}
+                Some(asked) = self.admin.recv() => self.handle_admin_request(asked).await,
+                () = self.leader_leases.back() => {}
                 _ = verdicts.changed() => {}
                 news = self.permit_issuer.news() => match news {
                     PermitNews::Asked(ask) => self.permit_issuer.ask(ask, &states.borrow()),
@@ -255,16 +264,15 @@ impl LeaderLoop {
             return proposer.propose(Command::Lead { node: self.me, term }).await.map(drop);
         };
 
-        // 2. Begin to renew leases.
-        if self.lease_server.term().is_none() {
-            let predecessor = lead.before.filter(|before| *before != self.me);
-            let now = self.lease.clock().now();
-            self.lease_server.begin(Some(LeaderTerm::new(term, predecessor, now)));
+        // 2. Begin the term.
+        if self.term.replace(term).is_none() {
+            if state.format() < Format::VOTER_LEASES {
+                self.leader_leases.begin_term(term, lead.before);
+            }
             self.permit_issuer.begin_term();
             self.membership.begin_term();
             self.first_shards = FirstShards::default();
-            self.handoffs = Handoffs::new(now);
-            self.nodes.clear();
+            self.handoffs = Handoffs::new(self.lease.clock().now());
             info!(term, "this node is now the leader");
         }
 
@@ -298,18 +306,12 @@ impl LeaderLoop {
     }
 
     /// Carries out an admin request. The loop waits for it, so that nothing else changes meanwhile.
-    async fn handle_admin_request(
-        &mut self,
-        PendingRequest { request, reply }: PendingRequest,
-        leads: Option<u64>,
-    ) {
+    async fn handle_admin_request(&mut self, PendingRequest { request, reply }: PendingRequest) {
         if reply.is_closed() {
             // The operator has given up waiting.
             return;
         }
-        let Some(term) = leads.filter(|term| {
-            self.lease_server.term().as_ref().is_some_and(|it| it.leader_term.term() == *term)
-        }) else {
+        let Some(term) = self.term else {
             let _ = reply.send(AdminResult::NotLeader { leader: None });
             return;
         };
@@ -318,7 +320,7 @@ impl LeaderLoop {
         let state = Arc::clone(&self.raft.states().borrow());
         let done = match request {
             AdminRequest::TransferLeader { to } => {
-                transfer::transfer(&self.lease_server, &proposer, &state, to).await
+                transfer::transfer(&self.leader_leases, &proposer, &state, to).await
             }
             AdminRequest::Remove(node) => {
                 removal::remove(&proposer, &state, node, self.membership.wanted()).await
@@ -340,9 +342,10 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+    use crate::base::model::BootEpoch;
     use crate::consensus::lease::{Clock, Timing};
     use crate::consensus::raft::tests::cluster::Cluster;
-    use crate::consensus::state::NodeLoss;
+    use crate::consensus::state::{NodeLoss, NodePresence};
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_was_lost_is_present_again_once_it_leads() {

@@ -13,11 +13,9 @@ use crate::base::log::{info, warn};
 use crate::base::model::NodeId;
 use crate::consensus::raft::{ClusterMembers, Leadership, Proposer, RaftHandle};
 use crate::consensus::state::{Command, Drain, NodePresence, NodeRecord, Outcome, State};
+use crate::shards::leader_leases::LeaderLeases;
 
-use super::{
-    admin_request::{AdminRefusal, AdminResponse},
-    lease_server::LeaseServer,
-};
+use super::admin_request::{AdminRefusal, AdminResponse};
 
 /// How many log entries a node may lack to be chosen: about as many as are written in a second.
 const LAG_MAX: u64 = 100;
@@ -83,7 +81,7 @@ impl SuccessorChoice<'_> {
 
 /// Transfers the leadership, which this node has in the proposer's term. Returns when another node leads.
 pub(super) async fn transfer(
-    lease_server: &LeaseServer,
+    leader_leases: &LeaderLeases,
     proposer: &Proposer,
     state: &State,
     requested: Option<NodeId>,
@@ -105,9 +103,7 @@ pub(super) async fn transfer(
         return Err(failed("the node did not catch up in time"));
     }
     // 4. Stop renewing leases, and hand over.
-    if let Some(term) = lease_server.term().as_mut() {
-        term.leader_term.begin_transfer();
-    }
+    leader_leases.begin_transfer();
     hand_over(raft, state, to).await
 }
 

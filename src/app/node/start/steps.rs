@@ -7,8 +7,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{assemble::Parts, discord::DiscordApi, entry::NodeEntry, member::ClusterMember};
 use crate::app::node::{
-    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates, copies,
-    default_ports, endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
+    Node, NodeError, Options, admin::startup_status::StartupStatus, candidates, default_ports,
+    endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
 };
 use crate::base::config::Config;
 use crate::consensus::cluster::Waiting;
@@ -16,6 +16,7 @@ use crate::discord::gateway::{DiscordRest, RestLimits};
 use crate::ports::api;
 use crate::ports::http::{self, HttpServer};
 use crate::ports::listener::OpenPort;
+use crate::shards::control;
 
 /// Starts a node on `host`.
 pub(in crate::app::node) async fn start(
@@ -75,7 +76,9 @@ pub(in crate::app::node) async fn start(
         endpoints,
         consumers,
     };
-    Box::pin(parts.assemble(member, discord, &told)).await.inspect(copies::leader::start)
+    let node = Box::pin(parts.assemble(member, discord, &told)).await?;
+    control::place_bot_copies(&node.member.raft, &node.stop.rest);
+    Ok(node)
 }
 
 /// The ports that are open from a node's start.

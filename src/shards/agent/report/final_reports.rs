@@ -11,7 +11,7 @@ use crate::base::log::warn;
 use crate::base::model::{Epoch, ShardId};
 use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::{Command, ShardReport, State};
-use crate::shards::agent::lease_renewer::REPORTS_MAX;
+use crate::shards::agent::report_sender::REPORTS_MAX;
 
 /// Final reports of shards that no longer run here. Each is proposed until the shard has a new owner.
 #[derive(Debug)]

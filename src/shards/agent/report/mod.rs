@@ -1,6 +1,6 @@
 //! What a node reports about its shards. This file decides what is due, and is pure.
 //!
-//! `reporting` publishes it for the lease renewer. Guild counts are committed before the checkpoints that include them:
+//! `reporting` publishes it for the report sender. Guild counts are committed before the checkpoints that include them:
 //! `live_guild_counts` counts, `uncommitted_guild_counts` keeps the changes, and `guild_count_proposer` commits them.
 //! `final_reports` releases the shards that have stopped for a handoff. Both propose through `proposing`.
 

@@ -8,7 +8,7 @@ use super::{guild_count_proposer, uncommitted_guild_counts};
 use crate::base::log::{debug, warn};
 use crate::base::model::{ShardStatus, UnixMillis, Unpoisoned as _};
 use crate::consensus::state::{Command, GuildCountReport, ShardReport, State};
-use crate::shards::agent::{Agent, AgentOptions, lease_renewer};
+use crate::shards::agent::{Agent, AgentOptions, report_sender};
 
 /// How often to try to commit the last checkpoints before the process ends.
 const LAST_REPORTS_MAX: usize = 3;
@@ -39,13 +39,13 @@ impl Agent {
         reports
     }
 
-    /// Publishes what is not committed yet. The lease renewer sends it.
+    /// Publishes what is not committed yet. The report sender sends it.
     pub(in crate::shards::agent) fn report(&mut self, state: &State) {
         let reports = self.due(state);
         let any = !reports.is_empty();
         self.reports.send_replace(Arc::new(reports));
         if any {
-            self.renew_early.notify_one();
+            self.reports_published.notify_one();
         }
     }
 
@@ -87,7 +87,7 @@ impl Agent {
     /// Tells the next owners which shards have stopped in an orderly way. If this fails, they mark some events as
     /// redelivered that are not.
     async fn tell_that_they_stopped(&self, state: &State) {
-        // The lease renewer must not send old reports any more. They would say that the shards are running.
+        // The report sender must not send old reports any more. They would say that the shards are running.
         self.reports.send_replace(Arc::default());
         let stopped = self.running.iter().filter_map(|(shard, held)| {
             let committed = state.shard(*shard).filter(|it| it.epoch() == Some(held.epoch))?;
@@ -95,7 +95,7 @@ impl Agent {
             super::stopped(*shard, &progress, committed)
         });
         let stopped: Vec<_> = stopped.collect();
-        for chunk in stopped.chunks(lease_renewer::REPORTS_MAX) {
+        for chunk in stopped.chunks(report_sender::REPORTS_MAX) {
             if let Err(error) = self.raft.propose_at_the_end(Command::Report(chunk.to_vec())).await
             {
                 debug!(%error, "could not confirm that the orderly stop is committed");
@@ -117,7 +117,7 @@ impl Agent {
             if all && reports.is_empty() {
                 return self.tell_that_they_stopped(&state).await;
             }
-            for chunk in reports.chunks(lease_renewer::REPORTS_MAX) {
+            for chunk in reports.chunks(report_sender::REPORTS_MAX) {
                 if let Err(error) =
                     self.raft.propose_at_the_end(Command::Report(chunk.to_vec())).await
                 {

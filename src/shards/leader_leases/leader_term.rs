@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::hooks::{PlantedFault, is_planted};
 use crate::base::model::{BootEpoch, NodeId};
-
-use super::{Moment, Timing};
+use crate::consensus::lease::{Moment, Timing};
 
 /// When a leader last had proof that it still leads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Quorum {
+pub(super) enum Quorum {
     /// It needs none, because it is the only voter.
     Alone,
     /// A quorum acknowledged the heartbeats that were sent at this moment.
@@ -21,8 +20,7 @@ pub enum Quorum {
 
 impl Quorum {
     /// Whether the proof is at most `span` old.
-    #[must_use]
-    pub fn within(self, span: std::time::Duration, now: Moment) -> bool {
+    pub(super) fn within(self, span: std::time::Duration, now: Moment) -> bool {
         match self {
             Self::Alone => true,
             Self::Acknowledged(at) => now < at + span,
@@ -33,16 +31,16 @@ impl Quorum {
 
 /// A node in the leader's replicated state.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct KnownNode {
+pub(super) struct KnownNode {
     /// The boot epoch that is committed.
-    pub boot: BootEpoch,
+    pub(super) boot: BootEpoch,
     /// Whether it counts as lost.
-    pub lost: bool,
+    pub(super) lost: bool,
 }
 
 /// Why a renewal is not granted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum NoGrant {
+pub(super) enum NoGrant {
     /// The node's boot epoch is not the committed one.
     OtherBoot,
     /// The node counts as lost, or its loss is being committed.
@@ -55,7 +53,7 @@ pub enum NoGrant {
 
 /// The leases that a leader grants in one term, from the moment at which it has applied its own first command.
 #[derive(Clone, Debug)]
-pub struct LeaderTerm {
+pub(super) struct LeaderTerm {
     term: u64,
     /// The previous leader, if its shards may be taken early.
     predecessor: Option<NodeId>,
@@ -69,8 +67,7 @@ pub struct LeaderTerm {
 
 impl LeaderTerm {
     /// Begins a term. No leases are granted in it yet.
-    #[must_use]
-    pub const fn new(term: u64, predecessor: Option<NodeId>, since: Moment) -> Self {
+    pub(super) const fn new(term: u64, predecessor: Option<NodeId>, since: Moment) -> Self {
         Self {
             term,
             predecessor,
@@ -82,17 +79,12 @@ impl LeaderTerm {
     }
 
     /// The term.
-    #[must_use]
-    pub const fn term(&self) -> u64 {
+    pub(super) const fn term(&self) -> u64 {
         self.term
     }
 
     /// Grants a renewal that arrived at `now`.
-    ///
-    /// # Errors
-    ///
-    /// [`NoGrant`].
-    pub fn grant(
+    pub(super) fn grant(
         &mut self,
         timing: &Timing,
         now: Moment,
@@ -118,8 +110,7 @@ impl LeaderTerm {
     }
 
     /// Whether no lease of `node` can be valid at `now`.
-    #[must_use]
-    pub fn is_silent(&self, timing: &Timing, now: Moment, node: NodeId) -> bool {
+    pub(super) fn is_silent(&self, timing: &Timing, now: Moment, node: NodeId) -> bool {
         if self.transferring {
             return false;
         }
@@ -132,31 +123,30 @@ impl LeaderTerm {
     }
 
     /// How long ago `node` was last granted a lease, or given time for its first.
-    #[must_use]
-    pub fn silence(&self, now: Moment, node: NodeId) -> std::time::Duration {
+    pub(super) fn silence(&self, now: Moment, node: NodeId) -> std::time::Duration {
         now.since(self.granted.get(&node).copied().unwrap_or(self.since))
     }
 
     /// Grants `node` no leases until [`LeaderTerm::settled`], because its loss is being proposed. Returns `false` if
     /// that was already the case.
-    pub fn begin_loss(&mut self, node: NodeId) -> bool {
+    pub(super) fn begin_loss(&mut self, node: NodeId) -> bool {
         self.losing.insert(node)
     }
 
     /// Ends what [`LeaderTerm::begin_loss`] began, because the loss was applied or never will be.
-    pub fn settled(&mut self, node: NodeId) {
+    pub(super) fn settled(&mut self, node: NodeId) {
         self.losing.remove(&node);
     }
 
     /// Gives `node` time for its first renewal, because it has just started or returned.
-    pub fn met(&mut self, now: Moment, node: NodeId) {
+    pub(super) fn met(&mut self, now: Moment, node: NodeId) {
         // A caller that was delayed after it had read the clock must not undo a later grant.
         let granted = self.granted.entry(node).or_insert(now);
         *granted = now.max(*granted);
     }
 
     /// Grants no more renewals, and declares no node lost, because another node is about to lead.
-    pub const fn begin_transfer(&mut self) {
+    pub(super) const fn begin_transfer(&mut self) {
         self.transferring = true;
     }
 }

@@ -1,9 +1,6 @@
 //! A node's part in running copies of the bot. `cli/launch/copies.rs` has their processes.
 //!
-//! - [`CopyHost`] tells that code which copies this node has to run, and commits what they do.
-//! - `leader` runs on every node, with or without a command, and commits the plan while the node leads.
-
-pub(super) mod leader;
+//! [`CopyHost`] tells that code which copies this node has to run, and commits what they do. `control` places them.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,11 +1,10 @@
-//! Commits the plan of the copies while this node leads.
+//! Commits the plan of the bot's copies while this node leads. It runs on every node, with or without a command.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
 
-use crate::app::node::Node;
-use crate::base::log::{info, warn};
 use crate::base::model::NodeId;
 use crate::base::vital::vital;
 use crate::consensus::placement::{HostMemory, plan_copies};
@@ -13,12 +12,15 @@ use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::copies::{CopyCommand, CopyStep};
 use crate::consensus::state::{Command, Outcome, State};
 
+/// Operators filter by this target, and so does the short log of `apolo run`.
+const TARGET: &str = "apolo::node::copies::leader";
+
 /// How often to plan while the state stays the same, and after a failed proposal.
 const PLAN_EVERY: Duration = Duration::from_millis(100);
 
-/// Starts the task, which ends with the leader's loop.
-pub(in crate::app::node) fn start(node: &Node) {
-    let planning = node.stop.rest.clone().run_until_cancelled_owned(plan(node.member.raft.clone()));
+/// Starts the task, which runs until `stop`.
+pub(crate) fn place_bot_copies(raft: &RaftHandle, stop: &CancellationToken) {
+    let planning = stop.clone().run_until_cancelled_owned(plan(raft.clone()));
     tokio::spawn(vital("the task that places the bot's copies", planning));
 }
 
@@ -34,7 +36,7 @@ async fn plan(raft: RaftHandle) {
         }
         let has_host = !are_all_hosts_lost(&state);
         if std::mem::replace(&mut had_host, has_host) && !has_host {
-            warn!("the bot does not run, because all nodes that have its command are lost");
+            tracing::warn!(target: TARGET, "the bot does not run, because all nodes that have its command are lost");
         }
         let steps = plan_copies(&state, &memory);
         if steps.is_empty() {
@@ -59,19 +61,17 @@ fn log(state: &State, step: CopyStep) {
     match step {
         CopyStep::Start(node, bot_shard, reason) => {
             let bot_shard = bot_shard.map(|it| it.to_string());
-            info!(on = name(node), bot_shard, ?reason, "a copy of the bot is started");
+            tracing::info!(target: TARGET, on = name(node), bot_shard, ?reason, "a copy of the bot is started");
         }
         CopyStep::Stop(id) => {
             let copy = &state.copies().placed[&id];
             let (bot_shard, failed_starts) =
                 (copy.bot_shard.map(|it| it.to_string()), copy.report.ends_since_ready);
-            info!(on = name(copy.node), bot_shard, failed_starts, "a copy of the bot is stopped");
+            tracing::info!(target: TARGET, on = name(copy.node), bot_shard, failed_starts, "a copy of the bot is stopped");
         }
         CopyStep::Resize(total) => {
-            info!(
-                copies = total.map_or(1, |it| it.get()),
-                "the nodes agree on another --bot-shards"
-            );
+            let copies = total.map_or(1, |it| it.get());
+            tracing::info!(target: TARGET, copies, "the nodes agree on another --bot-shards");
         }
         CopyStep::Forget(_) => {}
     }
