@@ -5,20 +5,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::{SinkExt as _, StreamExt as _};
+use harness::bot::{Connection, Session, identify};
 use serde_json::{Value, json};
 use tokio::{
     sync::oneshot,
     task::JoinHandle,
-    time::{interval, sleep, timeout},
+    time::{sleep, timeout},
 };
-use tokio_websockets::{ClientBuilder, CloseCode, Limits, Message};
 use zstd_safe::DCtx;
 
 use crate::{Failure, recording::INTENTS, transcoder::inflate};
-
-/// Both the simulator and the gateway ask for no more.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(10);
 
 /// The time limit of each wait.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -47,50 +43,17 @@ impl Client {
         arrivals: &Arrivals,
         pause: Duration,
     ) -> Result<Self, Failure> {
-        let builder = ClientBuilder::from_uri(url.parse()?).limits(Limits::unlimited());
-        let (mut socket, _) = builder.connect().await?;
-        let ((close, mut closes), (loaded, has_loaded)) = (oneshot::channel(), oneshot::channel());
-        let (arrivals, mut loaded) = (arrivals.clone(), Some(loaded));
+        let mut connection = Connection::open(url).await?;
+        let session =
+            Session::new(identify("a.benchmark.token", INTENTS, &json!({ "shard": shard })));
+        let ((close, closes), (loaded, has_loaded)) = (oneshot::channel(), oneshot::channel());
+        let arrivals = arrivals.clone();
         let task = tokio::spawn(async move {
-            let (mut inflater, mut awaited) = (DCtx::create(), 0);
-            let mut heartbeats = interval(HEARTBEAT_EVERY);
-            heartbeats.reset();
-            loop {
-                let message = tokio::select! {
-                    message = socket.next() => message.ok_or("the connection has ended")??,
-                    _ = heartbeats.tick() => {
-                        socket.send(Message::text(r#"{"op":1,"d":null}"#)).await?;
-                        continue;
-                    }
-                    _ = &mut closes => break,
-                };
-                let payload: Value = match message.as_text() {
-                    Some(text) => serde_json::from_str(text)?,
-                    None if message.is_binary() => {
-                        serde_json::from_slice(&inflate(&mut inflater, message.as_payload())?)?
-                    }
-                    None => continue,
-                };
-                match payload["t"].as_str() {
-                    None if payload["op"] == 10 => socket.send(identify(shard)).await?,
-                    None if payload["op"] == 9 => return Err("the session was invalidated".into()),
-                    Some("READY") => {
-                        awaited = payload["d"]["guilds"].as_array().map_or(0, Vec::len)
-                    }
-                    Some("GUILD_CREATE" | "GUILD_DELETE") if awaited > 1 => awaited -= 1,
-                    Some("GUILD_CREATE" | "GUILD_DELETE") => {
-                        _ = loaded.take().map(|loaded| loaded.send(()))
-                    }
-                    Some("MESSAGE_CREATE") => arrivals.lock().push(Instant::now()),
-                    _ => {}
-                }
-                if loaded.is_none() && !pause.is_zero() {
-                    sleep(pause).await;
-                }
+            tokio::select! {
+                read = read(&mut connection, session, loaded, arrivals, pause) => read?,
+                _ = closes => {}
             }
-            socket.send(Message::close(Some(CloseCode::NORMAL_CLOSURE), "")).await?;
-            while let Some(Ok(_)) = socket.next().await {}
-            Ok(())
+            Ok(connection.close().await?)
         });
         match timeout(PATIENCE, has_loaded).await.map_err(|_| "the guilds have not come")? {
             Ok(()) => Ok(Self { close, task }),
@@ -104,8 +67,34 @@ impl Client {
     }
 }
 
-fn identify(shard: [u32; 2]) -> Message {
-    let properties = json!({ "os": "linux" });
-    let data = json!({ "token": "a.benchmark.token", "properties": properties, "shard": shard, "intents": INTENTS });
-    Message::text(json!({ "op": 2, "d": data }).to_string())
+/// Reads until the connection fails.
+async fn read(
+    connection: &mut Connection,
+    mut session: Session,
+    loaded: oneshot::Sender<()>,
+    arrivals: Arrivals,
+    pause: Duration,
+) -> Result<(), Failure> {
+    let (mut inflater, mut awaited, mut loaded) = (DCtx::create(), 0, Some(loaded));
+    loop {
+        let frame = connection.frame().await?;
+        let payload: Value = match frame.as_text() {
+            Some(text) => serde_json::from_str(text)?,
+            None if frame.is_binary() => {
+                serde_json::from_slice(&inflate(&mut inflater, frame.as_payload())?)?
+            }
+            None => continue,
+        };
+        match payload["t"].as_str() {
+            None => _ = session.follow(connection, &payload.to_string()).await?,
+            Some("READY") => awaited = payload["d"]["guilds"].as_array().map_or(0, Vec::len),
+            Some("GUILD_CREATE" | "GUILD_DELETE") if awaited > 1 => awaited -= 1,
+            Some("GUILD_CREATE" | "GUILD_DELETE") => _ = loaded.take().map(|it| it.send(())),
+            Some("MESSAGE_CREATE") => arrivals.lock().push(Instant::now()),
+            _ => {}
+        }
+        if loaded.is_none() && !pause.is_zero() {
+            sleep(pause).await;
+        }
+    }
 }

@@ -7,6 +7,7 @@
 
 mod address;
 mod binary;
+pub mod bot;
 pub mod discord;
 pub mod embedded;
 pub mod http;

@@ -7,19 +7,24 @@ use std::{
 };
 
 use apolo::GuildId;
-use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, interval, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
-use tokio_websockets::{ClientBuilder, CloseCode, Message};
 
-use crate::{DEADLINE, nodes::TOKEN};
+use crate::{
+    DEADLINE,
+    bot::{self, BROKEN, Closed, Connection},
+    nodes::TOKEN,
+};
 
 /// `GUILDS`, `GUILD_VOICE_STATES` and `GUILD_MESSAGES`.
 pub const INTENTS: u64 = 1 | 1 << 7 | 1 << 9;
+
+/// The gateway asks for no more.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(10);
 
 /// What a process has got.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +38,8 @@ pub struct Got {
     pub messages: Vec<String>,
     /// When each of them has arrived.
     pub arrivals: Vec<Instant>,
+    /// The channel in each VOICE_STATE_UPDATE.
+    pub voice_channels: Vec<Value>,
     /// How often it has got each event. `join`, `leave` and `outage` are what a library would report, `repeated role` is
     /// a change that its cache had already, and `op 9` ends a session.
     counts: BTreeMap<String, usize>,
@@ -45,7 +52,8 @@ pub struct Got {
 }
 
 enum Order {
-    Send(Message),
+    Say(Value),
+    Close,
     Reads(bool),
 }
 
@@ -70,13 +78,8 @@ impl Process {
 
     /// Identifies with these fields, besides the usual ones.
     pub async fn identify_with(address: SocketAddr, fields: &Value) -> Self {
-        let mut data =
-            json!({ "token": TOKEN, "intents": INTENTS, "properties": { "browser": "test" } });
-        data.as_object_mut()
-            .expect("an object")
-            .extend(fields.as_object().cloned().expect("an object"));
         let process = Self::connect(address, Got::default()).await;
-        process.say(&json!({ "op": 2, "d": data }));
+        process.say(&bot::identify(TOKEN, INTENTS, fields));
         process
     }
 
@@ -88,10 +91,10 @@ impl Process {
     pub async fn resume_with(mut self, address: SocketAddr, token: &str) -> Self {
         self.kill().await;
         let got = Got { closed: None, ..self.got().clone() };
-        let resume = json!({ "token": token, "session_id": got.session, "seq": got.sequence });
+        let resume = bot::resume(token, &got.session, got.sequence);
         let answers = got.count("RESUMED") + got.count("op 9");
         let process = Self::connect(address, got).await;
-        process.say(&json!({ "op": 6, "d": resume }));
+        process.say(&resume);
         process
             .until("an answer to RESUME", |got| got.count("RESUMED") + got.count("op 9") > answers)
             .await;
@@ -99,43 +102,36 @@ impl Process {
     }
 
     async fn connect(address: SocketAddr, got: Got) -> Self {
-        let builder = ClientBuilder::new()
-            .uri(&format!("ws://{address}/?v=10&encoding=json"))
-            .expect("a URL");
         // As libraries do: a balancer may lead to a node that is just being killed.
         let connected = async {
             loop {
-                match builder.connect().await {
-                    Err(tokio_websockets::Error::Io(_)) => {
-                        tokio::time::sleep(Duration::from_millis(20)).await
-                    }
+                match Connection::open(&bot::url(address)).await {
+                    Err(tokio_websockets::Error::Io(_)) => sleep(Duration::from_millis(20)).await,
                     connected => return connected,
                 }
             }
         };
-        let (mut socket, _) =
+        let mut connection =
             timeout(DEADLINE, connected).await.expect("an answer").expect("it is let in");
         let ((record, got), (orders, mut ordered)) =
             (watch::channel(got), mpsc::unbounded_channel());
+        connection.beat(Duration::ZERO, HEARTBEAT_EVERY);
         let task = tokio::spawn(async move {
-            let (mut reads, mut heartbeats) = (true, interval(Duration::from_secs(10)));
-            let code = loop {
+            let mut reads = true;
+            let Closed(code) = loop {
                 tokio::select! {
                     biased;
                     order = ordered.recv() => match order {
-                        Some(Order::Send(message)) => drop(socket.send(message).await),
+                        Some(Order::Say(payload)) => _ = connection.say(&payload).await,
+                        Some(Order::Close) => _ = connection.say_goodbye().await,
                         Some(Order::Reads(is_reading)) => reads = is_reading,
-                        None => break 1006,
+                        None => break BROKEN,
                     },
-                    _ = heartbeats.tick(), if reads => drop(socket.send(Message::text(r#"{"op":1,"d":null}"#)).await),
-                    message = socket.next(), if reads => {
-                        let Some(Ok(message)) = message else { break 1006 };
-                        if let Some((code, _)) = message.as_close() {
-                            break code.into();
-                        }
-                        let payload = message.as_text().map(|text| serde_json::from_str(text).expect("JSON"));
-                        payload.into_iter().for_each(|payload| record.send_modify(|got| got.take(&payload)));
-                    }
+                    frame = connection.frame(), if reads => match frame.as_ref().map(|it| it.as_text()) {
+                        Ok(Some(text)) => record.send_modify(|got| drop(got.take(text))),
+                        Ok(None) => {}
+                        Err(closed) => break *closed,
+                    },
                 }
             };
             record.send_modify(|got| got.closed = Some(code));
@@ -160,10 +156,7 @@ impl Process {
 
     /// Waits for READY and all guilds that it names.
     pub async fn ready(&self) {
-        self.until("READY and all guilds", |got| {
-            got.count("READY") > 0 && got.guilds.values().all(Option::is_some)
-        })
-        .await;
+        self.until("READY and all guilds", Got::is_ready).await;
     }
 
     pub async fn closed(&self) -> u16 {
@@ -172,7 +165,7 @@ impl Process {
     }
 
     pub fn say(&self, payload: &Value) {
-        let _ = self.orders.send(Order::Send(Message::text(payload.to_string())));
+        let _ = self.orders.send(Order::Say(payload.clone()));
     }
 
     /// Lets the process hang, or go on.
@@ -182,7 +175,7 @@ impl Process {
 
     /// Ends the session in an orderly way.
     pub async fn close(&self) {
-        let _ = self.orders.send(Order::Send(Message::close(Some(CloseCode::NORMAL_CLOSURE), "")));
+        let _ = self.orders.send(Order::Close);
         self.closed().await;
     }
 
@@ -198,16 +191,28 @@ impl Got {
         self.counts.get(name).copied().unwrap_or_default()
     }
 
+    /// Whether it has READY, and all guilds that READY names.
+    pub fn is_ready(&self) -> bool {
+        self.count("READY") > 0 && self.guilds.values().all(Option::is_some)
+    }
+
+    /// Parses and records a payload. Checks that the sequences of events have no gap.
+    pub fn take(&mut self, text: &str) -> Value {
+        let payload = serde_json::from_str(text).expect("JSON");
+        self.record(&payload);
+        payload
+    }
+
     fn note(&mut self, name: &str) {
         *self.counts.entry(name.to_owned()).or_default() += 1;
     }
 
-    fn take(&mut self, payload: &Value) {
+    fn record(&mut self, payload: &Value) {
         let data = &payload["d"];
         let Some(name) = payload["t"].as_str() else {
             return self.note(&format!("op {}", payload["op"]));
         };
-        self.sequence = if name == "READY" { 1 } else { self.sequence + 1 };
+        self.sequence += 1;
         assert_eq!(payload["s"], self.sequence, "{payload}");
         self.note(name);
         self.order.push(name.to_owned());
@@ -254,6 +259,7 @@ impl Got {
                     self.note("repeated role");
                 }
             }
+            ("VOICE_STATE_UPDATE", _) => self.voice_channels.push(data["channel_id"].clone()),
             ("MESSAGE_CREATE", _) => {
                 self.messages.push(text(&data["id"]));
                 self.arrivals.push(Instant::now());

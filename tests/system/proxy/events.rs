@@ -3,67 +3,34 @@
 use std::collections::BTreeSet;
 
 use apolo::{config::Config, model::UnixMillis};
-use harness::{DEADLINE, until};
+use harness::until;
 use serde_json::json;
-use tokio::time::Instant;
 
-use super::{Beside, client::Process, discord, scripted::Scripted};
-
-/// The messages that all processes of a bot have received.
-#[derive(Default)]
-pub(super) struct Got {
-    pub(super) messages: BTreeSet<String>,
-    pub(super) twice: usize,
-}
-
-impl Got {
-    pub(super) fn add(&mut self, bot: &Process) {
-        for message in &bot.messages {
-            self.twice += usize::from(!self.messages.insert(message.clone()));
-        }
-    }
-}
-
-pub(super) async fn hear_messages(bot: &mut Process, messages: usize) {
-    while bot.messages.len() < messages {
-        bot.hear().await.expect("it is connected");
-    }
-}
+use super::{Beside, discord, scripted::Scripted};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_event_is_lost_when_the_bot_is_killed_and_its_node_restarted() {
     // Discord buffers the last 750 events of shards this small. At a higher rate, a restart could lose a session.
     let discord = discord(4, 100.0).await;
     let mut beside = Beside::start(&discord).await;
-    let mut got = Got::default();
+    let mut got = Vec::new();
 
     for round in 0..6 {
-        let mut bot = beside.connect().await;
-        bot.start().await;
-        hear_messages(&mut bot, 100).await;
+        let mut bot = beside.bot().await;
+        bot.hear_messages(100).await;
         if round % 3 == 2 {
-            let (restarted, ()) =
-                tokio::join!(beside.restart(), async { while bot.hear().await.is_ok() {} });
+            let (restarted, _) = tokio::join!(beside.restart(), bot.closed());
             beside = restarted;
         }
-        got.add(&bot);
+        got.append(&mut bot.got.messages);
     }
     discord.set_event_rate(0.0);
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     // The rest comes in parts, because a shard is at most 2,048 events ahead of its checkpoint.
-    let deadline = Instant::now() + DEADLINE;
-    while beside.is_busy() {
-        assert!(Instant::now() < deadline, "events wait for ever");
-        while let Some(heard) = bot.hear_soon().await {
-            heard.expect("it is connected");
-        }
-    }
-    got.add(&bot);
+    beside.read_all(&mut [&mut bot]).await;
+    got.append(&mut bot.got.messages);
 
-    let sent = beside.messages.lock().expect("no panic").clone();
-    assert_eq!(sent.difference(&got.messages).count(), 0, "{} were sent", sent.len());
-    assert!(got.twice > 0, "a process was killed with some in its hands");
+    assert!(beside.repeated(&got) > 0, "a process was killed with some in its hands");
     assert_eq!(discord.truth().identifies_accepted, 4);
 }
 
@@ -71,42 +38,35 @@ async fn no_event_is_lost_when_the_bot_is_killed_and_its_node_restarted() {
 async fn a_bot_that_ends_in_order_leaves_no_event_to_be_handled_twice() {
     let discord = discord(1, 100.0).await;
     let beside = Beside::start(&discord).await;
-    let mut got = Got::default();
-    let mut first = beside.connect().await;
-    first.start().await;
-    hear_messages(&mut first, 50).await;
+    let mut first = beside.bot().await;
+    first.hear_messages(50).await;
     discord.set_event_rate(0.0);
-    // The client answers pings only while it reads.
-    while let Some(heard) = first.hear_soon().await {
-        heard.expect("it is connected");
-    }
-    got.add(&first);
+    first.hear_all().await;
+    let before = first.got.messages.clone();
     first.close().await;
 
-    let mut second = beside.connect().await;
-    second.start().await;
+    let mut second = beside.bot().await;
     discord.set_event_rate(100.0);
-    hear_messages(&mut second, 20).await;
+    second.hear_messages(20).await;
 
-    got.add(&second);
-    assert_eq!(got.twice, 0);
+    let got = [before, second.got.messages].concat();
+    assert_eq!(got.iter().collect::<BTreeSet<_>>().len(), got.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guilds_events_do_not_wait_for_each_others_acknowledgement() {
     let discord = discord(1, 1_000.0).await;
     let beside = Beside::start(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
 
     // With one event per second for each of the ten guilds, this would take minutes.
-    let hear = hear_messages(&mut bot, 1_000);
+    let hear = bot.hear_messages(1_000);
     tokio::time::timeout(std::time::Duration::from_secs(45), hear).await.expect("events flow");
 
     let open = || beside.node.registry().shards()[0].progress.open;
     discord.set_event_rate(0.0);
     while open() > 0 {
-        let _ = bot.hear_soon().await;
+        bot.hear_all().await;
     }
     until("the checkpoint has come along", async || open() == 0).await;
 }
@@ -127,13 +87,12 @@ async fn an_interaction_that_is_too_old_reaches_no_new_process_behind_thousands_
     }
     discord.dispatch("INTERACTION_CREATE", &interaction(7_000));
 
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     // The bot may take seconds to reach this one, but it has it without apolo too.
-    bot.until("an event", |heard| heard["t"] == "TYPING_START").await;
+    bot.event("TYPING_START").await;
     let fresh = interaction(0);
     discord.dispatch("INTERACTION_CREATE", &fresh);
 
-    let first = bot.until("an interaction", |heard| heard["t"] == "INTERACTION_CREATE").await;
-    assert_eq!(first["d"], fresh);
+    let first = bot.event("INTERACTION_CREATE").await;
+    assert_eq!(first, fresh);
 }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use apolo::{ShardId, config::Config};
 use harness::until;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
     TOKEN,
-    client::{Process, identify},
+    client::Client,
     scripted::{Scripted, guild},
 };
 
@@ -23,7 +23,7 @@ const SLOW_START: Duration = Duration::from_secs(11);
 const RENEWED_WITHIN: Duration = Duration::from_secs(3);
 
 /// The dispatches up to the next TYPING_START, each as its name, its id and its field `unavailable`.
-async fn story(discord: &Scripted, bot: &mut Process) -> Vec<String> {
+async fn story(discord: &Scripted, bot: &mut Client) -> Vec<String> {
     discord.dispatch("TYPING_START", &json!({}));
     let mut story = Vec::new();
     loop {
@@ -38,24 +38,34 @@ async fn story(discord: &Scripted, bot: &mut Process) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_follows_a_ready_until_it_has_been_read() {
-    let mut discord = Scripted::start().await;
-    let beside = discord.node(Config::default()).await;
-    discord.ready(&[7]).await;
-    discord.introduce(7, &[]);
-    let mut bot = beside.connect().await;
-    let is_ready = |heard: &Value| heard["t"] == "READY";
+async fn nothing_follows_a_ready_until_it_has_been_read_on_either_port() {
+    for is_on_gateway in [true, false] {
+        let (mut discord, mut config) = (Scripted::start().await, Config::default());
+        config.gateway_addr = is_on_gateway.then_some(([127, 0, 0, 1], 0).into());
+        let beside = discord.node(config).await;
+        discord.ready(&[7]).await;
+        discord.introduce(7, &[]);
+        let mut identify = json!({ "op": 2, "d": { "token": TOKEN, "intents": 1 } });
+        let mut bot = if let Some(gateway) = beside.node.gateway_addr() {
+            Client::connect(&format!("ws://{gateway}/"), 10_000).await
+        } else {
+            identify["d"]["properties"] = json!({ "browser": "@discordjs/ws 1.2.3" });
+            beside.connect().await
+        };
 
-    bot.identify_with("@discordjs/ws 1.2.3", Value::Null).await;
-    bot.until("READY", is_ready).await;
-    assert!(bot.is_pinged_next().await, "after the first READY");
-    bot.until("its guild", |heard| heard["t"] == "GUILD_CREATE").await;
+        bot.say(&identify).await;
+        assert!(bot.frame().await.is_ok_and(|it| it.is_some_and(|it| it["t"] == "READY")));
+        assert_eq!(bot.frame().await, Ok(None), "a ping after the first READY");
+        bot.event("GUILD_CREATE").await;
 
-    // discord.js gets a guild that it does not have with a second READY.
-    discord.introduce(8, &[]);
-    bot.until("a second READY", is_ready).await;
-    assert!(bot.is_pinged_next().await, "after the second READY");
-    assert_eq!(story(&discord, &mut bot).await, ["GUILD_CREATE 8 false"]);
+        // On the per-node port, discord.js gets a guild that it does not have with a second READY.
+        if !is_on_gateway {
+            discord.introduce(8, &[]);
+            bot.event("READY").await;
+            assert_eq!(bot.frame().await, Ok(None), "a ping after the second READY");
+            assert_eq!(story(&discord, &mut bot).await, ["GUILD_CREATE 8 false"]);
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,8 +75,8 @@ async fn a_bot_gets_its_guilds_if_their_shard_restarts_behind_ready() {
     discord.ready(&[7]).await;
     discord.introduce(7, &[]);
     let mut bot = beside.connect().await;
-    bot.identify_with("Eris", Value::Null).await;
-    bot.until("READY", |heard| heard["t"] == "READY").await;
+    bot.identify(json!({ "properties": { "browser": "Eris" } })).await;
+    bot.event("READY").await;
     // Otherwise the restart would bring the guild from Discord once more.
     let checkpoint = || beside.node.state().shards()[&ShardId(0)].checkpoint().sequence.0;
     until("the guild is committed", async || checkpoint() == 2).await;
@@ -74,7 +84,7 @@ async fn a_bot_gets_its_guilds_if_their_shard_restarts_behind_ready() {
     assert!(beside.node.registry().respawn(ShardId(0)));
     until("the shard resumes", async || !discord.heard(6).is_empty()).await;
 
-    bot.until("its guild", |heard| heard["t"] == "GUILD_CREATE").await;
+    bot.event("GUILD_CREATE").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,11 +95,11 @@ async fn a_guild_that_is_late_is_unavailable_until_it_comes() {
     discord.introduce(7, &[]);
     let mut bot = beside.connect().await;
 
-    bot.identify().await;
-    let ready = bot.until("READY", |heard| heard["t"] == "READY").await;
+    bot.identify(json!({})).await;
+    let ready = bot.event("READY").await;
     discord.dispatch("GUILD_CREATE", &guild(8, &[]));
 
-    assert_eq!(ready["d"]["guilds"].as_array().expect("a list").len(), 2);
+    assert_eq!(ready["guilds"].as_array().expect("a list").len(), 2);
     let expected = ["GUILD_CREATE 7 false", "GUILD_DELETE 8 true", "GUILD_CREATE 8 false"];
     assert_eq!(story(&discord, &mut bot).await, expected);
 }
@@ -99,7 +109,7 @@ async fn a_bot_that_has_waited_long_for_discords_ready_keeps_its_session() {
     let mut discord = Scripted::start().await;
     let beside = discord.node(Config::default()).await;
     let mut bot = beside.connect().await;
-    bot.identify().await;
+    bot.identify(json!({})).await;
     assert!(timeout(SLOW_START, bot.hear()).await.is_err(), "there is no READY yet");
 
     discord.ready(&[7]).await;
@@ -107,7 +117,7 @@ async fn a_bot_that_has_waited_long_for_discords_ready_keeps_its_session() {
 
     bot.ready().await;
     let invalid = timeout(RENEWED_WITHIN, bot.until("op 9", |heard| heard["op"] == 9)).await;
-    assert_eq!((bot.guilds.len(), invalid.ok()), (1, None));
+    assert_eq!((bot.got.guilds.len(), invalid.ok()), (1, None));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,12 +128,12 @@ async fn a_guild_that_ready_has_named_is_no_join_until_the_bot_has_left_it() {
     discord.dispatch("GUILD_CREATE", &guild(7, &[]));
     let mut bot = beside.connect().await;
 
-    bot.identify().await;
-    let ready = bot.until("READY", |heard| heard["t"] == "READY").await;
+    bot.identify(json!({})).await;
+    let ready = bot.event("READY").await;
     discord.dispatch("GUILD_DELETE", &json!({ "id": "7" }));
     discord.dispatch("GUILD_CREATE", &guild(7, &[]));
 
-    assert_eq!(ready["d"]["guilds"][0]["id"], "7");
+    assert_eq!(ready["guilds"][0]["id"], "7");
     let expected = ["GUILD_CREATE 7 false", "GUILD_DELETE 7 null", "GUILD_CREATE 7 null"];
     assert_eq!(story(&discord, &mut bot).await, expected);
 }
@@ -134,8 +144,7 @@ async fn a_join_of_an_unavailable_guild_is_passed_on() {
     let beside = discord.node(Config::default()).await;
     discord.ready(&[7]).await;
     discord.introduce(7, &[]);
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
 
     discord.dispatch("GUILD_CREATE", &json!({ "id": "8", "unavailable": true }));
     discord.introduce(8, &[]);
@@ -151,13 +160,10 @@ async fn story_of_a_new_session(library: &str, is_on_gateway: bool) -> Vec<Strin
     discord.ready(&[7, 8]).await;
     discord.introduce(7, &[70, 71]);
     discord.introduce(8, &[]);
-    let mut bot = match beside.node.gateway_addr() {
-        Some(gateway) => Process::connect_with(gateway, "", 10_000).await,
-        None => beside.connect().await,
-    };
-    let mut identify = identify(TOKEN, GUILDS_AND_TYPING);
-    identify["d"]["properties"]["browser"] = library.into();
-    bot.say(&identify).await;
+    let mut bot =
+        if is_on_gateway { beside.connect_to_gateway().await } else { beside.connect().await };
+    bot.identify(json!({ "intents": GUILDS_AND_TYPING, "properties": { "browser": library } }))
+        .await;
     bot.ready().await;
 
     // Between the sessions, the bot leaves a guild, and a channel is deleted.

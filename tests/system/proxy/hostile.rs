@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use harness::DEADLINE;
+use harness::{
+    DEADLINE,
+    bot::{self, Closed},
+};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use tokio::{
@@ -11,11 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{
-    Beside, TOKEN,
-    client::{Closed, identify},
-    discord,
-};
+use super::{Beside, TOKEN, discord};
 
 const HANDSHAKE: &str = "GET /?v=10&encoding=json HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
@@ -24,15 +23,14 @@ const HANDSHAKE: &str = "GET /?v=10&encoding=json HTTP/1.1\r\nHost: a\r\nConnect
 async fn a_bot_that_can_not_be_served_is_told_why() {
     let discord = discord(1, 0.0).await;
     let beside = Beside::start(&discord).await;
-    let mut sharded = identify(TOKEN, 1);
-    sharded["d"]["shard"] = json!([1, 2]);
-    let resume = json!({ "op": 6, "d": { "token": "another", "session_id": "x", "seq": 1 } });
+    let identify =
+        |token, intents, shard: [u32; 2]| bot::identify(token, intents, &json!({ "shard": shard }));
     let cases = [
         (json!({ "op": 2, "d": {} }), 4004),
-        (identify("another", 1), 4004),
-        (resume, 4004),
-        (sharded, 4010),
-        (identify(TOKEN, 1 << 15), 4014),
+        (identify("another", 1, [0, 1]), 4004),
+        (bot::resume("another", "x", 1), 4004),
+        (identify(TOKEN, 1, [1, 2]), 4010),
+        (identify(TOKEN, 1 << 15, [0, 1]), 4014),
         (json!({ "op": 12 }), 4001),
         (json!([]), 4002),
         (json!({ "op": 3, "d": { "status": "idle" } }), 4003),
@@ -44,7 +42,7 @@ async fn a_bot_that_can_not_be_served_is_told_why() {
 
         assert_eq!(bot.hear().await, Err(Closed(code)), "{frame}");
     }
-    beside.connect().await.start().await;
+    beside.bot().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,7 +69,7 @@ async fn bytes_that_are_no_frames_and_half_frames_end_and_the_next_bot_is_served
         assert!(ended.is_ok(), "it ends");
     }
 
-    beside.connect().await.start().await;
+    beside.bot().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,7 +15,7 @@ use harness::until;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{Beside, client::Process, configure};
+use super::{Beside, client::Client, configure};
 
 /// Starts a simulated Discord where only the test causes events. Some of its guilds need several chunks.
 async fn discord() -> Simulator {
@@ -42,7 +42,7 @@ fn guild_of(discord: &Simulator, members: u64) -> GuildId {
 }
 
 /// Requests members, and returns the chunks that answer.
-async fn ask(bot: &mut Process, guild: GuildId, wanted: Value) -> Vec<Value> {
+async fn ask(bot: &mut Client, guild: GuildId, wanted: Value) -> Vec<Value> {
     // A chunk that an earlier process has not handled is delivered again. The nonce tells it from the answer.
     static ASKED: AtomicU64 = AtomicU64::new(0);
     let nonce = ASKED.fetch_add(1, Relaxed).to_string();
@@ -59,7 +59,7 @@ async fn ask(bot: &mut Process, guild: GuildId, wanted: Value) -> Vec<Value> {
     chunks
 }
 
-async fn ask_for_all(bot: &mut Process, guild: GuildId) -> Vec<Value> {
+async fn ask_for_all(bot: &mut Client, guild: GuildId) -> Vec<Value> {
     ask(bot, guild, json!({ "query": "" })).await
 }
 
@@ -85,8 +85,7 @@ fn frames(chunks: &[Value]) -> Vec<Value> {
 async fn the_node_answers_as_discord_does_once_it_has_a_guilds_members() {
     let discord = discord().await;
     let beside = beside(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     let guild = guild_of(&discord, 2_500);
 
     let first = ask_for_all(&mut bot, guild).await;
@@ -118,8 +117,7 @@ async fn the_node_answers_as_discord_does_once_it_has_a_guilds_members() {
 async fn the_members_stay_right_while_they_change_and_while_the_node_restarts() {
     let discord = discord().await;
     let mut beside = beside(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     let guild = guild_of(&discord, 60);
     ask_for_all(&mut bot, guild).await;
 
@@ -143,8 +141,7 @@ async fn the_members_stay_right_while_they_change_and_while_the_node_restarts() 
 
         bot.close().await;
         beside = beside.restart().await;
-        bot = beside.connect().await;
-        bot.start().await;
+        bot = beside.bot().await;
     }
 
     assert_eq!(discord.truth().member_requests, 4, "one for all, and three to compare");
@@ -154,8 +151,7 @@ async fn the_members_stay_right_while_they_change_and_while_the_node_restarts() 
 async fn heartbeats_and_events_go_on_while_a_large_guild_is_sent() {
     let discord = discord().await;
     let beside = beside(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     let guild = guild_of(&discord, 20_000);
     let chunks = ask_for_all(&mut bot, guild).await.len();
     assert!(chunks > 5, "{chunks} chunks");
@@ -181,8 +177,7 @@ async fn heartbeats_and_events_go_on_while_a_large_guild_is_sent() {
 async fn a_new_session_makes_the_members_unknown() {
     let discord = discord().await;
     let beside = beside(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     let guild = guild_of(&discord, 60);
     ask_for_all(&mut bot, guild).await;
 
@@ -191,8 +186,7 @@ async fn a_new_session_makes_the_members_unknown() {
     let session = || beside.node.registry().shards()[0].progress.session;
     until("a new session begins", async || session() == SessionNumber(2)).await;
     bot.close().await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     ask(&mut bot, guild, json!({ "user_ids": "7" })).await;
 
     assert_eq!(discord.truth().member_requests, 2);

@@ -6,7 +6,6 @@ mod events;
 mod guilds;
 mod hostile;
 mod members;
-mod numbering;
 mod presence;
 mod processes;
 mod scripted;
@@ -28,11 +27,14 @@ use apolo::{
     simulator::Simulator,
 };
 use futures_util::future::BoxFuture;
-use harness::{DEADLINE, discord::small_bot};
+use harness::{DEADLINE, bot, discord::small_bot};
 use tempfile::TempDir;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
-use client::Process;
+use client::Client;
 
 /// The token for Discord, which the bot also uses for the node.
 const TOKEN: &str = "t0ken";
@@ -77,8 +79,30 @@ impl Beside {
         Box::pin(Self::start_with(config, directory, messages)).await
     }
 
-    async fn connect(&self) -> Process {
-        Process::connect(self.node.discord_addr().expect("it listens"), "").await
+    async fn connect(&self) -> Client {
+        Client::connect(&bot::url(self.node.discord_addr().expect("it listens")), 41_250).await
+    }
+
+    async fn connect_to_gateway(&self) -> Client {
+        Client::connect(&bot::url(self.node.gateway_addr().expect("it listens")), 10_000).await
+    }
+
+    /// A process that has its guilds.
+    async fn bot(&self) -> Client {
+        let mut bot = self.connect().await;
+        bot.start().await;
+        bot
+    }
+
+    /// Lets these processes read until every event is handled.
+    async fn read_all(&self, bots: &mut [&mut Client]) {
+        let deadline = Instant::now() + DEADLINE;
+        while self.is_busy() {
+            assert!(Instant::now() < deadline, "events wait for ever");
+            for bot in &mut *bots {
+                bot.hear_all().await;
+            }
+        }
     }
 
     /// Whether any events are still on their way to the bot or unhandled.
@@ -87,9 +111,12 @@ impl Beside {
         shards.iter().any(|now| now.progress.open > 0 || now.received > now.progress.delivered)
     }
 
-    /// How many messages Discord has sent.
-    fn sent(&self) -> usize {
-        self.messages.lock().expect("no panic").len()
+    /// Checks that these messages include all that Discord has sent. Returns how many are repeats.
+    fn repeated(&self, messages: &[String]) -> usize {
+        let got: BTreeSet<_> = messages.iter().cloned().collect();
+        let sent = self.messages.lock().expect("no panic");
+        assert_eq!(sent.difference(&got).count(), 0, "{} were sent", sent.len());
+        messages.len() - got.len()
     }
 }
 

@@ -4,7 +4,7 @@ use apolo::config::{Config, Presence};
 use harness::until;
 use serde_json::{Value, json};
 
-use super::{Beside, client::Process, scripted::Scripted};
+use super::{Beside, client::Client, scripted::Scripted};
 
 async fn start() -> (Scripted, Beside) {
     let mut discord = Scripted::start().await;
@@ -18,26 +18,19 @@ async fn start() -> (Scripted, Beside) {
 }
 
 /// Starts a process that identifies as discord.js does if the bot has set no presence.
-async fn process(beside: &Beside) -> Process {
+async fn process(beside: &Beside) -> Client {
     identify(beside.connect().await).await
 }
 
-/// The same on the cluster's gateway.
-async fn process_on_gateway(beside: &Beside) -> Process {
-    identify(
-        Process::connect_with(beside.node.gateway_addr().expect("it listens"), "", 10_000).await,
-    )
-    .await
-}
-
-async fn identify(mut bot: Process) -> Process {
+async fn identify(mut bot: Client) -> Client {
     let empty = json!({ "activities": [], "afk": false, "since": null, "status": "online" });
-    bot.identify_with("@discordjs/ws 1.2.3", empty).await;
+    bot.identify(json!({ "properties": { "browser": "@discordjs/ws 1.2.3" }, "presence": empty }))
+        .await;
     bot.ready().await;
     bot
 }
 
-async fn set(bot: &mut Process, status: Value) {
+async fn set(bot: &mut Client, status: Value) {
     bot.say(&json!({ "op": 3, "d": { "status": status } })).await;
 }
 
@@ -70,17 +63,17 @@ async fn the_presence_outlasts_a_resume_a_new_session_and_a_restart_of_the_node(
     set(&mut bot, json!("dnd")).await;
     assert_shown(&discord, &["dnd"]).await;
 
-    let mut bot = bot.resume(&beside).await;
+    let mut bot = bot.resume(&beside, true).await;
     discord.end_session();
     discord.ready(&[7]).await;
     discord.introduce(7, &[]);
     assert_shown(&discord, &["dnd", "dnd"]).await;
 
     // Discord keeps the presence of a session that is resumed, so nothing must overwrite it.
-    let (beside, ()) = tokio::join!(beside.restart(), async { while bot.hear().await.is_ok() {} });
+    let (beside, _) = tokio::join!(beside.restart(), bot.closed());
     let mut bot = process(&beside).await;
     discord.dispatch("TYPING_START", &json!({}));
-    bot.until("an event", |heard| heard["t"] == "TYPING_START").await;
+    bot.event("TYPING_START").await;
     set(&mut bot, json!("invisible")).await;
     assert_shown(&discord, &["dnd", "dnd", "invisible"]).await;
 }
@@ -88,7 +81,7 @@ async fn the_presence_outlasts_a_resume_a_new_session_and_a_restart_of_the_node(
 #[tokio::test(flavor = "multi_thread")]
 async fn on_the_gateway_the_presence_outlasts_a_new_session_and_ends_with_its_process() {
     let (mut discord, beside) = start().await;
-    let mut first = process_on_gateway(&beside).await;
+    let mut first = identify(beside.connect_to_gateway().await).await;
     let last = || discord.heard(3).pop().unwrap_or_default()["status"].take();
     set(&mut first, json!("dnd")).await;
     first.while_reading(until("the bot's presence", async || last() == "dnd")).await;
@@ -102,15 +95,6 @@ async fn on_the_gateway_the_presence_outlasts_a_new_session_and_ends_with_its_pr
     first.while_reading(until("it is shown again", async || is_again())).await;
     first.close().await;
 
-    let mut second = process_on_gateway(&beside).await;
+    let mut second = identify(beside.connect_to_gateway().await).await;
     second.while_reading(until("the node's presence", async || last() == "idle")).await;
-}
-
-impl Process {
-    async fn while_reading(&mut self, work: impl Future<Output = ()>) {
-        tokio::select! {
-            () = work => {}
-            () = async { while self.hear().await.is_ok() {} } => panic!("it was closed"),
-        }
-    }
 }

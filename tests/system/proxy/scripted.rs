@@ -88,7 +88,7 @@ impl Scripted {
 pub(super) fn guild(id: u64, channels: &[u64]) -> Value {
     let channel = |id: &u64| json!({ "id": id.to_string(), "type": 0 });
     let channels: Vec<_> = channels.iter().map(channel).collect();
-    json!({ "id": id.to_string(), "member_count": 1, "members": [], "channels": channels })
+    json!({ "id": id.to_string(), "member_count": 1, "members": [], "roles": [], "channels": channels })
 }
 
 async fn serve(

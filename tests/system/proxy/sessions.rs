@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use harness::until;
+use harness::{bot::Closed, until};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{
-    Beside,
-    client::{Closed, Process},
-    discord,
-};
+use super::{Beside, discord};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bot_has_its_guilds_after_every_start_and_discord_sees_one_identify() {
@@ -18,9 +14,8 @@ async fn a_bot_has_its_guilds_after_every_start_and_discord_sees_one_identify() 
     let beside = Beside::start(&discord).await;
 
     for _ in 0..3 {
-        let mut bot = beside.connect().await;
-        bot.start().await;
-        assert_eq!(bot.guilds.len(), 20);
+        let bot = beside.bot().await;
+        assert_eq!(bot.got.guilds.len(), 20);
     }
 
     let truth = discord.truth();
@@ -31,20 +26,12 @@ async fn a_bot_has_its_guilds_after_every_start_and_discord_sees_one_identify() 
 async fn a_bot_has_its_guilds_after_its_node_has_restarted() {
     let discord = discord(2, 50.0).await;
     let beside = Beside::start(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
 
-    let (beside, end) = tokio::join!(beside.restart(), async {
-        loop {
-            if let Err(end) = bot.hear().await {
-                return end;
-            }
-        }
-    });
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let (beside, end) = tokio::join!(beside.restart(), bot.closed());
+    let bot = beside.bot().await;
 
-    assert_eq!((end, bot.guilds.len()), (Closed(4000), 20));
+    assert_eq!((end, bot.got.guilds.len()), (Closed(4000), 20));
     assert_eq!(discord.truth().identifies_accepted, 2);
 }
 
@@ -65,30 +52,15 @@ async fn a_heartbeat_is_not_answered_before_its_sender_has_noted_the_time() {
 async fn a_session_goes_on_where_its_process_has_read_it() {
     let discord = discord(1, 0.0).await;
     let beside = Beside::start(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     discord.set_event_rate(200.0);
-    while bot.messages.len() < 50 {
-        bot.hear().await.expect("it is connected");
-    }
-    let (session, sequence) = (bot.session.clone(), bot.sequence);
-    let before = bot.messages.clone();
-    drop(bot);
+    bot.hear_messages(50).await;
 
-    let mut bot = beside.connect().await;
-    bot.sequence = sequence;
-    let resume = json!({ "token": super::TOKEN, "session_id": session, "seq": sequence });
-    bot.say(&json!({ "op": 6, "d": resume })).await;
+    let mut bot = bot.resume(&beside, false).await;
 
-    assert_eq!(bot.hear().await.expect("it is connected")["t"], "RESUMED");
     discord.set_event_rate(0.0);
-    let all = |bot: &Process| before.len() + bot.messages.len() >= beside.sent();
-    while let Some(heard) = bot.hear_soon().await {
-        heard.expect("it is connected");
-    }
-    assert!(all(&bot), "{} and {} of {}", before.len(), bot.messages.len(), beside.sent());
-    let twice = bot.messages.iter().filter(|message| before.contains(message)).count();
-    assert_eq!(twice, 0);
+    bot.hear_all().await;
+    assert_eq!(beside.repeated(&bot.got.messages), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,12 +83,11 @@ async fn an_unknown_session_is_refused_and_the_bot_may_identify_on_the_same_conn
 async fn commands_reach_discord_over_their_guilds_shard() {
     let discord = discord(2, 0.0).await;
     let beside = Beside::start(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let mut bot = beside.bot().await;
     let ready = || beside.node.system_health().map_or(0, |health| health.ready_shards) == 2;
     until("every shard connected", async || ready()).await;
 
-    for guild in bot.guilds.clone() {
+    for guild in bot.got.named.clone().iter().map(ToString::to_string) {
         let ask = json!({ "guild_id": guild, "query": "", "limit": 0, "nonce": guild });
         bot.say(&json!({ "op": 8, "d": ask })).await;
         bot.until("its members", |heard| heard["d"]["nonce"] == *guild).await;
@@ -127,14 +98,13 @@ async fn commands_reach_discord_over_their_guilds_shard() {
 async fn a_bot_without_a_connection_counts_as_absent_until_it_resumes() {
     let discord = discord(1, 0.0).await;
     let beside = Beside::start(&discord).await;
-    let mut bot = beside.connect().await;
-    bot.start().await;
+    let bot = beside.bot().await;
     let standing = || {
         let group = beside.consumers.groups().remove(0);
         (group.consumers, group.absent_ms.is_some())
     };
 
-    let bot = bot.resume(&beside).await;
+    let bot = bot.resume(&beside, true).await;
     assert_eq!(standing(), (1, false));
 
     let killed = Instant::now();

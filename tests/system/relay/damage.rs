@@ -2,7 +2,6 @@
 
 use std::{
     fs::{self, File},
-    net::SocketAddr,
     os::unix::fs::FileExt as _,
     path::Path,
 };
@@ -10,24 +9,20 @@ use std::{
 use apolo::{ShardId, simulator::world::EventKind};
 use harness::{
     discord::happen,
-    nodes::{Addresses, Nodes, PATIENT},
+    nodes::{Nodes, PATIENT},
     process::Process,
     until,
 };
 use serde_json::json;
 
+use super::{Port, on_both_ports};
+
 const DAMAGED: &str = r#"apolo_guild_files_damaged_total{file="guilds""#;
-
-/// Chooses the port that the bot connects to.
-type Port = fn(&Addresses) -> SocketAddr;
-
-const GATEWAY: Port = |node| node.gateway;
-const PER_NODE: Port = |node| node.per_node;
 
 /// Starts a process of a library that takes guilds without identifying again.
 async fn start(nodes: &Nodes, port: Port, shard: [u32; 2]) -> Process {
     let fields = json!({ "shard": shard, "properties": { "browser": "Eris" } });
-    Process::identify_with(port(&nodes.addresses[0]), &fields).await
+    Process::identify_with(port.of(nodes), &fields).await
 }
 
 /// Waits until the nodes have written all guilds.
@@ -66,13 +61,13 @@ async fn survey_repairs(port: Port) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_survey_brings_the_guilds_of_damaged_files_to_a_bot_on_either_port() {
-    tokio::join!(Box::pin(survey_repairs(GATEWAY)), Box::pin(survey_repairs(PER_NODE)));
+    on_both_ports(survey_repairs).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn owner_and_standby_repair_each_others_files_without_an_identify() {
     let nodes = Nodes::start(3, &[PATIENT]).await;
-    has_all_guilds(&nodes, GATEWAY).await;
+    has_all_guilds(&nodes, Port::Gateway).await;
     let (owner, spent) = (nodes.owner(ShardId(0)).await, nodes.identifies_spent());
     let file = |nth| nodes.guild_file(nth, ShardId(0));
     let sent = || (0..3).map(|nth| nodes.log(nth).matches("another node has a copy").count());
@@ -83,7 +78,7 @@ async fn owner_and_standby_repair_each_others_files_without_an_identify() {
     until("the standby gets its copy again", async || sent().sum::<usize>() > before).await;
     nodes.are_whole().await;
     cut_in_half(&file(owner));
-    let process = start(&nodes, GATEWAY, [0, 1]).await;
+    let process = start(&nodes, Port::Gateway, [0, 1]).await;
 
     nodes.is_known_to(&process, [0, 1]).await;
     assert_eq!(nodes.identifies_spent(), spent);
@@ -118,5 +113,5 @@ async fn suspension_ends(port: Port) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bot_that_started_while_the_copies_were_suspended_is_brought_up_to_date() {
-    tokio::join!(Box::pin(suspension_ends(GATEWAY)), Box::pin(suspension_ends(PER_NODE)));
+    on_both_ports(suspension_ends).await;
 }

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use harness::{
+    bot::Connection,
     nodes::{Nodes, TOKEN},
     process::Process,
     until,
@@ -33,9 +34,7 @@ async fn the_gateway_recommends_the_clusters_shards_and_refuses_wrong_requests_w
         assert!(nodes.log(0).contains(advice), "{advice}");
     }
     for address in [nodes.gateway(0), nodes.addresses[0].per_node] {
-        let etf = tokio_websockets::ClientBuilder::new()
-            .uri(&format!("ws://{address}/?v=10&encoding=etf"));
-        assert!(etf.expect("a URL").connect().await.is_err());
+        assert!(Connection::open(&format!("ws://{address}/?v=10&encoding=etf")).await.is_err());
     }
     assert_eq!(nodes.log(0).matches("uninstall erlpack").count(), 2);
 }
@@ -63,24 +62,6 @@ async fn ninety_six_bot_shards_are_all_connected_at_once() {
         nodes.guilds().len()
     );
     assert!(processes.iter().all(|it| it.got().closed.is_none()));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_follows_ready_until_the_process_has_read_it() {
-    use futures_util::{SinkExt as _, StreamExt as _};
-    let nodes = Nodes::start(1, &[]).await;
-    let builder =
-        tokio_websockets::ClientBuilder::new().uri(&format!("ws://{}/", nodes.gateway(0)));
-    let (mut socket, _) = builder.expect("a URL").connect().await.expect("it is let in");
-    let identify = json!({ "op": 2, "d": { "token": TOKEN, "intents": 1 } });
-
-    socket
-        .send(tokio_websockets::Message::text(identify.to_string()))
-        .await
-        .expect("it is connected");
-
-    let frames: Vec<_> = socket.take(3).map(|frame| frame.expect("a frame")).collect().await;
-    assert!(frames[1].as_text().is_some_and(|text| text.contains("READY")) && frames[2].is_ping());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use harness::{
     until,
 };
 
-use super::{Chat, repeated};
+use super::{Chat, Port, on_both_ports, repeated};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_number_of_bot_shards_gets_each_guild_and_message_once_by_discords_formula() {
@@ -101,17 +101,44 @@ async fn a_new_session_at_discord_is_an_outage_with_the_joins_and_leaves_in_betw
     assert_eq!(["join", "leave", "READY", "op 9"].map(|it| process.count(it)), [1, 1, 1, 0]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_counts_from_zero_and_omits_unavailable_causes_no_join() {
+async fn counts_from_zero(port: Port) {
     let discord =
         simulator::Options { ready_at_zero: true, omit_unavailable: true, ..quiet_discord() };
-    let nodes = Nodes::start_with(discord, 1, &[]).await;
-    let process = Process::start(nodes.gateway(0), [0, 1]).await;
+    let mut nodes = Nodes::start_with(discord, 1, &[]).await;
+    let chats = async |nodes: &Nodes| {
+        let process = Process::start(port.of(nodes), [0, 1]).await;
+        let row = async || nodes.view(0).await.expect("it answers").shards.remove(0);
+        let before = row().await.sequence;
+        let message = happen(&nodes.discord, nodes.guilds()[0], EventKind::MessageCreate);
+        process.until("the message", |got| got.messages.contains(&message)).await;
+        let is_acknowledged = async || {
+            let row = row().await;
+            row.checkpoint > before && row.checkpoint == row.sequence
+        };
+        until("the message is acknowledged", is_acknowledged).await;
+        assert_eq!(process.got().guilds.len(), nodes.guilds().len());
+        assert_eq!(process.got().messages, [message], "nothing comes twice: {port:?}");
+        process
+    };
+
+    chats(&nodes).await.close().await;
+    nodes.stop(0).await;
+    nodes.run(0);
+    nodes.are_whole().await;
+    let process = chats(&nodes).await;
+    let truth = nodes.discord.truth();
+    assert_eq!((nodes.identifies_spent(), truth.resumes_accepted), (0, nodes.shards.get().into()));
+    assert!(truth.broken.is_empty(), "{:?}", truth.broken);
 
     nodes.discord.inject(Injection::from(Fault::Expire).on([0])).expect("it has a session");
 
     let guilds = nodes.discord.guild_ids(ShardId(0), nodes.shards).len();
     process.until("the guilds have returned", |got| got.count("outage") == guilds).await;
     nodes.is_known_to(&process, [0, 1]).await;
-    assert_eq!(process.count("join"), 0);
+    assert_eq!(process.count("join"), 0, "{port:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_counts_from_zero_and_omits_unavailable_causes_no_repeat_and_no_join() {
+    on_both_ports(counts_from_zero).await;
 }

@@ -4,11 +4,26 @@ use apolo::GuildId;
 use harness::{nodes::Nodes, process::Process, until};
 use serde_json::json;
 
+use super::{Port, on_both_ports};
+
+const CHANNEL: &str = "5";
+
+fn set_channel(process: &Process, guild: GuildId, channel: Option<&str>) {
+    let state = json!({ "guild_id": guild.to_string(), "channel_id": channel, "self_mute": false, "self_deaf": true });
+    process.say(&json!({ "op": 4, "d": state }));
+}
+
+/// Waits for all that earlier commands in this guild have caused. Discord itself answers a request with presences.
+async fn settle(process: &Process, guild: GuildId) {
+    let ask = json!({ "guild_id": guild.to_string(), "user_ids": "7", "presences": true });
+    process.say(&json!({ "op": 8, "d": ask }));
+    process.until("the answer", |got| got.count("GUILD_MEMBERS_CHUNK") == 1).await;
+}
+
 /// Joins a voice channel in each guild, and waits until Discord has said where to connect.
 pub(super) async fn join(process: &Process, guilds: &[GuildId]) {
     for guild in guilds {
-        let state = json!({ "guild_id": guild.to_string(), "channel_id": "5", "self_mute": false, "self_deaf": true });
-        process.say(&json!({ "op": 4, "d": state }));
+        set_channel(process, *guild, Some(CHANNEL));
     }
     process.until("the servers", |got| got.count("VOICE_SERVER_UPDATE") == guilds.len()).await;
 }
@@ -42,16 +57,73 @@ async fn calls_survive_a_drain_and_the_loss_of_the_entry_node_and_end_with_their
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_process_gets_a_voice_server_for_the_channel_that_the_old_one_holds() {
-    let nodes = Nodes::start(1, &[]).await;
-    let guilds = guilds(&nodes);
-    let old = Process::start(nodes.gateway(0), [0, 1]).await;
-    join(&old, &guilds).await;
+async fn a_process_that_joins_a_channel_is_told_where_to_connect_and_the_bot_leaves_when_it_ends() {
+    on_both_ports(async |port| {
+        let nodes = Nodes::start(1, &[]).await;
+        // On the gateway, a process that joins right after the last one was killed may get no voice server.
+        let kills: &[bool] = if port == Port::PerNode { &[true, false] } else { &[false] };
 
-    let new = Process::identify(nodes.gateway(0), [0, 1]).await;
-    new.until("READY", |got| got.count("READY") == 1).await;
-    join(&new, &guilds[..3]).await;
+        for is_killed in kills {
+            let process = Process::start(port.of(&nodes), [0, 1]).await;
+            join(&process, &guilds(&nodes)[..1]).await;
+            assert!(process.got().voice_channels.contains(&CHANNEL.into()), "{port:?}");
+            assert_eq!(nodes.calls(), 1, "{port:?}");
+            if !is_killed {
+                process.close().await;
+            }
+        }
 
-    until("the other calls end", async || nodes.calls() == 3).await;
-    assert_eq!(new.count("VOICE_STATE_UPDATE"), 3, "it hears only of its own joins");
+        until("the bot leaves", async || nodes.calls() == 0).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_is_resumed_keeps_its_voice_channels() {
+    on_both_ports(async |port| {
+        let nodes = Nodes::start(1, &[]).await;
+        let (process, guild) = (Process::start(port.of(&nodes), [0, 1]).await, guilds(&nodes)[0]);
+        join(&process, &[guild]).await;
+
+        let process = process.resume(port.of(&nodes)).await;
+
+        settle(&process, guild).await;
+        let order = process.got().order.clone();
+        assert_eq!(order[order.len() - 2..], ["RESUMED", "GUILD_MEMBERS_CHUNK"], "{port:?}");
+        assert_eq!(process.got().voice_channels, [CHANNEL], "{port:?}");
+        assert_eq!(nodes.calls(), 1, "{port:?}");
+        process.close().await;
+        until("the bot leaves", async || nodes.calls() == 0).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_process_takes_over_the_calls_of_one_that_still_runs() {
+    on_both_ports(async |port| {
+        let nodes = Nodes::start(1, &[]).await;
+        let (old, guilds) = (Process::start(port.of(&nodes), [0, 1]).await, guilds(&nodes));
+        join(&old, &guilds).await;
+
+        let new = Process::identify(port.of(&nodes), [0, 1]).await;
+        new.until("READY", |got| got.count("READY") == 1).await;
+        if port == Port::PerNode {
+            new.ready().await;
+            assert_eq!(old.got().closed, None);
+        }
+        join(&new, &guilds[..3]).await;
+
+        // On the per-node port, the other calls last as long as the old process.
+        let calls = if port == Port::Gateway { 3 } else { guilds.len() };
+        until("the calls are taken over", async || nodes.calls() == calls).await;
+        // Libraries end their call when they are told that the bot has left the channel.
+        assert_eq!(new.got().voice_channels, [CHANNEL; 3], "only its own joins: {port:?}");
+
+        set_channel(&old, guilds[0], None);
+        old.close().await;
+        until("the other calls end", async || nodes.calls() <= 3).await;
+        settle(&new, guilds[0]).await;
+        assert_eq!(nodes.calls(), 3, "{port:?}");
+    })
+    .await;
 }

@@ -1,23 +1,26 @@
 //! A bot that notes when each event arrives, and answers each command. It reconnects and resumes as libraries do.
 
 use std::{
+    convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use apolo::{http::Readiness, model::UnixMillis};
-use futures_util::{SinkExt as _, StreamExt as _};
-use harness::{http::read_json, nodes::TOKEN};
-use serde_json::{Value, json};
+use harness::{
+    bot::{self, BROKEN, Closed, Connection, Session, first_value},
+    http::read_json,
+    nodes::TOKEN,
+};
+use serde_json::json;
 use tokio::{
     io::{self, AsyncWriteExt as _},
     net::TcpStream,
     sync::RwLock,
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval_at, sleep, timeout},
+    time::{sleep, timeout},
 };
-use tokio_websockets::{ClientBuilder, Message, WebSocketStream};
 
 use super::tally::Arrivals;
 
@@ -32,9 +35,6 @@ const REQUEST_WITHIN: Duration = Duration::from_secs(15);
 
 /// GUILDS and GUILD_MESSAGES.
 const INTENTS: u64 = 1 | 1 << 9;
-
-/// Close codes after which a session can't be resumed.
-const SESSION_ENDED: [u16; 4] = [1000, 4003, 4007, 4009];
 
 /// A node or the simulator.
 #[derive(Clone, Copy)]
@@ -74,9 +74,9 @@ impl Bot {
         let mut shards = JoinSet::new();
         for shard in 0..self.total {
             let (shared, answers) = (Arc::clone(&self.shared), JoinSet::new());
-            let shard = [shard, self.total];
+            let identify = bot::identify(TOKEN, INTENTS, &json!({ "shard": [shard, self.total] }));
             shards.spawn(
-                BotShard { shared, shard, server: 0, session: None, sequence: 0, answers }.run(),
+                BotShard { shared, server: 0, session: Session::new(identify), answers }.run(),
             );
         }
         std::mem::replace(&mut self.shards, shards)
@@ -138,87 +138,51 @@ impl Shared {
     }
 }
 
-type Socket<'a> = WebSocketStream<&'a mut TcpStream>;
-
 struct BotShard {
     shared: Arc<Shared>,
-    shard: [u32; 2],
     server: usize,
-    session: Option<String>,
-    sequence: u64,
+    session: Session,
     answers: JoinSet<io::Result<u64>>,
 }
 
 impl BotShard {
     async fn run(mut self) {
         loop {
-            let address = self.shared.servers[self.server].gateway;
-            if let Ok(mut stream) = TcpStream::connect(address).await
-                && let Some(code) = self.serve(&mut stream).await
-            {
-                self.session.take_if(|_| SESSION_ENDED.contains(&code));
-                let _ = timeout(HANDSHAKE_WITHIN, io::copy(&mut stream, &mut io::sink())).await;
+            if let Ok(Some(mut connection)) = timeout(HANDSHAKE_WITHIN, self.log_in()).await {
+                let Err(closed) = self.serve(&mut connection).await;
+                self.session.closed(closed);
+                if closed != BROKEN {
+                    let _ = timeout(HANDSHAKE_WITHIN, connection.linger()).await;
+                }
             }
             sleep(RECONNECT_AFTER).await;
             self.server = self.shared.choose(self.server).await;
         }
     }
 
-    /// Returns the server's close code, if the connection has ended with one.
-    async fn serve(&mut self, stream: &mut TcpStream) -> Option<u16> {
-        let (mut socket, every) = timeout(HANDSHAKE_WITHIN, open(stream)).await.ok()??;
-        send(&mut socket, self.login()).await?;
-        let mut heartbeats = interval_at(Instant::now() + every.mul_f64(rand::random()), every);
-        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut acknowledged = true;
+    /// Connects, and answers HELLO.
+    async fn log_in(&mut self) -> Option<Connection> {
+        let url = bot::url(self.shared.servers[self.server].gateway);
+        let mut connection = Connection::open(&url).await.ok()?.like_discord_js().ok()?;
+        let hello = connection.frame().await.ok()?;
+        self.session.follow(&mut connection, hello.as_text()?).await.ok()?;
+        Some(connection)
+    }
+
+    async fn serve(&mut self, connection: &mut Connection) -> Result<Infallible, Closed> {
         loop {
-            let message = tokio::select! {
-                message = socket.next() => message?.ok()?,
-                _ = heartbeats.tick() => {
-                    if !std::mem::take(&mut acknowledged) {
-                        return None;
-                    }
-                    send(&mut socket, json!({ "op": 1, "d": self.sequence })).await?;
-                    continue;
-                }
-            };
+            let frame = connection.frame().await;
             drop(self.shared.running.read().await);
-            let Some(text) = message.as_text() else {
-                // Sends the pong, or the answer to the close frame.
-                let _ = socket.flush().await;
-                match message.as_close() {
-                    Some((code, _)) => return Some(code.into()),
-                    None => continue,
-                }
-            };
-            match first_value(text, "\"op\":")? {
-                "0" => self.dispatch(text)?,
-                "1" => send(&mut socket, json!({ "op": 1, "d": self.sequence })).await?,
-                "7" => return None,
-                "9" => {
-                    self.session.take_if(|_| first_value(text, "\"d\":") != Some("true"));
-                    return None;
-                }
-                "11" => acknowledged = true,
-                _ => {}
+            if let Some(text) = frame?.as_text()
+                && let Some(name) = self.session.follow(connection, text).await?
+            {
+                self.dispatch(name, text).ok_or(BROKEN)?;
             }
         }
     }
 
-    fn login(&mut self) -> Value {
-        let token = TOKEN;
-        if let Some(id) = &self.session {
-            return json!({ "op": 6, "d": { "token": token, "session_id": id, "seq": self.sequence } });
-        }
-        self.sequence = 0;
-        let properties = json!({ "os": "linux", "browser": "chaos", "device": "chaos" });
-        json!({ "op": 2, "d": { "token": token, "intents": INTENTS, "shard": self.shard, "properties": properties } })
-    }
-
-    fn dispatch(&mut self, text: &str) -> Option<()> {
-        self.sequence = first_value(text, "\"s\":")?.parse().ok()?;
-        match first_value(text, "\"t\":")? {
-            "READY" => self.session = first_value(text, "\"session_id\":").map(str::to_owned),
+    fn dispatch(&mut self, name: &str, text: &str) -> Option<()> {
+        match name {
             "GUILD_CREATE" => self.shared.arrivals().guilds += 1,
             "MESSAGE_CREATE" => self.shared.arrivals().note(event_id(text)?, UnixMillis::now()),
             "INTERACTION_CREATE" => {
@@ -233,30 +197,7 @@ impl BotShard {
     }
 }
 
-/// Returns the WebSocket after HELLO, and the time between two heartbeats.
-async fn open(stream: &mut TcpStream) -> Option<(Socket<'_>, Duration)> {
-    stream.set_nodelay(true).ok()?;
-    let url = format!("ws://{}/?v=10&encoding=json", stream.peer_addr().ok()?);
-    let (mut socket, _) = ClientBuilder::new().uri(&url).ok()?.connect_on(stream).await.ok()?;
-    let hello = socket.next().await?.ok()?;
-    let every_ms = first_value(hello.as_text()?, "\"heartbeat_interval\":")?.parse().ok()?;
-    Some((socket, Duration::from_millis(every_ms)))
-}
-
-async fn send(socket: &mut Socket<'_>, payload: Value) -> Option<()> {
-    socket.send(Message::text(payload.to_string())).await.ok()
-}
-
 /// The id of a message or an interaction. The simulator writes it before all other ids.
 pub(super) fn event_id(json: &str) -> Option<u64> {
     first_value(json, "\"id\":")?.parse().ok()
-}
-
-/// The number or plain string after the first `key`. Parsing whole events would take processor time from the nodes.
-fn first_value<'a>(json: &'a str, key: &str) -> Option<&'a str> {
-    Some(json.split_once(key)?.1.split_once(is_end)?.0.trim_matches('"'))
-}
-
-const fn is_end(character: char) -> bool {
-    matches!(character, ',' | '}')
 }
