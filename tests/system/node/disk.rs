@@ -3,15 +3,13 @@
 use std::{
     fs::{self, File},
     io::Write as _,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    process::{Output, Stdio},
+    path::PathBuf,
+    process::Output,
 };
 
-use apolo::simulator::Simulator;
-use harness::{NodeProcess, apolo, free_address, nodes::TOKEN, process::Process, said, until};
+use harness::{nodes::Nodes, process::Process, said, until};
 
-use super::discord;
+use super::{prepare, says};
 use crate::store::SmallDisk;
 
 const MIB: u64 = 1024 * 1024;
@@ -43,93 +41,65 @@ impl SmallDisk {
     }
 }
 
-/// A node's process. It is killed when this is dropped.
-struct Running {
-    process: NodeProcess,
-    data_dir: PathBuf,
-    http: SocketAddr,
-    gateway: SocketAddr,
+/// Starts the node with all its files on this disk, also the CA that it creates.
+fn start(node: &mut Nodes, disk: &SmallDisk) {
+    node.data_dirs[0] = disk.0.path().join("data");
+    let mut command = node.node_command(0);
+    command.env_remove("APOLO_CA_DIR").env_remove("APOLO_DISCORD_ADDR");
+    node.spawn(0, command).expect("the node starts");
 }
 
-impl Running {
-    fn start(discord: &Simulator, disk: &Path) -> Self {
-        let (data_dir, http, gateway) = (disk.join("data"), free_address(), free_address());
-        let mut node = apolo();
-        node.args(["run", "--quic-addr=127.0.0.1:0", "--bot-addr=none"])
-            .args(["--http-addr", &http.to_string(), "--gateway-addr", &gateway.to_string()])
-            .env("APOLO_DATA_DIR", &data_dir)
-            .env("DISCORD_API", discord.api_url())
-            .env("DISCORD_TOKEN", TOKEN)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        Self { process: NodeProcess::start(&mut node), data_dir, http, gateway }
-    }
+fn put(node: &Nodes, key: &str) -> Output {
+    node.apolo(0, &["kv", "put", key, "value"])
+}
 
-    async fn says(&self, text: &str) {
-        until(text, async || {
-            let mut status = apolo();
-            status.arg("status").arg("--data-dir").arg(&self.data_dir);
-            said(&status.output().expect("the binary was built")).contains(text)
-        })
-        .await;
-    }
+async fn refuses_writes(node: &Nodes) {
+    let refusal = "the node's disk is full, so nothing was changed";
+    until(refusal, async || said(&put(node, "refused")).contains(refusal)).await;
+}
 
-    fn put(&self, key: &str) -> Output {
-        let mut put = apolo();
-        put.args(["kv", "put", key, "value"]).env("APOLO_DATA_DIR", &self.data_dir);
-        put.output().expect("the binary was built")
-    }
-
-    async fn refuses_writes(&self) {
-        let refusal = "the node's disk is full, so nothing was changed";
-        until(refusal, async || said(&self.put("refused")).contains(refusal)).await;
-    }
-
-    /// Whether `/metrics` reports that the disk has room.
-    async fn has_room(&self) -> bool {
-        let page = reqwest::get(format!("http://{}/metrics", self.http)).await;
-        let page = page.expect("an answer").text().await.expect("text");
-        let line =
-            page.lines().find(|line| line.starts_with(r#"apolo_condition{condition="disk"}"#));
-        line.expect("the condition is a metric").ends_with(" 1")
-    }
+/// Whether `/metrics` reports that the disk has room.
+async fn has_room(node: &Nodes) -> bool {
+    let page = node.get(0, "metrics").await.expect("an answer");
+    let line = page.lines().find(|line| line.starts_with(r#"apolo_condition{condition="disk"}"#));
+    line.expect("the condition is a metric").ends_with(" 1")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_fills_up_is_told_until_there_is_room_again() {
     let Some(disk) = SmallDisk::for_a_node() else { return };
-    let discord = discord(1).await;
-    let node = Running::start(&discord, disk.0.path());
-    node.says("ok disk").await;
-    assert!(node.has_room().await);
+    let mut node = prepare(1, 1).await;
+    start(&mut node, &disk);
+    says(&node, 0, "ok disk").await;
+    assert!(has_room(&node).await);
 
     disk.leave(10);
-    node.says("NO disk the disk is full: ").await;
-    assert!(!node.has_room().await);
+    says(&node, 0, "NO disk the disk is full: ").await;
+    assert!(!has_room(&node).await);
 
     fs::remove_file(disk.filler()).expect("removed");
-    node.says("ok disk").await;
-    assert!(node.has_room().await);
+    says(&node, 0, "ok disk").await;
+    assert!(has_room(&node).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_full_disk_restarts_on_its_reserved_space_and_gets_it_back() {
     let Some(disk) = SmallDisk::for_a_node() else { return };
-    let discord = discord(1).await;
-    let node = Running::start(&discord, disk.0.path());
-    node.says("ok disk").await;
-    let reserved = node.data_dir.join("ballast");
+    let mut node = prepare(1, 1).await;
+    start(&mut node, &disk);
+    says(&node, 0, "ok disk").await;
+    let reserved = node.data_dirs[0].join("ballast");
     assert!(reserved.exists());
 
     disk.leave(0);
-    node.refuses_writes().await;
-    drop(node.process);
+    refuses_writes(&node).await;
+    node.kill(0);
 
-    let node = Running::start(&discord, disk.0.path());
-    node.says("NO disk the disk is full: the node uses its reserved space").await;
+    start(&mut node, &disk);
+    says(&node, 0, "NO disk the disk is full: the node uses its reserved space").await;
     assert!(!reserved.exists());
     fs::remove_file(disk.filler()).expect("removed");
-    node.says("ok disk").await;
+    says(&node, 0, "ok disk").await;
     assert!(reserved.exists());
 }
 
@@ -137,20 +107,20 @@ async fn a_node_with_a_full_disk_restarts_on_its_reserved_space_and_gets_it_back
 async fn a_single_node_with_a_full_disk_delivers_and_refuses_writes_until_there_is_room() {
     // The copy of the guilds needs this much.
     let Some(disk) = SmallDisk::mount("size=512m,mode=0700") else { return };
-    let discord = discord(1).await;
-    let node = Running::start(&discord, disk.0.path());
-    node.says("ok shards").await;
-    let bot = Process::start(node.gateway, [0, 1]).await;
+    let mut node = prepare(1, 1).await;
+    start(&mut node, &disk);
+    says(&node, 0, "ok shards").await;
+    let bot = Process::start(node.gateway(0), [0, 1]).await;
     bot.until("a message", |got| !got.messages.is_empty()).await;
 
     disk.remount(&format!("size={SIZE_MIB}m"));
     disk.leave(0);
-    node.refuses_writes().await;
+    refuses_writes(&node).await;
 
-    node.says("is full, so it stores nothing").await;
+    says(&node, 0, "is full, so it stores nothing").await;
     let before = bot.got().messages.len();
     bot.until("more messages", |got| got.messages.len() > before + 10).await;
     fs::remove_file(disk.filler()).expect("removed");
-    until("a write", async || node.put("accepted").status.success()).await;
-    assert_eq!((bot.got().closed, discord.truth().identifies_accepted), (None, 1));
+    until("a write", async || put(&node, "accepted").status.success()).await;
+    assert_eq!((bot.got().closed, node.discord.truth().identifies_accepted), (None, 1));
 }

@@ -28,7 +28,7 @@ use apolo::{
     node::Options,
     simulator::{self, Fault, Simulator},
 };
-use harness::{DEADLINE, embedded::config, until};
+use harness::{DEADLINE, embedded::config, nodes::Nodes, said, until};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
@@ -41,6 +41,19 @@ async fn discord(shards: u32) -> Simulator {
         ..simulator::Options::default()
     };
     Simulator::start(options).await.expect("the simulator starts")
+}
+
+/// Nodes as processes, of which none runs yet.
+async fn prepare(shards: u32, count: usize) -> Nodes {
+    let program = Path::new(env!("CARGO_BIN_EXE_apolo"));
+    let total = ShardTotal::new(shards).expect("a valid total");
+    Nodes::prepare(program, discord(shards).await, total, count).expect("a directory")
+}
+
+/// Waits until `apolo status` prints this text.
+async fn says(nodes: &Nodes, nth: usize, text: &str) {
+    let is_said = async || said(&nodes.apolo(nth, &["status"])).contains(text);
+    until(&format!("node-{}: {text}", nth + 1), is_said).await;
 }
 
 async fn start(discord: &Simulator, data_dir: &Path, bot: ClosureBot) -> Result<Node, NodeError> {
