@@ -1,62 +1,22 @@
 //! Tests that secrets appear in no log, file or answer.
 
-use std::{fs, net::SocketAddr, path::Path, process::Child, time::Duration};
+use std::{fs, path::Path};
 
-use apolo::{
-    ShardTotal,
-    http::StatusView,
-    simulator::{self, Simulator},
-};
-use harness::{DEADLINE, apolo, free_address};
-use tokio::time::{Instant, sleep};
+use apolo::{ShardTotal, http::StatusView, simulator::Simulator};
+use harness::{discord::small_bot, free_address, nodes::Nodes, until};
 
 /// These strings appear nowhere else.
 const TOKEN: &str = "canary-discord-7d0f3b9e";
 const API_TOKEN: &str = "canary-api-1c55a2f4";
 const BOT_TOKEN: &str = "canary-bot-e83b6d17";
 
-/// A process that is killed when this is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-fn node(discord: &Simulator, directory: &Path, http: SocketAddr, bot: SocketAddr) -> Running {
-    let log = fs::File::create(directory.join("log")).expect("a file");
-    let child = apolo()
-        .arg("run")
-        .env("DISCORD_TOKEN", TOKEN)
-        .env("APOLO_API_TOKEN", API_TOKEN)
-        .env("APOLO_BOT_TOKEN", BOT_TOKEN)
-        .env("DISCORD_API", discord.api_url())
-        .env("APOLO_DATA_DIR", directory.join("data"))
-        .env("APOLO_HTTP_ADDR", http.to_string())
-        .env("APOLO_BOT_ADDR", bot.to_string())
-        .env("APOLO_QUIC_ADDR", free_address().to_string())
-        .env("APOLO_WAIT_FOR", "none")
-        .env("APOLO_LOG", "trace")
-        .stdout(log.try_clone().expect("a file"))
-        .stderr(log)
-        .spawn();
-    Running(child.expect("the binary was built for this test"))
-}
-
 async fn ready(base: &str) {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if let Ok(answer) = reqwest::get(format!("{base}/api/v1/status")).await
-            && let Ok(view) = answer.json::<StatusView>().await
-            && view.health.is_some_and(|health| health.ready_shards == 2)
-        {
-            return;
-        }
-        assert!(Instant::now() < deadline, "it never runs");
-        sleep(Duration::from_millis(50)).await;
-    }
+    until("it runs", async || {
+        let Ok(answer) = reqwest::get(format!("{base}/api/v1/status")).await else { return false };
+        let health = answer.json::<StatusView>().await.ok().and_then(|view| view.health);
+        health.is_some_and(|health| health.ready_shards == 2)
+    })
+    .await;
 }
 
 /// Collects the contents of every file below a directory.
@@ -72,23 +32,24 @@ fn files(directory: &Path, found: &mut Vec<(String, Vec<u8>)>) {
 }
 
 fn holds(bytes: &[u8], text: &str) -> bool {
-    bytes.windows(text.len()).any(|window| window == text.as_bytes())
+    memchr::memmem::find(bytes, text.as_bytes()).is_some()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_token_is_in_a_log_on_the_disk_in_metrics_or_in_the_api_and_no_session_id_is_shown() {
-    let discord = Simulator::start(simulator::Options {
-        guilds: 20,
-        recommended_shards: ShardTotal::new(2).expect("a valid total"),
-        max_concurrency: 16,
-        event_rate: 20.0,
-        ..simulator::Options::default()
-    });
-    let discord = discord.await.expect("the simulator starts");
-    let directory = tempfile::tempdir().expect("a directory");
-    let (http, bot) = (free_address(), free_address());
-    let running = node(&discord, directory.path(), http, bot);
-    let base = format!("http://{http}");
+    let discord = Simulator::start(small_bot(2, 20.0)).await.expect("the simulator starts");
+    let bot = free_address().to_string();
+    let variables = [
+        ("DISCORD_TOKEN", TOKEN),
+        ("APOLO_API_TOKEN", API_TOKEN),
+        ("APOLO_BOT_TOKEN", BOT_TOKEN),
+        ("APOLO_BOT_ADDR", bot.as_str()),
+        ("APOLO_WAIT_FOR", "none"),
+        ("APOLO_LOG", "trace"),
+    ];
+    let shards = ShardTotal::new(2).expect("a valid total");
+    let mut nodes = Nodes::launch_on(discord, shards, 1, &[], &variables);
+    let base = format!("http://{}", nodes.addresses[0].http);
     ready(&base).await;
 
     // Errors are logged too, so cause some.
@@ -107,19 +68,19 @@ async fn no_token_is_in_a_log_on_the_disk_in_metrics_or_in_the_api_and_no_sessio
         let answer = reqwest::get(format!("{base}{path}")).await.expect("an answer");
         shown.push((path.to_owned(), answer.bytes().await.expect("a body").to_vec()));
     }
-    drop(running);
+    nodes.kill(0);
 
-    let log = ("the log".to_owned(), fs::read(directory.path().join("log")).expect("a log"));
+    let log = ("the log".to_owned(), fs::read(nodes.file(0, "log")).expect("a log"));
     assert!(holds(&log.1, "TRACE"), "everything is logged");
     shown.push(log);
     let mut all = shown.clone();
-    files(&directory.path().join("data"), &mut all);
+    files(&nodes.data_dirs[0], &mut all);
     for token in [TOKEN, API_TOKEN, BOT_TOKEN] {
         let found: Vec<_> =
             all.iter().filter(|(_, bytes)| holds(bytes, token)).map(|(place, _)| place).collect();
         assert!(found.is_empty(), "{token} is in {found:?}");
     }
-    let sessions = discord.truth().sessions;
+    let sessions = nodes.discord.truth().sessions;
     assert!(!sessions.is_empty());
     for session in sessions {
         let found: Vec<_> = shown
