@@ -2,7 +2,7 @@
 
 use std::{
     net::SocketAddr,
-    process::{Command, Output},
+    process::Output,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -177,8 +177,8 @@ async fn start(token: Option<&str>) -> Running {
 }
 
 async fn apolo(words: &[&str], variables: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.args(words).env_clear().envs(variables.iter().copied());
+    let mut command = harness::apolo();
+    command.args(words).envs(variables.iter().copied());
     let output = tokio::task::spawn_blocking(move || command.output()).await;
     output.expect("it does not panic").expect("the binary was built for this test")
 }

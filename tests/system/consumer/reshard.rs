@@ -15,9 +15,9 @@ async fn a_consumer_stays_connected_and_learns_the_new_total_and_the_guilds_of_t
     consumer.say(&json!({ "type": "subscribe", "guilds": true, "notices": true })).await;
     beside.whole(3).await;
 
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
+    let mut command = Command::from(harness::apolo());
     command.args(["reshard", "2", "--yes", "--pause-max=20s", "--data-dir"]);
-    let command = command.arg(beside.directory.path().join("data")).env_clear().kill_on_drop(true);
+    let command = command.arg(beside.directory.path().join("data")).kill_on_drop(true);
     let changed = tokio::spawn(command.output());
     let (mut total, mut lists, mut messages) = (None, BTreeMap::new(), BTreeSet::new());
     let deadline = tokio::time::Instant::now() + super::DEADLINE * 2;

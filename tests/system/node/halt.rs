@@ -1,9 +1,6 @@
 //! Tests fatal close codes, from the first attempt to the operator's `apolo unhalt`.
 
-use std::{
-    process::{Command, Output},
-    sync::Arc,
-};
+use std::{process::Output, sync::Arc};
 
 use apolo::{
     HealthStatus, Node, Notice, ShardId,
@@ -136,8 +133,8 @@ async fn unhalt(directory: &TempDir) -> String {
 }
 
 async fn apolo(directory: &TempDir, words: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.env_clear().args(words).arg("--data-dir").arg(directory.path());
+    let mut command = harness::apolo();
+    command.args(words).arg("--data-dir").arg(directory.path());
     let output = tokio::task::spawn_blocking(move || command.output()).await;
     let Output { status, stdout, stderr } =
         output.expect("it does not panic").expect("the binary was built for this test");

@@ -227,8 +227,8 @@ async fn a_used_token_is_refused_by_the_next_leader_and_a_member_without_the_key
 
 /// Runs `apolo token` beside the node with this data directory. Returns the exit status, stdout and stderr.
 async fn cli(dir: &Path, words: &[&str]) -> (Option<i32>, String, String) {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.arg("token").args(words).arg("--data-dir").arg(dir).env_clear();
+    let mut command = tokio::process::Command::from(harness::apolo());
+    command.arg("token").args(words).arg("--data-dir").arg(dir);
     let output = timeout(DEADLINE, command.output()).await.expect("it ends").expect("it runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout), text(&output.stderr))

@@ -4,28 +4,17 @@ use std::{
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt as _,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
-use harness::until;
-
+use harness::{NodeProcess, until};
 use tempfile::TempDir;
 
 use super::discord;
 
-/// A process that is killed when this is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.0.kill().expect("it can be killed");
-        self.0.wait().expect("it ends");
-    }
-}
-
 fn apolo(command: &str, volume: &Path) -> Command {
-    let mut apolo = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    apolo.arg(command).env_clear().env("APOLO_DATA_DIR", volume);
+    let mut apolo = harness::apolo();
+    apolo.arg(command).env("APOLO_DATA_DIR", volume);
     apolo.stdout(Stdio::null()).stderr(Stdio::null());
     apolo
 }
@@ -35,12 +24,11 @@ async fn a_node_runs_on_a_volume_of_mode_0777_and_commands_find_it_there() {
     let (discord, volume) = (discord(1).await, TempDir::new().expect("a directory"));
     fs::set_permissions(volume.path(), Permissions::from_mode(0o777)).expect("a mode");
 
-    let node = apolo("run", volume.path())
-        .args(["--http-addr=127.0.0.1:0", "--quic-addr=[::]:0", "--bot-addr=none"])
+    let mut node = apolo("run", volume.path());
+    node.args(["--http-addr=127.0.0.1:0", "--quic-addr=[::]:0", "--bot-addr=none"])
         .env("DISCORD_API", discord.api_url())
-        .env("DISCORD_TOKEN", "any")
-        .spawn();
-    let _node = Running(node.expect("the binary was built for this test"));
+        .env("DISCORD_TOKEN", "any");
+    let _node = NodeProcess::start(&mut node);
     let status = || apolo("status", volume.path()).status().expect("it runs");
     until("an answer to `apolo status`", async || status().success()).await;
 

@@ -1,7 +1,7 @@
 //! Tests nodes that can't run shards yet. They say on the HTTP port what they wait for, with status 503, and continue
 //! by themselves.
 
-use std::{process::Stdio, sync::Arc, time::Duration};
+use std::{process::Stdio, sync::Arc};
 
 use apolo::{
     Node, ShardTotal,
@@ -16,7 +16,7 @@ use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     net::TcpListener,
     process::Command,
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 use super::{discord, ready, start};
@@ -47,17 +47,12 @@ async fn ask(url: &str, path: &str) -> (StatusCode, String) {
 
 /// Waits until `/ready` answers 503 with these words.
 pub(super) async fn unready(url: &str, words: &str) {
-    let told = async {
-        loop {
-            let (status, answer) = ask(url, "/ready").await;
-            assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{answer}");
-            if answer.contains(words) {
-                return;
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(DEADLINE, told).await.unwrap_or_else(|_| panic!("it never said {words:?}"));
+    until(&format!("it says {words:?}"), async || {
+        let (status, answer) = ask(url, "/ready").await;
+        assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{answer}");
+        answer.contains(words)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,8 +107,8 @@ async fn unhalt_waits_for_a_node_that_takes_no_part_yet_and_says_so() {
     let starting = tokio::spawn(Node::start(options));
     unready(&url, "no shard starts yet: /").await;
 
-    let mut command = Command::new(env!("CARGO_BIN_EXE_apolo"));
-    command.env_clear().args(["unhalt", "--data-dir"]).arg(directory.path());
+    let mut command = Command::from(harness::apolo());
+    command.args(["unhalt", "--data-dir"]).arg(directory.path());
     let mut unhalt = command.stderr(Stdio::piped()).spawn().expect("the binary was built");
     let mut told = BufReader::new(unhalt.stderr.take().expect("it is piped")).lines();
     let line = timeout(DEADLINE, told.next_line()).await.expect("in time").expect("it is text");

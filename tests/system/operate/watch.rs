@@ -20,9 +20,8 @@ struct Watcher {
 
 impl Watcher {
     fn start(cluster: &Cluster, words: &[&str]) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_apolo"))
+        let mut child = Command::from(harness::apolo())
             .args(words)
-            .env_clear()
             .arg("--data-dir")
             .arg(cluster.data_dir(0))
             .stdout(Stdio::piped())
