@@ -5,7 +5,7 @@ use std::{
     io::{self, BufRead as _, BufReader},
     net::SocketAddr,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
@@ -15,6 +15,7 @@ use apolo::{
     simulator::{Options, Simulator},
 };
 use futures_util::{SinkExt as _, StreamExt as _};
+use harness::NodeProcess;
 use serde_json::json;
 use tokio::{runtime::Runtime, time::sleep};
 use tokio_websockets::{ClientBuilder, Limits, Message};
@@ -49,35 +50,23 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     Runtime::new()?.block_on(sizes(report, rounds.min(SIZE_ROUNDS_MAX)))
 }
 
-/// The bot's process. It is killed when this is dropped.
-struct Bot(Child);
-
-impl Bot {
-    /// Starts one of the tests' bots, and waits until it is ready.
-    fn start(url: &str) -> Result<Self, Failure> {
-        let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries/bot_discordjs.mjs");
-        let mut child = Command::new("node")
-            .arg(place)
-            .env("APOLO_DISCORD_URL", url)
-            .env("DISCORD_TOKEN", "a.benchmark.token")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let output = child.stdout.take().ok_or("no output")?;
-        let bot = Self(child);
-        let (mut said, mut output) = (String::new(), BufReader::new(output));
-        output.read_line(&mut said)?;
-        // The rest of the output has to be read, or the bot ends with an error.
-        thread::spawn(move || io::copy(&mut output, &mut io::sink()));
-        if said.starts_with(r#"{"event":"ready""#) { Ok(bot) } else { Err(said.into()) }
-    }
-}
-
-impl Drop for Bot {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts one of the tests' bots, and waits until it is ready.
+fn start_bot(url: &str) -> Result<NodeProcess, Failure> {
+    let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries/bot_discordjs.mjs");
+    let mut child = Command::new("node")
+        .arg(place)
+        .env("APOLO_DISCORD_URL", url)
+        .env("DISCORD_TOKEN", "a.benchmark.token")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let output = child.stdout.take().ok_or("no output")?;
+    let bot = NodeProcess(child);
+    let (mut said, mut output) = (String::new(), BufReader::new(output));
+    output.read_line(&mut said)?;
+    // The rest of the output has to be read, or the bot ends with an error.
+    thread::spawn(move || io::copy(&mut output, &mut io::sink()));
+    if said.starts_with(r#"{"event":"ready""#) { Ok(bot) } else { Err(said.into()) }
 }
 
 async fn restarts(report: &mut Report, rounds: u32) -> Result<(), Failure> {
@@ -87,13 +76,13 @@ async fn restarts(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     let address = node.nodes.addresses[0].per_node;
     let url = format!("http://{address}");
     // The first start includes waiting for Discord's guilds.
-    let mut bot = Bot::start(&url)?;
+    let mut bot = start_bot(&url)?;
     let mut took = Vec::new();
     for _ in 0..rounds {
         sleep(SETTLED).await;
         drop(bot);
         let began = Instant::now();
-        bot = Bot::start(&url)?;
+        bot = start_bot(&url)?;
         took.push(began.elapsed().as_secs_f64());
     }
     drop(bot);

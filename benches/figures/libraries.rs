@@ -7,7 +7,7 @@ use std::{
     env,
     hint::black_box,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::Arc,
     time::Duration,
 };
@@ -18,6 +18,7 @@ use apolo::{
     simulator::{Fault, GatewayBot, Options, Simulator},
     twilight_model::gateway::event::DispatchEvent,
 };
+use harness::NodeProcess;
 use tempfile::TempDir;
 use tokio::{
     runtime::Runtime,
@@ -49,7 +50,7 @@ enum Library {
 }
 
 /// The bot's process. It is killed when this is dropped.
-struct Bot(Child);
+struct Bot(NodeProcess);
 
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     Runtime::new()?.block_on(async {
@@ -116,7 +117,7 @@ impl Library {
         };
         command.env("DISCORD_API", api).env("DISCORD_GATEWAY", gateway);
         command.env("DISCORD_TOKEN", TOKEN).stdin(Stdio::null());
-        Ok(Bot(command.spawn()?))
+        Ok(Bot(NodeProcess(command.spawn()?)))
     }
 
     /// The processor time that a bot uses from the first event of the recording to the last.
@@ -145,7 +146,7 @@ impl Bot {
         let mut used = self.processor_time()?;
         loop {
             sleep(SETTLE).await;
-            if let Some(status) = self.0.try_wait()? {
+            if let Some(status) = self.0.0.try_wait()? {
                 return Err(format!("it has ended: {status}").into());
             }
             let now = self.processor_time()?;
@@ -160,15 +161,7 @@ impl Bot {
     }
 
     fn processor_time(&self) -> Result<Duration, Failure> {
-        processor_time(&self.0.id().to_string())
-    }
-}
-
-impl Drop for Bot {
-    fn drop(&mut self) {
-        // It may have ended by itself, so errors are ignored.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        processor_time(&self.0.0.id().to_string())
     }
 }
 

@@ -1,13 +1,13 @@
 //! Tests `apolo dev` with a cluster of real processes.
 
 use std::{
-    path::Path,
-    process::{Command, Output},
+    process::{Command, Output, Stdio},
     time::Duration,
 };
 
-use harness::apolo;
+use harness::{NodeProcess, apolo};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use tempfile::NamedTempFile;
 use tokio::time::Instant;
 
 /// Longer than all time limits of `dev` together, also on a busy machine.
@@ -41,11 +41,19 @@ fn runs(pid: Pid) -> bool {
 }
 
 fn all_end(pids: &[Pid]) {
-    let deadline = Instant::now() + END_WITHIN;
-    while pids.iter().any(|pid| runs(*pid)) {
-        assert!(Instant::now() < deadline, "{pids:?} outlive dev");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_until(&format!("{pids:?} end with dev"), || !pids.iter().any(|pid| runs(*pid)));
+}
+
+/// Starts `apolo dev` with its output in a file.
+fn start(words: &[&str]) -> (NodeProcess, NamedTempFile) {
+    let said = NamedTempFile::new().expect("a file");
+    let process =
+        NodeProcess::start(dev(words).stdout(said.reopen().expect("a file")).stderr(Stdio::null()));
+    (process, said)
+}
+
+fn read(said: &NamedTempFile) -> String {
+    std::fs::read_to_string(said.path()).expect("a file")
 }
 
 #[test]
@@ -66,40 +74,29 @@ fn a_cluster_of_three_processes_loses_nothing_and_leaves_none_behind() {
 #[test]
 fn whichever_node_is_killed_first_had_shards_which_the_others_resume() {
     for nth in 0..3 {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let path = dir.path().join("said");
         let words = ["--nodes", "3", "--shards", "6", "--guilds", "60", "--event-rate", "50"];
-        let mut child = dev(&words)
-            .stdout(std::fs::File::create(&path).expect("a file"))
-            .stderr(std::process::Stdio::null())
-            .spawn()
-            .expect("the binary was built for this test");
-        let all = || std::fs::read_to_string(&path).expect("a file");
-        wait_until(|| all().contains("ready      6 shards"));
+        let (_dev, said) = start(&words);
+        let all = || read(&said);
+        wait_until("it is ready", || all().contains("ready      6 shards"));
 
         kill_process(pids(&all())[nth], Signal::KILL).expect("it runs");
 
         let line = |found: &str| all().lines().find(|line| line.contains(found)).map(str::to_owned);
-        wait_until(|| line("every shard was connected again").is_some());
+        wait_until("it has recovered", || line("every shard was connected again").is_some());
         assert!(line(" died (").is_some_and(|it| !it.contains("with 0 shards")), "{}", all());
         assert!(line("connected again").is_some_and(|it| !it.contains(": 0 resumed")), "{}", all());
-        child.kill().expect("it runs");
-        child.wait().expect("it was started here");
     }
 }
 
 #[test]
 fn a_node_that_is_killed_while_the_shards_start_is_restarted() {
-    let said = tempfile::NamedTempFile::new().expect("a file");
-    let mut child = dev(&["--nodes=3", "--shards=1", "--guilds=1", "--event-rate=0", "--for=1ms"])
-        .stdout(said.reopen().expect("a file"))
-        .spawn()
-        .expect("the binary was built for this test");
+    let (mut dev, said) =
+        start(&["--nodes=3", "--shards=1", "--guilds=1", "--event-rate=0", "--for=1ms"]);
 
-    kill_process(wait_for_pids(said.path(), 3)[2], Signal::KILL).expect("it runs");
+    kill_process(wait_for_pids(&said, 3)[2], Signal::KILL).expect("it runs");
 
-    let status = child.wait().expect("it was started here");
-    let said = std::fs::read_to_string(said.path()).expect("a file");
+    let status = dev.0.wait().expect("it was started here");
+    let said = read(&said);
     assert!(status.success() && said.contains("nodes      1 died"), "{said}");
 }
 
@@ -141,21 +138,13 @@ fn a_node_that_cannot_start_shows_its_log_and_takes_the_others_with_it() {
 
 #[test]
 fn a_second_request_to_stop_is_obeyed_at_once_and_no_process_stays_behind() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let path = dir.path().join("said");
-    let file = std::fs::File::create(&path).expect("a file");
-    let mut child = dev(&["--nodes", "2", "--shards", "1", "--guilds", "1"])
-        .stdout(file)
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .expect("the binary was built for this test");
-    let me = Pid::from_raw(child.id().try_into().expect("a pid")).expect("a pid");
-    let started = wait_for_pids(&path, 2);
+    let (mut dev, said) = start(&["--nodes", "2", "--shards", "1", "--guilds", "1"]);
+    let started = wait_for_pids(&said, 2);
 
     let deadline = Instant::now() + END_WITHIN;
-    while child.try_wait().expect("it can be waited for").is_none() {
+    while dev.0.try_wait().expect("it can be waited for").is_none() {
         assert!(Instant::now() < deadline, "it does not end");
-        kill_process(me, Signal::INT).expect("it runs, or has not been waited for");
+        dev.signal("INT");
         std::thread::sleep(Duration::from_millis(50));
     }
 
@@ -164,17 +153,10 @@ fn a_second_request_to_stop_is_obeyed_at_once_and_no_process_stays_behind() {
 
 #[test]
 fn the_nodes_end_with_a_dev_that_is_killed() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let path = dir.path().join("said");
-    let mut child = dev(&["--nodes", "2", "--shards", "1", "--guilds", "1"])
-        .stdout(std::fs::File::create(&path).expect("a file"))
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .expect("the binary was built for this test");
-    let started = wait_for_pids(&path, 2);
+    let (dev, said) = start(&["--nodes", "2", "--shards", "1", "--guilds", "1"]);
+    let started = wait_for_pids(&said, 2);
 
-    child.kill().expect("it runs");
-    child.wait().expect("it was started here");
+    drop(dev);
 
     all_end(&started);
 }
@@ -192,22 +174,15 @@ fn a_node_whose_dev_has_ended_already_does_not_start() {
     assert!(stderr(&output).contains("it has ended"), "{}", stderr(&output));
 }
 
-fn wait_until(holds: impl Fn() -> bool) {
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + END_WITHIN;
     while !holds() {
-        assert!(Instant::now() < deadline, "it does not come to that");
+        assert!(Instant::now() < deadline, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-fn wait_for_pids(path: &Path, count: usize) -> Vec<Pid> {
-    let deadline = Instant::now() + END_WITHIN;
-    loop {
-        let found = pids(&std::fs::read_to_string(path).expect("a file"));
-        if found.len() == count {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "{found:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+fn wait_for_pids(said: &NamedTempFile, count: usize) -> Vec<Pid> {
+    wait_until(&format!("{count} nodes run"), || pids(&read(said)).len() == count);
+    pids(&read(said))
 }

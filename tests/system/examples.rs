@@ -4,7 +4,7 @@ use std::{
     io::{BufRead as _, BufReader},
     net::TcpStream,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::mpsc,
     thread,
     time::Duration,
@@ -14,7 +14,7 @@ use apolo::{
     ShardTotal,
     simulator::{self, Simulator},
 };
-use harness::{DEADLINE, free_address};
+use harness::{DEADLINE, NodeProcess, apolo, free_address, until};
 use tokio::time::Instant;
 
 /// What an example prints once it has counted the guilds of all shards.
@@ -98,9 +98,9 @@ async fn beside_a_node(example: &mut Command, wanted: &str) {
     let discord = discord().await;
     let directory = tempfile::tempdir().expect("a directory");
     let [bots, node, gateway] = [(); 3].map(|()| free_address());
-    let apolo = Command::new(env!("CARGO_BIN_EXE_apolo"))
+    let mut command = apolo();
+    command
         .arg("run")
-        .env_clear()
         .env("DISCORD_API", discord.api_url())
         .env("DISCORD_TOKEN", "any")
         .env("APOLO_BOT_TOKEN", "s3cret")
@@ -108,31 +108,16 @@ async fn beside_a_node(example: &mut Command, wanted: &str) {
         .args([format!("--quic-addr={node}"), format!("--gateway-addr={gateway}")])
         .arg("--data-dir")
         .arg(directory.path())
-        .stderr(Stdio::null())
-        .spawn();
-    let _apolo = Killed(apolo.expect("the binary was built for this test"));
+        .stderr(Stdio::null());
+    let _apolo = NodeProcess::start(&mut command);
     example
         .env("APOLO_BOT_URL", format!("ws://{bots}/bot/v1"))
         .env("APOLO_BOT_TOKEN", "s3cret")
         .env("DISCORD_REST_API", format!("http://{gateway}/api"))
         .env("DISCORD_TOKEN", "any");
     // Until the node listens, the example says that it can't connect, and tries again.
-    let deadline = Instant::now() + DEADLINE;
-    while TcpStream::connect(bots).is_err() {
-        assert!(Instant::now() < deadline, "nobody listens");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("the node listens", async || TcpStream::connect(bots).is_ok()).await;
     says(example, wanted);
-}
-
-/// A process that is killed when this is dropped.
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        self.0.kill().expect("it runs");
-        self.0.wait().expect("it ends");
-    }
 }
 
 fn root() -> &'static Path {

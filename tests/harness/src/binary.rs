@@ -34,8 +34,8 @@ pub(crate) fn send_signal(process: u32, signal: &str) -> bool {
     kill(Pid::from_raw(process.cast_signed()), signal).is_ok()
 }
 
-/// A node's process. It gets SIGKILL when this is dropped.
-pub struct NodeProcess(pub(crate) Child);
+/// The process of a node, or of a bot. It gets SIGKILL when this is dropped.
+pub struct NodeProcess(pub Child);
 
 impl NodeProcess {
     pub fn start(command: &mut Command) -> Self {

@@ -1,16 +1,13 @@
 //! Tests key-value data on whole nodes: writes from every node, the death of a leader, and the commands.
 
-use std::{
-    process::{Child, Stdio},
-    time::Duration,
-};
+use std::{process::Stdio, time::Duration};
 
 use apolo::{
     http::{KvRow, RaftRole},
     kv::{KeyChange, Kv, KvError, KvRefusal, PutOptions},
 };
 use harness::{
-    DEADLINE, apolo,
+    DEADLINE, NodeProcess, apolo,
     embedded::{Cluster, with_role},
     said,
 };
@@ -26,39 +23,21 @@ fn kvs(cluster: &Cluster) -> Vec<Kv> {
     cluster.running().into_iter().map(|nth| of(nth).within(DEADLINE)).collect()
 }
 
-/// A node of the cluster in its own process, so that the test can kill it.
-struct Process(Child);
-
-impl Process {
-    fn start(cluster: &Cluster, nth: usize) -> Self {
-        let config = &cluster.places[nth].config;
-        let mut command = apolo();
-        command.arg("join").args(&config.peers);
-        command.arg(format!("--expect={}", config.expect));
-        command.arg(format!("--name={}", config.name));
-        command.arg(format!("--quic-addr={}", config.quic_addr));
-        command.arg(format!("--http-addr={}", config.http_addr));
-        command.arg("--bot-addr=none");
-        command.arg("--data-dir").arg(&config.data_dir);
-        command.arg("--ca-dir").arg(config.ca_dir.as_ref().expect("it has one"));
-        command.env("DISCORD_TOKEN", "any").env("DISCORD_API", cluster.discord.api_url());
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        Self(command.spawn().expect("the binary was built for this test"))
-    }
-
-    /// Kills the process with SIGKILL.
-    fn kill(&mut self) {
-        self.0.kill().expect("it runs");
-        self.0.wait().expect("it has ended");
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may still run if the test has failed.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a node of the cluster in its own process, so that the test can kill it.
+fn start_process(cluster: &Cluster, nth: usize) -> NodeProcess {
+    let config = &cluster.places[nth].config;
+    let mut command = apolo();
+    command.arg("join").args(&config.peers);
+    command.arg(format!("--expect={}", config.expect));
+    command.arg(format!("--name={}", config.name));
+    command.arg(format!("--quic-addr={}", config.quic_addr));
+    command.arg(format!("--http-addr={}", config.http_addr));
+    command.arg("--bot-addr=none");
+    command.arg("--data-dir").arg(&config.data_dir);
+    command.arg("--ca-dir").arg(config.ca_dir.as_ref().expect("it has one"));
+    command.env("DISCORD_TOKEN", "any").env("DISCORD_API", cluster.discord.api_url());
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    NodeProcess::start(&mut command)
 }
 
 /// Makes the named node the leader. On a busy machine a transfer may fail, so it is repeated.
@@ -74,7 +53,7 @@ async fn lead(cluster: &Cluster, name: &str) {
 async fn nothing_that_was_acknowledged_is_lost_with_a_leader_that_is_killed() {
     let mut cluster = Cluster::of(3, SHARDS).await;
     cluster.stop(2).await;
-    let mut third = Process::start(&cluster, 2);
+    let third = start_process(&cluster, 2);
     cluster.whole(3).await;
     lead(&cluster, "node-3").await;
     let kvs = kvs(&cluster);
@@ -98,7 +77,7 @@ async fn nothing_that_was_acknowledged_is_lost_with_a_leader_that_is_killed() {
     let node = kvs[1].namespace("test");
     while node.counter("n").await.unwrap() < 30 {}
 
-    third.kill();
+    drop(third);
 
     for writer in writing {
         timeout(DEADLINE, writer).await.expect("it ends").expect("it does not panic");

@@ -3,14 +3,15 @@
 use std::{
     fs::{self, File},
     net::SocketAddr,
-    process::Child,
 };
 
 use apolo::{
     http::{BotShardStatus, GatewayView, WaitReason},
     simulator::world::EventKind,
 };
-use harness::{apolo, discord::happen, free_address, nodes::Nodes, process::Process, until};
+use harness::{
+    NodeProcess, apolo, discord::happen, free_address, nodes::Nodes, process::Process, until,
+};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
@@ -100,7 +101,7 @@ async fn a_node_is_ready_for_the_gateway_before_any_bot_and_in_an_older_format()
 
 /// `apolo dev`, with its output in a file.
 struct Dev {
-    process: Child,
+    process: NodeProcess,
     directory: TempDir,
 }
 
@@ -111,7 +112,7 @@ impl Dev {
         command.args(["dev", "--shards=6", "--guilds=30", "--event-rate=100"]);
         command.args(words).arg("--data-dir").arg(directory.path().join("data"));
         command.stdout(File::create(directory.path().join("said")).expect("a file"));
-        let dev = Self { process: command.spawn().expect("the binary was built"), directory };
+        let dev = Self { process: NodeProcess::start(&mut command), directory };
         dev.says("ready      6 shards").await;
         dev
     }
@@ -135,13 +136,6 @@ impl Dev {
         let bot = Process::identify_with(self.gateway(), &json!({ "token": "simulated" })).await;
         bot.until("a message", |got| !got.messages.is_empty()).await;
         bot
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -196,7 +190,7 @@ async fn a_bot_at_dev_outlives_its_entry_node_and_its_end_loses_no_event() {
     };
     until("events wait for the bot", async || waiting().await.is_some_and(|it| it > 0)).await;
     dev.says("was restarted").await;
-    signal(dev.process.id().try_into().expect("a pid"), Signal::INT);
+    dev.process.signal("INT");
     dev.says("events were still waiting for it").await;
     assert!(dev.said().contains(" handled, 0 lost\n"), "{}", dev.said());
 }
