@@ -5,13 +5,12 @@ use std::{
     net::SocketAddr,
     path::Path,
     process::Stdio,
-    time::Duration,
 };
 
 use apolo::simulator::{Simulator, Truth};
-use harness::{DEADLINE, NodeProcess, apolo, free_address};
+use harness::{DEADLINE, NodeProcess, apolo, free_address, until};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{Consumer, TOKEN, ack, discord, is_event};
 
@@ -92,16 +91,13 @@ async fn connected(address: SocketAddr) -> Consumer {
 
 /// Connects to a node that may still be starting.
 pub(super) async fn connect(address: SocketAddr) -> Consumer {
-    let deadline = Instant::now() + DEADLINE;
-    while Instant::now() < deadline {
-        if tokio::net::TcpStream::connect(address).await.is_ok()
-            && let Some(consumer) = Consumer::try_connect(address, TOKEN).await
-        {
-            return consumer;
-        }
-        sleep(Duration::from_millis(20)).await;
-    }
-    panic!("nobody listens on {address}")
+    let mut consumer = None;
+    until("the node listens", async || {
+        consumer = Consumer::try_connect(address, TOKEN).await;
+        consumer.is_some()
+    })
+    .await;
+    consumer.expect("it has connected")
 }
 
 #[tokio::test(flavor = "multi_thread")]

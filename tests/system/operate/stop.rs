@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apolo::{NodeError, ShardTotal, http::StatusView};
-use harness::{DEADLINE, embedded::Cluster, said};
-use tokio::time::{Instant, sleep, timeout};
+use harness::{embedded::Cluster, said, until};
+use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_stops_as_a_whole_does_not_wait_for_stopped_nodes() {
@@ -28,19 +28,15 @@ async fn a_cluster_that_stops_as_a_whole_does_not_wait_for_stopped_nodes() {
 async fn a_node_that_starts_without_a_quorum_says_whom_it_waits_for() {
     let mut cluster = Cluster::of(3, 1).await;
     cluster.stop_all().await;
-    let told = async {
-        loop {
-            let output = cluster.apolo(0, &["status"]).await;
-            if said(&output).contains("1 of 3 voters are in reach") {
-                return said(&output);
-            }
-            sleep(Duration::from_millis(50)).await;
-        }
+    let mut told = String::new();
+    let says_so = async || {
+        told = said(&cluster.apolo(0, &["status"]).await);
+        told.contains("1 of 3 voters are in reach")
     };
-    let told = tokio::select! {
-        told = timeout(DEADLINE, told) => told.expect("it says so"),
+    tokio::select! {
+        () = until("it says so", says_so) => {}
         started = cluster.try_start(0) => panic!("{started:?}"),
-    };
+    }
 
     assert!(told.contains("not ready"), "{told}");
     assert!(told.contains("not connected: node-2 (") && told.contains("node-3 ("), "{told}");

@@ -1,14 +1,12 @@
 //! Tests what operators see of other nodes and of events in the cluster: `apolo events`, `shards`, `respawn`, and the
 //! streams.
 
-use std::time::Duration;
-
 use apolo::{
     http::{ShardHistory, ShardPhase, StatusView},
     timeline::{FactKind, TimelineEntry},
 };
-use harness::{DEADLINE, embedded::Cluster, said};
-use tokio::time::{sleep, timeout};
+use harness::{DEADLINE, embedded::Cluster, said, until};
+use tokio::time::timeout;
 
 /// Waits until a node's events include one that `wanted` accepts. Returns all of them.
 async fn told(
@@ -16,19 +14,15 @@ async fn told(
     nth: usize,
     wanted: impl Fn(&TimelineEntry) -> bool,
 ) -> Vec<TimelineEntry> {
-    let waited = async {
-        loop {
-            let output = cluster.apolo(nth, &["events", "--json"]).await;
-            let text = String::from_utf8(output.stdout).expect("text");
-            let entries = text.lines().map(|line| serde_json::from_str(line).expect("an entry"));
-            let entries: Vec<TimelineEntry> = entries.collect();
-            if entries.iter().any(&wanted) {
-                return entries;
-            }
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(DEADLINE, waited).await.expect("it is told")
+    let mut entries: Vec<TimelineEntry> = Vec::new();
+    until("it is told", async || {
+        let output = cluster.apolo(nth, &["events", "--json"]).await;
+        let text = String::from_utf8(output.stdout).expect("text");
+        entries = text.lines().map(|line| serde_json::from_str(line).expect("an entry")).collect();
+        entries.iter().any(&wanted)
+    })
+    .await;
+    entries
 }
 
 /// The name of the node that runs the most shards. Another node may run none yet.
@@ -116,12 +110,8 @@ async fn a_shard_that_is_respawned_from_afar_resumes_and_spends_no_identify() {
     let output = cluster.apolo(asked, &["respawn", &shard.to_string()]).await;
 
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));
-    let resumed = async {
-        while cluster.discord.truth().resumes_accepted == before.resumes_accepted {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(DEADLINE, resumed).await.expect("it resumes");
+    let resumes = || cluster.discord.truth().resumes_accepted;
+    until("it resumes", async || resumes() != before.resumes_accepted).await;
     cluster.whole(3).await;
     let after = cluster.discord.truth();
     assert_eq!(after.resumes_accepted, before.resumes_accepted + 1, "one shard alone");
