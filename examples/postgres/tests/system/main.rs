@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use harness::until;
 use tempfile::TempDir;
 
-use bot::Bot;
 use chat::Chat;
 use postgres::Postgres;
 
@@ -30,7 +29,7 @@ async fn each_message_earns_one_coin_although_processes_are_killed() {
     let directory = TempDir::new().expect("a directory");
     let mut chat = Chat::begin().await;
     let (api, url) = (chat.discord.api_url(), postgres.url());
-    let start = || Bot::start(&api, &url, directory.path());
+    let start = || bot::start(&api, &url, directory.path());
 
     let mut bot = start();
     until("both shards are connected", async || chat.is_connected()).await;
@@ -46,7 +45,9 @@ async fn each_message_earns_one_coin_although_processes_are_killed() {
     // A process that has only just started would be ended by the signal itself.
     pays(&postgres, &mut chat).await;
     until("all is paid", async || total(&coins(&postgres).await) >= total(&chat.earned)).await;
-    bot.stop();
+    bot.signal("TERM");
+    let status = bot.ended().await;
+    assert!(status.success(), "{status}");
 
     let (paid, earned) = (coins(&postgres).await, chat.earned);
     assert_eq!(total(&paid), total(&earned), "coins in all");
