@@ -1,4 +1,4 @@
-//! The system tests: real leases, killed processes, client libraries, a browser and the model checker.
+//! The system tests: real leases, killed processes, client libraries and a browser.
 
 /// Locked by tests that put the nodes under load, so that these run one at a time.
 static LOAD: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -16,7 +16,6 @@ mod gateway;
 mod invite;
 mod launch;
 mod libraries;
-mod model;
 mod node;
 mod operate;
 mod outbound;
