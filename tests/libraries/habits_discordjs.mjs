@@ -4,9 +4,10 @@ import { guild, ready, say, token, url } from "./report.mjs";
 
 /** The guilds for which its database has settings and a reminder. */
 const stored = JSON.parse(process.env.STORED);
+const members = process.env.MEMBERS ? [GatewayIntentBits.GuildMembers] : [];
 
 const client = new Client({
-  intents: [GatewayIntentBits.Guilds, GatewayIntentBits.GuildMessages, GatewayIntentBits.GuildVoiceStates],
+  intents: [GatewayIntentBits.Guilds, GatewayIntentBits.GuildMessages, GatewayIntentBits.GuildVoiceStates, ...members],
   rest: { api: `${url}/api` },
 });
 

@@ -53,5 +53,5 @@ class Habits(discord.AutoShardedClient):
         say("interaction", id=str(interaction.id))
 
 
-intents = discord.Intents(guilds=True, guild_messages=True, voice_states=True)
+intents = discord.Intents(guilds=True, guild_messages=True, voice_states=True, members="MEMBERS" in os.environ)
 Habits(intents=intents, shard_ids=SHARDS, shard_count=SHARD_COUNT).run(TOKEN)

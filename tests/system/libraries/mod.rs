@@ -46,6 +46,7 @@ mod presences;
 mod processes;
 mod rest;
 mod restarts;
+mod service;
 mod stage;
 mod trial;
 mod voice;

@@ -2,9 +2,7 @@
 //! voice channels.
 
 mod deploys;
-mod failures;
 mod reshard;
-mod service;
 
 use std::collections::BTreeSet;
 
@@ -15,10 +13,11 @@ use serde_json::json;
 use super::{
     bot::{Bot, Script},
     guilds::Guilds,
+    service,
 };
 
-const DISCORD_JS: Script = Script("habits_discordjs.mjs");
-const DISCORD_PY: Script = Script("habits_discordpy.py");
+pub(super) const DISCORD_JS: Script = Script("habits_discordjs.mjs");
+pub(super) const DISCORD_PY: Script = Script("habits_discordpy.py");
 
 /// A process with some of the bot's shards.
 #[derive(Clone, Copy)]

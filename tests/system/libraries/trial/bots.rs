@@ -1,24 +1,17 @@
-//! A bot beside each node, and everything that their processes have reported.
+//! The bot's processes, and everything that they have reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use harness::nodes::Nodes;
+use crate::libraries::{bot::Bot, guilds::Guilds};
 
-use super::nodes::NODES;
-use crate::libraries::{
-    bot::{Bot, Script},
-    guilds::Guilds,
-    stage::Port,
-};
+const EVENTS: [&str; 6] = ["message", "join", "leave", "outage", "reminder", "forgot"];
 
-const EVENTS: [&str; 3] = ["message", "join", "leave"];
+/// The ids that were reported since the last comparison, by event and with repeats.
+type Heard = BTreeMap<&'static str, Vec<String>>;
 
 pub(super) struct Bots {
-    script: Script,
-    urls: [String; NODES],
-    running: [Reader; NODES],
-    /// The ids that were reported since the last comparison, by event.
-    heard: BTreeMap<&'static str, BTreeSet<String>>,
+    running: Vec<Reader>,
+    heard: Heard,
 }
 
 /// A process, and how many of its reports of each event have been read.
@@ -28,27 +21,30 @@ struct Reader {
 }
 
 impl Bots {
-    pub(super) fn start(script: Script, nodes: &Nodes) -> Self {
-        let urls = std::array::from_fn(|nth| Port::PerNode.url(nodes, nth));
-        let running = std::array::from_fn(|nth| Reader::start(script, &urls[nth]));
-        Self { script, urls, running, heard: BTreeMap::new() }
+    pub(super) fn new(bots: impl Iterator<Item = Bot>) -> Self {
+        Self { running: bots.map(Reader::new).collect(), heard: Heard::new() }
     }
 
-    /// Kills a process, and starts its successor.
-    pub(super) async fn kill(&mut self, nth: usize) {
-        let next = Reader::start(self.script, &self.urls[nth]);
-        let mut killed = std::mem::replace(&mut self.running[nth], next);
+    pub(super) fn running(&mut self) -> impl Iterator<Item = &mut Bot> {
+        self.running.iter_mut().map(|reader| &mut reader.bot)
+    }
+
+    /// Kills a process, and puts its successor in its place.
+    pub(super) async fn kill(&mut self, nth: usize, next: Bot) {
+        let mut killed = std::mem::replace(&mut self.running[nth], Reader::new(next));
         killed.bot.kill().await;
         killed.bot.has_ended().await;
         killed.read(&mut self.heard);
     }
 
     /// The ids of the events of a kind that were reported since [`Self::forget`].
-    pub(super) fn heard(&mut self, event: &'static str) -> &BTreeSet<String> {
-        for reader in &mut self.running {
-            reader.read(&mut self.heard);
-        }
-        self.heard.entry(event).or_default()
+    pub(super) fn heard(&mut self, event: &str) -> BTreeSet<String> {
+        self.reports(event).iter().cloned().collect()
+    }
+
+    /// How many such reports there were, with repeats.
+    pub(super) fn count(&mut self, event: &str) -> usize {
+        self.reports(event).len()
     }
 
     pub(super) fn forget(&mut self) {
@@ -58,22 +54,27 @@ impl Bots {
     /// The guilds in all the bots' caches together, and the ids that more than one bot has.
     pub(super) async fn cache(&mut self) -> (Guilds, Vec<String>) {
         let (mut guilds, mut twice) = (Guilds::default(), Vec::new());
-        for reader in &mut self.running {
-            // A bot beside a node without shards is not ready: it waits for its first guilds.
-            if reader.bot.is_ready() {
-                twice.extend(guilds.add(reader.bot.cache().await));
-            }
+        // A bot beside a node without shards is not ready: it waits for its first guilds.
+        for bot in self.running().filter(|bot| bot.is_ready()) {
+            twice.extend(guilds.add(bot.cache().await));
         }
         (guilds, twice)
+    }
+
+    fn reports(&mut self, event: &str) -> &[String] {
+        for reader in &mut self.running {
+            reader.read(&mut self.heard);
+        }
+        &self.heard[event]
     }
 }
 
 impl Reader {
-    fn start(script: Script, url: &str) -> Self {
-        Self { bot: script.start(url), known: [0; EVENTS.len()] }
+    const fn new(bot: Bot) -> Self {
+        Self { bot, known: [0; EVENTS.len()] }
     }
 
-    fn read(&mut self, heard: &mut BTreeMap<&'static str, BTreeSet<String>>) {
+    fn read(&mut self, heard: &mut Heard) {
         for (event, known) in EVENTS.into_iter().zip(&mut self.known) {
             let new = self.bot.ids_after(event, *known);
             *known += new.len();

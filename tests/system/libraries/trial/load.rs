@@ -11,6 +11,7 @@ use apolo::{
     model::shard_for_guild,
     simulator::{Simulator, world::EventKind},
 };
+use harness::until;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::Value;
 use tokio::{
@@ -20,8 +21,8 @@ use tokio::{
 
 use super::nodes::total;
 
-/// The time between two events. This makes a hundred events per second.
-const EVERY: Duration = Duration::from_millis(10);
+/// The time between two events. This makes a hundred messages per second.
+const EVERY: Duration = Duration::from_millis(7);
 
 /// Events that change a bot's cache.
 const CHANGES: [EventKind; 9] = [
@@ -108,6 +109,13 @@ impl Load {
             }
         });
         Self { world, task }
+    }
+
+    /// Waits until there have been this many more messages.
+    pub(super) async fn sends(&self, more: usize) {
+        let count = || self.world().happened.messages.len();
+        let enough = count() + more;
+        until("more messages", async || count() >= enough).await;
     }
 
     /// Stops the events until [`Self::go_on`]. Returns what has happened since the last call.

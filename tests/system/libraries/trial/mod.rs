@@ -1,10 +1,12 @@
-//! Tests three nodes with a bot beside each, under constant load, while processes are killed and sessions are lost.
+//! Tests nodes and a bot on either port, under constant load, while processes are killed and sessions are lost.
 //!
 //! After each fault, the load pauses, and the bots are compared with Discord.
 
 mod bots;
+mod gateway;
 mod load;
 mod nodes;
+mod tests;
 
 use std::{collections::BTreeSet, io::Write as _, sync::Arc};
 
@@ -13,14 +15,25 @@ use apolo::{
     model::shard_for_guild,
     simulator::{Fault, When},
 };
-use harness::{DEADLINE, nodes::Nodes, until};
+use harness::{
+    DEADLINE,
+    discord::{quiet_discord, small_bot},
+    nodes::Nodes,
+    until,
+};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
-use self::{bots::Bots, load::Load, nodes::NODES};
+use self::{
+    bots::Bots,
+    gateway::{Gateway, SCRIPTS},
+    load::Load,
+    nodes::NODES,
+};
 use super::{
     bot::{LOOK_EVERY, Script},
     guilds::Guilds,
+    stage::Port,
 };
 use crate::consumer::guilds::comparable;
 
@@ -31,8 +44,12 @@ enum Trouble {
     /// Kills a node, and starts it again at once or after its shards have moved.
     KillNode(usize, Returns),
     Drain(usize),
+    /// Stops a node in order, and starts it again.
+    Restart(usize),
     RestartAll,
     DropSession(ShardId),
+    /// Changes the number of shards. No trouble may follow it.
+    Reshard(u32),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -45,8 +62,15 @@ enum Returns {
 /// without such a time. A process that has outlived so many ends of its node is therefore replaced.
 const OUTLIVED_MAX: u32 = 2;
 
+/// Where the bot connects.
+enum Setup {
+    /// Each node has a process of this bot on its per-node port.
+    PerNode(Script),
+    Gateway(Gateway),
+}
+
 struct Trial {
-    script: Script,
+    setup: Setup,
     nodes: Nodes,
     bots: Bots,
     load: Load,
@@ -57,21 +81,37 @@ struct Trial {
     outlived: [u32; NODES],
     /// The joins and leaves before the last comparison. A bot may report them a second time.
     before: [BTreeSet<String>; 2],
-    /// The shards whose bot or node the last fault has killed. Their unacknowledged events come once more.
+    /// The shards whose bot, or whose bot's node, the last fault has killed. Their unacknowledged events come once more.
     interrupted: Vec<ShardId>,
     /// How many identifies were unavoidable.
     identifies: u64,
     /// How many messages have reached a bot.
     messages: usize,
+    /// How many have come again.
+    repeats: usize,
 }
 
 impl Trial {
-    async fn start(script: Script, seed: u64) -> Self {
-        let nodes = nodes::start().await;
-        let bots = Bots::start(script, &nodes);
+    /// `None` if the library is missing.
+    async fn on_the_per_node_port(script: Script, seed: u64) -> Option<Self> {
+        script.can_run().then_some(())?;
+        let nodes = nodes::start(small_bot(nodes::SHARDS, 0.0), NODES).await;
+        let bots = Bots::new((0..NODES).map(|nth| script.start(&Port::PerNode.url(&nodes, nth))));
+        Some(Self::start(Setup::PerNode(script), nodes, bots, seed).await)
+    }
+
+    /// `None` if a library is missing.
+    async fn on_the_gateway(count: usize, seed: u64) -> Option<Self> {
+        SCRIPTS.iter().all(|script| script.can_run()).then_some(())?;
+        let nodes = nodes::start(quiet_discord(), count).await;
+        let (gateway, bots) = Gateway::start(&nodes).await;
+        Some(Self::start(Setup::Gateway(gateway), nodes, bots, seed).await)
+    }
+
+    async fn start(setup: Setup, nodes: Nodes, bots: Bots, seed: u64) -> Self {
         let load = Load::start(Arc::clone(&nodes.discord), seed);
         let mut trial = Self {
-            script,
+            setup,
             identifies: nodes::total().get().into(),
             nodes,
             bots,
@@ -82,6 +122,7 @@ impl Trial {
             before: Default::default(),
             interrupted: Vec::new(),
             messages: 0,
+            repeats: 0,
         };
         trial.is_well().await;
         trial
@@ -89,16 +130,18 @@ impl Trial {
 
     /// Chooses the next fault at random. Nodes with many shards are hit more often.
     async fn draw(&mut self) -> Trouble {
-        let is_patient = |outlived: &u32| self.script.is_python() && *outlived >= OUTLIVED_MAX;
-        if let Some(bot) = self.outlived.iter().position(is_patient) {
+        if matches!(self.setup, Setup::PerNode(script) if script.is_python())
+            && let Some(bot) = self.outlived.iter().position(|it| *it >= OUTLIVED_MAX)
+        {
             return Trouble::KillBot(bot);
         }
         let shard = ShardId(self.random.random_range(0..nodes::total().get()));
         let owner = self.nodes.owner(shard).await;
+        let bot = owner % self.bots.running().count();
         match self.random.random_range(0..20) {
             // After three crashes in a row with the same events in progress, the node would blame these events and skip
             // them.
-            0..7 if self.last != Some(owner) => Trouble::KillBot(owner),
+            0..7 if self.last != Some(bot) => Trouble::KillBot(bot),
             0..11 => Trouble::KillNode(owner, Returns::AtOnce),
             11..14 => Trouble::KillNode(owner, Returns::Later),
             14..16 => Trouble::Drain(owner),
@@ -111,36 +154,49 @@ impl Trial {
     async fn survives(&mut self, trouble: Trouble) {
         say(&format!("{trouble:?}"));
         self.last = if let Trouble::KillBot(nth) = trouble { Some(nth) } else { None };
-        self.interrupted = match trouble {
-            Trouble::KillBot(nth) | Trouble::KillNode(nth, _) => {
-                nodes::shards(&self.nodes).await[nth].clone()
+        self.interrupted = match (trouble, &self.setup) {
+            (Trouble::KillBot(nth) | Trouble::KillNode(nth, _), Setup::PerNode(_)) => {
+                nodes::shards(&self.nodes).await.swap_remove(nth)
             }
-            Trouble::Drain(_) | Trouble::RestartAll | Trouble::DropSession(_) => Vec::new(),
+            (Trouble::KillNode(nth, _), Setup::Gateway(gateway)) if nth != gateway.entry => vec![],
+            (Trouble::KillBot(_) | Trouble::KillNode(..), _) => nodes::total().shards().collect(),
+            _ => Vec::new(),
         };
+        // On the gateway, events are unacknowledged when the fault hits, and flow again before they are compared.
+        let flow = if matches!(self.setup, Setup::Gateway(_)) { 50 } else { 0 };
+        self.load.sends(flow).await;
         let began = Instant::now();
         self.strike(trouble).await;
         let struck = began.elapsed();
+        self.load.sends(2 * flow).await;
         self.is_well().await;
         say(&format!("took {struck:?}, all well after {:?}", began.elapsed()));
     }
 
     async fn strike(&mut self, trouble: Trouble) {
-        if matches!(trouble, Trouble::KillNode(..) | Trouble::RestartAll) {
+        if matches!(trouble, Trouble::KillNode(..) | Trouble::RestartAll)
+            && matches!(self.setup, Setup::PerNode(_))
+        {
             // Some libraries report no join right after they have identified again.
             self.load.settle();
         }
         match trouble {
             Trouble::KillBot(nth) => {
-                self.bots.kill(nth).await;
+                let next = match &self.setup {
+                    Setup::PerNode(script) => script.start(&Port::PerNode.url(&self.nodes, nth)),
+                    Setup::Gateway(gateway) => gateway.start_bot(nth, &[]),
+                };
+                self.bots.kill(nth, next).await;
                 self.outlived[nth] = 0;
             }
             Trouble::KillNode(nth, returns) => {
-                self.outlived[nth] += 1;
+                let shards = nodes::shards(&self.nodes).await.swap_remove(nth);
+                self.prepare_for_end(nth);
                 self.nodes.kill(nth);
                 if matches!(returns, Returns::Later) {
                     nodes::are_moved(&self.nodes).await;
-                    // The bot beside the dead node still has this guild, and misses the event.
-                    self.load.leave_one_of(&self.interrupted);
+                    // A bot beside the dead node still has this guild, and misses the event.
+                    self.load.leave_one_of(&shards);
                 }
                 self.nodes.run(nth);
                 nodes::stay_whole(&self.nodes).await;
@@ -149,22 +205,41 @@ impl Trial {
                 self.nodes.drain(nth).await;
                 self.nodes.ask("undrain", nth).await;
             }
+            Trouble::Restart(nth) => self.restart(nth).await,
             Trouble::RestartAll => {
                 for nth in 0..NODES {
-                    self.outlived[nth] += 1;
-                    self.nodes.stop(nth).await;
-                    self.nodes.run(nth);
-                    self.nodes.are_whole().await;
+                    self.restart(nth).await;
                 }
             }
             Trouble::DropSession(shard) => self.drop_session(shard).await,
+            Trouble::Reshard(total) => {
+                self.nodes.shards = self.nodes.change_total(0, total).await;
+                self.identifies += u64::from(total);
+            }
         }
         self.nodes.are_whole().await;
         self.spread().await;
     }
 
+    async fn restart(&mut self, nth: usize) {
+        self.prepare_for_end(nth);
+        self.nodes.stop(nth).await;
+        self.nodes.run(nth);
+        self.nodes.are_whole().await;
+    }
+
+    fn prepare_for_end(&mut self, nth: usize) {
+        match &mut self.setup {
+            Setup::PerNode(_) => self.outlived[nth] += 1,
+            Setup::Gateway(gateway) => gateway.avoid(&self.nodes, nth),
+        }
+    }
+
     async fn drop_session(&mut self, shard: ShardId) {
         self.load.lose(Some(shard));
+        if let Setup::Gateway(gateway) = &mut self.setup {
+            gateway.lose_session(shard);
+        }
         let discord = &self.nodes.discord;
         let is_sent = async || {
             let truth = discord.truth();
@@ -211,14 +286,28 @@ impl Trial {
             sleep(LOOK_EVERY).await;
         }
         self.know_their_guilds().await;
+        // discord.py and disnake report no join in their first two seconds, also when connected to Discord itself.
+        let may_miss_joins = match &mut self.setup {
+            Setup::PerNode(script) => script.is_python(),
+            Setup::Gateway(gateway) => {
+                gateway.is_unharmed(&self.nodes, &mut self.bots).await;
+                self.last.is_some_and(|nth| SCRIPTS[nth].is_python())
+            }
+        };
+        let may_repeat = matches!(self.setup, Setup::PerNode(_)) || !self.interrupted.is_empty();
+        let repeats = self.bots.count("message") - happened.messages.len();
+        assert!(may_repeat || repeats == 0, "{repeats} messages came again");
+        self.repeats += repeats;
         let moves = [("join", happened.joins), ("leave", happened.leaves)];
         for ((event, happened), before) in moves.into_iter().zip(&mut self.before) {
             let heard = self.bots.heard(event);
-            // discord.py and disnake report no join in their first two seconds, also when connected to Discord itself.
             assert!(
-                heard.is_superset(&happened) || event == "join" && self.script.is_python(),
+                heard.is_superset(&happened) || event == "join" && may_miss_joins,
                 "{event}: {heard:?}, not all of {happened:?}"
             );
+            if !may_repeat {
+                before.clear();
+            }
             let wrong: Vec<_> = heard.difference(&(&happened | before)).cloned().collect();
             assert!(wrong.is_empty(), "a {event} that did not happen: {wrong:?}");
             // An event that was just delivered again is not acknowledged yet, so the next fault may repeat it too.
@@ -251,7 +340,7 @@ impl Trial {
         let deadline = Instant::now() + DEADLINE;
         loop {
             let (cached, twice) = self.bots.cache().await;
-            let difference = if self.script.0.contains("hikari") {
+            let difference = if matches!(self.setup, Setup::PerNode(Script("bot_hikari.py"))) {
                 real.clone().without_members().difference(&cached.without_members())
             } else {
                 real.difference(&cached)
@@ -268,80 +357,7 @@ impl Trial {
     }
 }
 
-/// A short trial with four faults, one of each kind.
-async fn goes_on(script: Script) {
-    if !script.can_run() {
-        return;
-    }
-    let mut trial = Trial::start(script, 1).await;
-    let owner = trial.nodes.owner(ShardId(0)).await;
-    trial.survives(Trouble::KillNode(owner, Returns::Later)).await;
-    let owner = trial.nodes.owner(ShardId(1)).await;
-    trial.survives(Trouble::KillBot(owner)).await;
-    trial.survives(Trouble::DropSession(ShardId(2))).await;
-    trial.survives(Trouble::Drain(owner)).await;
-}
-
-/// A long trial. `TRIAL_KILLS` is the number of processes to kill, and `TRIAL_SEED` the seed of the random choices.
-async fn goes_on_for_long(script: Script) {
-    if !script.can_run() {
-        return;
-    }
-    let number = |name| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
-    let (kills, seed) = (number("TRIAL_KILLS").unwrap_or(10), number("TRIAL_SEED").unwrap_or(1));
-    let mut trial = Trial::start(script, seed).await;
-    let mut killed = 0;
-    while killed < kills {
-        let trouble = trial.draw().await;
-        killed += u64::from(matches!(trouble, Trouble::KillBot(_) | Trouble::KillNode(..)));
-        say(&format!("kill {killed} of {kills}"));
-        trial.survives(trouble).await;
-    }
-    say(&format!("{} messages, none lost", trial.messages));
-}
-
 pub(super) fn say(line: &str) {
     // Writes to stderr directly, so that the line appears even if the tests' output is captured.
     let _ = writeln!(std::io::stderr(), "{line}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn discord_js_bots_lose_nothing_when_processes_are_killed_under_load() {
-    goes_on(Script("bot_discordjs.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "it takes minutes"]
-async fn discord_js_bots_lose_nothing_in_a_long_trial() {
-    goes_on_for_long(Script("bot_discordjs.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "it takes minutes"]
-async fn discord_py_bots_lose_nothing_in_a_long_trial() {
-    goes_on_for_long(Script("bot_discordpy.py")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "it takes minutes"]
-async fn oceanic_bots_lose_nothing_in_a_long_trial() {
-    goes_on_for_long(Script("bot_oceanic.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "it takes minutes"]
-async fn eris_bots_lose_nothing_in_a_long_trial() {
-    goes_on_for_long(Script("bot_eris.mjs")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "it takes minutes"]
-async fn hikari_bots_lose_nothing_in_a_long_trial() {
-    goes_on_for_long(Script("bot_hikari.py")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "it takes minutes"]
-async fn disnake_bots_lose_nothing_in_a_long_trial() {
-    goes_on_for_long(Script("bot_disnake.py")).await;
 }

@@ -1,10 +1,12 @@
-//! The trial's three nodes, and what it asks them.
+//! The trial's nodes, and what it asks them.
 
 use std::time::Duration;
 
-use apolo::{GuildId, ShardId, ShardTotal};
+use apolo::{
+    GuildId, ShardId, ShardTotal,
+    simulator::{Options, world::bot_id},
+};
 use harness::{
-    discord::small_bot,
     nodes::{Nodes, name},
     until,
 };
@@ -13,32 +15,34 @@ use tokio::time::Instant;
 
 pub(super) const NODES: usize = 3;
 
-const SHARDS: u32 = 6;
+pub(super) const SHARDS: u32 = 6;
 
 /// How long a state must last. This is four times as long as a node takes to notice that a copy is missing.
 const STAYS_FOR: Duration = Duration::from_secs(1);
 
-pub(super) async fn start() -> Nodes {
-    Nodes::start_with(small_bot(SHARDS, 0.0), NODES, &["--intents=UNPRIVILEGED,GUILD_MEMBERS"])
-        .await
+pub(super) async fn start(discord: Options, count: usize) -> Nodes {
+    Nodes::start_with(discord, count, &["--intents=UNPRIVILEGED,GUILD_MEMBERS"]).await
 }
 
 /// The shards of each node.
-pub(super) async fn shards(nodes: &Nodes) -> [Vec<ShardId>; NODES] {
-    let mut shards = [const { Vec::new() }; NODES];
+pub(super) async fn shards(nodes: &Nodes) -> Vec<Vec<ShardId>> {
+    let mut shards = vec![Vec::new(); nodes.addresses.len()];
     let view = nodes.view(0).await.expect("it answers");
     for row in view.shards {
-        let owner = (0..NODES).find(|nth| row.node.as_ref() == Some(&name(*nth)));
+        let owner = (0..shards.len()).find(|nth| row.node.as_ref() == Some(&name(*nth)));
         shards[owner.expect("it has an owner")].push(row.shard);
     }
     shards
 }
 
-/// A guild from the copy of the node that runs its shard.
+/// A guild from the copy of the node that runs its shard. The bot's own call is left out, as in the simulator's guild.
 pub(super) async fn guild(nodes: &Nodes, id: GuildId) -> Option<Value> {
-    for nth in 0..NODES {
+    for nth in nodes.running() {
         if let Some(guild) = nodes.get(nth, &format!("api/v1/guilds/{id}")).await {
-            return serde_json::from_str(&guild).ok();
+            let mut guild: Value = serde_json::from_str(&guild).ok()?;
+            let bot = bot_id(Options::default().seed).to_string();
+            guild["voice_states"].as_array_mut()?.retain(|state| state["user_id"] != bot);
+            return Some(guild);
         }
     }
     None
