@@ -74,7 +74,7 @@ async fn no_token_is_in_a_log_on_the_disk_in_metrics_or_in_the_api_and_no_sessio
     assert!(holds(&log.1, "TRACE"), "everything is logged");
     shown.push(log);
     let mut all = shown.clone();
-    files(&nodes.data_dirs[0], &mut all);
+    files(nodes.data_dirs[0].parent().expect("it also has the CA"), &mut all);
     for token in [TOKEN, API_TOKEN, BOT_TOKEN] {
         let found: Vec<_> =
             all.iter().filter(|(_, bytes)| holds(bytes, token)).map(|(place, _)| place).collect();

@@ -6,7 +6,7 @@ use crate::base::model::Profile;
 
 /// The durations of the lease protocol.
 ///
-/// [`Timing::check`] asserts the conditions between them. `tests/system/model` shows that they are needed.
+/// [`Timing::check`] asserts the conditions between them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Timing {
     /// How long a node may run shards after it sent a renewal that was granted.

@@ -18,7 +18,7 @@
 //! - **Changes of the voters.** A promise counts only if both nodes have the same last membership in their logs. That one
 //!   is then the last committed one or its successor, whose quorums overlap. The leader waits out older leases.
 //!
-//! `tests/system/model` explores these rules. This folder proposes nothing; `control` acts on the verdicts.
+//! `tests/model` explores these rules. This folder proposes nothing; `control` acts on the verdicts.
 
 mod book;
 mod loss_watch;

@@ -146,7 +146,7 @@ async fn a_job_whose_lease_ends_before_it_is_sent_is_skipped_and_frees_its_slot(
     let workers = ConsumerWorkers::new(Jobs::stopped(watch::channel(Arc::default()).1));
     workers.serve(ONE, &Arc::default(), &"mail".into(), Worker::at_once(2), &[]).unwrap();
     let sent_job = || {
-        let frame: serde_json::Value = serde_json::from_str(&workers.next_frame(ONE)?).unwrap();
+        let frame: Value = serde_json::from_str(&workers.next_frame(ONE)?).unwrap();
         Some(serde_json::from_value::<JobId>(frame["job"].clone()).unwrap())
     };
     let first = mail_job(1);
