@@ -89,7 +89,7 @@ impl Guilds {
         self
     }
 
-    /// The same guilds without their member counts, which hikari does not keep up to date.
+    /// The same guilds without their member counts.
     pub(super) fn without_members(mut self) -> Self {
         self.0.values_mut().for_each(|guild| guild.members = 0);
         self

@@ -71,8 +71,8 @@ impl Gateway {
             let own = guilds.iter().filter(|guild| (guild.0 >> 22) % 2 == u64::from(nth));
             let click = |guild: &_| happen(discord, *guild, EventKind::InteractionCreate);
             bot.noticed("interaction", &own.map(click).collect()).await;
-            bot.knows(|| Guilds::real(discord, total().shards(), total()).of_shards(&[nth], 2))
-                .await;
+            let own = Guilds::real(discord, total().shards(), total()).of_shards(&[nth], 2);
+            assert_eq!(own.without_members().difference(&bot.cache().await.without_members()), "");
         }
         assert_eq!((bots.count("reminder"), bots.count("forgot")), (0, 0));
         let dropped = self.dropped.take();

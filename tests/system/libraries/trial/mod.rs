@@ -83,6 +83,8 @@ struct Trial {
     before: [BTreeSet<String>; 2],
     /// The shards whose bot, or whose bot's node, the last fault has killed. Their unacknowledged events come once more.
     interrupted: Vec<ShardId>,
+    /// hikari keeps no member counts. The others count a join twice if a crash of their entry node repeats it.
+    has_exact_counts: bool,
     /// How many identifies were unavoidable.
     identifies: u64,
     /// How many messages have reached a bot.
@@ -111,6 +113,7 @@ impl Trial {
     async fn start(setup: Setup, nodes: Nodes, bots: Bots, seed: u64) -> Self {
         let load = Load::start(Arc::clone(&nodes.discord), seed);
         let mut trial = Self {
+            has_exact_counts: !matches!(setup, Setup::PerNode(Script("bot_hikari.py"))),
             setup,
             identifies: nodes::total().get().into(),
             nodes,
@@ -162,6 +165,20 @@ impl Trial {
             (Trouble::KillBot(_) | Trouble::KillNode(..), _) => nodes::total().shards().collect(),
             _ => Vec::new(),
         };
+        if let (Trouble::KillNode(nth, _), Setup::Gateway(gateway)) = (trouble, &self.setup) {
+            self.has_exact_counts &= nth != gateway.entry;
+        }
+        let ends_connections = match (trouble, &self.setup) {
+            (Trouble::KillNode(nth, _) | Trouble::Restart(nth), Setup::Gateway(it)) => {
+                nth == it.entry
+            }
+            (Trouble::KillNode(..) | Trouble::RestartAll, _) => true,
+            _ => false,
+        };
+        if ends_connections {
+            // Some libraries report no join right after they have identified again.
+            self.load.settle();
+        }
         // On the gateway, events are unacknowledged when the fault hits, and flow again before they are compared.
         let flow = if matches!(self.setup, Setup::Gateway(_)) { 50 } else { 0 };
         self.load.sends(flow).await;
@@ -174,12 +191,6 @@ impl Trial {
     }
 
     async fn strike(&mut self, trouble: Trouble) {
-        if matches!(trouble, Trouble::KillNode(..) | Trouble::RestartAll)
-            && matches!(self.setup, Setup::PerNode(_))
-        {
-            // Some libraries report no join right after they have identified again.
-            self.load.settle();
-        }
         match trouble {
             Trouble::KillBot(nth) => {
                 let next = match &self.setup {
@@ -340,10 +351,10 @@ impl Trial {
         let deadline = Instant::now() + DEADLINE;
         loop {
             let (cached, twice) = self.bots.cache().await;
-            let difference = if matches!(self.setup, Setup::PerNode(Script("bot_hikari.py"))) {
-                real.clone().without_members().difference(&cached.without_members())
-            } else {
+            let difference = if self.has_exact_counts {
                 real.difference(&cached)
+            } else {
+                real.clone().without_members().difference(&cached.without_members())
             };
             if difference.is_empty() && twice.is_empty() {
                 break;
