@@ -52,6 +52,9 @@ pub(super) fn losses(
         T::FollowerDiscord => [0, one_shard(20), 0],
         // The bot has to move to another node.
         T::EntryAlone => [0, all_shards(6), 0],
+        // The pause outlasts the lease. The node's return then takes about ten round trips, each of which waits for a
+        // processor, while the direct bot only has to wake up.
+        T::EntryPause => [0, direct.late_commands() as u64 + all_shards(1), 0],
         // No node may deliver.
         T::NoQuorum => [0, all_shards(lasts.as_secs()), 0],
         // The shards' back-off.

@@ -35,8 +35,8 @@ pub struct Outcome {
     pub(super) observed: Observed,
     /// When each running node first named the cause. Empty if there is none to name.
     pub(super) named_after: Vec<Option<Duration>>,
-    /// The number of nodes that ended by themselves.
-    pub(super) exits: usize,
+    /// The nodes that ended by themselves, each with its status and its last line.
+    pub(super) exits: Vec<String>,
 }
 
 impl Outcome {
@@ -76,11 +76,10 @@ impl Outcome {
             ("no commands were sent", bot.commands > 0),
             ("machine overloaded", self.direct.delays[0] <= DIRECT_MEDIAN_MAX),
             ("double answer", bot.answered_twice == 0),
-            ("a node exited", self.exits == 0),
             ("status", self.named_after.iter().all(|it| it.is_some_and(|it| it <= NAMED_WITHIN))),
         ];
         let others = goals.into_iter().filter(|(_, holds)| !holds).map(|(miss, _)| miss.to_owned());
-        self.losses_above(Loss::limit).into_iter().chain(others).collect()
+        self.losses_above(Loss::limit).into_iter().chain(others).chain(self.exits.clone()).collect()
     }
 
     fn losses_above(&self, bound: fn(Loss) -> usize) -> Vec<String> {
@@ -162,9 +161,9 @@ mod tests {
     ) -> String {
         let direct = Tally { commands: 420, reached: 420, answered: 420, ..Tally::default() };
         let bot = Tally { answered: 420 - late, lost_messages, identifies, ..direct };
-        let (observed, warnings, named_after) = Default::default();
+        let (observed, warnings, named_after, exits) = Default::default();
         let lasts = trouble.lasts(None);
-        Outcome { trouble, rate, warnings, lasts, bot, direct, observed, named_after, exits: 0 }
+        Outcome { trouble, rate, warnings, lasts, bot, direct, observed, named_after, exits }
             .verdict()
     }
 

@@ -137,8 +137,11 @@ impl Stage {
         );
         let living = self.cluster.nodes.running().filter(|_| cause.is_some());
         let named_after = living.map(|nth| said[nth].named_after).collect();
-        let exits =
-            (0..trouble.nodes()).filter_map(|nth| self.cluster.nodes.take_exit(nth)).count();
+        let exit = |nth| {
+            let status = self.cluster.nodes.take_exit(nth)?;
+            Some(format!("{} exited ({status}): {}", name(nth), self.cluster.last_line(nth)))
+        };
+        let exits = (0..trouble.nodes()).filter_map(exit).collect();
         let (leader, entry) = (&names[self.roles.leader], &names[self.roles.entry]);
         let mut warnings = vec![format!(
             "began at {}: {leader} leads, {entry} is the entry node",
