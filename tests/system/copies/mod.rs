@@ -142,7 +142,7 @@ async fn deploy_reaches_the_bot_of_a_single_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn a_deploy_replaces_a_bot_that_hangs() {
+async fn a_deploy_replaces_a_bot_that_hangs_and_loses_nothing() {
     let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
     let at = machines.places(0).await[0];
 
@@ -151,6 +151,7 @@ async fn a_deploy_replaces_a_bot_that_hangs() {
     assert!(deploys[0].status.success(), "{}", said(&deploys[0]));
     machines.answers().await;
     assert_eq!(machines.reported(at, "ready ").len(), 2);
+    machines.assert_nothing_lost().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -156,11 +156,13 @@ impl BotSession<'_, '_> {
         }
     }
 
-    /// Lets a new process take over. This one goes on handling some events until the new one has its guilds.
+    /// Lets a new process take over. If this one still reads, it handles some events until the new one has its guilds.
     async fn hand_over(mut self) -> Result<SessionEnd, BotDisconnect> {
         let bot_shard = self.claim.process.bot_shard;
         info!(%bot_shard, "a new process of the bot takes over");
-        if let Err(end @ (BotDisconnect::Done | BotDisconnect::Gone)) = self.last_ping().await {
+        let answer = self.last_ping().await;
+        let is_reading = answer.is_ok();
+        if let Err(end @ (BotDisconnect::Done | BotDisconnect::Gone)) = answer {
             self.end_claim(if matches!(end, BotDisconnect::Done) {
                 LastMessage::Release
             } else {
@@ -172,6 +174,7 @@ impl BotSession<'_, '_> {
         self.count_read_as_handled();
         let is_live = std::mem::replace(&mut self.phase, Phase::Assisting) == Phase::Live;
         let assists = is_live
+            && is_reading
             && (self.gateway.relay.state().format() >= Format::FORMER_PROCESSES
                 || !self.total_changes());
         self.confirm(if assists { LastMessage::Assist } else { LastMessage::Release }).await;
@@ -200,8 +203,13 @@ impl BotSession<'_, '_> {
         let now = Instant::now();
         let has_unhandled = |shard| self.progress.journal().unhandled().any(|it| it.shard == shard);
         for shard in self.subscriptions.relieved(has_unhandled, now) {
-            // A process that is slow to answer will still read these events.
-            self.subscriptions.handle(self.progress.remove_if(|it| it.shard == shard));
+            // A process that is slow to answer will still read these events, unless this node is about to end it.
+            let read = self.progress.remove_read_if(|it| it.shard == shard);
+            let unread = self.progress.remove_if(|it| it.shard == shard);
+            self.subscriptions.handle(read);
+            if !self.gateway.runs_bot {
+                self.subscriptions.handle(unread);
+            }
             self.subscriptions.acknowledge(shard, now);
             self.detach(shard);
         }
