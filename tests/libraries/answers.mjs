@@ -1,5 +1,11 @@
-// A plain bot that answers every message. It fails to start while the file `broken` exists, and hangs after SIGUSR2.
-import { existsSync } from "node:fs";
+// A plain bot that answers every message. It hangs after SIGUSR2. Files in its folder give it habits:
+// - `broken`: it fails to start.
+// - `fragile`: it crashes so many seconds after it is ready.
+import { existsSync, readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+
+/** @type {(habit: string) => Promise<void>} */
+const takeTime = (habit) => sleep(1000 * Number(readFileSync(habit, "utf8")));
 
 if (existsSync("broken")) throw new Error("this version is broken");
 process.on("SIGUSR2", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));
@@ -8,6 +14,7 @@ const { Client, Events, GatewayIntentBits } = await import("discord.js");
 const { Guilds, GuildMessages, MessageContent } = GatewayIntentBits;
 const client = new Client({ intents: [Guilds, GuildMessages, MessageContent] });
 client.on(Events.ClientReady, () => console.log(`ready ${process.pid}`));
+if (existsSync("fragile")) client.on(Events.ClientReady, () => takeTime("fragile").then(() => client.noSuchFunction()));
 client.on(Events.MessageCreate, (message) => {
   if (message.author.id === client.user.id) return;
   message.channel.send("pong").then(

@@ -8,7 +8,7 @@ use super::{
     CommandFailure,
     configure::{configure, warn_in_log},
     greeting,
-    launch::{BotCommand, BotSignals, CopyRunner, Supervisor, bot_then_node},
+    launch::{BotCommand, BotSignals, CopyRunner, HangRule, Supervisor, bot_then_node},
 };
 use crate::app::node::{CopyHost, Node, NodeError, Options, shutdown_requested};
 use crate::base::config::{Config, DeployOrder, NodeFlags, Origin};
@@ -40,6 +40,9 @@ pub(super) struct BotArguments {
     /// Whether the cluster decides where the bot runs.
     #[arg(skip)]
     pub(super) is_placed: bool,
+    /// Whether a person may stop the bot in a debugger.
+    #[arg(skip)]
+    pub(super) may_be_debugged: bool,
 }
 
 const EXAMPLES: &str = "\
@@ -62,7 +65,11 @@ every session. A bot is restarted after a crash, and by `apolo deploy` or SIGHUP
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let mut config = configure(arguments.flags)?;
-    let bot = BotArguments { is_placed: arguments.bot.bot_shards.is_some(), ..arguments.bot };
+    let bot = BotArguments {
+        is_placed: arguments.bot.bot_shards.is_some(),
+        may_be_debugged: true,
+        ..arguments.bot
+    };
     if !bot.command.is_empty() {
         config.adapt_to_bot(Path::new(".env"))?;
     }
@@ -84,6 +91,7 @@ pub(super) async fn node(
     }
     config.runs_bot = !bot.command.is_empty();
     let (greets, order) = (greeting::shorten_log(&mut config), config.deploy);
+    let hang_rule = HangRule::of(&config, bot.may_be_debugged);
     telemetry::start_logs(&config, io::stderr)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;
     let metrics =
@@ -115,7 +123,7 @@ pub(super) async fn node(
         info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
     }
     match signals {
-        Some(signals) => Box::pin(with_bot(node, bot, order, &signals, &stop)).await?,
+        Some(signals) => Box::pin(with_bot(node, bot, order, hang_rule, &signals, &stop)).await?,
         None => Box::pin(node.run(stop)).await?,
     }
     info!("every session can be resumed");
@@ -125,13 +133,14 @@ pub(super) async fn node(
 /// Runs a node, and the bot's command beside it.
 async fn with_bot(
     node: Node,
-    BotArguments { bot_shards, command, is_placed }: BotArguments,
+    BotArguments { bot_shards, command, is_placed, .. }: BotArguments,
     order: DeployOrder,
+    hang_rule: HangRule,
     signals: &BotSignals,
     stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
     let supervisor = match BotCommand::local(command, node.gateway_addr()) {
-        Ok(command) => Supervisor::new(command).at(&node, order).with_signals(signals),
+        Ok(command) => Supervisor::new(command).at(&node, order, hang_rule).with_signals(signals),
         Err(failure) => {
             Box::pin(node.shutdown()).await;
             return Err(failure);

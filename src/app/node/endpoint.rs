@@ -12,7 +12,9 @@ use crate::base::log::{info, warn};
 use crate::ports::consumer::Consumers;
 use crate::ports::http::Port;
 use crate::ports::listener::OpenPort;
-use crate::ports::proxy::{EndingSessions, GatewayPort, Hub, PortKind, Server};
+use crate::ports::proxy::{
+    EndingSessions, GatewayPort, Hub, PortKind, Server, SupervisedConnections,
+};
 
 /// The ports, as far as they are open, and the rate limit of their REST requests.
 #[derive(Debug)]
@@ -24,6 +26,7 @@ pub(super) struct Endpoints {
     pub(super) bot_port: Option<BotPort>,
     pub(super) rest: RestService,
     pub(super) ending: EndingSessions,
+    pub(super) supervised: SupervisedConnections,
     pub(super) last_call: LastCall,
 }
 
@@ -73,6 +76,7 @@ impl Endpoints {
             bot_port: None,
             rest,
             ending: EndingSessions::default(),
+            supervised: SupervisedConnections::default(),
             last_call: LastCall::default(),
         })
     }

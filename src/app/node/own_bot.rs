@@ -7,13 +7,14 @@ use tokio::sync::watch;
 use super::{LastCall, Node, consumers::ShownPort, monitors::health::bot_name};
 use crate::base::log::warn;
 use crate::base::model::NodeId;
+use crate::consensus::lease::OwnLease;
 use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::{
     Command, State,
     claims::{ClaimCommand, Claims},
 };
 use crate::ports::listener::PortAddress;
-use crate::ports::proxy::EndingSessions;
+use crate::ports::proxy::{EndingSessions, SupervisedConnections};
 use crate::services::jobs::Jobs;
 use crate::shards::agent::{JOBS_WITHIN, ShardRegistry};
 
@@ -23,6 +24,8 @@ pub(crate) struct OwnBotLink {
     pub(crate) id: NodeId,
     pub(crate) last_call: LastCall,
     pub(crate) ending: EndingSessions,
+    pub(crate) connections: SupervisedConnections,
+    pub(crate) lease: OwnLease,
     states: watch::Receiver<Arc<State>>,
     raft: RaftHandle,
     jobs: Jobs,
@@ -37,6 +40,8 @@ impl Node {
             id: self.id(),
             last_call: self.endpoints.last_call.clone(),
             ending: self.endpoints.ending.clone(),
+            connections: self.endpoints.supervised.clone(),
+            lease: self.member.lease.clone(),
             states: self.states(),
             raft: self.member.raft.clone(),
             jobs: self.jobs().clone(),

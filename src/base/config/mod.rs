@@ -69,6 +69,8 @@ pub struct Config {
     pub spares: bool,
     /// How a deploy replaces a process of the bot.
     pub(crate) deploy: DeployOrder,
+    /// How long a process of the bot may answer nothing before it counts as hung.
+    pub(crate) hang_timeout: Option<Duration>,
     /// Whether the node starts the bot itself. It can then tell the bot where its ports are.
     pub(crate) runs_bot: bool,
     /// How many bytes of events a shard keeps for processes that are slow or away.
@@ -204,6 +206,7 @@ impl Default for Config {
             gateway_addr: None,
             spares: false,
             deploy: DeployOrder::StartFirst,
+            hang_timeout: None,
             runs_bot: false,
             backlog_size: 0,
             wait_for: Vec::new(),

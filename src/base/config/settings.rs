@@ -144,6 +144,20 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(config.deploy.as_str().to_owned()),
     },
     Setting {
+        key: "hang-timeout",
+        env: &["APOLO_HANG_TIMEOUT"],
+        placeholder: "TIME",
+        help: "Restart a bot's command that has answered nothing for this long; unless it is set, run and dev only warn",
+        expected: "none, or a time such as 2min, from 5s to 1day",
+        default: Some("1m"),
+        scope: Scope::Node,
+        set: |config, text| {
+            let span = |text: &str| value::span(text, 5_000..=86_400_000);
+            value::or_none(text, span).map(|span| config.hang_timeout = span)
+        },
+        show: |config| config.hang_timeout.map(value::shown_span),
+    },
+    Setting {
         key: "backlog-size",
         env: &["APOLO_BACKLOG_SIZE"],
         placeholder: "SIZE",

@@ -20,6 +20,7 @@ pub(crate) struct GatewayPort {
     pub(crate) messages: super::BotMessages,
     pub(crate) interactions: Interactions,
     pub(crate) ending: super::EndingSessions,
+    pub(crate) supervised: super::SupervisedConnections,
     /// Events are sent only while the node has a lease, because its claims may move without one.
     pub(crate) lease: OwnLease,
     /// The bot's token. Bots use the same one here as at Discord.

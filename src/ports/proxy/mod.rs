@@ -29,6 +29,7 @@ mod per_node;
 mod rest;
 mod server;
 mod session;
+mod supervised;
 mod traffic;
 
 #[cfg(any(test, fuzzing))]
@@ -44,4 +45,5 @@ pub(crate) use {
     per_node::Hub,
     rest::{PortKind, RestPort, discord_reader, serve_rest_detours},
     session::ending::{EndingSessions, HeldEvents},
+    supervised::SupervisedConnections,
 };

@@ -1,6 +1,7 @@
 //! Tests a cluster that runs the bot itself: `apolo join … -- CMD`, `--bot-shards` and `apolo deploy`.
 
 mod trial;
+mod troubles;
 
 use std::{fs, time::Duration};
 

@@ -28,7 +28,7 @@ use super::{
     client::ApiClient,
     configure::configure,
     launch::{
-        BotCommand, Supervisor, beside,
+        BotCommand, HangRule, Supervisor, beside,
         bypass::{BypassGuard, guarded},
     },
     output::{reached, say, thousands},
@@ -249,7 +249,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     }
     let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
     let (own_bot, guard) = arguments.bot(run.node.gateway_addr())?.unzip();
-    let own_bot = own_bot.map(|bot| bot.at(&run.node, config.deploy));
+    let own_bot = own_bot.map(|bot| bot.at(&run.node, config.deploy, HangRule::of(&config, true)));
     panel.introduce()?;
     introduce(&run, &arguments, &config, log)?;
     let started = panel.bot.clone();

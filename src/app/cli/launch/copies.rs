@@ -210,9 +210,9 @@ fn note(report: &mut CopyReport, state: &BotState) {
     report.is_ready = matches!(state, BotState::Ready { .. });
     match state {
         BotState::Ready { .. } => report.ends_since_ready = 0,
-        BotState::Crashed { status, .. } => {
+        BotState::Crashed { status, in_a_row } => {
             report.restarts += 1;
-            report.ends_since_ready += 1;
+            report.ends_since_ready = *in_a_row;
             report.last_end = Some(shortened(status));
         }
         BotState::Starting { .. } | BotState::Ended(_) => {}

@@ -28,7 +28,7 @@ mod supervise;
 pub(super) use copies::CopyRunner;
 #[cfg(feature = "simulator")]
 pub(super) use supervise::{BotEnd, BotState, SupervisedBot, beside};
-pub(super) use supervise::{BotSignals, Supervisor, bot_then_node, caught};
+pub(super) use supervise::{BotSignals, HangRule, Supervisor, bot_then_node, caught};
 
 use std::{
     ffi::OsString, io, net::SocketAddr, os::unix::process::ExitStatusExt as _, path::PathBuf,

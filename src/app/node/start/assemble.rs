@@ -413,6 +413,7 @@ impl Parts {
             lease: member.lease.clone(),
             token: self.token.clone(),
             ending: self.endpoints.ending.clone(),
+            supervised: self.endpoints.supervised.clone(),
             runs_bot: self.config.runs_bot,
             has_spares: self.config.spares,
             presence: presence.clone(),

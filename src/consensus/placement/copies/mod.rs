@@ -22,7 +22,7 @@ use crate::base::model::{BotShard, NodeId};
 use crate::consensus::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
 use crate::consensus::state::{NodeRecord, State, claims::ClaimStatus};
 
-/// After this many ends without getting ready, the cause may be the machine, such as a package that is missing there.
+/// After this many ends in a row, the cause may be the machine, such as a package that is missing there.
 const FAILED_STARTS_MAX: u32 = 3;
 
 type Placed<'a> = (CopyId, &'a BotCopy);

@@ -56,7 +56,7 @@ pub struct CopyReport {
     pub is_ready: bool,
     /// How often its process has ended by itself.
     pub restarts: u32,
-    /// How many of these ends came since it was last ready.
+    /// How many of these ends came in a row, since a process has proved itself. 0 once the next process is ready.
     pub ends_since_ready: u32,
     /// How the last process has ended.
     pub last_end: Option<String>,

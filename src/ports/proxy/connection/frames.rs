@@ -72,13 +72,15 @@ pub(in crate::ports::proxy) fn packed(compression: &mut Compression, payload: St
     }
 }
 
-/// Reads the bot's frames.
+/// Reads the bot's frames. `heard` learns of each one at once, with `true`, and of the connection's end.
 pub(in crate::ports::proxy) async fn listen(
     mut stream: SplitStream<Socket<impl AsyncRead + AsyncWrite + Unpin>>,
     frames: mpsc::Sender<BotFrame>,
+    heard: impl Fn(bool),
 ) -> Infallible {
     let mut for_good = false;
     while let Some(Ok(message)) = stream.next().await {
+        heard(true);
         let frame = if let Some((code, _)) = message.as_close() {
             for_good = matches!(u16::from(code), 1000 | 1001);
             continue;
@@ -94,6 +96,7 @@ pub(in crate::ports::proxy) async fn listen(
             break;
         }
     }
+    heard(false);
     let _ = frames.send(BotFrame::Closed { for_good }).await;
     pending().await
 }

@@ -188,6 +188,7 @@ impl<'a> GatewayConnection<'a> {
         };
         info!(%bot_shard, library = process.library, address = process.address, "a process of the bot has identified");
         self.commands.clear();
+        gateway.supervised.begin(bot_shard, &self.socket.answers);
         if uses_fields {
             self.meanwhile(gateway.relay.note_identify(fields)).await?;
         }

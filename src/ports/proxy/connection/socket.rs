@@ -20,6 +20,7 @@ use super::{
         Socket, checked, listen, packed,
     },
 };
+use crate::ports::proxy::supervised::PingAnswers;
 
 /// A bot's connection.
 #[derive(Debug)]
@@ -35,6 +36,7 @@ pub(in crate::ports::proxy) struct BotSocket {
     pub(in crate::ports::proxy) received_at: Instant,
     /// The sequence number with which the process has announced its end.
     pub(in crate::ports::proxy) ends_after: Option<u64>,
+    pub(in crate::ports::proxy) answers: PingAnswers,
 }
 
 /// What a bot may send during a session, besides heartbeats.
@@ -54,9 +56,11 @@ impl BotSocket {
         let ((frames, incoming), (outgoing, to_write)) =
             (mpsc::channel(INCOMING_MAX), mpsc::unbounded_channel());
         let disconnected = CancellationToken::new();
-        let io = disconnected
-            .clone()
-            .run_until_cancelled_owned(join(listen(stream, frames), write(sink, to_write)));
+        let answers = PingAnswers::default();
+        let heard = answers.clone();
+        let listening = listen(stream, frames, move |is_open| heard.heard(is_open));
+        let io =
+            disconnected.clone().run_until_cancelled_owned(join(listening, write(sink, to_write)));
         let received_at = Instant::now();
         let socket = Self {
             outgoing,
@@ -66,6 +70,7 @@ impl BotSocket {
             answers_at: None,
             received_at,
             ends_after: None,
+            answers,
         };
         (socket, async move {
             io.await;
@@ -79,6 +84,7 @@ impl BotSocket {
 
     /// Sends a ping. The answer shows how far the process has read.
     pub(in crate::ports::proxy) fn ping(&self, payload: [u8; 8]) {
+        self.answers.pinged();
         let _ = self.outgoing.send(Message::ping(payload.to_vec()));
     }
 
@@ -138,6 +144,7 @@ impl BotSocket {
     /// the server to do this before they connect again (RFC 6455, 7.1.1).
     pub(in crate::ports::proxy) fn disconnect(&self) {
         self.disconnected.cancel();
+        self.answers.closed();
     }
 }
 

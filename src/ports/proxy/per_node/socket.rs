@@ -31,7 +31,7 @@ impl PerNodeSocket {
     ) -> (Self, impl Future<Output = Infallible>) {
         let (sink, stream) = socket.split();
         let (frames, incoming) = mpsc::channel(INCOMING_MAX);
-        (Self { sink, incoming, compression }, listen(stream, frames))
+        (Self { sink, incoming, compression }, listen(stream, frames, drop))
     }
 
     /// Writes a payload at once.

@@ -181,6 +181,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             _ => (Phase::Listing { late: now + LISTED_WITHIN }, Needs::Guilds),
         };
         let bot_shard = claim.process.bot_shard;
+        gateway.supervised.begin(bot_shard, &connection.socket.answers);
         let own_shards = bot_shard.shards(shards);
         let library = Library::of(&claim.process.library);
         let intents = IntentFilter::new(claim.process.intents, gateway.intents());

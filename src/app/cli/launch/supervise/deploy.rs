@@ -3,11 +3,10 @@
 use std::{io, time::Duration};
 
 use rustix::process::Signal;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{
-    readiness::ProcessClaims,
-    restart::{StartedProcess, Supervision, described},
+    life::EndsInARow, process::StartedProcess, readiness::ProcessClaims, restart::Supervision,
 };
 use crate::base::config::DeployOrder;
 use crate::base::log::{error, info};
@@ -33,12 +32,13 @@ impl Supervision {
         if let Some(node) = &self.supervisor.node {
             node.allow_takeovers().await;
         }
+        let can_go_on = self.running.as_ref().is_some_and(|it| !it.life.is_hung());
         let deployed = match self.supervisor.order {
-            DeployOrder::StartFirst if self.running.is_some() => self.start_first().await,
+            DeployOrder::StartFirst if can_go_on => self.start_first().await,
             _ => self.stop_first().await,
         };
         if deployed.is_ok() {
-            self.crashes_in_a_row = 0;
+            self.ends = EndsInARow::default();
             info!("the deploy is done");
         }
         deployed
@@ -66,7 +66,7 @@ impl Supervision {
         info!("the new process of the bot takes over, and the old one is stopped");
         std::mem::swap(&mut self.running, &mut self.other);
         if let Some(old) = &mut self.other {
-            old.tree.stop(Signal::TERM).await;
+            old.end(Signal::TERM).await;
         }
         self.other = None;
         Ok(())
@@ -76,16 +76,13 @@ impl Supervision {
     async fn fall_back(&mut self) {
         let (Some(old), Some(new)) = (&mut self.running, &mut self.other) else { return };
         let taken = new.claims.sessions();
-        new.tree.stop(Signal::TERM).await;
+        new.end(Signal::TERM).await;
         self.other = None;
         let is_back = |it: &ProcessClaims| {
             it.is_ready() && !it.sessions().iter().any(|session| taken.contains(session))
         };
         if !taken.is_empty() {
-            tokio::select! {
-                _ = timeout(RETURNS_WITHIN, old.claims.until(is_back)) => {}
-                _ = old.tree.wait() => {}
-            }
+            drop(timeout(RETURNS_WITHIN, old.until(is_back)).await);
         }
     }
 
@@ -119,25 +116,19 @@ impl Supervision {
 
 /// Waits until a new process has come this far.
 async fn reach(new: &mut StartedProcess, goal: fn(&ProcessClaims) -> bool) -> Result<(), String> {
-    tokio::select! {
-        status = new.tree.wait() => Err(format!("the new process has ended ({})", described(status))),
-        reached = timeout(READY_WITHIN, new.claims.until(goal)) => {
-            reached.map_err(|_| "the new process did not get ready in time".to_owned())
-        }
+    match timeout(READY_WITHIN, new.until(goal)).await {
+        Ok(reached) => reached.map_err(|end| format!("the new process has ended ({end})")),
+        Err(_) => Err("the new process did not get ready in time".to_owned()),
     }
 }
 
 /// A wrapper or a sharding manager may outlive the process that has crashed, so the connection counts too.
 async fn pass_trial(new: &mut StartedProcess) -> Result<(), String> {
     let was_ready = new.claims.is_ready();
-    tokio::select! {
-        status = new.tree.wait() => {
-            Err(format!("the new process has ended soon after its start ({})", described(status)))
-        }
-        () = new.claims.until(|it| !it.is_ready()), if was_ready => {
-            Err("the new process has disconnected soon after it got ready".to_owned())
-        }
-        () = sleep(TRIAL) => Ok(()),
+    match timeout(TRIAL, new.until(|it| was_ready && !it.is_ready())).await {
+        Ok(Err(end)) => Err(format!("the new process has ended soon after its start ({end})")),
+        Ok(Ok(())) => Err("the new process has disconnected soon after it got ready".to_owned()),
+        Err(_) => Ok(()),
     }
 }
 

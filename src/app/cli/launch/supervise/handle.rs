@@ -33,6 +33,7 @@ pub(in crate::app::cli) enum BotState {
     /// It is started again after a pause.
     Crashed {
         status: String,
+        /// The ends since a process has proved itself, without those that apolo has caused.
         in_a_row: u32,
     },
     Ended(BotEnd),

@@ -2,16 +2,20 @@
 //!
 //! A [`Supervisor`] starts copies of the bot, and returns a [`SupervisedBot`] for each. Behind it, `restart` starts the
 //! process again after a crash, and `deploy` replaces it. `readiness` reads from the claims how far a process has come.
-//! `tree` is a process with its children. Only `signals` catches signals.
+//! `process` watches it, and `life` decides whether it works. `tree` is a process with its children. Only `signals` catches
+//! signals.
 
 mod deploy;
 mod handle;
+mod life;
+mod process;
 mod readiness;
 mod restart;
 mod signals;
 mod tree;
 
 pub(in crate::app::cli) use handle::{BotEnd, BotState, SupervisedBot};
+pub(in crate::app::cli) use life::HangRule;
 pub(in crate::app::cli) use signals::{BotSignals, caught};
 
 use std::{future::pending, sync::Arc};
@@ -32,6 +36,7 @@ pub(in crate::app::cli) struct Supervisor {
     /// Without its node, a bot never counts as ready.
     node: Option<OwnBotLink>,
     order: DeployOrder,
+    hang_rule: HangRule,
     signals: BotSignals,
     last_call: LastCall,
 }
@@ -109,15 +114,21 @@ impl Supervisor {
             node: None,
             // Only a node can tell when a new process has taken over.
             order: DeployOrder::StopFirst,
+            hang_rule: HangRule::default(),
             signals: BotSignals::default(),
             last_call: LastCall::default(),
         }
     }
 
-    /// Names the bot's node, which deploys need.
-    pub(in crate::app::cli) fn at(self, node: &Node, order: DeployOrder) -> Self {
+    /// Names the bot's node, which deploys need, and which sees the bot hang.
+    pub(in crate::app::cli) fn at(
+        self,
+        node: &Node,
+        order: DeployOrder,
+        hang_rule: HangRule,
+    ) -> Self {
         let node = node.own_bot_link();
-        Self { last_call: node.last_call.clone(), node: Some(node), order, ..self }
+        Self { last_call: node.last_call.clone(), node: Some(node), order, hang_rule, ..self }
     }
 
     /// Gives the bot the signals of this process.

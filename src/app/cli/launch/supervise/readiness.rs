@@ -2,6 +2,9 @@
 
 use std::{collections::HashSet, future::pending, sync::Arc};
 
+use tokio::time::Instant;
+
+use super::life::ProcessSigns;
 use crate::app::node::{HeldEvents, OwnBotLink};
 use crate::base::model::{BotShard, NodeId, SessionId};
 use crate::consensus::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
@@ -12,6 +15,7 @@ pub(super) struct ProcessClaims {
     node: Option<OwnBotLink>,
     shard: Option<BotShard>,
     older: HashSet<SessionId>,
+    started: Instant,
 }
 
 impl ProcessClaims {
@@ -20,7 +24,19 @@ impl ProcessClaims {
         let claims = node.as_ref().map(OwnBotLink::claims).unwrap_or_default();
         let waiting = claims.waiting().iter().map(|it| &it.process);
         let processes = claims.held().map(|it| &it.process).chain(waiting);
-        Self { node, shard, older: processes.map(|it| it.session.clone()).collect() }
+        let older = processes.map(|it| it.session.clone()).collect();
+        Self { node, shard, older, started: Instant::now() }
+    }
+
+    pub(super) fn signs(&self) -> ProcessSigns {
+        let node = self.node.as_ref();
+        ProcessSigns {
+            has_lease: node.is_none_or(|it| it.lease.holds()),
+            has_guilds: self.is_ready() || !self.uses_gateway(),
+            is_kept_waiting: self.is_spare() || self.waits_for(ClaimRequest::Guilds),
+            unanswered_since: node
+                .and_then(|it| it.connections.unanswered_since(self.shard, self.started)),
+        }
     }
 
     /// Whether it has its bot shards, with all their guilds.
@@ -34,9 +50,13 @@ impl ProcessClaims {
 
     /// Whether it waits for the end of another process.
     pub(super) fn is_spare(&self) -> bool {
+        self.waits_for(ClaimRequest::Spare)
+    }
+
+    fn waits_for(&self, request: ClaimRequest) -> bool {
         let claims = self.all();
         let mut own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
-        own.any(|it| claims.request_of(it) == ClaimRequest::Spare)
+        own.any(|it| claims.request_of(it) == request)
     }
 
     /// Whether any process of the bot has used the cluster's gateway.

@@ -1,6 +1,6 @@
 //! The task behind one copy of the bot: starts its process again after a crash, and stops it at the end.
 
-use std::{future::pending, io, process::ExitStatus, time::Duration};
+use std::{future::pending, io};
 
 use futures_util::future::join_all;
 use rustix::process::Signal;
@@ -11,7 +11,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    BotEnd, BotState, CopyOptions, Supervisor, handle::DeployRequest, readiness::ProcessClaims,
+    BotEnd, BotState, CopyOptions, Supervisor,
+    handle::DeployRequest,
+    life::{EndsInARow, ProcessLife},
+    process::{ProcessEnd, StartedProcess},
+    readiness::ProcessClaims,
     tree::ProcessTree,
 };
 use crate::app::cli::launch::{
@@ -22,12 +26,6 @@ use crate::app::node::OwnBotLink;
 use crate::base::config::{BOT_URL_VARIABLE, Environment};
 use crate::base::log::{debug, warn};
 
-/// The first and the longest pause before a restart. It doubles with each crash in a row.
-const RESTART_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
-
-/// A process that has lived this long has not crashed in a row with the one before it.
-const STABLE_AFTER: Duration = Duration::from_secs(60);
-
 /// The processes of one copy. They are fields, so that a stop finds them at any step of a deploy.
 #[derive(Debug)]
 pub(super) struct Supervision {
@@ -36,19 +34,11 @@ pub(super) struct Supervision {
     pub(super) running: Option<StartedProcess>,
     /// During a deploy, the new process on trial, and then the one that has to end.
     pub(super) other: Option<StartedProcess>,
-    pub(super) crashes_in_a_row: u32,
+    pub(super) ends: EndsInARow,
     /// Whether the command has ever run. After that, a missing file may be part of an update.
     pub(super) has_run: bool,
     state: watch::Sender<BotState>,
     end: BotEnd,
-}
-
-/// A process of the bot.
-#[derive(Debug)]
-pub(super) struct StartedProcess {
-    pub(super) tree: ProcessTree,
-    pub(super) claims: ProcessClaims,
-    started: Instant,
 }
 
 impl Supervision {
@@ -65,16 +55,14 @@ impl Supervision {
             options,
             running: None,
             other: None,
-            crashes_in_a_row: 0,
+            ends: EndsInARow::default(),
             has_run: false,
             state,
             end: BotEnd::Stopped,
         };
         match this.start_running().map(drop) {
             Ok(()) => {}
-            Err(error) if this.options.always_restarts => {
-                this.count_crash(error.to_string(), Duration::ZERO)
-            }
+            Err(error) if this.options.always_restarts => this.count_crash(error.to_string(), None),
             Err(error) => {
                 let reason = format!("can't start the bot: {error}");
                 this.end = BotEnd::NotRunnable { reason, status: 1 };
@@ -107,43 +95,46 @@ impl Supervision {
 
     /// Waits for the end of the running process, or else starts one after a pause. It may be cancelled.
     async fn follow_process(&mut self) -> Option<BotEnd> {
-        let Some(StartedProcess { tree, claims, started }) = &mut self.running else {
-            sleep(pause_after(self.crashes_in_a_row)).await;
+        let Some(process) = &mut self.running else {
+            sleep(self.ends.pause()).await;
             if let Err(error) = self.start_running() {
-                self.count_crash(error.to_string(), Duration::ZERO);
+                self.count_crash(error.to_string(), None);
             }
             return None;
         };
-        let pid = tree.id();
-        let status = loop {
-            let is_ready = claims.is_ready();
+        let pid = process.tree.id();
+        let end = loop {
+            let is_ready = process.claims.is_ready();
             let state = if is_ready { BotState::Ready { pid } } else { BotState::Starting { pid } };
             self.state.send_replace(state);
-            tokio::select! {
-                status = tree.wait() => break status,
-                () = claims.until(|it| it.is_ready() != is_ready) => {}
+            if let Err(end) = process.until(|it| it.is_ready() != is_ready).await {
+                break end;
             }
         };
-        let lived = started.elapsed();
-        self.running = None;
-        match status.as_ref().map(|status| shell_status(*status)) {
-            _ if self.options.always_restarts => self.count_crash(described(status), lived),
-            Ok(0) => return Some(BotEnd::Exited),
-            Ok(status @ (NOT_FOUND | NOT_RUNNABLE)) if !self.has_run => {
+        let life = self.running.take().map(|it| it.life);
+        let status = match end {
+            ProcessEnd::Exited(Ok(status)) if !self.options.always_restarts => {
+                Some(shell_status(status))
+            }
+            _ => None,
+        };
+        match status {
+            Some(0) => return Some(BotEnd::Exited),
+            Some(status @ (NOT_FOUND | NOT_RUNNABLE)) if !self.has_run => {
                 let reason = "the bot's command can't be run".to_owned();
                 return Some(BotEnd::NotRunnable { reason, status });
             }
-            _ => self.count_crash(described(status), lived),
+            _ => self.count_crash(end.to_string(), life.as_ref()),
         }
         None
     }
 
-    fn count_crash(&mut self, status: String, lived: Duration) {
-        let in_a_row = crashes_in_a_row(self.crashes_in_a_row, lived);
-        (self.crashes_in_a_row, self.has_run) = (in_a_row, true);
-        warn!(%status, wait = ?pause_after(in_a_row), "the bot has crashed, and will be started again");
+    fn count_crash(&mut self, status: String, life: Option<&ProcessLife>) {
+        self.ends.count(life);
+        self.has_run = true;
+        warn!(%status, wait = ?self.ends.pause(), "the bot has crashed, and will be started again");
         metrics::counter!("apolo_bot_crashes_total").increment(1);
-        self.state.send_replace(BotState::Crashed { status, in_a_row });
+        self.state.send_replace(BotState::Crashed { status, in_a_row: self.ends.own });
     }
 
     pub(super) fn start_running(&mut self) -> io::Result<&mut StartedProcess> {
@@ -164,7 +155,8 @@ impl Supervision {
         let reads_input = self.options.shard.is_none_or(|shard| shard.index == 0);
         let tree = ProcessTree::start(process, reads_input, signals.clone())?;
         debug!(pid = tree.id(), "the bot has been started");
-        Ok(StartedProcess { tree, claims, started: Instant::now() })
+        let life = ProcessLife::new(self.supervisor.hang_rule, Instant::now());
+        Ok(StartedProcess { tree, claims, life })
     }
 
     async fn stop(&mut self) {
@@ -184,19 +176,6 @@ impl Drop for Supervision {
     }
 }
 
-impl StartedProcess {
-    /// Lets the process handle the events that it has, and then ends it. So the next one repeats none of them.
-    pub(super) async fn stop(&mut self, signal: Signal) {
-        let _held = self.claims.hold_events().await;
-        self.tree.stop(signal).await;
-    }
-}
-
-/// How a process has ended.
-pub(super) fn described(status: io::Result<ExitStatus>) -> String {
-    status.map_or_else(|error| error.to_string(), |status| status.to_string())
-}
-
 /// Warns once if the bot does not connect. Never returns.
 async fn advise(Supervisor { command, node, .. }: Supervisor) {
     let cause = silence::explain(&command).await;
@@ -205,29 +184,4 @@ async fn advise(Supervisor { command, node, .. }: Supervisor) {
         warn!("{cause}");
     }
     pending().await
-}
-
-fn crashes_in_a_row(before: u32, lived: Duration) -> u32 {
-    if lived < STABLE_AFTER { before.saturating_add(1) } else { 1 }
-}
-
-fn pause_after(crashes_in_a_row: u32) -> Duration {
-    let (first, longest) = RESTART_AFTER;
-    longest.min(first * 2_u32.saturating_pow(crashes_in_a_row.saturating_sub(1)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_pause_doubles_with_each_crash_in_a_row_up_to_its_limit() {
-        let (first, longest) = RESTART_AFTER;
-        let pause = |before, lived| pause_after(crashes_in_a_row(before, lived));
-
-        assert_eq!(pause(0, Duration::ZERO), first);
-        assert_eq!(pause(1, Duration::ZERO), 2 * first);
-        assert_eq!(pause(u32::MAX, Duration::ZERO), longest);
-        assert_eq!(pause(u32::MAX, STABLE_AFTER), first);
-    }
 }

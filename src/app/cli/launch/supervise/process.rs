@@ -1,0 +1,80 @@
+//! Watches one process of the bot, and ends it if it hangs.
+
+use std::{fmt, io, process::ExitStatus};
+
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    life::{LOOK_EVERY, ProcessLife},
+    readiness::ProcessClaims,
+    tree::ProcessTree,
+};
+use crate::base::log::warn;
+
+/// A process of the bot.
+#[derive(Debug)]
+pub(super) struct StartedProcess {
+    pub(super) tree: ProcessTree,
+    pub(super) claims: ProcessClaims,
+    pub(super) life: ProcessLife,
+}
+
+/// How a process has ended without being asked to.
+#[derive(Debug)]
+pub(super) enum ProcessEnd {
+    Exited(io::Result<ExitStatus>),
+    Hung,
+}
+
+impl StartedProcess {
+    /// Waits until the condition holds, or the process has ended. It may be cancelled.
+    pub(super) async fn until(
+        &mut self,
+        holds: impl Fn(&ProcessClaims) -> bool,
+    ) -> Result<(), ProcessEnd> {
+        while !self.life.is_hung() {
+            let status = tokio::select! {
+                biased;
+                status = self.tree.wait() => Some(status),
+                () = self.claims.until(&holds) => return Ok(()),
+                () = sleep(LOOK_EVERY) => None,
+            };
+            let silent_for = self.life.observe(self.claims.signs(), Instant::now());
+            if let Some(status) = status {
+                return Err(ProcessEnd::Exited(status));
+            }
+            if let Some(silent_for) = silent_for {
+                let outcome = if self.life.is_hung() {
+                    "so it is ended"
+                } else {
+                    "or a debugger has stopped it; with --hang-timeout, apolo restarts it"
+                };
+                warn!(?silent_for, "the bot hangs, {outcome}");
+            }
+        }
+        self.end(Signal::TERM).await;
+        Err(ProcessEnd::Hung)
+    }
+
+    /// Lets the process handle the events that it has, and then ends it. So the next one repeats none of them.
+    pub(super) async fn stop(&mut self, signal: Signal) {
+        let _held = self.claims.hold_events().await;
+        self.end(signal).await;
+    }
+
+    /// Ends a process that has no events to finish, or can't finish them.
+    pub(super) async fn end(&mut self, signal: Signal) {
+        self.tree.stop(signal).await;
+    }
+}
+
+impl fmt::Display for ProcessEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(Ok(status)) => write!(f, "{status}"),
+            Self::Exited(Err(error)) => write!(f, "{error}"),
+            Self::Hung => f.write_str("it hung"),
+        }
+    }
+}

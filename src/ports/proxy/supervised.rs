@@ -1,0 +1,138 @@
+//! What the gateway and the supervisor of a bot on the same node tell each other about the bot's connections.
+
+use std::sync::{Arc, Mutex};
+
+use tokio::time::Instant;
+
+use crate::base::model::{BotShard, Unpoisoned as _};
+
+/// The connections of this node's gateway, as a supervisor sees them. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SupervisedConnections {
+    /// The open ones, and the last closed one of each bot shard.
+    known: Arc<Mutex<Vec<KnownConnection>>>,
+}
+
+#[derive(Debug)]
+struct KnownConnection {
+    bot_shard: BotShard,
+    began: Instant,
+    answers: PingAnswers,
+}
+
+/// Whether a connection's process owes an answer. Any frame counts as one, such as a heartbeat. Clones share this.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PingAnswers(Arc<Mutex<PingState>>);
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum PingState {
+    #[default]
+    Answered,
+    Unanswered(Instant),
+    /// If the node has closed the connection, the process may still hang with an unanswered ping.
+    Closed(Option<Instant>),
+}
+
+impl SupervisedConnections {
+    /// When the oldest unanswered ping was sent, on the connections that have asked for this bot shard since `started`.
+    /// `None` stands for all bot shards.
+    pub(crate) fn unanswered_since(
+        &self,
+        shard: Option<BotShard>,
+        started: Instant,
+    ) -> Option<Instant> {
+        let known = self.known.lock().unpoisoned();
+        let own = known
+            .iter()
+            .filter(|it| it.began >= started && shard.is_none_or(|own| own == it.bot_shard));
+        own.filter_map(|it| it.answers.state().unanswered_since()).min()
+    }
+
+    /// A connection asks for a bot shard. It may be the next one of a process that was only slow.
+    pub(super) fn begin(&self, bot_shard: BotShard, answers: &PingAnswers) {
+        let mut known = self.known.lock().unpoisoned();
+        known.retain(|it| match it.answers.state() {
+            PingState::Closed(_) => !it.bot_shard.excludes(bot_shard),
+            _ => !Arc::ptr_eq(&it.answers.0, &answers.0),
+        });
+        known.push(KnownConnection { bot_shard, began: Instant::now(), answers: answers.clone() });
+    }
+}
+
+impl PingAnswers {
+    pub(super) fn pinged(&self) {
+        let mut state = self.0.lock().unpoisoned();
+        if *state == PingState::Answered {
+            *state = PingState::Unanswered(Instant::now());
+        }
+    }
+
+    /// The process has sent a frame, or its end of the connection has closed.
+    pub(super) fn heard(&self, is_open: bool) {
+        let mut state = self.0.lock().unpoisoned();
+        let is_open = is_open && !matches!(*state, PingState::Closed(_));
+        *state = if is_open { PingState::Answered } else { PingState::Closed(None) };
+    }
+
+    /// The node has closed the connection.
+    pub(super) fn closed(&self) {
+        let mut state = self.0.lock().unpoisoned();
+        *state = PingState::Closed(state.unanswered_since());
+    }
+
+    fn state(&self) -> PingState {
+        *self.0.lock().unpoisoned()
+    }
+}
+
+impl PingState {
+    const fn unanswered_since(self) -> Option<Instant> {
+        match self {
+            Self::Answered => None,
+            Self::Unanswered(since) => Some(since),
+            Self::Closed(since) => since,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn pinged_connection(all: &SupervisedConnections) -> PingAnswers {
+        let answers = PingAnswers::default();
+        all.begin(BotShard::ONLY, &answers);
+        answers.pinged();
+        answers
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_the_node_has_disconnected_is_silent_until_it_connects_again() {
+        let (all, now) = (SupervisedConnections::default(), Instant::now());
+
+        pinged_connection(&all).closed();
+
+        assert_eq!(all.unanswered_since(None, now), Some(now));
+        assert_eq!(
+            all.unanswered_since(None, now + Duration::from_secs(1)),
+            None,
+            "a later process"
+        );
+        all.begin(BotShard::ONLY, &PingAnswers::default());
+        assert_eq!(all.unanswered_since(None, now), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_has_answered_or_disconnected_is_not_silent() {
+        let (all, now) = (SupervisedConnections::default(), Instant::now());
+        let [answering, gone] = [(); 2].map(|()| pinged_connection(&all));
+
+        answering.heard(true);
+        gone.heard(false);
+        gone.pinged();
+
+        assert_eq!(all.unanswered_since(None, now), None);
+    }
+}

@@ -1,0 +1,64 @@
+//! Bots that hang, crash, or can't start on some machines.
+
+use super::*;
+
+/// Gives the bot on a machine a habit of `tests/libraries/answers.mjs`.
+fn give(machines: &Machines, nth: usize, habit: &str, seconds: &str) {
+    fs::write(machines.folder(nth).join(habit), seconds).unwrap();
+}
+
+async fn a_bot_that_hangs_is_restarted_and_loses_nothing(library: Library, flags: &str) {
+    let Some(mut machines) = cluster(library, &format!("{PATIENT} {flags}")).await else { return };
+    let at = machines.places(0).await[0];
+    // discord.py answers two seconds before it says that it is ready.
+    until("the bot is ready", async || machines.bots(at).len() == 1).await;
+
+    machines.suffer(&[(0, Trouble::BotHangs)]).await;
+
+    until("the end", async || machines.nodes.log(at).contains("it hung")).await;
+    machines.answers().await;
+    machines.assert_nothing_lost().await;
+    until("the next process is ready", async || machines.reported(at, "ready ").len() > 1).await;
+    assert_eq!((machines.reported(at, "ready ").len(), machines.bots(at).len()), (2, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn discord_js_is_restarted_when_it_has_hung_for_a_minute() {
+    a_bot_that_hangs_is_restarted_and_loses_nothing(Library::DiscordJs, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn discord_py_is_restarted_when_it_has_hung_for_the_timeout() {
+    a_bot_that_hangs_is_restarted_and_loses_nothing(Library::DiscordPy, "--hang-timeout 8s").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_single_node_only_warns_of_a_bot_that_hangs() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    machines.start(0, "apolo run -- node answers.mjs");
+    machines.places(0).await;
+    until("the bot is ready", async || machines.bots(0).len() == 1).await;
+
+    machines.suffer(&[(0, Trouble::BotHangs)]).await;
+
+    until("the warning", async || machines.nodes.log(0).contains("or a debugger")).await;
+    assert_eq!(machines.bots(0), machines.reported(0, "ready "));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_bot_that_keeps_crashing_once_it_is_ready_moves() {
+    let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
+    let at = machines.places(0).await[0];
+    machines.answers().await;
+    give(&machines, at, "fragile", "2");
+
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+
+    let has_left = |it: apolo::api::CopiesView| it.rows.iter().all(|row| row.node != name(at));
+    until("the move", async || machines.copies(0).await.is_some_and(has_left)).await;
+    machines.answers().await;
+}
