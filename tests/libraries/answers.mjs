@@ -1,6 +1,7 @@
 // A plain bot that answers every message. It hangs after SIGUSR2. Files in its folder give it habits:
 // - `broken`: it fails to start.
 // - `fragile`: it crashes so many seconds after it is ready.
+// - `tidy`: it cleans up for so many seconds after SIGTERM.
 import { existsSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -9,6 +10,13 @@ const takeTime = (habit) => sleep(1000 * Number(readFileSync(habit, "utf8")));
 
 if (existsSync("broken")) throw new Error("this version is broken");
 process.on("SIGUSR2", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));
+if (existsSync("tidy")) {
+  process.once("SIGTERM", async () => {
+    console.log(`cleaning ${process.pid}`);
+    await takeTime("tidy");
+    process.exit(0);
+  });
+}
 
 const { Client, Events, GatewayIntentBits } = await import("discord.js");
 const { Guilds, GuildMessages, MessageContent } = GatewayIntentBits;

@@ -45,5 +45,5 @@ pub(crate) use {
     per_node::Hub,
     rest::{PortKind, RestPort, discord_reader, serve_rest_detours},
     session::ending::{EndingSessions, HeldEvents},
-    supervised::SupervisedConnections,
+    supervised::{ClaimBar, SupervisedConnections},
 };

@@ -1,6 +1,6 @@
 //! What the gateway and the supervisor of a bot on the same node tell each other about the bot's connections.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use tokio::time::Instant;
 
@@ -11,6 +11,14 @@ use crate::base::model::{BotShard, Unpoisoned as _};
 pub(crate) struct SupervisedConnections {
     /// The open ones, and the last closed one of each bot shard.
     known: Arc<Mutex<Vec<KnownConnection>>>,
+    bars: Arc<Mutex<Vec<Weak<Option<BotShard>>>>>,
+}
+
+/// Until it is dropped, no connection to this node gets a claim on a bot shard.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct ClaimBar {
+    _shard: Arc<Option<BotShard>>,
 }
 
 #[derive(Debug)]
@@ -46,6 +54,20 @@ impl SupervisedConnections {
             .iter()
             .filter(|it| it.began >= started && shard.is_none_or(|own| own == it.bot_shard));
         own.filter_map(|it| it.answers.state().unanswered_since()).min()
+    }
+
+    /// Keeps a process that has to end from displacing its successor. Its connections can't be told from those of other
+    /// processes at this node, so these wait too. `None` stands for all bot shards.
+    pub(crate) fn bar(&self, shard: Option<BotShard>) -> ClaimBar {
+        let (shard, mut bars) = (Arc::new(shard), self.bars.lock().unpoisoned());
+        bars.retain(|it| it.strong_count() > 0);
+        bars.push(Arc::downgrade(&shard));
+        ClaimBar { _shard: shard }
+    }
+
+    pub(super) fn is_barred(&self, wanted: BotShard) -> bool {
+        let bars = self.bars.lock().unpoisoned();
+        bars.iter().filter_map(Weak::upgrade).any(|shard| shard.is_none_or(|it| it == wanted))
     }
 
     /// A connection asks for a bot shard. It may be the next one of a process that was only slow.
@@ -122,6 +144,18 @@ mod tests {
         );
         all.begin(BotShard::ONLY, &PingAnswers::default());
         assert_eq!(all.unanswered_since(None, now), None);
+    }
+
+    #[test]
+    fn a_bar_holds_back_only_its_own_bot_shard_and_only_until_it_is_dropped() {
+        let all = SupervisedConnections::default();
+        let [own, other] = [0, 1].map(|index| BotShard::new(index, 2).unwrap());
+
+        let bar = all.bar(Some(own));
+
+        assert_eq!([own, other].map(|it| all.is_barred(it)), [true, false]);
+        drop(bar);
+        assert!(!all.is_barred(own));
     }
 
     #[tokio::test(start_paused = true)]

@@ -62,3 +62,22 @@ async fn a_bot_that_keeps_crashing_once_it_is_ready_moves() {
     until("the move", async || machines.copies(0).await.is_some_and(has_left)).await;
     machines.answers().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_copy_that_cleans_up_after_a_cut_does_not_displace_its_successor() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    (0..3).for_each(|nth| give(&machines, nth, "tidy", "9"));
+    machines.form("").await;
+    machines.keep_writing(WRITE_EVERY);
+    let at = machines.places(0).await[0];
+    machines.suffer(&[(0, Trouble::Cut(at))]).await;
+    until("the signal", async || !machines.reported(at, "cleaning ").is_empty()).await;
+
+    machines.suffer(&[(0, Trouble::Return(at))]).await;
+
+    until("the old copy ends", async || machines.bots(at).is_empty()).await;
+    machines.answers().await;
+    let metrics = machines.nodes.get(at, "metrics").await.unwrap();
+    assert!(metrics.contains("_sessions_total{how=\"identified\"} 1\n"), "{metrics}");
+}

@@ -124,9 +124,11 @@ impl CopyRunner {
                 () = self.host.leased() => {}
             }
             let bot = self.supervisor.start(options(bot_shard));
+            let _bar;
             tokio::select! {
                 () = ending.cancelled() => {}
                 has_moved = self.dismissed(id) => {
+                    _bar = self.supervisor.bar(bot_shard);
                     info!(has_moved, "this node's copy of the bot is no longer needed");
                     if has_moved {
                         sleep(FINISHES_FOR).await;

@@ -14,7 +14,7 @@ use super::{
     socket::{BotMessage, BotSocket},
 };
 use crate::base::log::{debug, info, warn};
-use crate::base::model::SessionId;
+use crate::base::model::{BotShard, SessionId};
 use crate::consensus::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
 use crate::ports::listener::Busy;
 use crate::ports::proxy::{
@@ -68,6 +68,8 @@ pub(in crate::ports::proxy) struct GatewayConnection<'a> {
     pub(in crate::ports::proxy) accepted: Accepted<'a>,
     /// Commands that have come before the session.
     pub(in crate::ports::proxy) commands: Vec<Command>,
+    /// The bot shard that the process has asked for, until it has the claim.
+    wanted: Option<BotShard>,
 }
 
 impl<'a> GatewayConnection<'a> {
@@ -78,10 +80,16 @@ impl<'a> GatewayConnection<'a> {
         accepted: Accepted<'a>,
     ) {
         let (socket, io) = BotSocket::new(socket, accepted.compression);
-        let mut connection = Self { gateway, socket, accepted, commands: Vec::new() };
+        let mut connection = Self { gateway, socket, accepted, commands: Vec::new(), wanted: None };
         // In this task, each write would wake the task itself, and tokio then wakes another thread too.
         let _io = AbortOnDropHandle::new(tokio::spawn(io));
         let Err(end) = Box::pin(connection.talk()).await;
+        // A library would connect again at once, for as long as its process is barred.
+        if let Some(wanted) =
+            connection.wanted.take().filter(|_| matches!(end, BotDisconnect::Stopping))
+        {
+            drop(connection.until(|| !gateway.supervised.is_barred(wanted)).await);
+        }
         connection.close(&end).await;
     }
 
@@ -122,6 +130,7 @@ impl<'a> GatewayConnection<'a> {
             };
             // 2. Serve it while it has the claim. A displaced process waits again.
             while let Some(claim) = self.claim(&ticket).await? {
+                self.wanted = None;
                 if claim.origin == ClaimOrigin::Fallback {
                     let bot_shard = claim.process.bot_shard;
                     info!(%bot_shard, "the new process of the bot has ended, so the one before it takes over again");
@@ -189,6 +198,7 @@ impl<'a> GatewayConnection<'a> {
         info!(%bot_shard, library = process.library, address = process.address, "a process of the bot has identified");
         self.commands.clear();
         gateway.supervised.begin(bot_shard, &self.socket.answers);
+        self.wanted = Some(bot_shard);
         if uses_fields {
             self.meanwhile(gateway.relay.note_identify(fields)).await?;
         }
@@ -202,12 +212,11 @@ impl<'a> GatewayConnection<'a> {
             };
             self.meanwhile(admitted).await?.map_err(|it| self.refused(it))?;
         }
-        self.wait(
-            ticket,
-            process,
-            if gateway.has_spares { ClaimRequest::Spare } else { ClaimRequest::Takeover },
-        )
-        .await
+        let request = if gateway.has_spares { ClaimRequest::Spare } else { ClaimRequest::Takeover };
+        self.wait(ticket, process, request).await?;
+        // A spare displaces no process, and must keep its place while the one before it ends.
+        self.wanted.take_if(|_| gateway.has_spares);
+        Ok(())
     }
 
     async fn wait(
@@ -216,6 +225,9 @@ impl<'a> GatewayConnection<'a> {
         process: BotProcess,
         request: ClaimRequest,
     ) -> Result<(), BotDisconnect> {
+        // A node that was cut off learns before its next lease whether this process has to end.
+        let lease = &self.gateway.lease;
+        self.until(|| lease.holds()).await?;
         let is_waiting = self.meanwhile(ticket.wait(process, request)).await?;
         is_waiting.then_some(()).ok_or(BotDisconnect::Stopping)
     }
@@ -224,7 +236,10 @@ impl<'a> GatewayConnection<'a> {
     async fn resume(&mut self, ticket: &OwnTicket, resume: Resume) -> Result<u64, BotDisconnect> {
         let sequence = resume.seq.unwrap_or_default();
         if let Some(session) = resume.session_id.filter(|id| id.len() <= SESSION_ID_BYTES_MAX) {
-            self.meanwhile(ticket.resume(SessionId(session), sequence)).await?;
+            let (session, claims) = (SessionId(session), self.gateway.relay.claims());
+            let own = claims.held().find(|it| it.process.session == session);
+            self.wanted = own.map(|it| it.process.bot_shard);
+            self.meanwhile(ticket.resume(session, sequence)).await?;
         }
         let claims = self.gateway.relay.claims();
         match claims.waiter(ticket.ticket) {
@@ -278,12 +293,24 @@ impl<'a> GatewayConnection<'a> {
         BotDisconnect::Refused(code, reason)
     }
 
-    /// Waits for `work`, and answers heartbeats in the meantime.
+    async fn until(&mut self, holds: impl Fn() -> bool) -> Result<(), BotDisconnect> {
+        let reached = async move {
+            while !holds() {
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        self.meanwhile(reached).await
+    }
+
+    /// Waits for `work`, and answers heartbeats in the meantime. Fails if the process may get no claim.
     async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Result<T, BotDisconnect> {
         tokio::pin!(work);
         let (mut check_interval, mut had_lease) = (interval(CHECK_EVERY), Instant::now());
         check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            if self.wanted.is_some_and(|it| self.gateway.supervised.is_barred(it)) {
+                return Err(BotDisconnect::Stopping);
+            }
             tokio::select! {
                 done = &mut work => return Ok(done),
                 message = self.socket.receive() => if let BotMessage::Command(command) = message?

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::BotCommand;
 use crate::app::cli::CommandFailure;
-use crate::app::node::{LastCall, Node, OwnBotLink};
+use crate::app::node::{ClaimBar, LastCall, Node, OwnBotLink};
 use crate::base::config::DeployOrder;
 use crate::base::log::info;
 use crate::base::model::BotShard;
@@ -140,6 +140,11 @@ impl Supervisor {
     #[cfg(feature = "simulator")]
     pub(in crate::app::cli) fn last_call(&self) -> LastCall {
         self.last_call.clone()
+    }
+
+    /// Gives the copy with this bot shard no further claim.
+    pub(in crate::app::cli) fn bar(&self, shard: Option<BotShard>) -> Option<ClaimBar> {
+        Some(self.node.as_ref()?.connections.bar(shard))
     }
 
     /// Starts a copy of the bot.

@@ -10,6 +10,7 @@ use super::{
     readiness::ProcessClaims,
     tree::ProcessTree,
 };
+use crate::app::node::ClaimBar;
 use crate::base::log::warn;
 
 /// A process of the bot.
@@ -18,6 +19,8 @@ pub(super) struct StartedProcess {
     pub(super) tree: ProcessTree,
     pub(super) claims: ProcessClaims,
     pub(super) life: ProcessLife,
+    /// Set once the process is told to end.
+    pub(super) bar: Option<ClaimBar>,
 }
 
 /// How a process has ended without being asked to.
@@ -59,12 +62,14 @@ impl StartedProcess {
 
     /// Lets the process handle the events that it has, and then ends it. So the next one repeats none of them.
     pub(super) async fn stop(&mut self, signal: Signal) {
+        self.bar = self.claims.bar();
         let _held = self.claims.hold_events().await;
         self.end(signal).await;
     }
 
     /// Ends a process that has no events to finish, or can't finish them.
     pub(super) async fn end(&mut self, signal: Signal) {
+        self.bar = self.claims.bar();
         self.tree.stop(signal).await;
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::HashSet, future::pending, sync::Arc};
 use tokio::time::Instant;
 
 use super::life::ProcessSigns;
-use crate::app::node::{HeldEvents, OwnBotLink};
+use crate::app::node::{ClaimBar, HeldEvents, OwnBotLink};
 use crate::base::model::{BotShard, NodeId, SessionId};
 use crate::consensus::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
 
@@ -80,6 +80,11 @@ impl ProcessClaims {
                 return pending().await;
             }
         }
+    }
+
+    /// Gives the process no further claim.
+    pub(super) fn bar(&self) -> Option<ClaimBar> {
+        Some(self.node.as_ref()?.connections.bar(self.shard))
     }
 
     /// Gives the process no more events, and waits until it has handled those that it has.

@@ -156,7 +156,7 @@ impl Supervision {
         let tree = ProcessTree::start(process, reads_input, signals.clone())?;
         debug!(pid = tree.id(), "the bot has been started");
         let life = ProcessLife::new(self.supervisor.hang_rule, Instant::now());
-        Ok(StartedProcess { tree, claims, life })
+        Ok(StartedProcess { tree, claims, life, bar: None })
     }
 
     async fn stop(&mut self) {
