@@ -1,15 +1,23 @@
 // A plain bot that answers every message. It hangs after SIGUSR2. Files in its folder give it habits:
 // - `broken`: it fails to start.
+// - `stuck`: it hangs once before it logs in.
+// - `slow`: its start takes so many more seconds.
 // - `fragile`: it crashes so many seconds after it is ready.
 // - `tidy`: it cleans up for so many seconds after SIGTERM.
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
 /** @type {(habit: string) => Promise<void>} */
 const takeTime = (habit) => sleep(1000 * Number(readFileSync(habit, "utf8")));
 
 if (existsSync("broken")) throw new Error("this version is broken");
-process.on("SIGUSR2", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));
+const hang = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
+process.on("SIGUSR2", hang);
+if (existsSync("stuck")) {
+  rmSync("stuck");
+  hang();
+}
+if (existsSync("slow")) await takeTime("slow");
 if (existsSync("tidy")) {
   process.once("SIGTERM", async () => {
     console.log(`cleaning ${process.pid}`);

@@ -7,9 +7,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::model::NodeId;
 use crate::base::vital::vital;
+use crate::consensus::lease::OwnLease;
 use crate::consensus::placement::{HostMemory, plan_copies};
 use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::copies::{CopyCommand, CopyStep};
+use crate::consensus::state::copies::{CopyCommand, CopyStep, StartReason};
 use crate::consensus::state::{Command, Outcome, State};
 
 /// Operators filter by this target, and so does the short log of `apolo run`.
@@ -18,18 +19,30 @@ const TARGET: &str = "apolo::node::copies::leader";
 /// How often to plan while the state stays the same, and after a failed proposal.
 const PLAN_EVERY: Duration = Duration::from_millis(100);
 
+/// While a write to the disk has taken this long, no process can get a claim.
+const STALLED_FROM: Duration = Duration::from_secs(2);
+
 /// Starts the task, which runs until `stop`.
-pub(crate) fn place_bot_copies(raft: &RaftHandle, stop: &CancellationToken) {
-    let planning = stop.clone().run_until_cancelled_owned(plan(raft.clone()));
+pub(crate) fn place_bot_copies(
+    raft: &RaftHandle,
+    lease: &OwnLease,
+    hang_timeout: Option<Duration>,
+    stop: &CancellationToken,
+) {
+    let planning = plan(raft.clone(), lease.clone(), HostMemory::new(hang_timeout));
+    let planning = stop.clone().run_until_cancelled_owned(planning);
     tokio::spawn(vital("the task that places the bot's copies", planning));
 }
 
-async fn plan(raft: RaftHandle) {
+async fn plan(raft: RaftHandle, lease: OwnLease, mut memory: HostMemory) {
     let mut changes = raft.cluster_states();
     drop(changes.wait_for(|state| state.copies().revision > 0).await);
-    let (mut memory, began, mut had_host) = (HostMemory::default(), Instant::now(), true);
+    let (began, mut had_host) = (Instant::now(), true);
     while !matches!(timeout_at(raft.beat().next(PLAN_EVERY), changes.changed()).await, Ok(Err(_))) {
         let state = changes.borrow().clone();
+        if !lease.holds() || raft.write_under_way().is_some_and(|it| it >= STALLED_FROM) {
+            memory.excuse(began.elapsed());
+        }
         memory.observe(&state, raft.members().borrow().all(), began.elapsed());
         if !raft.is_leader() {
             continue;
@@ -60,7 +73,13 @@ fn log(state: &State, step: CopyStep) {
     let name = |node: NodeId| state.nodes().get(&node).map(|it| it.name.as_str());
     match step {
         CopyStep::Start(node, bot_shard, reason) => {
+            let mut others = state.copies().placed.values().filter(|it| !it.is_stopping);
+            let late =
+                others.find(|it| it.bot_shard == bot_shard && reason == StartReason::Missing);
             let bot_shard = bot_shard.map(|it| it.to_string());
+            if let Some(late) = late {
+                tracing::warn!(target: TARGET, on = name(late.node), bot_shard, "a copy of the bot is not ready in time, so another node tries too");
+            }
             tracing::info!(target: TARGET, on = name(node), bot_shard, ?reason, "a copy of the bot is started");
         }
         CopyStep::Stop(id) => {

@@ -81,3 +81,68 @@ async fn a_copy_that_cleans_up_after_a_cut_does_not_displace_its_successor() {
     let metrics = machines.nodes.get(at, "metrics").await.unwrap();
     assert!(metrics.contains("_sessions_total{how=\"identified\"} 1\n"), "{metrics}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_successor_that_hangs_before_it_logs_in_is_replaced() {
+    let Some(mut machines) = cluster(Library::DiscordJs, "").await else { return };
+    assert_eq!(machines.places(0).await, [0]);
+    give(&machines, 1, "stuck", "");
+
+    machines.suffer(&[(0, Trouble::PowerOff(0))]).await;
+
+    machines.answers().await;
+    assert!(!machines.folder(1).join("stuck").exists());
+    assert_eq!(machines.places(1).await, [2]);
+    machines.assert_nothing_lost().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_manager_whose_child_keeps_crashing_is_replaced() {
+    let Some(mut machines) = cluster(Library::ShardingManager, PATIENT).await else { return };
+    let at = machines.places(0).await[0];
+    machines.answers().await;
+    give(&machines, at, "broken", "");
+
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+
+    until("a second copy", async || machines.copies(0).await.is_some_and(|it| it.rows.len() == 2))
+        .await;
+    moves_from(&machines, at).await;
+    machines.assert_nothing_lost().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_bot_that_starts_on_one_machine_only_returns_there_when_it_is_mended() {
+    let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
+    let at = machines.places(0).await[0];
+    machines.answers().await;
+    (0..3).for_each(|nth| give(&machines, nth, "broken", ""));
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+    let has_failed = |nth| machines.nodes.log(nth).contains("this version is broken");
+    until("all machines fail", async || (0..3).all(has_failed)).await;
+
+    fs::remove_file(machines.folder(at).join("broken")).unwrap();
+
+    machines.answers().await;
+    assert_eq!(machines.places(0).await, [at]);
+    machines.assert_nothing_lost().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_bot_that_has_become_slow_to_start_is_not_stopped() {
+    let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
+    let at = machines.places(0).await[0];
+    machines.answers().await;
+    (0..3).for_each(|nth| give(&machines, nth, "slow", "70"));
+
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+
+    until("a second copy", async || machines.copies(0).await.is_some_and(|it| it.rows.len() == 2))
+        .await;
+    assert_eq!(machines.places(0).await, [at]);
+    machines.assert_nothing_lost().await;
+}

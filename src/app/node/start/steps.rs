@@ -76,8 +76,9 @@ pub(in crate::app::node) async fn start(
         endpoints,
         consumers,
     };
+    let hang_timeout = parts.config.hang_timeout;
     let node = Box::pin(parts.assemble(member, discord, &told)).await?;
-    control::place_bot_copies(&node.member.raft, &node.stop.rest);
+    control::place_bot_copies(&node.member.raft, &node.member.lease, hang_timeout, &node.stop.rest);
     Ok(node)
 }
 

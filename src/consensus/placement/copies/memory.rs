@@ -2,16 +2,20 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::fails;
-use crate::base::model::NodeId;
+use super::progress::{CopyProgress, CopySigns, StartHistory, Verdict};
+use crate::base::model::{BotShard, NodeId};
 use crate::consensus::placement::COOL_DOWN;
-use crate::consensus::state::State;
+use crate::consensus::state::copies::{BotCopy, CopyId};
+use crate::consensus::state::{State, claims::ClaimStatus};
 
 /// How long a node that has just started may take to offer. A lost node is waited for about as long.
 const OFFERS_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long a host is avoided after a copy has failed to start there.
+/// How long a host is avoided after a copy has failed there.
 const AVOIDED_FOR: Duration = Duration::from_mins(5);
+
+/// The most time that counts against a copy between two looks. In a longer gap, the node was frozen.
+const GAP_MAX: Duration = Duration::from_secs(1);
 
 /// Every node keeps this, so that a new leader can plan at once.
 #[derive(Debug, Default)]
@@ -19,11 +23,26 @@ pub struct HostMemory {
     now: Duration,
     /// Whether each member is a host, and since when that is so.
     members: BTreeMap<NodeId, (bool, Duration)>,
-    /// When a copy was last seen to fail on a host.
-    failed: BTreeMap<NodeId, Duration>,
+    /// When a copy of each bot shard was last seen to fail, or to be late, on each host.
+    failed: BTreeMap<(NodeId, Option<BotShard>), Duration>,
+    copies: BTreeMap<CopyId, CopyProgress>,
+    histories: BTreeMap<Option<BotShard>, StartHistory>,
+    has_been_ready: bool,
+    hang_timeout: Option<Duration>,
 }
 
 impl HostMemory {
+    /// The memory of a node with this `--hang-timeout`.
+    #[must_use]
+    pub fn new(hang_timeout: Option<Duration>) -> Self {
+        Self { hang_timeout, ..Self::default() }
+    }
+
+    /// Lets the time until `now` count against no copy, because the cluster could not serve one.
+    pub const fn excuse(&mut self, now: Duration) {
+        self.now = now;
+    }
+
     /// Looks at the state. `now` counts from any fixed moment.
     pub fn observe(&mut self, state: &State, members: impl Iterator<Item = NodeId>, now: Duration) {
         let seen = members.map(|id| {
@@ -32,11 +51,49 @@ impl HostMemory {
             (id, same.copied().unwrap_or((is_host, now)))
         });
         self.members = seen.collect();
-        let failing = state.copies().placed.values().filter(|copy| fails(copy));
-        self.failed.extend(failing.map(|copy| (copy.node, now)));
+        let passed = now.saturating_sub(std::mem::replace(&mut self.now, now)).min(GAP_MAX);
+        self.observe_copies(state, passed);
         // A restart may have mended the host.
-        self.failed.retain(|id, at| now < *at + AVOIDED_FOR && state.is_host(*id));
-        self.now = now;
+        self.failed.retain(|(id, _), at| now < *at + AVOIDED_FOR && state.is_host(*id));
+    }
+
+    fn observe_copies(&mut self, state: &State, passed: Duration) {
+        let (copies, deploying) = (state.copies(), state.copies().deploying());
+        self.copies.retain(|id, _| copies.placed.contains_key(id));
+        self.histories.retain(|shard, _| shard.map(|it| it.total) == copies.bot_shards);
+        self.has_been_ready |= copies.placed.values().any(|it| it.report.is_ready);
+        // A bot on the WebSocket API never has a claim, so it never counts as ready.
+        let can_be_ready = self.has_been_ready && state.claims().total().is_some();
+        for (&id, copy) in &copies.placed {
+            let (offer, place) = (state.offer_of(copy.node), (copy.node, copy.bot_shard));
+            let deploy = (deploying == Some(id)).then_some(copies.deploy);
+            let signs = CopySigns {
+                node: copy.node,
+                process: (offer.map(|it| it.boot), copy.report.restarts, deploy),
+                is_ready: copy.report.is_ready,
+                ends_in_a_row: copy.report.ends_since_ready,
+                is_kept_waiting: !copy.report.is_ready && is_kept_waiting(state, copy),
+                has_deadline: can_be_ready && deploy.is_none(),
+                stops_first: offer.is_some_and(|it| it.stops_first),
+            };
+            let history = self.histories.entry(copy.bot_shard).or_default();
+            history
+                .home
+                .take_if(|home| !state.is_host(*home) || !state.nodes()[home].takes_shards());
+            let first = || CopyProgress::new(signs, history, self.failed.contains_key(&place));
+            let progress = self.copies.entry(id).or_insert_with(first);
+            // A copy that stops may lose its connection, or never get ready.
+            if !copy.is_stopping {
+                progress.observe(signs, passed, self.hang_timeout, history);
+            }
+            if progress.verdict != Verdict::Keep {
+                self.failed.insert(place, self.now);
+            }
+        }
+    }
+
+    pub(super) fn verdict(&self, id: CopyId) -> Verdict {
+        self.copies.get(&id).map_or(Verdict::Keep, |it| it.verdict)
     }
 
     /// Whether the node is no host, but may be about to offer.
@@ -49,7 +106,11 @@ impl HostMemory {
     }
 
     pub(super) fn has_failed(&self, node: NodeId) -> bool {
-        self.failed.contains_key(&node)
+        self.failed.range((node, None)..).next().is_some_and(|((id, _), _)| *id == node)
+    }
+
+    pub(super) fn failed_at(&self, node: NodeId, bot_shard: Option<BotShard>) -> Option<Duration> {
+        self.failed.get(&(node, bot_shard)).copied()
     }
 
     /// Whether the host has been well for long enough that a healthy copy may move there.
@@ -57,4 +118,14 @@ impl HostMemory {
         !self.has_failed(node)
             && matches!(self.members.get(&node), Some(&(true, since)) if self.now >= since + COOL_DOWN)
     }
+}
+
+/// Whether the copy's node is lost, or its process waits for its claim or its guilds.
+fn is_kept_waiting(state: &State, copy: &BotCopy) -> bool {
+    let is_own = |node, bot_shard| node == copy.node && copy.overlaps(Some(bot_shard));
+    let mut loading =
+        state.claims().held().filter(|it| it.status == ClaimStatus::Connected && !it.is_resumable);
+    !state.is_host(copy.node)
+        || loading.any(|it| is_own(it.node, it.process.bot_shard))
+        || state.claims().waiting().iter().any(|it| is_own(it.node, it.process.bot_shard))
 }

@@ -5,11 +5,13 @@
 //! - Each bot shard, or the whole bot, has a copy as long as there is a host. It has a second one only during a move.
 //! - A copy that gets events is stopped only when its successor is ready, unless its host stops first.
 //! - A lost node that returns before the successor has the claim keeps its copy.
-//! - A copy that does not start on one host is tried on the others.
+//! - A bot that does not work on one host is tried on the others in turn, without end.
+//! - A copy that is only late goes on while another host tries, unless its host stops first.
 //!
-//! `memory.rs` keeps the times, and this file decides.
+//! `progress.rs` judges each copy, `memory.rs` keeps the times, and this file decides.
 
 mod memory;
+mod progress;
 #[cfg(test)]
 mod tests;
 
@@ -21,9 +23,7 @@ use super::MOVES_MAX;
 use crate::base::model::{BotShard, NodeId};
 use crate::consensus::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
 use crate::consensus::state::{NodeRecord, State, claims::ClaimStatus};
-
-/// After this many ends in a row, the cause may be the machine, such as a package that is missing there.
-const FAILED_STARTS_MAX: u32 = 3;
+use progress::Verdict;
 
 type Placed<'a> = (CopyId, &'a BotCopy);
 
@@ -36,10 +36,6 @@ pub fn plan_copies(state: &State, memory: &HostMemory) -> Vec<CopyStep> {
     let mut steps = steps.find(|steps| !steps.is_empty()).unwrap_or_default();
     steps.truncate(MOVES_MAX);
     steps
-}
-
-const fn fails(copy: &BotCopy) -> bool {
-    copy.report.ends_since_ready >= FAILED_STARTS_MAX
 }
 
 struct CopyPlan<'a> {
@@ -105,7 +101,7 @@ impl<'a> CopyPlan<'a> {
 
     fn start_missing(&mut self, bot_shard: Option<BotShard>) -> Option<CopyStep> {
         let must_wait = self.all().any(|(_, it)| it.overlaps(bot_shard) && self.stops_first(it));
-        let to = self.best_host(|_, _| !must_wait)?;
+        let to = self.best_host(bot_shard, |_, _| !must_wait)?;
         Some(self.start(to, bot_shard, StartReason::Missing))
     }
 
@@ -114,17 +110,20 @@ impl<'a> CopyPlan<'a> {
         // A node that has just restarted is about to start the copy again.
         self.state.offer_of(copy.node)?;
         if !self.state.is_host(copy.node) {
-            let to = self.best_host(|_, _| true)?;
+            let to = self.best_host(copy.bot_shard, |_, _| true)?;
             return Some(self.start(to, copy.bot_shard, StartReason::Loss));
         }
         let from = &self.state.nodes()[&copy.node];
-        if from.takes_shards() && !fails(copy) {
+        let works = self.memory.verdict(id) == Verdict::Keep;
+        if from.takes_shards() && works {
             return None;
         }
-        let to = self.best_host(|to, node| {
-            !self.memory.has_failed(to) && (node.takes_shards() || !from.takes_orphans())
+        let to = self.best_host(copy.bot_shard, |to, node| {
+            let is_better = if works { self.is_untried(to, copy) } else { to != copy.node };
+            is_better && (node.takes_shards() || !from.takes_orphans())
         })?;
-        Some(self.replace((id, copy), to, StartReason::Drain))
+        let reason = if works { StartReason::Drain } else { StartReason::Missing };
+        Some(self.replace((id, copy), to, reason))
     }
 
     /// Which of two copies of a bot shard has to stop, as soon as that is clear.
@@ -134,15 +133,34 @@ impl<'a> CopyPlan<'a> {
         } else if new.report.is_ready {
             Some(old_id)
         } else if !self.state.is_host(old.node) {
-            (self.has_claim(new) || fails(new)).then_some(old_id)
-        } else if fails(new) {
+            (self.has_claim(new) || self.memory.verdict(new_id) != Verdict::Keep).then_some(old_id)
+        } else if self.memory.verdict(old_id) == Verdict::Fails {
+            Some(old_id)
+        } else if self.makes_way((new_id, new), old) {
             Some(new_id)
         } else if self.has_claim(new) {
             None
+        } else if new.reason == StartReason::Missing {
+            // The old copy was late, and the first to get ready stays. A deploy would wait for that.
+            let holds_up_deploy = self.state.copies().deploying() == Some(old_id);
+            if old.report.is_ready { Some(new_id) } else { holds_up_deploy.then_some(old_id) }
         } else if self.has_claim(old) {
             (new.reason == StartReason::Loss).then_some(new_id)
         } else {
             Some(old_id)
+        }
+    }
+
+    /// Whether a successor that does not work has to stop, so that a third host can try.
+    fn makes_way(&self, (id, new): Placed<'_>, old: &BotCopy) -> bool {
+        let can_try = |to, node: &NodeRecord| {
+            let is_third = to != old.node && to != new.node && node.takes_shards();
+            is_third && (!old.report.is_ready || self.is_untried(to, new))
+        };
+        match self.memory.verdict(id) {
+            Verdict::Keep => false,
+            Verdict::Fails if old.report.is_ready => true,
+            Verdict::Late | Verdict::Fails => self.best_host(new.bot_shard, can_try).is_some(),
         }
     }
 
@@ -151,8 +169,9 @@ impl<'a> CopyPlan<'a> {
         let is_quiet = self.are_ready()
             && self.all().count() == self.running.len()
             && self.state.copies().deploying().is_none();
-        let to =
-            self.best_host(|id, node| is_quiet && node.takes_shards() && self.memory.is_steady(id));
+        let to = self.best_host(None, |id, node| {
+            is_quiet && node.takes_shards() && self.memory.is_steady(id)
+        });
         let load = |node| self.load.get(&node).copied().unwrap_or_default();
         let fullest = self.all().max_by_key(|(_, copy)| load(copy.node));
         let uneven = fullest.zip(to).filter(|((_, copy), to)| load(copy.node) > load(*to) + 1);
@@ -160,7 +179,7 @@ impl<'a> CopyPlan<'a> {
     }
 
     fn replace(&mut self, (id, copy): Placed<'_>, to: NodeId, reason: StartReason) -> CopyStep {
-        if self.stops_first(copy) || fails(copy) {
+        if self.stops_first(copy) || self.memory.verdict(id) == Verdict::Fails {
             return CopyStep::Stop(id);
         }
         self.start(to, copy.bot_shard, reason)
@@ -171,13 +190,30 @@ impl<'a> CopyPlan<'a> {
         CopyStep::Start(to, bot_shard, reason)
     }
 
-    fn best_host(&self, suits: impl Fn(NodeId, &NodeRecord) -> bool) -> Option<NodeId> {
+    /// Among hosts where the bot shard has failed, this is the one whose failure is longest ago.
+    fn best_host(
+        &self,
+        bot_shard: Option<BotShard>,
+        suits: impl Fn(NodeId, &NodeRecord) -> bool,
+    ) -> Option<NodeId> {
         let hosts = self.state.staying_hosts().filter(|(id, node)| suits(*id, node));
         let best = hosts.min_by_key(|&(id, node)| {
-            let is_doubtful = self.memory.has_failed(id) || self.state.is_losing(id);
-            (is_doubtful, !node.takes_shards(), self.load[&id], &node.name)
+            let failed_at = self.memory.failed_at(id, bot_shard);
+            let is_doubtful = failed_at.is_some() || self.state.is_losing(id);
+            (
+                is_doubtful,
+                !node.takes_shards(),
+                failed_at,
+                self.memory.has_failed(id),
+                self.load[&id],
+                &node.name,
+            )
         });
         best.map(|(id, _)| id)
+    }
+
+    fn is_untried(&self, host: NodeId, copy: &BotCopy) -> bool {
+        self.memory.failed_at(host, copy.bot_shard).is_none()
     }
 
     fn all(&self) -> impl Iterator<Item = Placed<'a>> + use<'a> {

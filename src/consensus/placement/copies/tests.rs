@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::*;
+use super::{progress::ENDS_MAX, *};
 use crate::consensus::state::Command;
 use crate::consensus::state::claims::{ClaimChange, ClaimCommand};
 use crate::consensus::state::copies::{CopyCommand, CopyReport, tests::Hosts};
@@ -80,11 +80,35 @@ impl Rig {
     }
 
     fn fail_on(&mut self, node: u64) {
-        let report = CopyReport { ends_since_ready: FAILED_STARTS_MAX, ..CopyReport::default() };
+        let report = CopyReport { ends_since_ready: ENDS_MAX, ..CopyReport::default() };
         for (id, copy) in self.hosts.0.copies().placed.clone() {
             if copy.node == NodeId(node) {
                 self.hosts.change(CopyCommand::Report(id, report.clone()));
             }
+        }
+    }
+
+    /// Plans once a second, while no copy gets ready. Returns the nodes of the copies at the end.
+    fn wait(&mut self, seconds: u32) -> Vec<u64> {
+        for _ in 0..seconds {
+            self.plan();
+            let placed = self.hosts.0.copies().placed.clone();
+            for (id, _) in placed.into_iter().filter(|(_, copy)| copy.is_stopping) {
+                self.hosts.change(CopyCommand::Ended(id));
+            }
+            self.now += Duration::from_secs(1);
+        }
+        self.plan()
+    }
+
+    /// The process of the oldest copy crashes, or the next one gets ready.
+    fn report(&mut self, is_ready: bool) {
+        let (id, copy) = self.hosts.0.copies().placed.first_key_value().unwrap();
+        let restarts = copy.report.restarts + u32::from(!is_ready);
+        let report = CopyReport { is_ready, restarts, ..CopyReport::default() };
+        self.hosts.change(CopyCommand::Report(*id, report));
+        for ticket in self.hosts.0.claims().held().map(|it| it.ticket).collect::<Vec<_>>() {
+            self.hosts.apply(Command::Claims(ClaimCommand::End(ticket)));
         }
     }
 
@@ -159,15 +183,60 @@ fn a_drained_copy_stays_if_the_bot_starts_nowhere_else() {
 }
 
 #[test]
-fn a_copy_that_does_not_start_is_tried_once_on_each_host() {
+fn a_copy_that_does_not_start_is_tried_on_each_host_and_then_where_it_last_worked() {
     let mut rig = Rig::new(0, false);
+    rig.wait(60);
 
     let tried = [1, 2, 3].map(|node| {
         rig.fail_on(node);
-        rig.plan()
+        rig.wait(2)
     });
 
-    assert_eq!(tried, [[2], [3], [3]]);
+    assert_eq!(tried, [[2], [3], [1]]);
+}
+
+#[test]
+fn a_late_copy_goes_on_while_the_other_hosts_try_and_stays_if_it_is_ready_first() {
+    let mut rig = Rig::new(0, false);
+    rig.report(false);
+
+    let tried = [44, 2, 92, 182].map(|seconds| rig.wait(seconds));
+    rig.report(true);
+
+    assert_eq!(tried, [vec![1], vec![1, 2], vec![1, 3], vec![1, 2]]);
+    assert_eq!(rig.plan(), [1]);
+}
+
+#[test]
+fn a_late_copy_is_given_up_after_a_quarter_of_an_hour() {
+    let mut rig = Rig::new(0, false);
+    rig.report(false);
+
+    assert_eq!([940, 10].map(|seconds| rig.wait(seconds).contains(&1)), [true, false]);
+}
+
+#[test]
+fn with_stop_first_a_late_copy_ends_before_another_host_tries() {
+    let mut rig = Rig::new(0, true);
+    rig.report(false);
+    rig.wait(2);
+    rig.report(true);
+    rig.plan();
+
+    rig.report(false);
+
+    assert_eq!([44, 3].map(|seconds| rig.wait(seconds)), [[1], [2]]);
+}
+
+#[test]
+fn a_start_has_no_deadline_during_a_deploy_or_before_the_bot_was_ever_ready() {
+    let mut deploys = Rig::new(0, false);
+    deploys.report(false);
+    deploys.hosts.change(CopyCommand::Deploy(1));
+    let mut first = Rig { memory: HostMemory::default(), ..Rig::new(0, false) };
+    first.report(false);
+
+    assert_eq!([deploys.wait(600), first.wait(600)], [[1], [1]]);
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub struct BotCopy {
 /// Why a copy was started.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum StartReason {
-    /// There was none.
+    /// There was none, or its predecessor is late.
     Missing,
     /// The node of its predecessor is lost.
     Loss,

@@ -39,6 +39,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug)]
 pub enum Library {
     DiscordJs,
+    /// The same bot, as the child of a `ShardingManager`.
+    ShardingManager,
     DiscordPy,
 }
 
@@ -47,6 +49,7 @@ impl Library {
     pub const fn command(self) -> &'static str {
         match self {
             Self::DiscordJs => "node answers.mjs",
+            Self::ShardingManager => "node manager.mjs",
             Self::DiscordPy => ".venv/bin/python answers.py",
         }
     }
@@ -54,7 +57,7 @@ impl Library {
     /// The installer, the folder that it fills, and the bot's own file.
     const fn parts(self) -> [&'static str; 3] {
         match self {
-            Self::DiscordJs => ["npm", "node_modules", "answers.mjs"],
+            Self::DiscordJs | Self::ShardingManager => ["npm", "node_modules", "answers.mjs"],
             Self::DiscordPy => ["pip", ".venv", "answers.py"],
         }
     }
@@ -87,7 +90,9 @@ impl Machines {
         let package = serde_json::json!({ "scripts": { "start": library.command() } }).to_string();
         for folder in (0..3).map(|nth| nodes.file(nth, "")) {
             fs::create_dir(&folder).expect("a folder");
-            fs::copy(source.join(script), folder.join(script)).expect("a file");
+            for script in [script, "manager.mjs"] {
+                fs::copy(source.join(script), folder.join(script)).expect("a file");
+            }
             symlink(source.join(packages), folder.join(packages)).expect("a link");
             fs::write(folder.join("package.json"), &package).expect("a file");
             fs::write(folder.join(".env"), format!("DISCORD_TOKEN={TOKEN}\n")).expect("a file");
