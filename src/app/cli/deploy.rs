@@ -34,10 +34,16 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let client = ApiClient::new(&configure(arguments.flags)?)?;
     say(client.change(&["deploy"]).await?.done)?;
     let (mut shown, mut advanced, mut heard) = (String::new(), Instant::now(), Instant::now());
+    let mut number = None;
     while heard.elapsed() < SILENCE_MAX && advanced.elapsed() < STEP_WITHIN {
         let view = client.view().await.ok().filter(|view| view.lease);
         if let Some(copies) = view.and_then(|view| view.gateway?.copies) {
             heard = Instant::now();
+            if copies.deploy > *number.get_or_insert(copies.deploy) {
+                return Err(CommandFailure::failed(
+                    "the deploy has stopped: a newer deploy has replaced it",
+                ));
+            }
             let Some(step) = step(&copies).map_err(failed)? else {
                 return say(format_args!("deployed: {0} of {0} replaced and ready", copies.wanted));
             };

@@ -1,5 +1,7 @@
 //! Bots that hang, crash, or can't start on some machines.
 
+use std::process::Stdio;
+
 use super::*;
 
 /// Gives the bot on a machine a habit of `tests/libraries/answers.mjs`.
@@ -145,4 +147,35 @@ async fn a_bot_that_has_become_slow_to_start_is_not_stopped() {
         .await;
     assert_eq!(machines.places(0).await, [at]);
     machines.assert_nothing_lost().await;
+}
+
+async fn a_new_deploy_replaces_one_that_hangs(order: &str) {
+    let flags = format!("{PATIENT} --deploy {order}");
+    let Some(machines) = cluster(Library::DiscordJs, &flags).await else { return };
+    let at = machines.places(0).await[0];
+    give(&machines, at, "stuck", "");
+    let first =
+        machines.typed(1, "apolo deploy").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    until("the new process hangs", async || !machines.folder(at).join("stuck").exists()).await;
+
+    machines.succeed(2, "apolo deploy");
+
+    let first = first.unwrap().wait_with_output().unwrap();
+    assert_eq!(first.status.code(), Some(1));
+    assert!(said(&first).contains("a newer deploy"), "{}", said(&first));
+    assert_eq!(machines.bots(at), machines.reported(at, "ready ")[1..]);
+    machines.answers().await;
+    machines.assert_nothing_lost().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_new_deploy_replaces_one_that_hangs_after_the_old_process_has_ended() {
+    a_new_deploy_replaces_one_that_hangs("stop-first").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_new_deploy_replaces_one_that_hangs_beside_the_old_process() {
+    a_new_deploy_replaces_one_that_hangs("start-first").await;
 }

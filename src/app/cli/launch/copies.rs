@@ -189,7 +189,10 @@ impl CopyRunner {
                     .then_some(copies.deploy)
             };
             let number = self.host.wait_for(turn).await;
-            let failure = bot.deploy().await.err().as_deref().map(shortened);
+            let failure = tokio::select! {
+                deployed = bot.deploy() => deployed.err().as_deref().map(shortened),
+                () = self.host.wait_for(|it| (it.deploy != number).then_some(())) => continue,
+            };
             self.host.commit(CopyCommand::Deployed { copy: id, number, failure }).await;
         }
     }

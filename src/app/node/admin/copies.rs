@@ -70,7 +70,7 @@ pub(super) fn publish(copies: &CopiesView) {
     }
 }
 
-/// Begins a deploy. The hosts then take their turns, even if this node is lost.
+/// Begins a deploy, in place of one that is under way. The hosts then take their turns, even if this node is lost.
 pub(in crate::app::node) async fn deploy(raft: &RaftHandle) -> Result<ChangeResult, String> {
     let state = raft.states().borrow().without_user();
     if state.staying_hosts().next().is_none() {
@@ -78,7 +78,13 @@ pub(in crate::app::node) async fn deploy(raft: &RaftHandle) -> Result<ChangeResu
             "no node runs the bot: start the nodes with the bot's command after --".to_owned()
         );
     }
-    let number = state.copies().deploy + 1;
+    let last = state.copies().deploy;
+    if let Some(copy) = state.copies().deploying() {
+        let failure = Some("a newer deploy has replaced it".to_owned());
+        let end = Command::Copies(CopyCommand::Deployed { copy, number: last, failure });
+        raft.propose(end).await.map_err(|error| no_outcome(&error))?;
+    }
+    let number = last + 1;
     match raft.propose(Command::Copies(CopyCommand::Deploy(number))).await {
         Ok(Outcome::Applied) => Ok(ChangeResult { done: format!("deploy {number} has begun") }),
         Ok(_) => {

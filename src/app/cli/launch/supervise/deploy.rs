@@ -1,12 +1,13 @@
 //! Replaces the process of a copy with a new one.
 
-use std::{io, time::Duration};
+use std::{future::pending, io, time::Duration};
 
 use rustix::process::Signal;
-use tokio::time::timeout;
+use tokio::{sync::mpsc, time::timeout};
 
 use super::{
-    life::EndsInARow, process::StartedProcess, readiness::ProcessClaims, restart::Supervision,
+    BotState, handle::DeployRequest, life::EndsInARow, process::StartedProcess,
+    readiness::ProcessClaims, restart::Supervision,
 };
 use crate::base::config::DeployOrder;
 use crate::base::log::{error, info};
@@ -25,8 +26,35 @@ const RETURNS_WITHIN: Duration = Duration::from_secs(30);
 const STOP_FIRST_ADVICE: &str =
     "if the bot can't run twice, because it holds a port or a lock, use `--deploy stop-first`";
 
+/// The deploys that wait for their turn.
+#[derive(Debug)]
+pub(super) struct DeployRequests {
+    channel: mpsc::Receiver<DeployRequest>,
+    next: Option<DeployRequest>,
+}
+
+impl DeployRequests {
+    pub(super) const fn new(channel: mpsc::Receiver<DeployRequest>) -> Self {
+        Self { channel, next: None }
+    }
+
+    /// Waits for the next one. Cancel safe.
+    pub(super) async fn take(&mut self) -> DeployRequest {
+        if let Some(next) = self.next.take() {
+            return next;
+        }
+        let Some(next) = self.channel.recv().await else { return pending().await };
+        next
+    }
+
+    /// Waits until there is one, and leaves it. Cancel safe.
+    async fn any(&mut self) {
+        self.next = Some(self.take().await);
+    }
+}
+
 impl Supervision {
-    pub(super) async fn deploy(&mut self) -> Result<(), String> {
+    pub(super) async fn deploy(&mut self, later: &mut DeployRequests) -> Result<(), String> {
         info!("deploying a new process of the bot");
         self.has_run = true;
         if let Some(node) = &self.supervisor.node {
@@ -34,8 +62,8 @@ impl Supervision {
         }
         let can_go_on = self.running.as_ref().is_some_and(|it| !it.life.is_hung());
         let deployed = match self.supervisor.order {
-            DeployOrder::StartFirst if can_go_on => self.start_first().await,
-            _ => self.stop_first().await,
+            DeployOrder::StartFirst if can_go_on => self.start_first(later).await,
+            _ => self.stop_first(later).await,
         };
         if deployed.is_ok() {
             self.ends = EndsInARow::default();
@@ -44,13 +72,13 @@ impl Supervision {
         deployed
     }
 
-    async fn start_first(&mut self) -> Result<(), String> {
+    async fn start_first(&mut self, later: &mut DeployRequests) -> Result<(), String> {
         // 1. Start the new process, and wait until it has taken over.
         let new = self.start_process().map_err(|error| old_goes_on(not_started(&error)))?;
         let new = self.other.insert(new);
-        let reached = reach(new, |it| it.is_ready() || it.is_spare()).await;
+        let reached = reach(new, later, |it| it.is_ready() || it.is_spare()).await;
         if reached.is_ok() && new.claims.is_spare() {
-            return self.make_way_for_spare().await;
+            return self.make_way_for_spare(later).await;
         }
         // 2. Keep the old one until the new one has passed its trial.
         let tried = match reached {
@@ -58,7 +86,12 @@ impl Supervision {
             Err(reason) => Err(reason),
         };
         if let Err(reason) = tried {
-            let reason = old_goes_on(format!("{reason}; {STOP_FIRST_ADVICE}"));
+            let is_replaced = later.next.is_some();
+            let reason = old_goes_on(if is_replaced {
+                reason
+            } else {
+                format!("{reason}; {STOP_FIRST_ADVICE}")
+            });
             self.fall_back().await;
             return Err(reason);
         }
@@ -87,16 +120,16 @@ impl Supervision {
     }
 
     /// With `--spares`, the new process gets nothing before the old one has ended.
-    async fn make_way_for_spare(&mut self) -> Result<(), String> {
+    async fn make_way_for_spare(&mut self, later: &mut DeployRequests) -> Result<(), String> {
         self.stop_running().await;
         self.running = self.other.take();
-        self.try_only_process().await
+        self.try_only_process(later).await
     }
 
-    async fn stop_first(&mut self) -> Result<(), String> {
+    async fn stop_first(&mut self, later: &mut DeployRequests) -> Result<(), String> {
         self.stop_running().await;
         self.start_running().map_err(|error| none_goes_on(not_started(&error)))?;
-        self.try_only_process().await
+        self.try_only_process(later).await
     }
 
     async fn stop_running(&mut self) {
@@ -106,17 +139,29 @@ impl Supervision {
         self.running = None;
     }
 
-    async fn try_only_process(&mut self) -> Result<(), String> {
+    async fn try_only_process(&mut self, later: &mut DeployRequests) -> Result<(), String> {
         let Some(new) = &mut self.running else { return Ok(()) };
         // A bot on the WebSocket API never has a claim.
-        reach(new, |it| it.is_ready() || !it.uses_gateway()).await.map_err(none_goes_on)?;
+        reach(new, later, |it| it.is_ready() || !it.uses_gateway()).await.map_err(none_goes_on)?;
+        if new.claims.is_ready() {
+            self.state.send_replace(BotState::Ready { pid: new.tree.id() });
+        }
         pass_trial(new).await.map_err(none_goes_on)
     }
 }
 
-/// Waits until a new process has come this far.
-async fn reach(new: &mut StartedProcess, goal: fn(&ProcessClaims) -> bool) -> Result<(), String> {
-    match timeout(READY_WITHIN, new.until(goal)).await {
+/// Waits until a new process has come this far, or a later deploy replaces it.
+async fn reach(
+    new: &mut StartedProcess,
+    later: &mut DeployRequests,
+    goal: fn(&ProcessClaims) -> bool,
+) -> Result<(), String> {
+    let reached = tokio::select! {
+        biased;
+        reached = timeout(READY_WITHIN, new.until(goal)) => reached,
+        () = later.any() => return Err("a newer deploy has replaced it".to_owned()),
+    };
+    match reached {
         Ok(reached) => reached.map_err(|end| format!("the new process has ended ({end})")),
         Err(_) => Err("the new process did not get ready in time".to_owned()),
     }

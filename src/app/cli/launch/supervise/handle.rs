@@ -65,7 +65,8 @@ impl SupervisedBot {
         }
     }
 
-    /// Replaces the process with a new one. The error says why that has failed.
+    /// Replaces the process with a new one. The error says why that has failed. A later call ends this one's
+    /// process, unless it is ready by then.
     pub(in crate::app::cli) async fn deploy(&self) -> Result<(), String> {
         let (request, result) = oneshot::channel();
         let _ = self.deploys.send(request).await;

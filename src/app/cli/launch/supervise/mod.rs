@@ -161,10 +161,13 @@ impl SupervisedBot {
         stop: &CancellationToken,
     ) -> Result<(), CommandFailure> {
         let deploys = async {
+            signals.deploy_requested().await;
             loop {
-                signals.deploy_requested().await;
-                // The result is in the log.
-                let _ = self.deploy().await;
+                tokio::select! {
+                    // The result is in the log.
+                    _ = self.deploy() => signals.deploy_requested().await,
+                    () = signals.deploy_requested() => {}
+                }
             }
         };
         self.run_until(stop, deploys).await

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     BotEnd, BotState, CopyOptions, Supervisor,
+    deploy::DeployRequests,
     handle::DeployRequest,
     life::{EndsInARow, ProcessLife},
     process::{ProcessEnd, StartedProcess},
@@ -37,7 +38,7 @@ pub(super) struct Supervision {
     pub(super) ends: EndsInARow,
     /// Whether the command has ever run. After that, a missing file may be part of an update.
     pub(super) has_run: bool,
-    state: watch::Sender<BotState>,
+    pub(super) state: watch::Sender<BotState>,
     end: BotEnd,
 }
 
@@ -83,12 +84,13 @@ impl Supervision {
         }
     }
 
-    async fn keep_running(&mut self, mut requests: mpsc::Receiver<DeployRequest>) -> BotEnd {
+    async fn keep_running(&mut self, requests: mpsc::Receiver<DeployRequest>) -> BotEnd {
+        let mut requests = DeployRequests::new(requests);
         loop {
             tokio::select! {
                 biased;
                 end = self.follow_process() => if let Some(end) = end { return end },
-                Some(request) = requests.recv() => drop(request.send(Box::pin(self.deploy()).await)),
+                request = requests.take() => drop(request.send(Box::pin(self.deploy(&mut requests)).await)),
             }
         }
     }
