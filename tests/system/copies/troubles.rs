@@ -179,3 +179,17 @@ async fn a_new_deploy_replaces_one_that_hangs_after_the_old_process_has_ended() 
 async fn a_new_deploy_replaces_one_that_hangs_beside_the_old_process() {
     a_new_deploy_replaces_one_that_hangs("start-first").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn while_apolo_starts_the_bot_the_status_says_so() {
+    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
+    machines.start(0, "apolo run -- node answers.mjs");
+    until("the bot is ready", async || machines.bots(0).len() == 1).await;
+    give(&machines, 0, "stuck", "");
+
+    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
+
+    let status = || said(&machines.run(0, "apolo status"));
+    until("the warning", async || status().contains("apolo is starting it")).await;
+    assert!(!status().contains(": start "), "{}", status());
+}

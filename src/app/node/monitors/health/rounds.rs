@@ -167,6 +167,7 @@ impl HealthRounds {
             has_lease,
             leaderless_for: lasting(&mut self.leaderless_since, !has_leader, now),
             botless_for: lasting(&mut self.botless_since, is_botless, now),
+            starts_bot: state.staying_hosts().next().is_some(),
             fall: commands.and_then(|commands| commands.note()),
         }
     }

@@ -39,6 +39,8 @@ pub(super) struct ObservedCluster {
     pub(super) has_lease: bool,
     pub(super) leaderless_for: Duration,
     pub(super) botless_for: Duration,
+    /// Whether a node has the bot's command, so that the operator must not start the bot.
+    pub(super) starts_bot: bool,
     /// The warning about commands, if there is one.
     pub(super) fall: Option<String>,
 }
@@ -47,7 +49,11 @@ impl ObservedCluster {
     /// All troubles: first those of the whole, then those of each node.
     pub(super) fn troubles(&self) -> Vec<Trouble> {
         let bot = (self.botless_for >= ABSENT_FROM).then(|| {
-            let text = "the bot has no process at all, so no command is answered: start it";
+            let text = if self.starts_bot {
+                "the bot is not connected, so no command is answered: apolo is starting it; if this lasts, read its output"
+            } else {
+                "the bot has no process at all, so no command is answered: start it"
+            };
             trouble(NO_BOT, Critical, text.to_owned())
         });
         let fall = self.fall.clone().map(|text| trouble("commands", Degraded, text));
