@@ -22,6 +22,8 @@ use super::{
     port::meaning,
     port::{ConnectionPhase, Permit, PermitError, Permits},
     reconnect::{Cause, ConnectionAttempt},
+    silence::{SilenceVerdict, SilenceWatch},
+    status_publisher::ConnectionAlarm,
     stop::Stop,
 };
 use crate::base::model::ShardId;
@@ -109,8 +111,9 @@ pub(super) struct GatewayConnection<'a> {
     /// How long reading has paused since the last acknowledged heartbeat.
     pub(super) paused: Duration,
     pub(super) now: Instant,
-    opened_at: Instant,
+    pub(super) opened_at: Instant,
     received_at: Instant,
+    pub(super) silence: SilenceWatch,
     pub(super) dispatched_at: Instant,
     /// The permit that this connection's IDENTIFY was sent with.
     pub(super) permit: Option<Permit>,
@@ -167,6 +170,7 @@ impl<'a> GatewayConnection<'a> {
             now,
             opened_at: now,
             received_at: now,
+            silence: SilenceWatch::new(now),
             dispatched_at: now,
             permit: None,
             has_unsent: false,
@@ -182,6 +186,11 @@ impl<'a> GatewayConnection<'a> {
         let (outcome, close) = self.live(around).await;
         if !matches!(outcome, ConnectionOutcome::Stopped) {
             self.count_failure();
+        }
+        if self.silence.is_urgent() {
+            let is_broken =
+                matches!(&outcome, ConnectionOutcome::Ended(it) if it.cause != Cause::Own);
+            self.core.publisher.received.set_alarm(is_broken.then_some(ConnectionAlarm::Broken));
         }
         let lived = self.lived(Instant::now());
         around.outbox.set_connected(false);
@@ -257,7 +266,11 @@ impl<'a> GatewayConnection<'a> {
                     return (ConnectionOutcome::Ended(end), Some(Duration::ZERO));
                 }
                 ConnectionEvent::Tick => {
-                    if let Some(reason) = self.overdue(Instant::now()) {
+                    let now = Instant::now();
+                    if let Some(reason) = self
+                        .overdue(now)
+                        .or_else(|| self.count_silence(now, around.stop, command_at))
+                    {
                         let end = EndedConnection::new(Cause::Silent, reason);
                         return (ConnectionOutcome::Ended(end), Some(Duration::ZERO));
                     }
@@ -290,6 +303,9 @@ impl<'a> GatewayConnection<'a> {
         let may_send = ready && command_at <= now;
         let mut deadline =
             if ready && !may_send { self.deadline().0.min(command_at) } else { self.deadline().0 };
+        if let Some(step_ends) = self.silence.step_ends(self.heartbeat) {
+            deadline = deadline.min(step_ends);
+        }
         let pause = self.pause_left();
         if let Some(left) = pause {
             deadline = deadline.min(now + left);
@@ -314,6 +330,7 @@ impl<'a> GatewayConnection<'a> {
         // 3. Count the pause. The sum is limited until the next heartbeat is acknowledged.
         if pause.is_some() {
             self.paused += now.elapsed();
+            self.silence.excuse(Instant::now());
         }
         happening
     }
@@ -364,8 +381,15 @@ impl<'a> GatewayConnection<'a> {
             let Poll::Ready(read) = read else { return Poll::Pending };
             // 3. Handle the payload.
             self.received_at = self.now;
-            if let ControlFlow::Break(pumped) = self.take(read) {
-                return Poll::Ready(pumped);
+            let has_new_step = matches!(self.stage, ConnectionStage::Ready { .. })
+                && self.silence.received(self.now);
+            if has_new_step {
+                self.core.publisher.received.set_alarm(None);
+            }
+            match self.take(read) {
+                ControlFlow::Break(pumped) => return Poll::Ready(pumped),
+                ControlFlow::Continue(()) if has_new_step => return Poll::Ready(Pumped::Changed),
+                ControlFlow::Continue(()) => {}
             }
         }
         // The burst is over, but more payloads may be waiting: ask to be polled again.
@@ -440,6 +464,31 @@ impl<'a> GatewayConnection<'a> {
     fn overdue(&self, now: Instant) -> Option<&'static str> {
         let (deadline, reason) = self.deadline();
         (now >= deadline).then_some(reason)
+    }
+
+    /// Counts a step of a busy shard's silence, if one has ended. Returns the reason to give the connection up.
+    fn count_silence(
+        &mut self,
+        now: Instant,
+        stop: &Stop,
+        command_at: Instant,
+    ) -> Option<&'static str> {
+        self.silence.step_ends(self.heartbeat).filter(|at| *at <= now)?;
+        // Without a lease, the shard could not resume.
+        if stop.is_paused() {
+            self.silence.excuse(now);
+            return None;
+        }
+        match self.silence.end_step(now, command_at.max(self.link.command_at(now)) <= now) {
+            SilenceVerdict::Wait => None,
+            SilenceVerdict::Ask => {
+                self.link.send(self.core.heartbeat());
+                let alarm = self.silence.is_urgent().then_some(ConnectionAlarm::Silent);
+                self.core.publisher.received.set_alarm(alarm);
+                None
+            }
+            SilenceVerdict::GiveUp => Some("its events stopped, and a heartbeat got no answer"),
+        }
     }
 }
 

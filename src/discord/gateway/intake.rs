@@ -31,6 +31,9 @@ mod opcode {
 /// noticed.
 const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(600));
 
+/// The round trips until HELLO: for the name, TCP, TLS and the WebSocket.
+const HANDSHAKE_ROUND_TRIPS: u32 = 4;
+
 const PASS: PayloadOutcome = ControlFlow::Continue(());
 
 impl GatewayConnection<'_> {
@@ -56,7 +59,9 @@ impl GatewayConnection<'_> {
             opcode::HEARTBEAT_ACK => {
                 self.paused = Duration::ZERO;
                 self.core.publisher.received.count_heartbeat();
-                self.core.publisher.latency(self.link.latency());
+                let latency = self.link.latency();
+                self.core.publisher.latency(latency);
+                self.silence.round_trip = latency.unwrap_or(self.silence.round_trip);
                 PASS
             }
             unknown => {
@@ -80,6 +85,8 @@ impl GatewayConnection<'_> {
             return ended(Cause::Garbage, "an invalid HELLO");
         };
         self.heartbeat = heartbeat;
+        self.silence.round_trip = (self.now - self.opened_at) / HANDSHAKE_ROUND_TRIPS;
+        self.core.publisher.received.set_alarm(None);
         self.core.turn.greeted();
         self.dispatched_at = self.now;
         self.stage = match self.attempt {

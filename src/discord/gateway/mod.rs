@@ -3,7 +3,7 @@
 //! twilight-gateway speaks the protocol. A [`Supervisor`] adds what twilight 0.18 leaves to its caller:
 //!
 //! - a back-off after every close,
-//! - deadlines for HELLO, READY, RESUMED and silence,
+//! - deadlines for HELLO, READY, RESUMED and silence, which a busy shard bears for seconds only (`silence.rs`),
 //! - the choice between resuming the session and starting a new one,
 //! - limits on the size of what is read,
 //! - proxies, the machine's root certificates, and all addresses of a name (`dial`, `bridge.rs`).
@@ -58,6 +58,7 @@ mod retry_after;
 #[cfg(test)]
 mod script;
 mod sequencer;
+mod silence;
 mod status_publisher;
 mod stop;
 mod supervisor;
@@ -86,6 +87,7 @@ pub use reconnect::Backoff;
 pub use rest::{
     ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits, SessionStartLimit,
 };
+pub(crate) use status_publisher::ConnectionAlarm;
 pub use status_publisher::ReceivedSequence;
 pub use stop::Stop;
 pub use supervisor::{Handles, Supervisor};

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -12,13 +12,23 @@ use metrics::{Counter, counter};
 use tokio::sync::watch;
 
 use super::port::{ConnectionPhase, ConnectionStatus};
-use crate::base::model::{Sequence, Session, SessionNumber, ShardStatus};
+use crate::base::model::{Sequence, Session, SessionNumber, ShardStatus, Unpoisoned as _};
+
+/// What is wrong with the connection of a shard that is so busy that it has only seconds to resume.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum ConnectionAlarm {
+    /// It is silent, and waits for the answer to a heartbeat.
+    Silent,
+    /// It has ended, and no other one has got a HELLO yet.
+    Broken,
+}
 
 /// The last sequence that was received. It is shared through an atomic, because it changes with every event.
 #[derive(Clone, Debug, Default)]
 pub struct ReceivedSequence {
     sequence: Arc<AtomicU64>,
     heartbeats: Arc<AtomicU64>,
+    alarm: Arc<Mutex<Option<ConnectionAlarm>>>,
 }
 
 impl ReceivedSequence {
@@ -32,6 +42,14 @@ impl ReceivedSequence {
     #[must_use]
     pub fn heartbeats(&self) -> u64 {
         self.heartbeats.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn alarm(&self) -> Option<ConnectionAlarm> {
+        *self.alarm.lock().unpoisoned()
+    }
+
+    pub(super) fn set_alarm(&self, alarm: Option<ConnectionAlarm>) {
+        *self.alarm.lock().unpoisoned() = alarm;
     }
 
     pub(super) fn count_heartbeat(&self) {

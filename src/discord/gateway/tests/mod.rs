@@ -4,6 +4,7 @@ mod bridge;
 mod commands;
 mod pauses;
 mod readings;
+mod silence;
 #[cfg(simulation)]
 mod twin;
 
