@@ -13,6 +13,8 @@ pub struct GatewayReach {
     pub lost: BTreeSet<NodeId>,
     /// The nodes that have just got one.
     pub confirmed: BTreeSet<NodeId>,
+    /// The lost nodes whose shards can't wait. The confirmed ones have then got their answers since these were lost.
+    pub urgent: BTreeSet<NodeId>,
 }
 
 /// Moves all shards of the lost nodes at once, because they are silent anyway. Those of a node that is being drained

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | between an entry node and an owner | the relay takes a **detour** through a third node (`detour`) |
 //! | to Discord's API | REST requests take a detour (`proxy/rest/detour.rs`) |
-//! | to Discord's gateway | the leader moves the node's shards (`placement`) |
+//! | to Discord's gateway | the leader moves the node's shards (`placement`), at once if one is busy (`urgent`) |
 //!
 //! No right depends on a report. A wrong one costs a detour or a handoff.
 
@@ -19,12 +19,14 @@ mod reach;
 mod report;
 #[cfg(test)]
 pub(crate) mod tests;
+mod urgent;
 
 pub(crate) use {
     links::LinkWatch,
     probe::Probe,
     reach::{DiscordPath, Reach},
     report::PathReport,
+    urgent::{GatewayDetail, UrgentLosses},
 };
 
 use std::{
@@ -34,10 +36,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
 use crate::base::codec;
-use crate::base::model::{Format, NodeId, Unpoisoned as _};
+use crate::base::model::{Format, NodeId, Unpoisoned as _, whole_millis};
 use crate::consensus::state::State;
 use crate::consensus::transport::{self, Protocol, StreamRefused, Transport};
 use crate::ports::api::PathProblem;
@@ -60,6 +62,7 @@ pub(crate) struct Paths {
     transport: Transport,
     known: Arc<Mutex<KnownPaths>>,
     servers: Arc<DetourServers>,
+    urgent_reports: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -67,6 +70,8 @@ struct KnownPaths {
     own_links: Vec<(NodeId, LinkFault)>,
     /// The reports that came from their own nodes.
     direct: BTreeMap<NodeId, (Instant, PathReport)>,
+    /// What came with them.
+    details: BTreeMap<NodeId, (Instant, GatewayDetail)>,
     /// The reports that each voter has passed on.
     passed_on: BTreeMap<NodeId, (Instant, Vec<(NodeId, PathReport)>)>,
 }
@@ -80,11 +85,12 @@ impl Paths {
             transport: transport.clone(),
             known: Arc::default(),
             servers: Arc::default(),
+            urgent_reports: Arc::default(),
         };
         let serving = paths.clone();
         let answer = transport::answer(move |peer, request| {
-            let news = codec::decode(VERSION, &request).map_err(|_| StreamRefused::NotServed);
-            ready(news.map(|news| codec::encode(VERSION, &serving.answer(peer.node, news)).into()))
+            let news = serving.read(peer.node, &request).ok_or(StreamRefused::NotServed);
+            ready(news.map(|news| serving.write(&serving.answer(peer.node, news)).into()))
         });
         transport.register(Protocol::Paths, answer);
         paths.serve_detours();
@@ -98,9 +104,9 @@ impl Paths {
     /// Sends this node's report to a voter, and keeps the answer. Returns `None` if there is none.
     pub(crate) async fn exchange(&self, voter: NodeId) -> Option<()> {
         self.can_ask(voter).then_some(())?;
-        let request = codec::encode(VERSION, &PathNews { own: self.own(), others: Vec::new() });
+        let request = self.write(&PathNews { own: self.own(), others: Vec::new() });
         let answer = self.transport.request(voter, Protocol::Paths, &request, EXCHANGE_EVERY).await;
-        let PathNews { own, others } = codec::decode(VERSION, &answer.ok()?).ok()?;
+        let PathNews { own, others } = self.read(voter, &answer.ok()?)?;
         let (mut known, now) = (self.known(), Instant::now());
         known.direct.insert(voter, (now, own));
         known.passed_on.insert(voter, (now, others));
@@ -118,11 +124,44 @@ impl Paths {
         reports
     }
 
+    /// The details of the current reports, including this node's, with their ages of now.
+    pub(crate) fn gateway_details(&self) -> BTreeMap<NodeId, GatewayDetail> {
+        let own = (self.transport.identity().node, self.gateway.detail());
+        let known = self.known();
+        let others = known.details.iter().map(|(node, (at, it))| {
+            let heard_ms_ago =
+                it.heard_ms_ago.map(|ms| ms.saturating_add(whole_millis(at.elapsed())));
+            (*node, GatewayDetail { heard_ms_ago, ..*it })
+        });
+        others.chain([own]).collect()
+    }
+
+    /// Completes when another node has begun to report an urgent loss. Only one task may wait for it.
+    pub(crate) async fn urgent_report(&self) {
+        self.urgent_reports.notified().await;
+    }
+
     /// The problems of all nodes, with the names that they have in `state`.
     pub(crate) fn problems(&self, state: &State) -> Vec<PathProblem> {
         report::problems(&self.reports(), self.transport.identity().node, |node| {
             state.nodes().get(&node).map_or_else(|| node.to_string(), |it| it.name.clone())
         })
+    }
+
+    fn write(&self, news: &PathNews) -> Vec<u8> {
+        codec::encode(VERSION, &(news, self.gateway.detail()))
+    }
+
+    /// Reads the news of a node, and keeps the detail behind them.
+    fn read(&self, from: NodeId, bytes: &[u8]) -> Option<PathNews> {
+        let (news, detail) = codec::decode::<(PathNews, GatewayDetail)>(VERSION, bytes)
+            .or_else(|_| codec::decode(VERSION, bytes).map(|news| (news, GatewayDetail::default())))
+            .ok()?;
+        let before = self.known().details.insert(from, (Instant::now(), detail));
+        if detail.is_urgent && before.is_none_or(|(_, it)| !it.is_urgent) {
+            self.urgent_reports.notify_one();
+        }
+        Some(news)
     }
 
     fn answer(&self, from: NodeId, news: PathNews) -> PathNews {
@@ -148,6 +187,7 @@ impl Paths {
     fn known(&self) -> MutexGuard<'_, KnownPaths> {
         let (mut known, now) = (self.known.lock().unpoisoned(), Instant::now());
         known.direct.retain(|_, (at, _)| now < *at + KEPT_FOR);
+        known.details.retain(|_, (at, _)| now < *at + KEPT_FOR);
         known.passed_on.retain(|_, (at, _)| now < *at + KEPT_FOR);
         known
     }
@@ -157,5 +197,6 @@ impl Paths {
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz(bytes: &[u8]) {
     codec::fuzz::<PathNews>(bytes);
+    codec::fuzz::<(PathNews, GatewayDetail)>(bytes);
     codec::fuzz::<detour::Destination>(bytes);
 }

@@ -9,6 +9,9 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout_at},
 };
 
+use super::GatewayDetail;
+use crate::base::model::whole_millis;
+
 /// The least time between two probes. A probe that has no answer by then counts as missed, but goes on.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
@@ -20,6 +23,9 @@ const PROBE_IN_OUTAGE_EVERY: Duration = Duration::from_secs(60);
 
 /// A host is lost after this many missed probes. They are counted, not timed, so a pause of the process misses one only.
 const MISSED_MAX: u32 = 3;
+
+/// The same while a busy shard has no connection.
+const URGENT_MISSED_MAX: u32 = 2;
 
 /// How long a host may be silent before [`DiscordPath::check`] probes it.
 const QUIET_MAX: Duration = Duration::from_secs(3);
@@ -70,6 +76,10 @@ struct Evidence {
     returned: Option<Instant>,
     /// Whether the host is lost for all nodes.
     is_outage: bool,
+    /// Whether a busy shard has no connection, and no other shard has traffic.
+    is_urgent: bool,
+    /// When a probe was last missed.
+    missed_at: Option<Instant>,
 }
 
 impl Evidence {
@@ -84,6 +94,15 @@ impl Evidence {
         }
     }
 
+    fn detail(&self, now: Instant) -> GatewayDetail {
+        // After a short outage for all, a lost node needs this long to find the host again.
+        let is_steady = self.missed_at.is_none_or(|at| now >= at + PROBE_LOST_EVERY);
+        GatewayDetail {
+            is_urgent: self.is_urgent && self.reach(now) == Reach::Lost,
+            heard_ms_ago: self.heard.filter(|_| is_steady).map(|at| whole_millis(now - at)),
+        }
+    }
+
     const fn pause(&self) -> Duration {
         match self.missed {
             ..MISSED_MAX => PROBE_EVERY,
@@ -92,10 +111,18 @@ impl Evidence {
         }
     }
 
-    const fn miss(&mut self) {
-        self.missed = self.missed.saturating_add(1);
+    fn miss(&mut self, now: Instant) {
+        (self.missed, self.missed_at) = (self.missed.saturating_add(1), Some(now));
         if self.missed == MISSED_MAX {
             self.heard = None;
+        }
+        self.hurry();
+    }
+
+    /// Loses the host early if that is urgent.
+    fn hurry(&mut self) {
+        if self.is_urgent && self.missed >= URGENT_MISSED_MAX {
+            (self.missed, self.heard) = (self.missed.max(MISSED_MAX), None);
         }
     }
 
@@ -110,6 +137,30 @@ impl Evidence {
 impl DiscordPath {
     pub(crate) fn reach(&self) -> Reach {
         self.evidence.borrow().reach(Instant::now())
+    }
+
+    pub(super) fn detail(&self) -> GatewayDetail {
+        self.evidence.borrow().detail(Instant::now())
+    }
+
+    /// Completes when a loss of the host becomes urgent, after this call.
+    pub(crate) fn urgent_loss(&self) -> impl Future<Output = ()> + use<> {
+        let (mut evidence, mut was_urgent) = (self.evidence.subscribe(), self.detail().is_urgent);
+        async move {
+            let has_begun = |it: &Evidence| {
+                let is_urgent = it.detail(Instant::now()).is_urgent;
+                !std::mem::replace(&mut was_urgent, is_urgent) && is_urgent
+            };
+            drop(evidence.wait_for(has_begun).await);
+        }
+    }
+
+    /// Sets whether a busy shard has no connection, while no other shard has traffic.
+    pub(crate) fn set_urgent(&self, is_urgent: bool) {
+        self.evidence.send_modify(|it| {
+            it.is_urgent = is_urgent;
+            it.hurry();
+        });
     }
 
     /// Notes that something has come from the host.
@@ -151,7 +202,7 @@ impl DiscordPath {
                     break;
                 }
                 sleep_until(next).await;
-                self.evidence.send_modify(Evidence::miss);
+                self.evidence.send_modify(|it| it.miss(Instant::now()));
             }
             self.evidence.send_modify(|it| it.answer(Instant::now()));
             sleep(PROBE_EVERY).await;
@@ -200,13 +251,43 @@ mod tests {
     fn a_host_that_ignores_probes_is_not_lost_while_it_sends_traffic() {
         let now = Instant::now();
         let mut evidence = Evidence { heard: Some(now), ..Evidence::default() };
-        (0..MISSED_MAX).for_each(|_| evidence.miss());
+        (0..MISSED_MAX).for_each(|_| evidence.miss(now));
         assert_eq!(evidence.reach(now), Reach::Lost);
 
         evidence.heard = Some(now);
-        evidence.miss();
+        evidence.miss(now);
 
         assert_eq!(evidence.reach(now + Duration::from_secs(42)), Reach::Doubted);
         assert_eq!(evidence.reach(now + TRAFFIC_COUNTS_FOR), Reach::Lost);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_shard_without_a_connection_makes_two_missed_probes_an_urgent_loss() {
+        let (path, began) = (DiscordPath::default(), Instant::now());
+        path.note_traffic();
+        path.set_urgent(true);
+        path.doubt();
+
+        tokio::select! {
+            never = path.run(|| ready(false)) => match never {},
+            () = path.urgent_loss() => {}
+        }
+
+        assert_eq!((began.elapsed(), path.reach()), (2 * PROBE_EVERY, Reach::Lost));
+        path.set_urgent(false);
+        assert_eq!((path.reach(), path.detail()), (Reach::Lost, GatewayDetail::default()));
+    }
+
+    #[test]
+    fn one_missed_probe_is_no_urgent_loss_but_makes_the_node_no_witness() {
+        let now = Instant::now();
+        let mut evidence = Evidence { is_urgent: true, ..Evidence::default() };
+
+        evidence.miss(now);
+
+        assert_eq!(evidence.reach(now), Reach::Doubted);
+        evidence.answer(now);
+        assert_eq!(evidence.detail(now), GatewayDetail::default());
+        assert_eq!(evidence.detail(now + PROBE_LOST_EVERY).heard_ms_ago, Some(5_000));
     }
 }

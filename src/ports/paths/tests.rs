@@ -126,3 +126,21 @@ fn messages_have_the_bytes_that_other_versions_read() {
         [&[1, 0][..], &[1, 1, 7], &[1, 2]]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_detail_follows_the_bytes_that_older_versions_read_and_write() {
+    let (_network, [one, _, voter]) = without_a_link_between_1_and_2().await;
+    let (news, older) = (PathNews::default(), [1, 0, 0, 0, 0]);
+    one.gateway.note_traffic();
+    sleep(Duration::from_millis(100)).await;
+
+    let newer = one.write(&news);
+    let read = [(1, &newer[..]), (2, &older[..])].map(|(node, it)| voter.read(NodeId(node), it));
+    sleep(Duration::from_millis(50)).await;
+
+    assert_eq!(newer, [1, 0, 0, 0, 0, 0, 1, 100]);
+    assert_eq!(codec::decode(VERSION, &newer), Ok(news.clone()));
+    assert_eq!(read, [Some(news.clone()), Some(news)]);
+    let ages = voter.gateway_details().into_values().map(|it| it.heard_ms_ago);
+    assert_eq!(Vec::from_iter(ages), [Some(150), None, None]);
+}

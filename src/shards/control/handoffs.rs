@@ -67,16 +67,17 @@ impl Handoffs {
         moves
     }
 
-    /// Leaves only the nodes as lost that have been worse off for [`WORSE_OFF_FOR`]. They are avoided afterwards, so
-    /// that a path that comes and goes moves their shards once.
+    /// Leaves only the nodes as lost that have been worse off for [`WORSE_OFF_FOR`], or are urgent. They are avoided
+    /// afterwards, so that a path that comes and goes moves their shards once.
     fn lasting(&mut self, now: Moment, mut reach: GatewayReach) -> GatewayReach {
         if reach.confirmed.is_empty() {
             reach.lost.clear();
         }
         self.worse_off.retain(|node, _| reach.lost.contains(node));
-        reach
-            .lost
-            .retain(|node| now.since(*self.worse_off.entry(*node).or_insert(now)) >= WORSE_OFF_FOR);
+        reach.lost.retain(|node| {
+            let since = *self.worse_off.entry(*node).or_insert(now);
+            now.since(since) >= WORSE_OFF_FOR || reach.urgent.contains(node)
+        });
         self.troubled.extend(reach.lost.iter().map(|node| (*node, now)));
         reach
     }
@@ -141,12 +142,22 @@ mod tests {
 
         for other_reaches in [true, true, false, false, false, true, true, true, true] {
             let confirmed = other_reaches.then_some(NodeId(2)).into_iter().collect();
-            let reach = GatewayReach { lost: [NodeId(1)].into(), confirmed };
+            let reach =
+                GatewayReach { lost: [NodeId(1)].into(), confirmed, ..GatewayReach::default() };
             moves.push(handoffs.lasting(clock.now(), reach).lost.len());
             advance(Duration::from_secs(1)).await;
         }
 
         assert_eq!(moves, [0, 0, 0, 0, 0, 0, 0, 0, 1]);
         assert!(handoffs.troubled.contains_key(&NodeId(1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_urgent_loss_moves_shards_at_once() {
+        let now = Clock::Simulated(Instant::now()).now();
+        let (lost, confirmed) = ([NodeId(1), NodeId(2)].into(), [NodeId(3)].into());
+        let reach = GatewayReach { lost, confirmed, urgent: [NodeId(2)].into() };
+
+        assert_eq!(Handoffs::new(now).lasting(now, reach).lost, [NodeId(2)].into());
     }
 }

@@ -194,6 +194,7 @@ impl LeaderLoop {
         let mut changes = self.raft.cluster_states();
         let mut leadership = self.raft.leadership();
         let mut verdicts = self.verdicts.subscribe();
+        let mut reach = self.reach.subscribe();
         let mut leading = None;
         loop {
             // 1. Look at the state, and at whether this node leads.
@@ -233,6 +234,7 @@ impl LeaderLoop {
                 Some(asked) = self.admin.recv() => self.handle_admin_request(asked).await,
                 () = self.leader_leases.back() => {}
                 _ = verdicts.changed() => {}
+                _ = reach.changed() => {}
                 news = self.permit_issuer.news() => match news {
                     PermitNews::Asked(ask) => self.permit_issuer.ask(ask, &states.borrow()),
                     PermitNews::Used(used) => self.permit_issuer.note(used),

@@ -15,9 +15,11 @@ use crate::consensus::placement::GatewayReach;
 use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::NodePresence;
 use crate::consensus::transport::Transport;
-use crate::discord::gateway::ConnectionPhase;
+use crate::discord::gateway::{ConnectionAlarm, ConnectionPhase};
 use crate::ports::api::{PathProblem, PathProblemKind};
-use crate::ports::paths::{EXCHANGE_EVERY, LinkWatch, PathReport, Paths, Probe, Reach};
+use crate::ports::paths::{
+    EXCHANGE_EVERY, LinkWatch, PathReport, Paths, Probe, Reach, UrgentLosses,
+};
 use crate::shards::agent::ShardRegistry;
 
 /// How often the node looks at its shards and links. This adds little to the seconds that a verdict takes.
@@ -51,15 +53,25 @@ impl PathMonitor {
         loop {
             let voters = self.raft.members().borrow().voters.clone();
             let exchanges = join_all(voters.into_iter().map(|voter| self.paths.exchange(voter)));
-            join(exchanges, self.raft.beat().tick(EXCHANGE_EVERY)).await;
+            tokio::select! {
+                biased;
+                () = self.paths.gateway.urgent_loss() => {}
+                _ = join(exchanges, self.raft.beat().tick(EXCHANGE_EVERY)) => {}
+            }
         }
     }
 
     async fn look(&self) -> Infallible {
         let mut links = LinkWatch::new(self.profile);
         let (mut received, mut told) = (Received::new(), Told::new());
+        let mut losses = UrgentLosses::default();
         loop {
-            self.raft.beat().tick(LOOK_EVERY).await;
+            tokio::select! {
+                biased;
+                () = self.raft.beat().tick(LOOK_EVERY) => {}
+                () = self.paths.gateway.urgent_loss() => {}
+                () = self.paths.urgent_report() => {}
+            }
             // 1. Look at this node's own paths.
             let round_trips = self.round_trips();
             received = self.watch_shards(&received, !round_trips.is_empty());
@@ -77,14 +89,35 @@ impl PathMonitor {
                 .api
                 .set_outage(is_outage && reports.values().all(|it| it.api == Reach::Lost));
             // 3. Tell the planner and the operator.
-            let with = |reach| {
-                reports.iter().filter(|(_, it)| it.gateway == reach).map(|(id, _)| *id).collect()
-            };
-            let (lost, confirmed) = (with(Reach::Lost), with(Reach::Confirmed));
-            self.planner.send_replace(GatewayReach { lost, confirmed });
+            let reach = self.gateway_reach(&reports, &mut losses);
+            // Only an urgent loss wakes the leader's loop.
+            self.planner.send_if_modified(|it| {
+                *it = reach;
+                !it.urgent.is_empty()
+            });
             let problems = self.paths.problems(&self.raft.states().borrow());
             told = tell(&told, &problems);
         }
+    }
+
+    fn gateway_reach(
+        &self,
+        reports: &BTreeMap<NodeId, PathReport>,
+        losses: &mut UrgentLosses,
+    ) -> GatewayReach {
+        let with = |reach| -> BTreeSet<_> {
+            reports.iter().filter(|(_, it)| it.gateway == reach).map(|(id, _)| *id).collect()
+        };
+        let (lost, confirmed) = (with(Reach::Lost), with(Reach::Confirmed));
+        let (urgent, witnesses) = losses.observe(&self.paths.gateway_details(), Instant::now());
+        if !urgent.is_empty() && !witnesses.contains(&self.raft.id()) {
+            self.paths.gateway.doubt();
+        }
+        let witnesses = &witnesses & &confirmed;
+        if witnesses.is_empty() {
+            return GatewayReach { lost, confirmed, urgent: BTreeSet::new() };
+        }
+        GatewayReach { lost, confirmed: witnesses, urgent }
     }
 
     /// The round trip to each other running node, or `None` without a connection.
@@ -102,14 +135,19 @@ impl PathMonitor {
     /// Dropped packets look like a quiet bot, so silence is a reason to probe. A single node could not act on the
     /// result, and probes only to explain why a shard fails to connect.
     fn watch_shards(&self, before: &Received, has_peers: bool) -> Received {
-        let (mut now, mut is_wanted) = (Received::new(), false);
+        let (mut now, mut is_wanted, mut alarm) = (Received::new(), false, None);
         for (id, shard) in self.registry.running() {
             let phase = shard.status.borrow().phase;
             is_wanted |= has_peers || matches!(phase, ConnectionPhase::BackingOff { .. });
+            alarm = alarm.max(shard.received.alarm().filter(|_| has_peers));
             now.insert(id, (shard.received.sequence(), shard.received.heartbeats()));
         }
-        if now.iter().any(|(id, now)| before.get(id).is_some_and(|before| now > before)) {
+        let has_traffic = now.iter().any(|(id, now)| before.get(id).is_some_and(|it| now > it));
+        self.paths.gateway.set_urgent(!has_traffic && alarm == Some(ConnectionAlarm::Broken));
+        if has_traffic {
             self.paths.gateway.note_traffic();
+        } else if alarm.is_some() {
+            self.paths.gateway.doubt();
         } else if is_wanted {
             self.paths.gateway.check();
         }

@@ -4,7 +4,10 @@ use super::*;
 
 fn seen(lost: &[u64], confirmed: &[u64]) -> LeaderObservations {
     let [lost, confirmed] = [lost, confirmed].map(|it| it.iter().copied().map(NodeId).collect());
-    LeaderObservations { reach: GatewayReach { lost, confirmed }, ..calm() }
+    LeaderObservations {
+        reach: GatewayReach { lost, confirmed, ..GatewayReach::default() },
+        ..calm()
+    }
 }
 
 fn running() -> World {
