@@ -14,8 +14,9 @@ use crate::base::log::info;
 use crate::base::model::escaped;
 use crate::base::telemetry;
 
-/// Warnings, what happens to the bot's process, and ports that move.
-const QUIET_LOG: &str = "warn,apolo::cli=info,apolo::listener=info,apolo::node::default_ports=info";
+/// Warnings, who has asked for a change, what happens to the bot's process, and ports that move.
+const QUIET_LOG: &str =
+    "warn,apolo::audit=info,apolo::cli=info,apolo::listener=info,apolo::node::default_ports=info";
 
 /// What a node with peers adds: the reason why it is not a member yet, and where the bot moves.
 const CLUSTER_LOG: &str = ",apolo::cluster::seek=info,apolo::node::copies=info";

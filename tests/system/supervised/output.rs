@@ -17,6 +17,17 @@ async fn run_greets_with_the_name_the_shards_and_the_dashboard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_short_log_says_who_has_asked_for_a_change() {
+    let bot = BotFolder::new().await;
+    let _line = bot.start("$APOLO run --intents GUILDS -- cat");
+    bot.says("dashboard  http://127.").await;
+
+    bot.start("$APOLO respawn 0").status().await;
+
+    bot.says("apolo::audit: asked for a change").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_has_no_reader_any_more_shows_in_the_status() {
     let (bot, (_, log)) = (BotFolder::new().await, std::io::pipe().unwrap());
     let mut command = bot.command("$APOLO run --log-level info -- sh bot.sh");
