@@ -12,6 +12,7 @@ use super::{
     route::{RequestKey, RestRoute},
 };
 use crate::base::log::{error, info};
+use crate::base::model::Unpoisoned as _;
 
 /// How long after its grant a permit may be used. The global limit leaves this much room.
 const PERMIT_FRESH_FOR: Duration = Duration::from_millis(100);
@@ -89,14 +90,18 @@ impl RestCall {
         self.limiter.stats().refused(&self.route.label, refusal.reason, Instant::now());
     }
 
-    /// Discord has answered. `body` is the beginning of the body, if the status is 404 or 429.
+    /// Discord has answered. `body` is the beginning of the body, if the status is 404 or 429. `unit` is that of the
+    /// URL's version, if it has one.
     pub(crate) fn answered(
         mut self,
         status: StatusCode,
         headers: &HeaderMap,
         body: &[u8],
-        unit: WaitUnit,
+        unit: Option<WaitUnit>,
     ) {
+        let unit = unit.or_else(|| self.learn_unit(status, headers, body));
+        // If this is wrong, requests are held too briefly, and Discord says so again.
+        let unit = unit.unwrap_or(WaitUnit::Milliseconds);
         let (mut outcome, now) = (Outcome::of(status, headers, body, unit), Instant::now());
         self.limiter.stats().answered(&self.route.label, status, outcome.is_invalid(), now);
         outcome.kind = self.learn_ban(outcome.kind);
@@ -113,6 +118,14 @@ impl RestCall {
         if !may_have_arrived {
             self.withdraw();
         }
+    }
+
+    /// Returns the unit that the answer for a URL without a version shows, and keeps it for the node's own answers.
+    fn learn_unit(&self, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Option<WaitUnit> {
+        (status == StatusCode::TOO_MANY_REQUESTS).then_some(())?;
+        let unit = WaitUnit::shown_by(headers, body)?;
+        *self.limiter.0.unversioned_unit.lock().unpoisoned() = unit;
+        Some(unit)
     }
 
     /// Returns what the limiter is told of the answer.

@@ -69,6 +69,8 @@ struct SharedLimiter {
     wake: Notify,
     stats: Mutex<RestStats>,
     application: OnceLock<ApplicationId>,
+    /// The unit that Discord has last shown for a URL without a version.
+    unversioned_unit: Mutex<WaitUnit>,
 }
 
 impl RestLimiter {
@@ -85,6 +87,8 @@ impl RestLimiter {
             wake: Notify::new(),
             stats: Mutex::default(),
             application: OnceLock::new(),
+            // Taken for the wrong unit, these make a client retry early. Milliseconds would make it sleep for hours.
+            unversioned_unit: Mutex::new(WaitUnit::Seconds),
         }))
     }
 
@@ -97,6 +101,11 @@ impl RestLimiter {
     pub(crate) fn call(&self, request: RestRequest<'_>) -> RestCall {
         let route = RestRoute::of(request, self.0.application.get().copied(), UnixMillis::now());
         RestCall::new(self.clone(), route)
+    }
+
+    /// The unit of the node's own 429 for a URL without a version.
+    pub(crate) fn unversioned_unit(&self) -> WaitUnit {
+        *self.0.unversioned_unit.lock().unpoisoned()
     }
 
     /// Lets waiting requests go when their time has come. It never ends.

@@ -20,8 +20,24 @@ pub(crate) const UNKNOWN_WEBHOOK: u32 = 10_015;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum WaitUnit {
     Seconds,
-    /// Before version 8, and without a version, as in the URL that Discord shows for a webhook.
+    /// Before version 8. Without a version, as in the URL that Discord shows for a webhook, both have been seen.
     Milliseconds,
+}
+
+impl WaitUnit {
+    /// The unit of a 429's `retry_after`, if the answer shows it.
+    pub(super) fn shown_by(headers: &HeaderMap, body: &[u8]) -> Option<Self> {
+        let body = serde_json::from_slice::<serde_json::Value>(body).ok()?;
+        let wait = body["retry_after"].as_number()?;
+        let Some(whole) = wait.as_u64() else { return Some(Self::Seconds) };
+        // This header is in seconds in every version.
+        let reset = text(headers, "x-ratelimit-reset-after").and_then(|it| it.parse::<f64>().ok());
+        if reset.is_some_and(|reset| reset >= 1.0 && (reset - whole as f64).abs() < 1.0) {
+            return Some(Self::Seconds);
+        }
+        // A smaller number is plausible in both units.
+        (whole >= 1_000).then_some(Self::Milliseconds)
+    }
 }
 
 /// How a request has ended.
@@ -207,6 +223,20 @@ mod tests {
             Some(1_500)
         );
         assert_eq!(retry_ms(&[("retry-after", "60")], "<html>"), Some(60_000));
+    }
+
+    #[test]
+    fn a_429_shows_its_unit_unless_both_are_plausible() {
+        let unit = |wait: &str, reset: &str| {
+            let headers = [("x-ratelimit-reset-after".parse().unwrap(), reset.parse().unwrap())];
+            let body = format!(r#"{{"retry_after":{wait}}}"#);
+            WaitUnit::shown_by(&HeaderMap::from_iter(headers), body.as_bytes())
+        };
+
+        let in_seconds = [unit("20.5", ""), unit("20.0", ""), unit("3600", "3599.5")];
+        assert_eq!(in_seconds, [Some(WaitUnit::Seconds); 3]);
+        assert_eq!([unit("20500", ""), unit("20500", "20.5")], [Some(WaitUnit::Milliseconds); 2]);
+        assert_eq!([unit("20", ""), unit("1", "0.001"), unit("null", "")], [None; 3]);
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl Cluster {
         );
         sleep(WAY).await;
         let (status, body) = ruling.refusal.unwrap_or_default();
-        call.answered(status, &ruling.headers, body.as_bytes(), WaitUnit::Seconds);
+        call.answered(status, &ruling.headers, body.as_bytes(), Some(WaitUnit::Seconds));
         (Ok(status.as_u16()), waited)
     }
 

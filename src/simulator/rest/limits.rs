@@ -65,6 +65,8 @@ pub struct RestLimits {
     pub keeps_alive: bool,
     /// Whether buckets refill one by one within `bucket_ms`. Their reset is then the time at which they are full.
     pub is_refilling: bool,
+    /// Whether URLs without a version name waits in seconds too, instead of milliseconds.
+    pub is_always_in_seconds: bool,
     /// Further limits. The first one that fits a request applies.
     pub hidden: Vec<HiddenLimit>,
 }
@@ -84,6 +86,7 @@ impl Default for RestLimits {
             deleted_webhooks: Vec::new(),
             keeps_alive: false,
             is_refilling: false,
+            is_always_in_seconds: false,
             hidden: Vec::new(),
         }
     }
@@ -170,7 +173,8 @@ impl RestRules {
             self.count_invalid(address, now);
             return Ruling::cloudflare(wait);
         }
-        let mut ruling = Ruling { is_unversioned: attempt.is_unversioned, ..Ruling::default() };
+        let is_unversioned = attempt.is_unversioned && !self.limits.is_always_in_seconds;
+        let mut ruling = Ruling { is_unversioned, ..Ruling::default() };
         ruling.set("via", "1.1 google");
         let segments: Vec<_> = attempt.path.trim_matches('/').split('/').collect();
         let bucket = shown_as(LimitSign::Bucket).or_else(|| self.bucket(attempt.method, &segments));

@@ -172,6 +172,38 @@ async fn hidden_limits_refuse_the_same_requests_through_a_node_as_without() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn without_a_version_a_refusal_has_the_unit_that_discord_has_used_or_seconds() {
+    let (nodes, mut limits) = (Nodes::start(1, &[]).await, RestLimits::default());
+    limits.hidden = ["POST /webhooks/1/*", "POST /webhooks/2/*"]
+        .map(|it| HiddenLimit::new(it, 0, 600_000))
+        .into();
+    (limits.bucket_size, limits.bucket_ms) = (1, 600_000);
+    let refusal = async |path: &str| loop {
+        let url = format!("http://{}/api/{path}", nodes.gateway(0));
+        let request =
+            reqwest::Client::new().post(url).header("authorization", format!("Bot {TOKEN}"));
+        let answer = request.json(&json!({})).send().await.unwrap();
+        if answer.headers().contains_key("x-apolo-refused") {
+            return answer.json::<Value>().await.unwrap()["retry_after"].as_f64().unwrap();
+        }
+    };
+
+    // The first path gets no 429 from Discord, because the node knows that its bucket is empty.
+    for (path, is_always_in_seconds, in_a_second) in [
+        ("channels/1/typing", false, 1.0),
+        ("webhooks/1/token", false, 1_000.0),
+        ("webhooks/2/token", true, 1.0),
+    ] {
+        limits.is_always_in_seconds = is_always_in_seconds;
+        nodes.discord.set_rest_limits(Some(limits.clone()));
+
+        let wait = tokio::time::timeout(harness::DEADLINE, refusal(path)).await.unwrap();
+
+        assert!((500.0..=601.0).contains(&(wait / in_a_second)), "{path}: {wait}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "measures time"]
 #[expect(clippy::print_stderr, reason = "it measures, too")]
 async fn interactions_are_answered_while_a_queue_is_full_and_while_there_is_no_leader() {

@@ -99,6 +99,7 @@ impl Rest {
             call.refused(refusal);
             let discard = async { while let Some(Ok(_)) = request.body_mut().frame().await {} };
             let _ = timeout(DISCARD_TIME_MAX, discard).await;
+            let unit = unit.unwrap_or_else(|| self.port.limiter.unversioned_unit());
             return Ok(answer_to(refusal, unit));
         }
         // 3. Send the request, and report what Discord says about its limits.

@@ -53,10 +53,10 @@ pub(super) fn segments(uri: &Uri) -> Vec<&str> {
     segments.collect()
 }
 
-/// The unit in which the path's version of the API names waits.
-pub(super) fn wait_unit(uri: &Uri) -> WaitUnit {
+/// The unit in which the path's version of the API names waits, if it has a version.
+pub(super) fn wait_unit(uri: &Uri) -> Option<WaitUnit> {
     let version = uri.path().split('/').nth(2).and_then(|it| it.strip_prefix('v')?.parse().ok());
-    if version >= Some(8_u32) { WaitUnit::Seconds } else { WaitUnit::Milliseconds }
+    version.map(|it: u32| if it >= 8 { WaitUnit::Seconds } else { WaitUnit::Milliseconds })
 }
 
 fn is_version(segment: &str) -> bool {
