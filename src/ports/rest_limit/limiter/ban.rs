@@ -17,14 +17,32 @@ use crate::ports::rest_limit::{
 /// From this many invalid answers on, a confirmed ban is not probed. Many nodes may share the address.
 const INVALID_UNPROBED: u64 = 2_000;
 
+/// Global 429s that last for this long are reported as a ban. Shorter ones pass before an operator could act.
+const GLOBAL_IS_BAN_AFTER: Duration = Duration::from_mins(5);
+
+/// A refusal continues a series if it comes within this time after the last wait.
+const SERIES_GAP_MAX: Duration = Duration::from_mins(1);
+
 /// What one node holds back before it asks for a permit.
 #[derive(Debug)]
-pub(in crate::ports::rest_limit) struct AddressBan(Holds);
+pub(in crate::ports::rest_limit) struct AddressBan {
+    holds: Holds,
+    series: Option<RefusalSeries>,
+}
+
+/// Refusals without an accepted request between them.
+#[derive(Clone, Copy, Debug)]
+struct RefusalSeries {
+    since: Instant,
+    until: Instant,
+    /// Whether one of them was Cloudflare's page.
+    has_page: bool,
+}
 
 impl AddressBan {
     pub(in crate::ports::rest_limit) const fn new() -> Self {
         let reaches = &[Reach::Same, Reach::Path, Reach::Fields, Reach::Route, Reach::Address];
-        Self(Holds::new(reaches, ProbeBudget::BAN))
+        Self { holds: Holds::new(reaches, ProbeBudget::BAN), series: None }
     }
 
     /// Lets a request go, or returns how long it must wait. `invalid` is the cluster's count.
@@ -34,12 +52,12 @@ impl AddressBan {
         invalid: u64,
         now: Instant,
     ) -> Result<(), Duration> {
-        self.0.forget_ended(now);
-        let Some(hold) = self.0.of(key, now) else { return Ok(()) };
+        self.holds.forget_ended(now);
+        let Some(hold) = self.holds.of(key, now) else { return Ok(()) };
         if hold.opens_at > now || (hold.is_confirmed && invalid >= INVALID_UNPROBED) {
             return Err(hold.opens_at - now);
         }
-        self.0.grant(key, now);
+        self.holds.grant(key, now);
         Ok(())
     }
 
@@ -59,18 +77,26 @@ impl AddressBan {
                 retry_ms
             }
             _ => {
-                self.0.accepted(key, sent);
+                self.holds.accepted(key, sent);
+                self.series.take_if(|it| it.since <= sent);
                 return kind;
             }
         };
-        let was_probe = self.0.of(key, now).is_some();
-        self.0.refused(key, now + millis(retry_ms), now);
+        let was_probe = self.holds.of(key, now).is_some();
+        let until = now + millis(retry_ms);
+        self.holds.refused(key, until, now);
+        self.series.take_if(|it| now > it.until + SERIES_GAP_MAX);
+        let series =
+            self.series.get_or_insert(RefusalSeries { since: now, until, has_page: false });
+        series.until = series.until.max(until);
+        series.has_page |= matches!(kind, OutcomeKind::Limited { scope: LimitScope::Address, .. });
         // A refused probe must neither pause the cluster again nor lower its global limit.
         if was_probe { OutcomeKind::Limited { scope: LimitScope::Address, retry_ms } } else { kind }
     }
 
-    /// How long the ban lasts, unless a request was accepted since it began.
+    /// How long the ban lasts, unless a request was accepted since it began. Brief global 429s are no ban.
     pub(in crate::ports::rest_limit) fn left(&self, now: Instant) -> Option<Duration> {
-        self.0.address_held_until().filter(|until| *until > now).map(|until| until - now)
+        self.series.filter(|it| it.has_page || it.until - it.since >= GLOBAL_IS_BAN_AFTER)?;
+        self.holds.address_held_until().filter(|until| *until > now).map(|until| until - now)
     }
 }

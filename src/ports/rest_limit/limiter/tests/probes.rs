@@ -91,6 +91,29 @@ fn a_long_global_429_pauses_other_requests_once_for_two_seconds() {
 }
 
 #[test]
+fn global_429s_are_reported_as_a_ban_only_if_they_last() {
+    let (key, start) = (key(&rename(1, 0)), Instant::now());
+    let is_ban_after = |answers: &[(u32, OutcomeKind)]| {
+        let (mut ban, mut now) = (AddressBan::new(), start);
+        for (second, kind) in answers {
+            now = start + millis(second * 1_000);
+            ban.learn(key, *kind, now, now);
+        }
+        ban.left(now).is_some()
+    };
+    let brief = limited(LimitScope::Global, 30_000);
+    let mut series: Vec<_> = (0..10).map(|nth| (nth * 31, brief)).collect();
+
+    assert!(!is_ban_after(&series[..1]) && !is_ban_after(&series[..9]));
+    assert!(!is_ban_after(&[(0, brief), (3_600, brief)]));
+    assert!(is_ban_after(&series));
+    assert!(is_ban_after(&[(0, limited(LimitScope::Global, 3_600_000))]));
+    assert!(is_ban_after(&[(0, limited(LimitScope::Address, 30_000))]));
+    series[5].1 = OutcomeKind::Success;
+    assert!(!is_ban_after(&series));
+}
+
+#[test]
 fn buckets_that_were_split_by_mistake_are_joined_by_one_429() {
     let mut bench = Bench::new(None);
     bench.try_send("GET /users/1", left(0, 4_000));
