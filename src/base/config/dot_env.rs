@@ -22,27 +22,31 @@ const VALUE_BYTES_MAX: usize = 1_024;
 /// The beginnings of other tokens with three parts: JSON Web Tokens, and those of `SendGrid` and Mapbox.
 const OTHER_TOKENS: [&str; 4] = ["eyJ", "SG.", "pk.", "sk."];
 
+/// How dotenvx begins the encrypted values that it keeps in the file.
+const ENCRYPTED: &str = "encrypted:";
+
 /// The bot's token, as the bot sees it after it has loaded the file.
 pub(super) fn token(path: &Path, environment: &Environment) -> Result<Token, ConfigError> {
     let text = read(path).map_err(|reason| ConfigError::Secret {
         origin: Origin::File { path: path.to_owned(), line: 1 },
         problem: format!("can't be read: {reason}"),
     })?;
-    choose(&variables(text.as_deref().unwrap_or_default(), environment), environment).ok_or_else(
-        || {
-            let names = BOT_TOKEN_NAMES.join(", ");
-            let found = text.map_or_else(
-                || "does not exist".to_owned(),
-                |_| format!("has no Discord token in {names}"),
-            );
-            let path = path::absolute(path).unwrap_or_else(|_| path.to_owned());
-            ConfigError::Conflict(format!(
-                "{}, and {} {found}. `apolo dev` needs no token",
-                ConfigError::TokenMissing,
-                path.display()
-            ))
-        },
-    )
+    let variables = variables(text.as_deref().unwrap_or_default(), environment);
+    choose(&variables, environment).ok_or_else(|| {
+        let names = BOT_TOKEN_NAMES.join(", ");
+        let found = text.map_or_else(
+            || "does not exist".to_owned(),
+            |_| format!("has no Discord token in {names}"),
+        );
+        let unfilled = unfilled(&variables, environment);
+        let unfilled = unfilled.map(|(name, why)| format!(" {name} is {why}.")).unwrap_or_default();
+        let path = path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        ConfigError::Conflict(format!(
+            "{}, and {} {found}.{unfilled} `apolo dev` needs no token",
+            ConfigError::TokenMissing,
+            path.display()
+        ))
+    })
 }
 
 /// The variables that may hold a real token, in the environment and in the files `.env*` and `*.env` of a folder.
@@ -74,16 +78,43 @@ fn read(path: &Path) -> Result<Option<String>, String> {
         .map(Some)
 }
 
-/// The most likely token. As in dotenv, the environment wins over the file.
+/// The most likely token.
 fn choose(variables: &BTreeMap<String, String>, environment: &Environment) -> Option<Token> {
-    let of_name = |name: &str| {
-        let any_case = || variables.iter().find(|(it, _)| it.eq_ignore_ascii_case(name));
-        let written = variables.get_key_value(name).or_else(any_case).map(|(_, it)| it.as_str());
-        candidate(name, environment.value(name).ok().flatten().or(written)?)
-    };
-    let found = BOT_TOKEN_NAMES.iter().filter_map(|name| of_name(name));
+    // If the bot's own variable is not filled in, a general one probably belongs to another service.
+    let is_in_doubt = unfilled(variables, environment).is_some();
+    let found = BOT_TOKEN_NAMES.iter().filter_map(|name| {
+        let token = candidate(name, value_of(name, variables, environment)?)?;
+        (!is_in_doubt || name.starts_with("DISCORD_") || is_real(token.expose())).then_some(token)
+    });
     // Of equal ones, the first is taken.
     found.min_by_key(|token| !is_real(token.expose()))
+}
+
+/// The first name for a token that is assigned but has no usable value, and the reason.
+fn unfilled(
+    variables: &BTreeMap<String, String>,
+    environment: &Environment,
+) -> Option<(&'static str, &'static str)> {
+    BOT_TOKEN_NAMES.iter().find_map(|name| match value_of(name, variables, environment)? {
+        "" => Some((*name, "empty")),
+        value => value.starts_with(ENCRYPTED).then_some((*name, "encrypted")),
+    })
+}
+
+/// As in dotenv, the environment wins over the file.
+fn value_of<'a>(
+    name: &str,
+    variables: &'a BTreeMap<String, String>,
+    environment: &'a Environment,
+) -> Option<&'a str> {
+    let any_case = || variables.iter().find(|(it, _)| it.eq_ignore_ascii_case(name));
+    let written = variables.get_key_value(name).or_else(any_case).map(|(_, it)| it.as_str());
+    environment
+        .value(name)
+        .ok()
+        .flatten()
+        .or(written)
+        .or_else(|| environment.has(name).then_some(""))
 }
 
 /// The value, if the variable may be the bot's token. A general name, such as `TOKEN`, may have the secret of another
@@ -94,8 +125,7 @@ fn candidate(name: &str, value: &str) -> Option<Token> {
     let text = token.expose();
     let has_form =
         text.split('.').count() == 3 && !OTHER_TOKENS.iter().any(|it| text.starts_with(it));
-    // dotenvx keeps encrypted values in the file.
-    let is_plain = !text.starts_with("encrypted:");
+    let is_plain = !text.starts_with(ENCRYPTED);
     (is_plain && (name.starts_with("DISCORD_") || has_form)).then_some(token)
 }
 
@@ -222,6 +252,29 @@ mod tests {
             assert_eq!(found(other), None, "{other}");
         }
         assert_eq!(found(&format!("TOKEN=x.y.z\nBOT_TOKEN={REAL}")).unwrap(), REAL);
+    }
+
+    #[test]
+    fn beside_a_variable_that_is_not_filled_in_only_a_real_token_is_taken() {
+        let folder = TempDir::new().unwrap();
+        let path = folder.path().join(".env");
+        for (line, variable, said) in [
+            ("DISCORD_BOT_TOKEN=", None, "DISCORD_BOT_TOKEN is empty"),
+            ("", Some(("DISCORD_BOT_TOKEN", "")), "DISCORD_BOT_TOKEN is empty"),
+            ("BOT_TOKEN=${UNSET}", None, " BOT_TOKEN is empty"),
+            ("DISCORD_TOKEN=encrypted:abc", None, "DISCORD_TOKEN is encrypted"),
+        ] {
+            let beside = |other: &str| {
+                fs::write(&path, format!("{line}\nTOKEN={other}")).unwrap();
+                token(&path, &variable.into_iter().collect())
+            };
+
+            let error = beside("of.another.service").unwrap_err().to_string();
+
+            assert!(error.contains(said) && !error.contains("of.another"), "{error}");
+            assert_eq!(beside(REAL).unwrap().expose(), REAL);
+        }
+        assert_eq!(found("TOKEN=\nDISCORD_BOT_TOKEN=any").unwrap(), "any");
     }
 
     #[test]
