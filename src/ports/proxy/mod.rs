@@ -24,6 +24,7 @@ pub(crate) mod fuzz;
 mod gateway;
 mod guilds;
 mod last_refusal;
+mod origin;
 mod own_api;
 mod per_node;
 mod rest;

@@ -28,6 +28,7 @@ use super::{
         frames,
         serve::{Accepted, GatewayConnection},
     },
+    origin::{FOREIGN_PAGE, is_from_foreign_page},
     own_api,
     per_node::{Hub, PerNodeConnection},
     rest::{NO_HOST, NOT_READY, PortKind, Rest, RestPort, gateway_url, refuse},
@@ -269,6 +270,11 @@ impl EndpointState {
         mut request: Request<Incoming>,
         from: IpAddr,
     ) -> Response<Body> {
+        // This is not logged, because any page could fill the log.
+        if is_from_foreign_page(request.headers()) {
+            traffic::refused("a foreign web page");
+            return refuse(StatusCode::FORBIDDEN, FOREIGN_PAGE);
+        }
         if self.rest.port.kind == PortKind::Gateway && request.uri().path().starts_with("/apolo/") {
             return Box::pin(self.answer_own(request)).await;
         }

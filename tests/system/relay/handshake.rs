@@ -40,6 +40,26 @@ async fn the_gateway_recommends_the_clusters_shards_and_refuses_wrong_requests_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn both_ports_refuse_a_foreign_page_but_not_a_library_with_the_same_origin() {
+    let nodes = Nodes::start(1, &[]).await;
+
+    for address in [nodes.gateway(0), nodes.addresses[0].per_node] {
+        for (agent, status) in [("Mozilla/5.0", 403), ("DiscordBot (x, 1)", 101)] {
+            let request = reqwest::Client::new()
+                .get(format!("http://{address}/?v=10&encoding=json"))
+                .header("connection", "Upgrade")
+                .header("upgrade", "websocket")
+                .header("sec-websocket-version", "13")
+                .header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")
+                .header("origin", "https://site.example")
+                .header("user-agent", agent);
+
+            assert_eq!(request.send().await.expect("an answer").status(), status, "{agent}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_status_says_why_a_bot_was_refused() {
     let nodes = Nodes::start(1, &[]).await;
 

@@ -231,18 +231,21 @@ pub(super) fn gateway_url(headers: &HeaderMap) -> Option<String> {
     if is_behind_tls(headers) {
         return Some(format!("wss://{host}"));
     }
-    let name = format!(".{}", host.host().trim_end_matches('.').to_ascii_lowercase());
-    let is_discords = DISCORDS_DOMAINS.iter().any(|domain| name.ends_with(domain));
-    (!is_discords).then(|| format!("ws://{host}"))
+    (!is_discords(host.host())).then(|| format!("ws://{host}"))
+}
+
+pub(super) fn is_discords(name: &str) -> bool {
+    let name = format!(".{}", name.trim_end_matches('.').to_ascii_lowercase());
+    DISCORDS_DOMAINS.iter().any(|domain| name.ends_with(domain))
 }
 
 /// The node's address from the `Host` header.
-fn host(headers: &HeaderMap) -> Option<Authority> {
+pub(super) fn host(headers: &HeaderMap) -> Option<Authority> {
     let host = headers.get(header::HOST)?.to_str().ok()?;
     host.parse().ok().filter(|host: &Authority| !host.as_str().contains('@'))
 }
 
-fn is_behind_tls(headers: &HeaderMap) -> bool {
+pub(super) fn is_behind_tls(headers: &HeaderMap) -> bool {
     let scheme = headers.get("x-forwarded-proto").and_then(|value| value.to_str().ok());
     // With several proxies, the first value is from the one that is closest to the bot.
     let scheme = scheme.and_then(|schemes| schemes.split(',').next());
