@@ -190,11 +190,8 @@ impl DiscordRest {
         if !plain {
             return Err(RestError::Base);
         }
-        let client = dial::client_for(base)
-            .timeout(limits.deadline)
-            .user_agent(dial::USER_AGENT)
-            .build()
-            .map_err(|_| RestError::Base)?;
+        let client =
+            dial::client_for(base).timeout(limits.deadline).build().map_err(|_| RestError::Base)?;
         Ok(Self { client, base: base.clone(), token, limits, free_at: Mutex::new(None) })
     }
 

@@ -26,10 +26,8 @@ impl Probe {
         let mut url = dial::as_http(host);
         url.set_path(PATH);
         url.set_query(None);
-        let client = dial::client_for(host)
-            .user_agent(concat!("apolo/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .expect("the roots were checked when they were read");
+        let client =
+            dial::client_for(host).build().expect("the roots were checked when they were read");
         Self { client, url }
     }
 

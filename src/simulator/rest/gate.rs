@@ -120,6 +120,11 @@ fn judge(core: &SimulatorCore, request: &Request<Bytes>, address: IpAddr) -> Rul
         ..RestAttempt::new(request.method().as_str(), path)
     };
     let mut gate = lock(&core.rest.gate);
+    let agent = request.headers().get(header::USER_AGENT);
+    let is_named = agent.is_some_and(|it| it.as_bytes().starts_with(b"DiscordBot ("));
+    if !is_named && gate.limits().is_some_and(|it| it.needs_user_agent) {
+        return Ruling::blocked();
+    }
     let rules = gate.rules.as_mut().filter(|it| !is_interaction || it.is_banned(address, now));
     rules.map_or_else(Ruling::default, |rules| rules.judge(attempt, (address, has_token), now))
 }

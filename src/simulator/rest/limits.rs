@@ -63,6 +63,8 @@ pub struct RestLimits {
     pub deleted_webhooks: Vec<u64>,
     /// Whether connections stay open for more requests. They can't become WebSockets then, which some libraries try.
     pub keeps_alive: bool,
+    /// Whether requests get 403 unless their `User-Agent` has the form that Discord asks for.
+    pub needs_user_agent: bool,
     /// Whether buckets refill one by one within `bucket_ms`. Their reset is then the time at which they are full.
     pub is_refilling: bool,
     /// Whether URLs without a version name waits in seconds too, instead of milliseconds.
@@ -85,6 +87,7 @@ impl Default for RestLimits {
             busy_channels: Vec::new(),
             deleted_webhooks: Vec::new(),
             keeps_alive: false,
+            needs_user_agent: false,
             is_refilling: false,
             is_always_in_seconds: false,
             hidden: Vec::new(),
@@ -329,6 +332,14 @@ impl Ruling {
         if let Some(after) = after.and_then(|it| it.to_str().ok()?.parse::<f64>().ok()) {
             self.set("x-ratelimit-reset", format!("{:.3}", now.0 as f64 / 1_000.0 + after));
         }
+    }
+
+    /// Cloudflare's answer to a client that it does not let through.
+    pub(super) fn blocked() -> Self {
+        let page = "<!DOCTYPE html><title>Access denied</title><h1>Error 1020</h1>".to_owned();
+        let mut ruling = Self { refusal: Some((StatusCode::FORBIDDEN, page)), ..Self::default() };
+        ruling.set("content-type", "text/html");
+        ruling
     }
 
     fn cloudflare(wait: Duration) -> Self {

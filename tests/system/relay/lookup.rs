@@ -6,7 +6,9 @@ use std::sync::{
 };
 
 use apolo::{
-    Apolo, GuildId, ShardId, ShardTotal, lookup::LookupError, simulator::Simulator,
+    Apolo, GuildId, ShardId, ShardTotal,
+    lookup::LookupError,
+    simulator::{RestLimits, Simulator},
     twilight_model::guild::Permissions,
 };
 use harness::{
@@ -73,6 +75,30 @@ async fn a_bot_in_rust_gets_typed_guilds_members_and_permissions() {
     assert_eq!(lookup.member(id, 7).await, Err(LookupError::UnknownMember));
     assert_eq!(lookup.guild(GuildId(7)).await, Err(LookupError::UnknownGuild));
     node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_start_a_query_and_the_doctor_have_the_user_agent_that_discord_needs() {
+    let (discord, mut limits) =
+        (Simulator::start(small_bot(1, 0.0)).await.unwrap(), RestLimits::default());
+    limits.needs_user_agent = true;
+    discord.set_rest_limits(Some(limits));
+    let nodes = Nodes::launch_on(discord, ShardTotal::ONE, 1, &[], &[]);
+    nodes.are_whole().await;
+    let url =
+        format!("http://{}/apolo/v1/guilds/{}/members/7", nodes.gateway(0), nodes.guilds()[0]);
+
+    let member = reqwest::Client::new().get(url).bearer_auth(TOKEN).send().await.unwrap();
+    let mut doctor = tokio::process::Command::from(nodes.command(0));
+    doctor.args(["doctor", "--bot-addr=none", "--gateway-addr=none", "--discord-addr=none"]);
+    doctor.output().await.unwrap();
+
+    assert_eq!(member.status(), 404);
+    let records = nodes.discord.rest_records();
+    assert!(records.iter().all(|it| it.status != 403), "{records:?}");
+    assert!(records.iter().any(|it| it.request == "GET /gateway"), "{records:?}");
+    let unnamed = reqwest::get(format!("{}/gateway", nodes.discord.api_url())).await.unwrap();
+    assert_eq!(unnamed.status(), 403);
 }
 
 #[tokio::test(flavor = "multi_thread")]

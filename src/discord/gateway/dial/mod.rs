@@ -28,15 +28,19 @@ pub(crate) const CONNECT_TIME_MAX: Duration = Duration::from_secs(7);
 const UPGRADE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Has the form that Discord asks for (API reference, "User Agent").
-pub(super) const USER_AGENT: &str =
+const USER_AGENT: &str =
     concat!("DiscordBot (https://crates.io/crates/apolo, ", env!("CARGO_PKG_VERSION"), ")");
 
 /// A server proves that it speaks WebSocket by hashing the client's key with this (RFC 6455, 1.3).
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Begins a client for URLs with the scheme of `url`. It follows no redirects, so the token reaches no other host.
+/// Requests without a `User-Agent` get apolo's, because Discord may block them.
 pub(crate) fn client_for(url: &Url) -> ClientBuilder {
-    let client = Client::builder().connect_timeout(CONNECT_TIME_MAX).redirect(Policy::none());
+    let client = Client::builder()
+        .user_agent(USER_AGENT)
+        .connect_timeout(CONNECT_TIME_MAX)
+        .redirect(Policy::none());
     match url.scheme() {
         "http" => client,
         // Without TLS there is no tunnel, and few proxies pass an upgrade on.
@@ -78,7 +82,6 @@ pub(super) async fn websocket(url: &Url) -> Result<Upgraded, String> {
 
 fn upgrading(client: ClientBuilder) -> Client {
     client
-        .user_agent(USER_AGENT)
         .http1_only()
         .http1_title_case_headers()
         // After a refusal, the next attempt may reach a healthier server.
