@@ -101,7 +101,6 @@ const HOMES: &[(&str, &[&str])] = &[
     ("twilight_gateway", &["gateway"]),
     // Its types are part of the API for bots, so folders that handle events or intents may use them.
     ("twilight_model", &["gateway", "simulator", "bot", "lookup", "agent", "node", "cli"]),
-    ("twilight_util", &["lookup"]),
     // Outside of `codec`, only for sequences of values without a version, and for files with their own header.
     ("postcard", &["codec", "state", "store", "transport", "backup"]),
     ("quinn", &["transport"]),

@@ -104,6 +104,10 @@ test("permissions are those of discord.js, with Discord's implicit rules", async
   const [website, seen] = [await connect(nodes[2].url), new Set()];
   const effective = (bits, channel) => {
     if (!bits.has(Flags.ViewChannel)) return 0n;
+    if (channel.isVoiceBased() && !bits.has(Flags.Connect)) {
+      bits = bits.remove(["ManageChannels", "ManageRoles", "Speak", "Stream", "UseVAD", "PrioritySpeaker", "RequestToSpeak"]);
+      bits = bits.remove(["MuteMembers", "DeafenMembers", "MoveMembers", "UseSoundboard", "UseExternalSounds", 1n << 48n]);
+    }
     if (bits.has(channel.isThread() ? Flags.SendMessagesInThreads : Flags.SendMessages)) return bits.bitfield | Flags.SendMessages;
     return bits.remove(["SendMessages", "AttachFiles", "EmbedLinks", "MentionEveryone", "SendTTSMessages"]).bitfield;
   };

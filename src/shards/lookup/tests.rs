@@ -168,6 +168,57 @@ async fn a_member_comes_from_the_copy_only_if_discord_reports_its_changes() {
     }
 }
 
+const fn bit(number: u32) -> P {
+    P::from_bits_retain(1 << number)
+}
+
+/// The permissions of a member with the roles 6 and 7, in a guild of user 1 with this channel.
+fn in_channel(user: &str, everyone: P, kind: u8, overwrites: &[(&str, u8, P, P)]) -> P {
+    let overwrites = overwrites.iter().map(
+        |(id, kind, allow, deny)| json!({ "id": id, "type": kind, "allow": allow, "deny": deny }),
+    );
+    let guild = json!({
+        "id": "5", "owner_id": "1", "roles": [{ "id": "5", "permissions": everyone }],
+        "channels": [{ "id": "10", "type": kind, "permission_overwrites": Vec::from_iter(overwrites) }],
+    });
+    let member = json!({ "user": { "id": user }, "roles": ["6", "7"] });
+    let (guild, member) = (typed(&guild.to_string()).unwrap(), typed(&member.to_string()).unwrap());
+    permissions::of(&guild, &member, Some(10), UnixMillis(0)).unwrap()
+}
+
+#[test]
+fn unknown_bits_pass_through_roles_and_overwrites_in_discords_order() {
+    let (everyone, none) = (P::VIEW_CHANNEL | bit(48) | bit(55) | bit(56), P::empty());
+    let overwrites = [
+        ("2", 1, bit(63) | P::BAN_MEMBERS, bit(59)),
+        ("6", 0, bit(56) | bit(58) | bit(59), none),
+        ("7", 0, none, bit(57) | bit(58) | bit(63)),
+        ("5", 0, bit(57), bit(55) | bit(56)),
+        ("8", 0, bit(60), bit(48)),
+    ];
+
+    let [member, owner] = ["2", "1"].map(|user| in_channel(user, everyone, 0, &overwrites));
+
+    assert_eq!(member, P::VIEW_CHANNEL | [48, 56, 58, 63].map(bit).into_iter().collect::<P>());
+    assert_eq!(
+        owner,
+        P::all() | [48, 55, 56, 57, 58, 59, 60, 63].map(bit).into_iter().collect::<P>()
+    );
+}
+
+#[test]
+fn a_member_who_may_not_connect_can_neither_manage_nor_speak_in_a_voice_channel() {
+    let chat = P::VIEW_CHANNEL | P::SEND_MESSAGES;
+    let all = chat | P::CONNECT | P::MANAGE_CHANNELS | P::SPEAK | bit(48);
+    let denied = [("6", 0, P::empty(), P::CONNECT)];
+
+    assert_eq!(
+        [2, 13, 0].map(|kind| in_channel("2", all, kind, &denied)),
+        [chat, chat, all - P::CONNECT]
+    );
+    assert_eq!(in_channel("2", all, 2, &[]), all);
+}
+
 #[test]
 fn hidden_channels_threads_and_timeouts_follow_discords_implicit_rules() {
     let writing = P::SEND_MESSAGES | P::ATTACH_FILES;
@@ -196,5 +247,8 @@ fn hidden_channels_threads_and_timeouts_follow_discords_implicit_rules() {
         [10, 11, 12, 22, 23].map(|channel| of("2", Some(channel), 5_000)),
         [all, P::empty(), all - writing, all, P::VIEW_CHANNEL | P::BAN_MEMBERS]
     );
-    assert_eq!([of("2", None, 4_999), of("1", Some(11), 4_999)], [P::VIEW_CHANNEL, P::all()]);
+    assert_eq!(
+        [of("2", None, 4_999), of("1", Some(11), 4_999)],
+        [P::VIEW_CHANNEL, P::all() | bit(48)]
+    );
 }

@@ -71,7 +71,9 @@ async fn a_bot_in_rust_gets_typed_guilds_members_and_permissions() {
     let owner = guild.owner_id.get();
     assert_eq!(guild.name, discord.guild(id).unwrap()["name"]);
     assert_eq!(lookup.member(id, owner).await.unwrap().user.id, guild.owner_id);
-    assert_eq!(lookup.permissions(id, owner, None).await, Ok(Permissions::all()));
+    // The simulator's roles also have two bits that twilight does not know.
+    let all = Permissions::all() | Permissions::from_bits_retain((1 << 47) | (1 << 48));
+    assert_eq!(lookup.permissions(id, owner, None).await, Ok(all));
     assert_eq!(lookup.member(id, 7).await, Err(LookupError::UnknownMember));
     assert_eq!(lookup.guild(GuildId(7)).await, Err(LookupError::UnknownGuild));
     node.shutdown().await;
