@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
@@ -50,6 +51,8 @@ pub(super) struct SimulatorCore {
     pub replay_ready: AtomicBool,
     pub ledger: Mutex<IdentifyRecords>,
     pub armed: Mutex<Armed>,
+    /// The status that each refused address gets.
+    pub refused: Mutex<BTreeMap<IpAddr, u16>>,
     pub log: Mutex<TruthLog>,
     pub rest: rest::RestMemory,
     pub chat: Chat,
@@ -109,6 +112,7 @@ impl SimulatorCore {
             replay_ready: AtomicBool::new(options.replay_ready),
             ledger: Mutex::new(ledger),
             armed: Mutex::default(),
+            refused: Mutex::default(),
             log: Mutex::default(),
             rest: rest::RestMemory::default(),
             chat: Chat::default(),

@@ -51,6 +51,7 @@ pub(super) fn inject(core: &Arc<SimulatorCore>, injection: &Injection) -> Result
 /// sessions.
 pub(super) fn clear(core: &SimulatorCore) {
     lock(&core.armed).clear();
+    lock(&core.refused).clear();
     core.set_rate(None);
     core.reach().iter().for_each(free);
 }

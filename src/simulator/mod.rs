@@ -252,6 +252,12 @@ impl Simulator {
         inject::inject(&self.core, &fault.into())
     }
 
+    /// Answers all new connections from an address with this status and a page, as Cloudflare does, until the faults are
+    /// cleared. Open connections go on. With TLS, all clients have the simulator's own address.
+    pub fn refuse_address(&self, address: std::net::IpAddr, status: u16) {
+        lock(&self.core.refused).insert(address, status);
+    }
+
     /// Ends all faults, and lets stalled connections continue.
     pub fn clear_faults(&self) {
         inject::clear(&self.core);

@@ -10,6 +10,7 @@ use hyper::{
 };
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use tokio::{
+    io::{self, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
     sync::Semaphore,
     time::{Instant, sleep, timeout},
@@ -78,6 +79,11 @@ async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, router: Router) {
         let _ = stream.set_zero_linger();
         return;
     }
+    let Ok(from) = stream.peer_addr() else { return };
+    let refusal = lock(&core.refused).get(&from.ip()).copied();
+    if let Some(status) = refusal.filter(|_| !is_control) {
+        return drop(timeout(HEAD_TIMEOUT, refuse(stream, status)).await);
+    }
     let (place, query) = path.split_once('?').unwrap_or((&path, ""));
     if upgrade && !is_control {
         let resume = core.options.resume_path.trim_matches('/');
@@ -89,7 +95,6 @@ async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, router: Router) {
     // No keep-alive by default: only the first request of a connection is checked for an upgrade, and some libraries would reuse
     // the connection for one.
     let keeps_alive = lock(&core.rest.gate).limits().is_some_and(|limits| limits.keeps_alive);
-    let Ok(from) = stream.peer_addr() else { return };
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(from.ip());
@@ -105,6 +110,16 @@ async fn serve(core: Arc<SimulatorCore>, stream: TcpStream, router: Router) {
         () = core.cut.notified(), if !is_control => {}
         () = core.stopped() => {}
     }
+}
+
+/// Answers as Cloudflare does, without a header of Discord's API.
+async fn refuse(mut stream: TcpStream, status: u16) -> io::Result<u64> {
+    let page = "<!DOCTYPE html><title>Access denied</title>";
+    let head = "content-type: text/html\r\nconnection: close";
+    stream.write_all(format!("HTTP/1.1 {status} \r\n{head}\r\n\r\n{page}").as_bytes()).await?;
+    stream.shutdown().await?;
+    // Closing with unread bytes would reset the connection.
+    io::copy(&mut stream, &mut io::sink()).await
 }
 
 /// Waits for the head of a request or the start of TLS, and leaves it in the stream.

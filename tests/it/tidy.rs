@@ -123,7 +123,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("indicatif", &["cli"]),
     ("comfy_table", &["cli"]),
     ("axum", &["http", "simulator"]),
-    ("tokio_websockets", &["simulator", "gateway", "consumer", "proxy"]),
+    ("tokio_websockets", &["simulator", "gateway", "consumer", "proxy", "paths"]),
     ("toml", &["config", "simulator"]),
     ("metrics_exporter_prometheus", &["telemetry"]),
     ("metrics_process", &["telemetry"]),

@@ -1,4 +1,4 @@
-//! Asks one of Discord's hosts for any answer. The request has no token, and is for no route of the API.
+//! Asks one of Discord's hosts for any answer but a refusal. The request has no token, and is for no route of the API.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use url::Url;
 
 use crate::discord::gateway::dial;
 
-/// The answer does not matter, so the host need not have this file.
+/// A 404 is an answer too, so the host need not have this file.
 const PATH: &str = "/robots.txt";
 
 /// Long enough for a slow name server. The connection is kept, so the next probe is fast.
@@ -18,6 +18,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) struct Probe {
     client: Client,
     url: Url,
+    /// The WebSocket's URL, if the host is a gateway.
+    gateway: Option<Url>,
 }
 
 impl Probe {
@@ -28,7 +30,9 @@ impl Probe {
         url.set_query(None);
         let client =
             dial::client_for(host).build().expect("the roots were checked when they were read");
-        Self { client, url }
+        let mut gateway = host.clone();
+        gateway.set_query(Some("v=10&encoding=json"));
+        Self { client, url, gateway: host.scheme().starts_with("ws").then_some(gateway) }
     }
 
     pub(crate) async fn is_answered(&self) -> bool {
@@ -42,7 +46,58 @@ impl Probe {
             return matches!(hello, Some(crate::base::hooks::DiscordFrame::Text(_)));
         }
         let answer = self.client.head(self.url.clone()).send().await;
-        // Discord's proxy answers from 502 on if it does not reach Discord.
-        answer.is_ok_and(|answer| answer.status().as_u16() < 502)
+        match (answer.map(|answer| answer.status().as_u16()), &self.gateway) {
+            // A gateway may refuse just this file.
+            (Ok(403 | 429), Some(gateway)) => dial::websocket(gateway).await.is_ok(),
+            // Discord's proxy refuses this machine, or does not reach Discord.
+            (Ok(403 | 429 | 502..) | Err(_), _) => false,
+            (Ok(_), _) => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// Probes a host that answers with this status, except for the WebSockets that it `upgrades`.
+    async fn is_answered(scheme: &str, status: u16, upgrades: bool) -> bool {
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("{scheme}://{}", listener.local_addr().unwrap());
+        let serve = async {
+            loop {
+                let (mut stream, mut head) = (listener.accept().await.unwrap().0, [0; 1_024]);
+                stream.peek(&mut head).await.unwrap();
+                if upgrades && head.starts_with(b"GET") {
+                    tokio_websockets::ServerBuilder::new().accept(stream).await.unwrap();
+                    continue;
+                }
+                assert!(stream.read(&mut head).await.unwrap() > 0);
+                let answer = format!("HTTP/1.1 {status} \r\ncontent-length: 0\r\n\r\n");
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            }
+        };
+        let probe = Probe::new(&url.parse().unwrap());
+        tokio::select! {
+            () = serve => unreachable!(),
+            is_answered = probe.ask() => is_answered,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_no_answer_unless_the_gateway_still_takes_websockets() {
+        for (status, expected) in
+            [(200, true), (404, true), (403, false), (429, false), (502, false)]
+        {
+            assert_eq!(is_answered("http", status, false).await, expected, "{status}");
+            assert_eq!(is_answered("ws", status, false).await, expected, "{status}");
+        }
+        assert!(is_answered("ws", 403, true).await);
     }
 }

@@ -168,6 +168,11 @@ impl DiscordPath {
         self.evidence.send_modify(|it| it.heard = Some(Instant::now()));
     }
 
+    /// Notes that no shard is connected. Earlier traffic then no longer outweighs the probes.
+    pub(crate) fn note_disconnected(&self) {
+        self.evidence.send_modify(|it| it.heard = it.heard.filter(|_| it.missed < MISSED_MAX));
+    }
+
     /// Sets whether the host is lost for all nodes.
     pub(crate) fn set_outage(&self, is_outage: bool) {
         self.evidence.send_modify(|it| it.is_outage = is_outage);
@@ -289,5 +294,17 @@ mod tests {
         evidence.answer(now);
         assert_eq!(evidence.detail(now), GatewayDetail::default());
         assert_eq!(evidence.detail(now + PROBE_LOST_EVERY).heard_ms_ago, Some(5_000));
+    }
+
+    #[test]
+    fn a_refused_node_has_lost_the_host_when_its_last_connection_ends() {
+        let path = DiscordPath::default();
+        (0..MISSED_MAX).for_each(|_| path.evidence.send_modify(|it| it.miss(Instant::now())));
+        path.note_traffic();
+        assert_eq!(path.reach(), Reach::Doubted);
+
+        path.note_disconnected();
+
+        assert_eq!(path.reach(), Reach::Lost);
     }
 }

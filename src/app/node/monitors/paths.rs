@@ -136,14 +136,19 @@ impl PathMonitor {
     /// result, and probes only to explain why a shard fails to connect.
     fn watch_shards(&self, before: &Received, has_peers: bool) -> Received {
         let (mut now, mut is_wanted, mut alarm) = (Received::new(), false, None);
+        let mut is_connected = false;
         for (id, shard) in self.registry.running() {
             let phase = shard.status.borrow().phase;
+            is_connected |= matches!(phase, ConnectionPhase::Connected | ConnectionPhase::Behind);
             is_wanted |= has_peers || matches!(phase, ConnectionPhase::BackingOff { .. });
             alarm = alarm.max(shard.received.alarm().filter(|_| has_peers));
             now.insert(id, (shard.received.sequence(), shard.received.heartbeats()));
         }
         let has_traffic = now.iter().any(|(id, now)| before.get(id).is_some_and(|it| now > it));
         self.paths.gateway.set_urgent(!has_traffic && alarm == Some(ConnectionAlarm::Broken));
+        if !is_connected {
+            self.paths.gateway.note_disconnected();
+        }
         if has_traffic {
             self.paths.gateway.note_traffic();
         } else if alarm.is_some() {

@@ -69,7 +69,7 @@ pub(crate) fn way_to(url: &Url) -> String {
 }
 
 /// Connects to a gateway, and returns the stream after the WebSocket handshake. The error is for the operator.
-pub(super) async fn websocket(url: &Url) -> Result<Upgraded, String> {
+pub(crate) async fn websocket(url: &Url) -> Result<Upgraded, String> {
     /// Without and with TLS. All shards share them, because a client holds the roots.
     static CLIENTS: [OnceLock<Client>; 2] = [const { OnceLock::new() }; 2];
     let client =
