@@ -166,6 +166,7 @@ async fn the_bot_answers_after_a_restart_of_its_node_a_crash_and_a_power_cut() {
     machines.suffer(&[(0, Restart(first))]).await;
     machines.are_whole().await;
     let second = machines.places(0).await[0];
+    until("the bot says that it is ready", async || !machines.bots(second).is_empty()).await;
     machines.suffer(&[(0, BotCrashes), (1, PowerOff(second)), (5, Return(second))]).await;
 
     machines.are_whole().await;

@@ -11,7 +11,7 @@ use tokio::{process::Command, task::JoinHandle, time::Instant};
 use super::{Machines, network};
 use crate::{DEADLINE, binary::send_signal, until, until_within};
 
-/// What happens to the bot, or to a machine with this index.
+/// What happens to the bot's processes that have printed `ready`, or to a machine with this index.
 #[derive(Clone, Copy, Debug)]
 pub enum Trouble {
     /// The event loop of each process of the bot blocks for good.
