@@ -77,5 +77,9 @@ async fn the_token_goes_to_no_other_host() {
     fleet.survives(Fault::Reset { when: When::Now }).await;
 
     fleet.settle().await;
-    assert!(futures_util::FutureExt::now_or_never(listener.accept()).is_none());
+    // After a stream's plain end, twilight begins a connection of its own before it can be dropped. It must stay empty.
+    while let Some(accepted) = futures_util::FutureExt::now_or_never(listener.accept()) {
+        let read = tokio::io::AsyncReadExt::read(&mut accepted.unwrap().0, &mut [0]).await;
+        assert_eq!(read.unwrap_or(0), 0, "the other host has got a request");
+    }
 }
