@@ -6,7 +6,7 @@ use super::*;
 
 /// Gives the bot on a machine a habit of `tests/libraries/answers.mjs`.
 fn give(machines: &Machines, nth: usize, habit: &str, seconds: &str) {
-    fs::write(machines.folder(nth).join(habit), seconds).unwrap();
+    fs::write(machines.folder(nth).join(habit), seconds).expect("a file");
 }
 
 async fn a_bot_that_hangs_is_restarted_and_loses_nothing(library: Library, flags: &str) {
@@ -160,7 +160,7 @@ async fn a_new_deploy_replaces_one_that_hangs(order: &str) {
 
     machines.succeed(2, "apolo deploy");
 
-    let first = first.unwrap().wait_with_output().unwrap();
+    let first = first.expect("it starts").wait_with_output().expect("it ends");
     assert_eq!(first.status.code(), Some(1));
     assert!(said(&first).contains("a newer deploy"), "{}", said(&first));
     assert_eq!(machines.bots(at), machines.reported(at, "ready ")[1..]);

@@ -140,7 +140,7 @@ async fn the_members_stay_right_while_they_change_and_while_the_node_restarts() 
         assert!(discords.iter().all(|(id, member)| known[id] == *member));
 
         bot.close().await;
-        beside = beside.restart().await;
+        beside = Box::pin(beside.restart()).await;
         bot = beside.bot().await;
     }
 
