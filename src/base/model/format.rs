@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// Format 5 includes everything up to the restore of a backup. Format 6 adds the format itself, and
 /// [`Command::RaiseFormat`]. Format 7 adds the job queue, format 8 the claims of the bot's processes, format 9
-/// resharding, and format 10 leases from the voters.
+/// resharding, format 10 leases from the voters, and format 11 what hosts know about the bot.
 ///
 /// [`Command::RaiseFormat`]: crate::state::Command::RaiseFormat
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ impl Format {
     /// The format of a new cluster, and of a node that does not report any.
     pub const MIN: Self = Self(5);
     /// The newest format that this version can read.
-    pub const MAX: Self = Self::VOTER_LEASES;
+    pub const MAX: Self = Self(11);
     /// The first format with a job queue.
     pub const JOBS: Self = Self(7);
     /// The first format with claims, which the cluster's gateway needs.

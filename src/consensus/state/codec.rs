@@ -141,7 +141,7 @@ const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
         end
     };
     let has = match version {
-        10 => END.len(),
+        10 | 11 => END.len(),
         9 => 33,
         8 => 27,
         7 => 21,
