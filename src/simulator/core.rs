@@ -31,7 +31,7 @@ use super::{
     shard::{ShardState, SimulatedShard},
     truth::{ConnectionEnd, ConnectionTruth, SessionEnd, Truth},
     wire::Valve,
-    world::{ShardWorld, WorldOptions},
+    world::{GuildScale, ShardWorld, WorldOptions},
     writer::Order,
 };
 use crate::base::model::{
@@ -49,6 +49,7 @@ pub(super) struct SimulatorCore {
     pub edge: Edge,
     pub recommended_shards: AtomicU32,
     pub replay_ready: AtomicBool,
+    pub has_real_sizes: AtomicBool,
     pub ledger: Mutex<IdentifyRecords>,
     pub armed: Mutex<Armed>,
     /// The status that each refused address gets.
@@ -110,6 +111,7 @@ impl SimulatorCore {
             edge,
             recommended_shards: AtomicU32::new(options.recommended_shards.get()),
             replay_ready: AtomicBool::new(options.replay_ready),
+            has_real_sizes: AtomicBool::new(false),
             ledger: Mutex::new(ledger),
             armed: Mutex::default(),
             refused: Mutex::default(),
@@ -250,7 +252,9 @@ impl SimulatorCore {
         let options = WorldOptions { seed: self.options.seed, guilds: self.options.guilds, total };
         let mut world = ShardWorld::new(&options, id);
         if self.options.tiny_guilds {
-            world.make_guilds_tiny();
+            world.set_scale(GuildScale::Tiny);
+        } else if self.has_real_sizes.load(Ordering::Relaxed) {
+            world.set_scale(GuildScale::Real);
         }
         self.chat.prepare(&mut world);
         let part = Arc::new(WorldPart::new(id, total, world));

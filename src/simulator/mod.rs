@@ -154,6 +154,12 @@ impl Simulator {
         self.core.gateway_url()
     }
 
+    /// Gives the guilds the sizes of a large bot's: a GUILD_CREATE then has 25 kB on average, 11 kB at the median, and
+    /// 128 kB at p99. Call this before the first IDENTIFY. [`Options::tiny_guilds`] goes first.
+    pub fn use_real_sizes(&self) {
+        self.core.has_real_sizes.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Everything that has happened so far.
     #[must_use]
     pub fn truth(&self) -> Truth {

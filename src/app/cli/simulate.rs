@@ -69,6 +69,9 @@ pub(super) struct Arguments {
     /// Make all guilds as small as a new one, about 3 kB
     #[arg(long)]
     tiny_guilds: bool,
+    /// Give the guilds the sizes of a large bot's: 25 kB on average, and 128 kB at p99
+    #[arg(long, conflicts_with = "tiny_guilds")]
+    real_sizes: bool,
     /// Give READY the sequence number 0, as Spacebar does
     #[arg(long)]
     ready_at_zero: bool,
@@ -135,6 +138,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let edge = EdgeOptions { name: arguments.host_name.clone(), tls: arguments.tls.is_some() };
     let simulator =
         Simulator::start_behind(edge, options(&arguments)?).await.map_err(not_started)?;
+    if arguments.real_sizes {
+        simulator.use_real_sizes();
+    }
     let certificate = arguments.tls.as_deref().zip(simulator.certificate());
     let _published = certificate.map(|(path, pem)| publish(path, pem)).transpose()?;
     if let Some(scenario) = scenario {

@@ -3,8 +3,13 @@
 use serde_json::{Value, json};
 
 use super::{
-    GuildView, edits::EditedList, event::WorldEvent, lookup::id_of, payload::Arrival,
-    profile::Guild, shard_world::ShardWorld,
+    GuildView,
+    edits::EditedList,
+    event::WorldEvent,
+    lookup::id_of,
+    payload::Arrival,
+    profile::{Guild, GuildScale},
+    shard_world::ShardWorld,
 };
 use crate::base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, UnixMillis, shard_for_guild};
 
@@ -33,7 +38,7 @@ impl ShardWorld {
         if self.has_guild(HOME) || shard_for_guild(HOME, total) != shard || is_full {
             return None;
         }
-        let mut guild = Guild { is_tiny: true, ..Guild::new(HOME, MEMBERS) };
+        let mut guild = Guild { scale: GuildScale::Tiny, ..Guild::new(HOME, MEMBERS) };
         let view = GuildView { presences: true, ..GuildView::default() };
         let drawn = self.render_guild(&guild, Some(Arrival::Joined), view);
         let drawn: Value = serde_json::from_str(&drawn.data).ok()?;

@@ -47,7 +47,7 @@ macro_rules! lists {
     };
 }
 
-// The numbers are the maximum lengths. Each is larger than what the largest guild begins with.
+// The numbers are the maximum lengths. A list that begins with more does not grow.
 lists! {
     Channel channels 100;
     Role roles 80;

@@ -58,6 +58,7 @@ pub(super) use payload::{
     interaction::{place_of_token, token_of},
     option_type,
 };
+pub(super) use profile::GuildScale;
 pub use profile::{Guild, bot_id};
 pub use shard_world::ShardWorld;
 pub use snowflake::snowflakes;

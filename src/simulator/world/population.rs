@@ -5,7 +5,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::{
     WorldOptions,
     home::HOME,
-    profile::Guild,
+    profile::{Guild, GuildScale},
     snowflake::{Random, guild_of_shard, scramble},
 };
 use crate::base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, ShardId, ShardTotal};
@@ -106,9 +106,9 @@ impl Population {
         }
     }
 
-    /// Replaces each guild with a tiny one.
-    pub(super) fn make_tiny(&mut self) {
-        self.guilds = self.guilds.iter().map(Guild::tiny).collect();
+    /// Replaces each guild with one of this scale.
+    pub(super) fn set_scale(&mut self, scale: GuildScale) {
+        self.guilds = self.guilds.iter().map(|guild| guild.with_scale(scale)).collect();
         self.count_up();
     }
 

@@ -19,10 +19,20 @@ pub struct Guild {
     pub(super) size: u32,
     /// Whether it is in an outage.
     pub unavailable: bool,
-    /// Whether it began like a new guild: with a few members, two roles and [`TINY_CHANNELS`].
-    pub(super) is_tiny: bool,
+    pub(super) scale: GuildScale,
     /// What events have changed. `None` for most guilds.
     pub(super) changes: Option<Arc<Changes>>,
+}
+
+/// How many channels, roles and other things a guild begins with.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(in crate::simulator) enum GuildScale {
+    /// Like a new guild: a few members, two roles and [`TINY_CHANNELS`].
+    Tiny,
+    /// A GUILD_CREATE has 15 kB on average, and 43 kB at p99.
+    Usual,
+    /// A GUILD_CREATE has 25 kB on average, 11 kB at the median, and 128 kB at p99.
+    Real,
 }
 
 /// The things that are derived from a guild's id. Each kind uses different random numbers.
@@ -64,12 +74,18 @@ const USERS: u32 = 1 << 24;
 impl Guild {
     /// A guild in its first state.
     pub(super) const fn new(id: GuildId, size: u32) -> Self {
-        Self { id, members: size, size, unavailable: false, is_tiny: false, changes: None }
+        let scale = GuildScale::Usual;
+        Self { id, members: size, size, unavailable: false, scale, changes: None }
     }
 
-    /// A tiny guild with the same id, in its first state. It has 2 to 5 members.
-    pub(super) fn tiny(&self) -> Self {
-        Self { is_tiny: true, ..Self::new(self.id, 2 + self.size % 4) }
+    /// A guild with the same id, in its first state. A tiny one has 2 to 5 members.
+    pub(super) fn with_scale(&self, scale: GuildScale) -> Self {
+        let size = if scale == GuildScale::Tiny { 2 + self.size % 4 } else { self.size };
+        Self { scale, ..Self::new(self.id, size) }
+    }
+
+    fn is_tiny(&self) -> bool {
+        self.scale == GuildScale::Tiny
     }
 
     /// The random number for the `n`th thing of this kind.
@@ -94,22 +110,28 @@ impl Guild {
         time_of(self.facet_id(Facet::Member, u32::MAX))
     }
 
-    /// A number that grows with the logarithm of the guild's size: `few` for the smallest guild, and `many` for one
-    /// with a million members.
+    /// A number that grows with the guild's size: `few` for the smallest guild, and `many` for a usual one with a
+    /// million members.
     fn scaled(&self, few: u32, many: u32) -> u32 {
-        let decades = f64::from(self.size).log10() / 6.0;
+        let size = f64::from(self.size);
+        let share = match self.scale {
+            GuildScale::Tiny => 0.0,
+            GuildScale::Usual => (size.log10() / 6.0).powi(2),
+            // This curve is fitted to the sizes of `GuildScale::Real`.
+            GuildScale::Real => 1.35 / (1.0 + (750.0 / size).powf(1.2)),
+        };
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
-            reason = "between 0 and `many`"
+            reason = "between 0 and twice `many`"
         )]
-        let more = (f64::from(many - few) * decades.powi(2)) as u32;
-        if self.is_tiny { few } else { few + more }
+        let more = (f64::from(many - few) * share) as u32;
+        few + more
     }
 
     /// The numbers of the channels that it begins with, including categories.
     pub(super) fn channel_numbers(&self) -> impl Iterator<Item = u32> {
-        (0..self.channels()).filter(|n| !self.is_tiny || TINY_CHANNELS.contains(n))
+        (0..self.channels()).filter(|n| !self.is_tiny() || TINY_CHANNELS.contains(n))
     }
 
     /// The end of [`Self::channel_numbers`].
@@ -119,7 +141,7 @@ impl Guild {
 
     /// The number of roles that it begins with, including `@everyone`.
     pub(super) fn roles(&self) -> u32 {
-        if self.is_tiny { 2 } else { self.scaled(4, 60) }
+        if self.is_tiny() { 2 } else { self.scaled(4, 60) }
     }
 
     /// The number of roles that are never deleted, because members have them and channels refer to them. They are the
@@ -192,7 +214,7 @@ impl Guild {
         // The product of two uniform random numbers is more often small, so the first groups get most of the traffic.
         let groups = u64::from(self.channels() / CHANNEL_GROUP).max(1);
         let group = ((pick & 0xffff) * ((pick >> 16) & 0xffff) * groups) >> 32;
-        let within = if self.is_tiny { 1 } else { 1 + (pick >> 32) % 4 };
+        let within = if self.is_tiny() { 1 } else { 1 + (pick >> 32) % 4 };
         u32::try_from(group).unwrap_or(0) * CHANNEL_GROUP + u32::try_from(within).unwrap_or(1)
     }
 

@@ -14,7 +14,7 @@ use super::{
     members::{self, MembersQuery},
     payload::{self, Arrival, GuildView, Scene, guild},
     population::{Population, draw_guild},
-    profile::{Guild, bot_id},
+    profile::{Guild, GuildScale, bot_id},
     recent::{Recent, SentMessage},
     snowflake::{Mint, Random, scramble},
     write::Json,
@@ -36,8 +36,8 @@ pub struct ShardWorld {
     commands: Arc<[Value]>,
     /// Whether users make up interactions while the bot has registered no command.
     invents: bool,
-    /// Whether the guilds that the bot joins are tiny.
-    has_tiny_guilds: bool,
+    /// The scale of the guilds that the bot joins.
+    scale: GuildScale,
     /// Whether new messages forward others.
     pub(in crate::simulator) forwards: bool,
     joins: u64,
@@ -61,17 +61,17 @@ impl ShardWorld {
             mix: Mix::new(shard == ShardId(0), u64::MAX),
             commands: Arc::default(),
             invents: true,
-            has_tiny_guilds: false,
+            scale: GuildScale::Usual,
             forwards: false,
             joins: 0,
             leaves: 0,
         }
     }
 
-    /// Makes all guilds tiny, also those that the bot joins later. Call this before the first event.
-    pub(in crate::simulator) fn make_guilds_tiny(&mut self) {
-        self.has_tiny_guilds = true;
-        self.population.make_tiny();
+    /// Sets the scale of all guilds, also of those that the bot joins later. Call this before the first event.
+    pub(in crate::simulator) fn set_scale(&mut self, scale: GuildScale) {
+        self.scale = scale;
+        self.population.set_scale(scale);
     }
 
     /// The ids of the bot's guilds in ascending order, including guilds in an outage.
@@ -376,8 +376,8 @@ impl ShardWorld {
     }
 
     pub(super) fn join(&mut self, mut guild: Guild, now: UnixMillis) -> WorldEvent {
-        if self.has_tiny_guilds && !guild.is_tiny {
-            guild = guild.tiny();
+        if self.scale != GuildScale::Usual && guild.scale == GuildScale::Usual {
+            guild = guild.with_scale(self.scale);
         }
         guild.set_joined(now);
         let event = self.render_guild(&guild, Some(Arrival::Joined), GuildView::default());

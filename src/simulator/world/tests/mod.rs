@@ -32,3 +32,21 @@ fn decode(event: &WorldEvent) -> Result<DispatchEvent, String> {
 fn json(event: &WorldEvent) -> Value {
     serde_json::from_str(&event.data).unwrap_or_else(|error| panic!("{error}: {}", event.data))
 }
+
+#[test]
+fn guilds_of_real_sizes_have_a_long_tail_and_can_be_decoded() {
+    let mut world = world(1, 2_000);
+    world.set_scale(super::GuildScale::Real);
+
+    let sizes = (0..world.guild_count()).map(|nth| world.guild_create(nth).data.len() / 1_000);
+    let mut sizes_kb: Vec<_> = sizes.collect();
+    sizes_kb.sort_unstable();
+
+    let count = sizes_kb.len();
+    let found =
+        [sizes_kb.iter().sum::<usize>() / count, sizes_kb[count / 2], sizes_kb[count * 99 / 100]];
+    assert!(matches!(found, [22..=27, 9..=12, 118..=138]), "mean, median and p99: {found:?}");
+    for nth in 0..100 {
+        decode(&world.guild_create(nth)).unwrap();
+    }
+}
