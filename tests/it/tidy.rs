@@ -41,7 +41,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("guilds", "model vital"),
     ("simulator", "model system"),
     ("jobs", "model vital state raft lease batcher kv"),
-    ("lookup", "model codec state guilds ipc"),
+    ("lookup", "model codec state gateway guilds ipc"),
     ("bot", "model state gateway guilds ipc lookup kv jobs lease"),
     ("standby", "model vital codec state guilds transport"),
     ("backlog", "model state gateway guilds bot"),

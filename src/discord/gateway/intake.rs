@@ -106,7 +106,7 @@ impl GatewayConnection<'_> {
         self.dispatched_at = self.now;
         let kind = name.as_ref().and_then(EventName::kind);
         if kind == Some(EventType::InteractionCreate) {
-            self.core.interactions.received(&json);
+            self.core.interactions.received(&json, self.stage != ConnectionStage::Resuming);
         }
         let (sequence, json) = match sequence {
             // READY decides how its session is numbered.

@@ -35,6 +35,7 @@ mod between_connections;
 mod bridge;
 #[cfg(feature = "cli")]
 pub(crate) mod checkup;
+mod clock;
 mod connection;
 mod control;
 pub(crate) mod dial;
@@ -68,6 +69,7 @@ mod turns;
 #[cfg(simulation)]
 mod twin;
 
+pub(crate) use clock::DiscordClock;
 pub use control::{
     COMMAND_BYTES_MAX, COMMANDS_WAITING_MAX, CommandError, Commands, ReplayRequests,
 };

@@ -11,7 +11,7 @@ use tokio::{
 };
 use url::Url;
 
-use super::{dial, retry_after::retry_after};
+use super::{DiscordClock, dial, retry_after::retry_after};
 use crate::base::log::warn;
 use crate::base::model::{ApplicationId, Token, UnixMillis};
 
@@ -159,6 +159,7 @@ pub struct DiscordRest {
     limits: RestLimits,
     /// When the next request may be sent after a failure.
     free_at: Mutex<Option<Instant>>,
+    clock: DiscordClock,
 }
 
 /// A failed attempt.
@@ -192,7 +193,13 @@ impl DiscordRest {
         }
         let client =
             dial::client_for(base).timeout(limits.deadline).build().map_err(|_| RestError::Base)?;
-        Ok(Self { client, base: base.clone(), token, limits, free_at: Mutex::new(None) })
+        let (free_at, clock) = (Mutex::new(None), DiscordClock::default());
+        Ok(Self { client, base: base.clone(), token, limits, free_at, clock })
+    }
+
+    /// Lets the answers set this clock.
+    pub(crate) fn setting(self, clock: DiscordClock) -> Self {
+        Self { clock, ..self }
     }
 
     /// Asks for the gateway's URL, the recommended number of shards, and the limit on identifies.
@@ -282,6 +289,7 @@ impl DiscordRest {
             };
             return Err(RestRefusal { error, retry_after });
         }
+        self.clock.observe_answer(answer.headers(), Instant::now());
         let body = read(path, answer).await?;
         serde_json::from_slice(&body).map_err(|_| malformed.into())
     }

@@ -29,7 +29,7 @@ pub(super) fn retry_after(headers: &HeaderMap, now: UnixMillis) -> Duration {
     wait.min(RETRY_AFTER_MAX)
 }
 
-fn http_date(text: &str) -> Option<UnixMillis> {
+pub(super) fn http_date(text: &str) -> Option<UnixMillis> {
     let date = jiff::fmt::rfc2822::parse(text).ok()?;
     u64::try_from(date.timestamp().as_millisecond()).ok().map(UnixMillis)
 }

@@ -97,9 +97,9 @@ impl RestLimiter {
         let _set_once = self.0.application.set(application);
     }
 
-    /// Begins a request.
-    pub(crate) fn call(&self, request: RestRequest<'_>) -> RestCall {
-        let route = RestRoute::of(request, self.0.application.get().copied(), UnixMillis::now());
+    /// Begins a request. `now` is Discord's time.
+    pub(crate) fn call(&self, now: UnixMillis, request: RestRequest<'_>) -> RestCall {
+        let route = RestRoute::of(request, self.0.application.get().copied(), now);
         RestCall::new(self.clone(), route)
     }
 

@@ -74,13 +74,16 @@ impl Cluster {
     /// Posts to a path through a node. Also returns how long the request has waited.
     async fn post(&self, node: usize, path: &str) -> (Answer, Duration) {
         let (segments, began) = (Vec::from_iter(path.split('/')), Instant::now());
-        let mut call = self.nodes[node].call(RestRequest {
-            method: &Method::POST,
-            segments: &segments,
-            query: "",
-            body: Some(b""),
-            caller: Some(Caller::Bot),
-        });
+        let mut call = self.nodes[node].call(
+            UnixMillis::now(),
+            RestRequest {
+                method: &Method::POST,
+                segments: &segments,
+                query: "",
+                body: Some(b""),
+                caller: Some(Caller::Bot),
+            },
+        );
         if let Err(refusal) = call.wait_for_permit().await {
             call.refused(refusal);
             return (Err(refusal.reason), began.elapsed());

@@ -43,8 +43,9 @@ pub use list::{GuildPage, ListedGuild, PAGE_MAX};
 #[cfg(any(test, fuzzing))]
 pub(crate) use wire::fuzz;
 
-use crate::base::model::{Format, GuildId, ShardId, UnixMillis, shard_for_guild};
+use crate::base::model::{Format, GuildId, ShardId, shard_for_guild};
 use crate::consensus::state::State;
+use crate::discord::gateway::DiscordClock;
 use crate::discord::guilds::GuildReader;
 use crate::services::ipc::{self, Ipc, IpcError, Plane, RequestOptions, Residents, Target};
 use error::unavailable;
@@ -88,6 +89,7 @@ struct LookupParts {
     residents: Arc<dyn Residents>,
     discord: Weak<DiscordReader>,
     pace: Pace,
+    clock: DiscordClock,
 }
 
 impl fmt::Debug for GuildLookup {
@@ -102,6 +104,7 @@ impl GuildLookup {
         options: ipc::Options,
         copies: impl Fn(ShardId) -> Option<GuildReader> + Send + Sync + 'static,
         discord: Weak<DiscordReader>,
+        clock: DiscordClock,
     ) -> Self {
         owner::serve(&options, copies);
         Self(Arc::new(LookupParts {
@@ -110,6 +113,7 @@ impl GuildLookup {
             ipc: Ipc::on(Plane::Guilds, options),
             discord,
             pace: Pace::of_this_machine(),
+            clock,
         }))
     }
 
@@ -187,7 +191,7 @@ impl GuildLookup {
     ) -> Result<Permissions, LookupError> {
         let found = try_join(self.available_guild(guild), self.find_member(guild, user)).await;
         counted(found.and_then(|(guild, member)| {
-            permissions::of(&typed(&guild)?, &typed(&member)?, channel, UnixMillis::now())
+            permissions::of(&typed(&guild)?, &typed(&member)?, channel, self.0.clock.now())
         }))
     }
 

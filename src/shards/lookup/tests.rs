@@ -10,7 +10,7 @@ use twilight_model::{gateway::Intents, guild::Permissions as P};
 use super::*;
 use crate::base::model::{
     ApplicationId, BootEpoch, Checkpoint, ClusterId, Epoch, LogIndex, NodeId, Sequence, Session,
-    SessionId, SessionNumber, ShardTotal,
+    SessionId, SessionNumber, ShardTotal, UnixMillis,
 };
 use crate::consensus::state::{
     ClusterConfig, Command, GuildCountReport, GuildSize, Outcome, ShardMove,
@@ -90,8 +90,12 @@ impl World {
             states: watch::channel(Arc::new(state)).1,
             transport: None,
         };
-        let lookup =
-            GuildLookup::new(options, move |_| Some(reader.clone()), Arc::downgrade(&discord));
+        let lookup = GuildLookup::new(
+            options,
+            move |_| Some(reader.clone()),
+            Arc::downgrade(&discord),
+            DiscordClock::default(),
+        );
         let mut world = Self { lookup, copy, node, _kept: (discord, directory) };
         world.copy.begin_session(&SessionId("a".to_owned()));
         world.take("READY", 1, &json!({ "user": { "id": "1" }, "guilds": [{ "id": "5" }] }));

@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path};
 
-use apolo::model::UnixMillis;
-use harness::{nodes::Nodes, said, until};
+use apolo::{model::UnixMillis, simulator::world::EventKind};
+use harness::{discord::happen, nodes::Nodes, process::Process, said, until};
 
 use super::{prepare, says};
 
@@ -108,4 +108,70 @@ async fn a_voter_whose_clock_is_an_hour_ahead_starts_no_job_early() {
     until("the leader has looked at both", async || has("waiting", "overdue")).await;
 
     assert!(has("delayed", "upcoming"));
+}
+
+/// Causes a command in each guild, and waits until the process has them all.
+async fn gets_commands(nodes: &Nodes, process: &Process, case: &str) {
+    let guilds = nodes.guilds();
+    let all = process.count("INTERACTION_CREATE") + guilds.len();
+    guilds.iter().for_each(|it| drop(happen(&nodes.discord, *it, EventKind::InteractionCreate)));
+    process.until(case, |got| got.count("INTERACTION_CREATE") >= all).await;
+}
+
+/// Starts nodes that only the test sends events to. The last one has this clock.
+async fn start_quiet(library: &str, count: usize, ahead: &str) -> Nodes {
+    let options = harness::discord::small_bot(3, 0.0);
+    let shards = options.recommended_shards;
+    let discord = apolo::simulator::Simulator::start(options).await.expect("it starts");
+    let program = Path::new(env!("CARGO_BIN_EXE_apolo"));
+    let mut nodes = Nodes::prepare(program, discord, shards, count).expect("a directory");
+    nodes.settings.push(harness::nodes::PATIENT.to_owned());
+    for nth in 0..count {
+        start(&mut nodes, library, nth, if nth + 1 == count { ahead } else { "+0" });
+    }
+    nodes.are_whole().await;
+    nodes
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_arrives_at_a_node_of_three_whose_clock_is_wrong_and_jumps() {
+    let Some(library) = library() else { return };
+    let nodes = start_quiet(library, 3, "+120").await;
+    let process = Process::start(nodes.gateway(2), [0, 1]).await;
+
+    gets_commands(&nodes, &process, "commands while the clock is ahead").await;
+
+    for (ahead, shown) in [("-3h", "3 h behind"), ("+3h", "3 h ahead")] {
+        set_clock(&nodes, 2, ahead);
+        says(&nodes, 2, shown).await;
+        gets_commands(&nodes, &process, shown).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_arrives_at_the_per_node_port_while_the_clock_is_ahead() {
+    let Some(library) = library() else { return };
+    let nodes = start_quiet(library, 1, "+120").await;
+
+    let process = Process::start(nodes.addresses[0].per_node, [0, 1]).await;
+
+    gets_commands(&nodes, &process, "the commands").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_clock_is_behind_passes_on_no_old_command_that_discord_replays() {
+    let Some(library) = library() else { return };
+    let mut nodes = start_quiet(library, 1, "-120").await;
+    let guild = nodes.guilds()[0];
+    nodes.stop(0).await;
+    happen(&nodes.discord, guild, EventKind::InteractionCreate);
+    let made = UnixMillis::now();
+    until("it is too old", async || UnixMillis::now().since(made).as_secs() >= 5).await;
+
+    start(&mut nodes, library, 0, "-120");
+    let process = Process::start(nodes.gateway(0), [0, 1]).await;
+    let last = happen(&nodes.discord, guild, EventKind::MessageCreate);
+    process.until("a later event", |got| got.messages.contains(&last)).await;
+
+    assert_eq!(process.count("INTERACTION_CREATE"), 0);
 }

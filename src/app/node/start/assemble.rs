@@ -428,6 +428,7 @@ impl Parts {
             states,
             member.me,
             self.token.clone(),
+            self.endpoints.rest.interactions.clock().clone(),
         );
         self.endpoints.open(gateway, per_node.with_presence(presence));
     }

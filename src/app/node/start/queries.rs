@@ -34,10 +34,11 @@ impl Queries {
         let discord =
             Arc::new(discord.expect("the node has accepted this URL earlier in its start"));
         let options = || ipc_options(member, registry, Handlers::default());
+        let clock = parts.endpoints.rest.interactions.clock().clone();
         let shards = registry.clone();
         let copies = move |shard| shards.guilds(shard);
         Self {
-            lookup: GuildLookup::new(options(), copies, Arc::downgrade(&discord)),
+            lookup: GuildLookup::new(options(), copies, Arc::downgrade(&discord), clock),
             messages: BotMessages::new(options(), member.lease.clone()),
             _discord: discord,
         }

@@ -29,7 +29,8 @@ pub(in crate::app::node) async fn start(
     let candidates = candidates(&options.config)?;
     let Ports { listener, http_addr, endpoints } = Ports::open(&mut options).await?;
     let Options { config, bot, handlers, workers, consumers, metrics, reshard, .. } = options;
-    let discord = DiscordApi::new(rest_client(&config)?, &config, reshard);
+    let rest = rest_client(&config)?.setting(endpoints.rest.interactions.clock().clone());
+    let discord = DiscordApi::new(rest, &config, reshard);
 
     // 2. Serve HTTP, which shows from now on what the node waits for.
     let (waiting, core) = (watch::Sender::new(Some(Waiting::Opening)), watch::Sender::new(None));

@@ -1,18 +1,20 @@
 //! Notes how far each interaction has come, from Discord to the bot and back.
 //!
 //! Each stage may be at another node. So a stage is noted as the interaction's age, which its id gives, and nodes merge
-//! their tables (`table`). `clock` corrects the ages if this machine's clock is wrong. Other events never get here.
+//! their tables (`table`). Ages go by [`DiscordClock`]. Other events never get here.
 
-mod clock;
 mod table;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::{
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::base::model::{UnixMillis, Unpoisoned as _};
-use clock::AgeClock;
+use super::DiscordClock;
+use crate::base::model::Unpoisoned as _;
 pub(crate) use table::{InteractionRow, InteractionStage, InteractionTable, StageAges};
 
 /// The recent interactions that a node knows of. Clones share them.
@@ -21,7 +23,7 @@ pub struct Interactions(Arc<SharedInteractions>);
 
 #[derive(Debug, Default)]
 struct SharedInteractions {
-    clock: Mutex<Option<AgeClock>>,
+    clock: DiscordClock,
     table: Mutex<InteractionTable>,
 }
 
@@ -31,37 +33,48 @@ struct InteractionData<'a> {
 }
 
 impl Interactions {
-    /// Notes that Discord has sent this payload.
-    pub(super) fn received(&self, payload: &str) {
-        self.note_data(super::payload::data(payload), InteractionStage::Received);
+    /// Notes that Discord has sent this payload. It `is_live` unless it is part of a replay.
+    pub(super) fn received(&self, payload: &str, is_live: bool) {
+        let Some(id) = id_of(super::payload::data(payload)) else { return };
+        if is_live {
+            self.clock().observe_live(id, Instant::now());
+        } else {
+            self.clock().observe_late(id, Duration::ZERO, Instant::now());
+        }
+        self.note(id, InteractionStage::Received);
     }
 
     /// Notes that the interaction with this `d` was written to a process.
     pub(crate) fn written(&self, data: &str) {
-        self.note_data(serde_json::from_str(data).ok(), InteractionStage::Written);
+        if let Some(id) = id_of(serde_json::from_str(data).ok()) {
+            self.note(id, InteractionStage::Written);
+        }
     }
 
     /// Notes that an interaction has reached a stage now.
     pub(crate) fn note(&self, id: u64, stage: InteractionStage) {
         let now = Instant::now();
-        let mut clock = self.0.clock.lock().unpoisoned();
-        let clock = clock.get_or_insert_with(|| AgeClock::new(now, UnixMillis::now()));
-        if stage == InteractionStage::Received {
-            clock.calibrate(id, now);
-        }
-        self.table().merge(id, StageAges::default().with(stage, clock.age_ms(id, now)), now);
+        let age_ms = u32::try_from(self.clock().age(id, now).as_millis()).unwrap_or(u32::MAX);
+        self.table().merge(id, StageAges::default().with(stage, age_ms), now);
+    }
+
+    /// The age of the interaction with this `d`, which has `waited` in the cluster. It is never too high.
+    pub(crate) fn age(&self, data: &str, waited: Duration, now: Instant) -> Duration {
+        let Some(id) = id_of(serde_json::from_str(data).ok()) else { return waited };
+        self.clock().observe_late(id, waited, now);
+        self.clock().age(id, now)
+    }
+
+    /// The node's clock for Discord's time.
+    pub(crate) fn clock(&self) -> &DiscordClock {
+        &self.0.clock
     }
 
     pub(crate) fn table(&self) -> MutexGuard<'_, InteractionTable> {
         self.0.table.lock().unpoisoned()
     }
-
-    fn note_data(&self, data: Option<InteractionData<'_>>, stage: InteractionStage) {
-        if let Some(id) = data.and_then(|data| data.id.parse().ok()) {
-            self.note(id, stage);
-        }
-    }
 }
 
-/// The bits of an id below its time, which is in milliseconds.
-const BELOW_TIME: u32 = 22;
+fn id_of(data: Option<InteractionData<'_>>) -> Option<u64> {
+    data?.id.parse().ok()
+}

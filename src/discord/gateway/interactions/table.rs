@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::BELOW_TIME;
 use crate::base::model::whole_millis;
+use crate::discord::gateway::clock::BELOW_TIME;
 
 /// How many interactions of each second are followed. These are the lowest ids, so all nodes choose the same ones.
 const PER_SECOND_MAX: usize = 50;

@@ -9,6 +9,7 @@ use tokio_util::task::TaskTracker;
 use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
 use crate::base::model::{GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token};
 use crate::consensus::state::State;
+use crate::discord::gateway::DiscordClock;
 use crate::ports::groups::{Group, Groups};
 use crate::shards::agent::ShardRegistry;
 
@@ -29,6 +30,7 @@ pub(crate) struct Hub {
     /// The presence of a bot that sets none.
     pub(super) presence: Value,
     pub(super) tasks: TaskTracker,
+    pub(super) clock: DiscordClock,
 }
 
 impl fmt::Debug for Hub {
@@ -45,6 +47,7 @@ impl Hub {
         (states, restored): (watch::Receiver<Arc<State>>, Arc<State>),
         me: NodeId,
         token: Token,
+        clock: DiscordClock,
     ) -> Self {
         let (claims, calls, tasks) = (Arc::default(), VoiceCalls::default(), TaskTracker::new());
         let (named, presence) = (NamedGuilds::default(), json!({}));
@@ -61,6 +64,7 @@ impl Hub {
             named,
             presence,
             tasks,
+            clock,
         }
     }
 

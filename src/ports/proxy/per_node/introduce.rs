@@ -46,7 +46,8 @@ impl PerNodeConnection<'_> {
         let group = self.hub.claims.with_record(share, |record| record.suspects.group(places));
         let ready = Ready { discords: ready, session: id, url: self.url.clone(), share };
         let total = self.hub.known_total().await;
-        let shards = ClusterShards { named: self.hub.named.clone(), total, set: self.set };
+        let (named, clock) = (self.hub.named.clone(), self.hub.clock.clone());
+        let shards = ClusterShards { named, total, set: self.set, clock };
         let mut session =
             PerNodeSession::new(ready, subscription, known, waiting, shards, group, Instant::now());
         let ids: Vec<_> = guilds.iter().map(|shown| shown.guild).collect();

@@ -17,8 +17,9 @@ use super::{
     voice::{ProcessCalls, is_leave_of},
 };
 use crate::base::model::{
-    GuildId, Sequence, ShardId, ShardSet, ShardShare, ShardTotal, UnixMillis, shard_for_guild,
+    GuildId, Sequence, ShardId, ShardSet, ShardShare, ShardTotal, shard_for_guild,
 };
+use crate::discord::gateway::DiscordClock;
 use crate::ports::groups::{Subscription, TakenEvent};
 use crate::ports::proxy::{
     connection::frames::dispatch,
@@ -38,9 +39,6 @@ const HELD_FOR: Duration = Duration::from_secs(30);
 /// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
 const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
 
-/// The epoch of Discord's ids.
-const DISCORD_EPOCH_MS: u64 = 1_420_070_400_000;
-
 /// A session, from its READY to its end.
 #[derive(Debug)]
 pub(super) struct PerNodeSession {
@@ -58,7 +56,8 @@ pub(super) struct PerNodeSession {
     /// The journal's position after the last READY.
     ready_position: u64,
     /// When the process had been sent its guilds.
-    began: UnixMillis,
+    began: Instant,
+    clock: DiscordClock,
     /// The guilds in which the process has asked to join a voice channel, and has not been told the server yet.
     pub(super) joining: HashSet<GuildId>,
     /// Payloads that the endpoint creates itself, by name and data. They are sent first.
@@ -84,12 +83,13 @@ struct Group {
     sent: usize,
 }
 
-/// The cluster's shards when a session begins.
+/// The cluster's shards when a session begins, and the clock that they set.
 #[derive(Debug)]
 pub(super) struct ClusterShards {
     pub(super) named: NamedGuilds,
     pub(super) total: ShardTotal,
     pub(super) set: ShardSet,
+    pub(super) clock: DiscordClock,
 }
 
 impl PerNodeSession {
@@ -99,7 +99,7 @@ impl PerNodeSession {
         subscription: Subscription,
         known: ProcessCache,
         waiting: VecDeque<TakenEvent>,
-        ClusterShards { named, total, set }: ClusterShards,
+        ClusterShards { named, total, set, clock }: ClusterShards,
         group: Option<usize>,
         now: Instant,
     ) -> Self {
@@ -114,7 +114,8 @@ impl PerNodeSession {
             total,
             set,
             ready_position: 0,
-            began: UnixMillis::now(),
+            began: now,
+            clock,
             joining: HashSet::new(),
             ahead: VecDeque::new(),
             again: VecDeque::new(),
@@ -134,7 +135,7 @@ impl PerNodeSession {
 
     /// Records that all guilds of READY have been sent.
     pub(super) fn told_guilds(&mut self) {
-        self.began = UnixMillis::now();
+        self.began = Instant::now();
         if let Some(predecessor) = &mut self.predecessor {
             predecessor.told_guilds(self.journal.position());
         }
@@ -146,7 +147,7 @@ impl PerNodeSession {
         let waiting = std::mem::take(&mut self.waiting);
         for taken in waiting.into_iter().chain(std::iter::from_fn(|| self.subscription.take())) {
             let may_go = !taken.is_over()
-                && !is_unanswerable(&taken, self.began)
+                && !is_unanswerable(&taken, self.began, &self.clock)
                 && predecessor.may_have(taken.event())
                 && self.known.judge(self.named.read(&taken), now) == Verdict::Send;
             if !may_go {
@@ -306,7 +307,7 @@ impl PerNodeSession {
 
     /// The payload of an event that is next. `None` if it would mislead the process.
     fn send(&mut self, taken: TakenEvent) -> Option<String> {
-        if is_unanswerable(&taken, self.began) || self.is_earlier_leave(&taken) {
+        if is_unanswerable(&taken, self.began, &self.clock) || self.is_earlier_leave(&taken) {
             self.journal.passed_over(taken);
             return None;
         }
@@ -482,9 +483,8 @@ pub(super) fn interaction_id(taken: &TakenEvent) -> Option<u64> {
 
 /// Whether an event is an interaction that is too old to be answered. Discord has already shown the user an error.
 ///
-/// This only applies to interactions from before the session `began`. Otherwise, a node whose clock is ahead would drop
-/// all of them.
-fn is_unanswerable(taken: &TakenEvent, began: UnixMillis) -> bool {
-    let made = interaction_id(taken).map(|id| UnixMillis((id >> 22) + DISCORD_EPOCH_MS));
-    made.is_some_and(|made| made < began && UnixMillis::now().since(made) > ANSWERABLE_FOR)
+/// This only applies to interactions from before the session `began`. The bot would get later ones without apolo too.
+fn is_unanswerable(taken: &TakenEvent, began: Instant, clock: &DiscordClock) -> bool {
+    interaction_id(taken)
+        .is_some_and(|id| clock.age(id, Instant::now()) > began.elapsed().max(ANSWERABLE_FOR))
 }

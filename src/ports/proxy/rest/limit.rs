@@ -79,13 +79,17 @@ impl Rest {
         {
             return Err(ForwardError::Body(error.to_string()));
         }
-        let mut call = self.port.limiter.call(RestRequest {
-            method: request.method(),
-            segments: &segments(request.uri()),
-            query: request.uri().query().unwrap_or_default(),
-            body: request.body().whole().as_deref(),
-            caller,
-        });
+        let clock = self.port.interactions.clock();
+        let mut call = self.port.limiter.call(
+            clock.now(),
+            RestRequest {
+                method: request.method(),
+                segments: &segments(request.uri()),
+                query: request.uri().query().unwrap_or_default(),
+                body: request.body().whole().as_deref(),
+                caller,
+            },
+        );
         // 2. Wait for a permit.
         let waited = tokio::select! {
             biased;
@@ -106,6 +110,9 @@ impl Rest {
         match self.deliver(request).await {
             Ok(answer) => {
                 let (parts, mut body) = answer.into_parts();
+                if parts.status.is_success() {
+                    clock.observe_answer(&parts.headers, tokio::time::Instant::now());
+                }
                 if matches!(parts.status, StatusCode::NOT_FOUND | StatusCode::TOO_MANY_REQUESTS) {
                     body.peek().await;
                 }

@@ -2,17 +2,13 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::base::model::UnixMillis;
+use crate::discord::gateway::Interactions;
 use crate::shards::backlog::WaitingEvent;
 
 /// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
 const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
-
-/// The epoch of Discord's ids.
-const DISCORD_EPOCH_MS: u64 = 1_420_070_400_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InteractionFilter {
@@ -27,31 +23,21 @@ impl InteractionFilter {
         Self { began, follows_loss }
     }
 
-    /// Whether an interaction is too old, or may have been answered before this session. Its id says when it was made.
-    /// That is compared with this machine's clock only if it has waited, so that a wrong clock costs no live interaction.
+    /// Whether an interaction is too old, or may have been answered before this session. One that Discord sends late
+    /// during the session is passed on, because the bot would get it without apolo too.
     pub(super) fn is_unanswerable(
         &self,
         event: &WaitingEvent,
         data: &str,
         now: Instant,
-        clock: UnixMillis,
+        interactions: &Interactions,
     ) -> bool {
-        #[derive(Deserialize)]
-        struct Interaction<'a> {
-            id: &'a str,
-        }
-        if Duration::from_millis(event.waited_ms.into()) > ANSWERABLE_FOR {
-            return true;
-        }
-        let id = serde_json::from_str(data)
-            .ok()
-            .and_then(|it: Interaction<'_>| it.id.parse::<u64>().ok());
-        let Some(made) = id.map(|id| UnixMillis((id >> 22) + DISCORD_EPOCH_MS)) else {
-            return false;
-        };
-        let age = clock.since(made);
-        let is_from_before = age > now.duration_since(self.began);
-        is_from_before && (age > ANSWERABLE_FOR || event.is_repeated && self.follows_loss)
+        let waited = Duration::from_millis(event.waited_ms.into());
+        let (age, session) = (interactions.age(data, waited, now), now.duration_since(self.began));
+        let may_be_answered = event.is_repeated && self.follows_loss;
+        waited > ANSWERABLE_FOR
+            || age > session.max(ANSWERABLE_FOR)
+            || may_be_answered && age + interactions.clock().error() > session
     }
 }
 
@@ -60,16 +46,25 @@ mod tests {
     use super::*;
     use crate::ports::proxy::session::fixtures::event;
 
-    /// Asks a session of this age about an interaction of this age.
+    /// Asks a session of this age about an interaction of this age. By the machine's clock, it is years old.
     fn is_dropped(event: &WaitingEvent, age_ms: u64, session_ms: u64, follows_loss: bool) -> bool {
-        let (began, clock) = (Instant::now(), UnixMillis(DISCORD_EPOCH_MS + age_ms));
+        let (began, interactions) = (Instant::now(), Interactions::default());
         let now = began + Duration::from_millis(session_ms);
-        InteractionFilter::new(began, follows_loss).is_unanswerable(
-            event,
-            r#"{"id":"0"}"#,
-            now,
-            clock,
-        )
+        interactions.clock().observe_live(age_ms << 22, now);
+        let filter = InteractionFilter::new(began, follows_loss);
+        filter.is_unanswerable(event, r#"{"id":"0"}"#, now, &interactions)
+    }
+
+    #[test]
+    fn a_node_that_knows_nothing_of_discords_time_drops_only_what_may_have_been_answered() {
+        let (first, now) = (event("INTERACTION_CREATE", 1), Instant::now());
+        let repeated = WaitingEvent { is_repeated: true, ..first.clone() };
+        let filter = InteractionFilter::new(now, true);
+
+        let dropped = [first, repeated]
+            .map(|it| filter.is_unanswerable(&it, r#"{"id":"0"}"#, now, &Interactions::default()));
+
+        assert_eq!(dropped, [false, true]);
     }
 
     #[test]
@@ -78,7 +73,7 @@ mod tests {
 
         assert!(!is_dropped(&live, 3_000, 0, false));
         assert!(is_dropped(&live, 3_001, 0, false));
-        assert!(!is_dropped(&live, 9_000, 60_000, false), "the clock may be wrong");
+        assert!(!is_dropped(&live, 9_000, 60_000, false), "Discord has sent it late");
         assert!(is_dropped(&WaitingEvent { waited_ms: 3_001, ..live }, 0, 60_000, false));
     }
 

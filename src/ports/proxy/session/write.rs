@@ -8,7 +8,6 @@ use super::{
     progress::{Transmit, WrittenEvent},
     subscriptions::ShardEvent,
 };
-use crate::base::model::UnixMillis;
 use crate::shards::backlog::DropReason;
 use crate::shards::bot::Event;
 
@@ -83,7 +82,7 @@ impl BotSession<'_, '_> {
         let payload = Event::undecoded(event.name.clone(), event.raw.clone());
         let (name, data) = (payload.name(), payload.data().unwrap_or("null"));
         if name == "INTERACTION_CREATE"
-            && self.interactions.is_unanswerable(&event, data, now, UnixMillis::now())
+            && self.interactions.is_unanswerable(&event, data, now, &self.gateway.interactions)
         {
             let backlogs = self.gateway.relay.backlogs();
             backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Interaction, 1);

@@ -59,7 +59,12 @@ fn shared(
         epoch: EPOCH,
         commands: test_commands(),
         ipc: Ipc::new(ipc_without_shards(&states)),
-        lookup: GuildLookup::new(ipc_without_shards(&states), |_| None, Default::default()),
+        lookup: GuildLookup::new(
+            ipc_without_shards(&states),
+            |_| None,
+            Default::default(),
+            Default::default(),
+        ),
         kv: Kv::stopped(states.clone()),
         jobs: Jobs::stopped(states.clone()),
         states,
