@@ -10,7 +10,7 @@ use crate::base::model::HealthStatus;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trouble {
     /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskFull`, `diskStalled`, `diskSlow`, `paused`,
-    /// `starved`, or the kind of a path problem. Later versions may have more.
+    /// `starved`, `botSilent`, or the kind of a path problem. Later versions may have more.
     pub kind: String,
     /// The name of the node, if it is about one.
     pub node: Option<String>,
@@ -27,7 +27,9 @@ impl StatusView {
     }
 
     /// The health of the shards, lowered by everything else that the bot's users may notice.
-    pub(crate) fn verdict(&self) -> HealthStatus {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn verdict(&self) -> HealthStatus {
         let levels = self.troubles.iter().map(|trouble| trouble.level);
         let levels: Vec<_> = levels.chain(self.health.map(|health| health.status)).collect();
         if levels.contains(&HealthStatus::Critical) {

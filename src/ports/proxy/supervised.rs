@@ -1,6 +1,9 @@
 //! What the gateway and the supervisor of a bot on the same node tell each other about the bot's connections.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::{
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -56,6 +59,13 @@ impl SupervisedConnections {
         own.filter_map(|it| it.answers.state().unanswered_since()).min()
     }
 
+    /// For how long a process that is still connected has owed an answer.
+    pub(crate) fn longest_silence(&self, now: Instant) -> Option<Duration> {
+        let known = self.known.lock().unpoisoned();
+        let open = known.iter().map(|it| it.answers.state()).filter(|it| it.is_open());
+        Some(now - open.filter_map(PingState::unanswered_since).min()?)
+    }
+
     /// Keeps a process that has to end from displacing its successor. Its connections can't be told from those of other
     /// processes at this node, so these wait too. `None` stands for all bot shards.
     pub(crate) fn bar(&self, shard: Option<BotShard>) -> ClaimBar {
@@ -92,7 +102,7 @@ impl PingAnswers {
     /// The process has sent a frame, or its end of the connection has closed.
     pub(super) fn heard(&self, is_open: bool) {
         let mut state = self.0.lock().unpoisoned();
-        let is_open = is_open && !matches!(*state, PingState::Closed(_));
+        let is_open = is_open && state.is_open();
         *state = if is_open { PingState::Answered } else { PingState::Closed(None) };
     }
 
@@ -108,6 +118,10 @@ impl PingAnswers {
 }
 
 impl PingState {
+    const fn is_open(self) -> bool {
+        !matches!(self, Self::Closed(_))
+    }
+
     const fn unanswered_since(self) -> Option<Instant> {
         match self {
             Self::Answered => None,
@@ -119,8 +133,6 @@ impl PingState {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn pinged_connection(all: &SupervisedConnections) -> PingAnswers {
@@ -133,9 +145,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_process_that_the_node_has_disconnected_is_silent_until_it_connects_again() {
         let (all, now) = (SupervisedConnections::default(), Instant::now());
+        let answers = pinged_connection(&all);
+        assert_eq!(all.longest_silence(now), Some(Duration::ZERO));
 
-        pinged_connection(&all).closed();
+        answers.closed();
 
+        assert_eq!(all.longest_silence(now), None, "the status says that it is disconnected");
         assert_eq!(all.unanswered_since(None, now), Some(now));
         assert_eq!(
             all.unanswered_since(None, now + Duration::from_secs(1)),

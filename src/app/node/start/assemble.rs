@@ -326,6 +326,7 @@ impl Parts {
                 member,
                 self.endpoints.rest.interactions.clone(),
                 OwnGroups(self.consumers.clone()),
+                self.endpoints.supervised.clone(),
             ),
             core: NodeCore {
                 raft: member.raft.clone(),

@@ -28,6 +28,7 @@ use crate::consensus::store::Pulse;
 use crate::discord::gateway::Interactions;
 use crate::ports::api::{CommandsView, StatusView, Trouble};
 use crate::ports::consumer::{Consumers, GROUP_DEFAULT};
+use crate::ports::proxy::SupervisedConnections;
 use crate::shards::agent::ShardRegistry;
 use delays::{Delays, TICK};
 use troubles::ObservedNode;
@@ -46,6 +47,7 @@ pub(in crate::app::node) struct HealthMonitor {
     boot: u64,
     interactions: Interactions,
     groups: OwnGroups,
+    connections: SupervisedConnections,
     known: Arc<Mutex<KnownHealth>>,
 }
 
@@ -64,9 +66,10 @@ impl HealthMonitor {
         member: &ClusterMember,
         interactions: Interactions,
         groups: OwnGroups,
+        connections: SupervisedConnections,
     ) -> Self {
         let (me, pulse, boot) = (member.me, member.raft.pulse(), member.boot.0);
-        Self { me, pulse, boot, interactions, groups, known: Arc::default() }
+        Self { me, pulse, boot, interactions, groups, connections, known: Arc::default() }
     }
 
     /// Adds the findings of the last round to a view.
@@ -144,6 +147,7 @@ impl HealthMonitor {
             starved_percent: known.delays.starved_percent(),
             has_bot: self.groups.0.is_none() || groups.iter().any(|group| group.consumers > 0),
             awaits_bot: groups.iter().any(|group| group.absent_ms.is_some()),
+            bot_silent_ms: self.connections.longest_silence(now).map(whole_millis),
             ..NodeSigns::of_the_disk(&self.pulse)
         }
     }

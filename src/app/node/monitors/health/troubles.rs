@@ -12,6 +12,9 @@ pub(super) const SILENT_FROM: Duration = Duration::from_secs(5);
 /// A write that has taken this long is stalled, as for `/ready`.
 const STALLED_FROM_MS: u64 = 2_000;
 
+/// A bot that has read nothing for this long misses commands.
+const BOT_SILENT_FROM_MS: u64 = 3_000;
+
 /// A shorter time without a leader or without the bot is an election or a reconnect.
 const ABSENT_FROM: Duration = Duration::from_secs(3);
 
@@ -94,8 +97,13 @@ impl ObservedCluster {
 
 impl ObservedNode {
     pub(super) fn troubles(&self) -> Vec<Trouble> {
-        let found =
-            [self.of_its_absence(), self.of_its_disk(), self.of_starvation(), self.of_a_pause()];
+        let found = [
+            self.of_its_absence(),
+            self.of_its_disk(),
+            self.of_its_bot(),
+            self.of_starvation(),
+            self.of_a_pause(),
+        ];
         let named = |trouble| Trouble { node: Some(self.name.clone()), ..trouble };
         found.into_iter().flatten().map(named).collect()
     }
@@ -126,6 +134,15 @@ impl ObservedNode {
         let ms = self.signs.slow_write_ms?;
         let text = format!("the disk of {name} is slow: recent writes took {ms} ms each");
         Some(trouble("diskSlow", Healthy, text))
+    }
+
+    fn of_its_bot(&self) -> Option<Trouble> {
+        let ms = self.signs.bot_silent_ms.filter(|ms| *ms >= BOT_SILENT_FROM_MS)?;
+        let (name, seconds) = (&self.name, ms / 1_000);
+        let text = format!(
+            "a process of the bot at {name} has answered nothing for {seconds} s: it hangs, or its event loop is blocked"
+        );
+        Some(trouble("botSilent", Degraded, text))
     }
 
     fn of_starvation(&self) -> Option<Trouble> {
@@ -196,6 +213,17 @@ mod tests {
             kinds(&cluster),
             ["diskSlow a", "starved a", "paused a", "diskStalled b", "silent c"]
         );
+    }
+
+    #[test]
+    fn a_bot_that_hangs_is_not_healthy_long_before_it_is_restarted() {
+        let mut cluster = cluster();
+
+        cluster.nodes[0].signs.bot_silent_ms = Some(200);
+        cluster.nodes[1].signs.bot_silent_ms = Some(BOT_SILENT_FROM_MS);
+
+        assert_eq!(kinds(&cluster), ["botSilent b"]);
+        assert_eq!(cluster.troubles()[0].level, Degraded);
     }
 
     #[test]

@@ -39,6 +39,9 @@ pub(super) struct NodeSigns {
     pub(super) has_bot: bool,
     /// Whether events wait for a bot there.
     pub(super) awaits_bot: bool,
+    /// For how long a process of the bot that is connected there has answered nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) bot_silent_ms: Option<u64>,
 }
 
 impl NodeSigns {
