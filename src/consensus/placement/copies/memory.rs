@@ -39,8 +39,9 @@ impl HostMemory {
     }
 
     /// Lets the time until `now` count against no copy, because the cluster could not serve one.
-    pub const fn excuse(&mut self, now: Duration) {
+    pub fn excuse(&mut self, now: Duration) {
         self.now = now;
+        self.copies.values_mut().for_each(CopyProgress::forget_sessions);
     }
 
     /// Looks at the state. `now` counts from any fixed moment.
@@ -72,6 +73,7 @@ impl HostMemory {
                 process: (offer.map(|it| it.boot), copy.report.restarts, deploy),
                 is_ready: copy.report.is_ready,
                 ends_in_a_row: copy.report.ends_since_ready,
+                sessions: sessions(state, copy),
                 is_kept_waiting: !copy.report.is_ready && is_kept_waiting(state, copy),
                 has_deadline: can_be_ready && deploy.is_none(),
                 stops_first: offer.is_some_and(|it| it.stops_first),
@@ -82,6 +84,9 @@ impl HostMemory {
                 .take_if(|home| !state.is_host(*home) || !state.nodes()[home].takes_shards());
             let first = || CopyProgress::new(signs, history, self.failed.contains_key(&place));
             let progress = self.copies.entry(id).or_insert_with(first);
+            if !state.is_host(copy.node) {
+                progress.forget_sessions();
+            }
             // A copy that stops may lose its connection, or never get ready.
             if !copy.is_stopping {
                 progress.observe(signs, passed, self.hang_timeout, history);
@@ -118,6 +123,14 @@ impl HostMemory {
         !self.has_failed(node)
             && matches!(self.members.get(&node), Some(&(true, since)) if self.now >= since + COOL_DOWN)
     }
+}
+
+/// A digest of the sessions that have the copy's claims.
+fn sessions(state: &State, copy: &BotCopy) -> u64 {
+    let there = state.claims().held().filter(|it| it.node == copy.node);
+    let own = there.filter(|it| copy.overlaps(Some(it.process.bot_shard)));
+    let bytes = own.flat_map(|it| it.process.session.0.bytes());
+    bytes.fold(0_u64, |digest, byte| digest.wrapping_mul(31).wrapping_add(u64::from(byte)))
 }
 
 /// Whether the copy's node is lost, or its process waits for its claim or its guilds.

@@ -5,7 +5,8 @@
 //!                       └──── past its deadline ──┴──▶ late ──▶ 15 minutes later: fails
 //! ```
 //!
-//! A copy also fails after too many ends in a row. Its host counts these, and ends a process that hangs.
+//! A copy also fails after too many ends in a row. Its host counts these, and ends a process that hangs. The host
+//! does not see the children of a sharding manager end, so their ends are counted here, by their sessions.
 
 use std::time::Duration;
 
@@ -53,6 +54,8 @@ pub(super) struct CopySigns {
     pub(super) process: (Option<BootEpoch>, u32, Option<u32>),
     pub(super) is_ready: bool,
     pub(super) ends_in_a_row: u32,
+    /// A digest of the sessions that have its claims.
+    pub(super) sessions: u64,
     /// Whether it waits for the cluster or for Discord.
     pub(super) is_kept_waiting: bool,
     pub(super) has_deadline: bool,
@@ -76,6 +79,10 @@ pub(super) struct CopyProgress {
     phase: Phase,
     /// How much of the time in this phase counts.
     spent: Duration,
+    /// The sessions with which this process last got ready.
+    sessions: Option<u64>,
+    /// How often in a row it has lost its connection, and returned with another session.
+    children_ended: u32,
     ends_max: u32,
     pub(super) verdict: Verdict,
 }
@@ -108,6 +115,8 @@ impl CopyProgress {
             process: signs.process,
             phase: Phase::Starting { deadline: history.deadline(signs.stops_first) },
             spent: Duration::ZERO,
+            sessions: None,
+            children_ended: 0,
             ends_max: if is_home { ENDS_AT_HOME_MAX } else { ENDS_MAX },
             verdict: Verdict::Keep,
         }
@@ -125,12 +134,14 @@ impl CopyProgress {
         let deadline = history.deadline(signs.stops_first);
         if std::mem::replace(&mut self.process, signs.process) != signs.process {
             self.enter(Phase::Starting { deadline });
+            self.forget_sessions();
         }
         match (self.phase, signs.is_ready) {
             (Phase::Ready, true) => {
                 self.spent += passed;
                 if self.spent >= WORKED_AFTER {
                     (history.home, self.ends_max) = (Some(signs.node), ENDS_MAX);
+                    self.children_ended = 0;
                 }
             }
             (Phase::Ready, false) => {
@@ -143,6 +154,8 @@ impl CopyProgress {
                     history.last_start = Some(self.spent);
                 }
                 history.misses = 0;
+                let before = self.sessions.replace(signs.sessions);
+                self.children_ended += u32::from(before.is_some_and(|it| it != signs.sessions));
                 self.enter(Phase::Ready);
             }
             (_, false) if signs.is_kept_waiting => {}
@@ -156,6 +169,11 @@ impl CopyProgress {
         self.verdict = self.judge(signs);
     }
 
+    /// Lets the next session follow no end, as when apolo has closed the connection.
+    pub(super) const fn forget_sessions(&mut self) {
+        (self.sessions, self.children_ended) = (None, 0);
+    }
+
     const fn enter(&mut self, phase: Phase) {
         (self.phase, self.spent) = (phase, Duration::ZERO);
     }
@@ -164,12 +182,14 @@ impl CopyProgress {
         let (Phase::Starting { deadline } | Phase::Away { deadline }) = self.phase else {
             return Verdict::Keep;
         };
+        let has_left = matches!(self.phase, Phase::Away { .. }) && !signs.is_kept_waiting;
         match self
             .spent
             .checked_sub(deadline)
             .filter(|_| signs.has_deadline && !signs.is_kept_waiting)
         {
             _ if signs.ends_in_a_row >= self.ends_max => Verdict::Fails,
+            _ if has_left && self.children_ended + 1 >= self.ends_max => Verdict::Fails,
             Some(late) if late >= PATIENCE => Verdict::Fails,
             Some(_) => Verdict::Late,
             None => Verdict::Keep,
@@ -187,6 +207,7 @@ mod tests {
         process: (None, 0, None),
         is_ready: false,
         ends_in_a_row: 0,
+        sessions: 0,
         is_kept_waiting: false,
         has_deadline: true,
         stops_first: false,
@@ -250,6 +271,28 @@ mod tests {
         let before = [(1, READY), (1, STARTS)];
 
         assert_eq!(late_after(&mut StartHistory::default(), &before, STARTS), Some(100));
+    }
+
+    /// A process gets ready with each of these sessions, and loses its connection after so many seconds.
+    fn verdicts_after(sessions: [u64; 4], seconds: u32) -> [Verdict; 4] {
+        let mut history = StartHistory::default();
+        let mut copy = CopyProgress::new(STARTS, &history, false);
+        sessions.map(|sessions| {
+            for _ in 0..seconds {
+                copy.observe(CopySigns { sessions, ..READY }, SECOND, None, &mut history);
+            }
+            copy.observe(STARTS, SECOND, None, &mut history);
+            copy.verdict
+        })
+    }
+
+    #[test]
+    fn a_manager_fails_when_its_child_ends_three_times_soon_after_it_got_ready() {
+        use Verdict::{Fails, Keep};
+
+        assert_eq!(verdicts_after([1, 2, 3, 4], 5), [Keep, Keep, Fails, Fails]);
+        assert_eq!(verdicts_after([1, 2, 3, 4], 61), [Keep; 4], "each has proved itself");
+        assert_eq!(verdicts_after([1; 4], 5), [Keep; 4], "it has only resumed");
     }
 
     #[test]
