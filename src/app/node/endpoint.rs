@@ -74,9 +74,9 @@ impl Endpoints {
             per_node: per_node.map(|it| serve(it, PortKind::PerNode)).transpose()?,
             rest_only: rest_only.map(|it| serve(it, PortKind::RestOnly)).transpose()?,
             bot_port: None,
+            supervised: rest.supervised.clone(),
             rest,
             ending: EndingSessions::default(),
-            supervised: SupervisedConnections::default(),
             last_call: LastCall::default(),
         })
     }

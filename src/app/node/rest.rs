@@ -10,7 +10,7 @@ use crate::base::vital::vital;
 use crate::discord::gateway::Interactions;
 use crate::ports::api::RestView;
 use crate::ports::paths::Paths;
-use crate::ports::proxy::{PortKind, RestPort};
+use crate::ports::proxy::{PortKind, RestPort, SupervisedConnections};
 use crate::ports::rest_limit::{RestCluster, RestLimiter};
 
 /// The limiter with its task. It works from the start, because bots may send requests before the node is a member.
@@ -19,6 +19,8 @@ pub(super) struct RestService {
     pub(super) own: OwnRest,
     /// Where the ports note the answers to interactions.
     pub(super) interactions: Interactions,
+    /// Where they note that a bot waits for Discord.
+    pub(super) supervised: SupervisedConnections,
     /// Set once the node is a member of its cluster.
     pub(super) paths: Arc<OnceLock<Paths>>,
     _task: AbortOnDropHandle<()>,
@@ -40,6 +42,7 @@ impl RestService {
             own,
             paths: Arc::default(),
             interactions: Interactions::default(),
+            supervised: SupervisedConnections::default(),
             _task: AbortOnDropHandle::new(task),
         }
     }
@@ -54,6 +57,7 @@ impl RestService {
         RestPort {
             kind,
             interactions: self.interactions.clone(),
+            supervised: self.supervised.clone(),
             limiter: self.own.limiter.clone(),
             needs_permits,
             paths: Arc::clone(&self.paths),

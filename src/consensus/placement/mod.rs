@@ -24,7 +24,7 @@ mod reach;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use copies::{HostMemory, plan_copies};
+pub use copies::{HostMemory, HostNews, plan_copies};
 pub use groups::{ABSENT_MAX, NodeGroups};
 pub use handoffs::{COOL_DOWN, HANDOFFS_MAX, LeaderObservations, STUCK_AFTER, handoffs, troubled};
 pub use reach::GatewayReach;

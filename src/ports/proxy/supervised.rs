@@ -15,6 +15,10 @@ pub(crate) struct SupervisedConnections {
     /// The open ones, and the last closed one of each bot shard.
     known: Arc<Mutex<Vec<KnownConnection>>>,
     bars: Arc<Mutex<Vec<Weak<Option<BotShard>>>>>,
+    /// Each REST request that waits for its permit or its answer has a weak reference.
+    requests: Arc<()>,
+    /// Until when a process that has not connected yet waits to repeat a request.
+    retries_at: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Until it is dropped, no connection to this node gets a claim on a bot shard.
@@ -64,6 +68,35 @@ impl SupervisedConnections {
         let known = self.known.lock().unpoisoned();
         let open = known.iter().map(|it| it.answers.state()).filter(|it| it.is_open());
         Some(now - open.filter_map(PingState::unanswered_since).min()?)
+    }
+
+    /// Whether a process that is starting waits for Discord's REST API. Requests can't be told apart by their process,
+    /// so none counts while any process is connected here.
+    pub(crate) fn awaits_discord(&self, now: Instant) -> bool {
+        let will_retry = self.retries_at.lock().unpoisoned().is_some_and(|at| now < at);
+        (will_retry || Arc::weak_count(&self.requests) > 0) && !self.has_process()
+    }
+
+    /// A new process does not wait to repeat the requests of an earlier one.
+    pub(crate) fn forget_retries(&self) {
+        *self.retries_at.lock().unpoisoned() = None;
+    }
+
+    /// Counts a REST request until the result is dropped.
+    pub(super) fn request(&self) -> Weak<()> {
+        Arc::downgrade(&self.requests)
+    }
+
+    /// A request has got an answer after which libraries wait for this long.
+    pub(super) fn will_retry(&self, after: Duration) {
+        if !self.has_process() {
+            let mut at = self.retries_at.lock().unpoisoned();
+            *at = (*at).max(Instant::now().checked_add(after));
+        }
+    }
+
+    fn has_process(&self) -> bool {
+        self.known.lock().unpoisoned().iter().any(|it| it.answers.state().is_open())
     }
 
     /// Keeps a process that has to end from displacing its successor. Its connections can't be told from those of other
@@ -159,6 +192,26 @@ mod tests {
         );
         all.begin(BotShard::ONLY, &PingAnswers::default());
         assert_eq!(all.unanswered_since(None, now), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_process_that_is_starting_waits_for_discord() {
+        let (all, now) = (SupervisedConnections::default(), Instant::now());
+        let (request, minute) = (all.request(), Duration::from_secs(60));
+        assert!(all.awaits_discord(now));
+        drop(request);
+        assert!(!all.awaits_discord(now));
+        all.will_retry(minute);
+        assert_eq!([now, now + minute].map(|at| all.awaits_discord(at)), [true, false]);
+        all.forget_retries();
+
+        let (connection, request) = (pinged_connection(&all), all.request());
+        all.will_retry(minute);
+
+        assert!(!all.awaits_discord(now));
+        connection.closed();
+        drop(request);
+        assert!(!all.awaits_discord(now));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::model::NodeId;
 use crate::base::vital::vital;
 use crate::consensus::lease::OwnLease;
-use crate::consensus::placement::{HostMemory, plan_copies};
+use crate::consensus::placement::{HostMemory, HostNews, plan_copies};
 use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::copies::{CopyCommand, CopyStep, StartReason};
 use crate::consensus::state::{Command, Outcome, State};
@@ -22,19 +22,25 @@ const PLAN_EVERY: Duration = Duration::from_millis(100);
 /// While a write to the disk has taken this long, no process can get a claim.
 const STALLED_FROM: Duration = Duration::from_secs(2);
 
-/// Starts the task, which runs until `stop`.
+/// Starts the task, which runs until `stop`. `exchange` tells the other nodes how long the last start took.
 pub(crate) fn place_bot_copies(
     raft: &RaftHandle,
     lease: &OwnLease,
     hang_timeout: Option<Duration>,
+    exchange: impl Fn(Option<Duration>) -> HostNews + Send + 'static,
     stop: &CancellationToken,
 ) {
-    let planning = plan(raft.clone(), lease.clone(), HostMemory::new(hang_timeout));
+    let planning = plan(raft.clone(), lease.clone(), HostMemory::new(hang_timeout), exchange);
     let planning = stop.clone().run_until_cancelled_owned(planning);
     tokio::spawn(vital("the task that places the bot's copies", planning));
 }
 
-async fn plan(raft: RaftHandle, lease: OwnLease, mut memory: HostMemory) {
+async fn plan(
+    raft: RaftHandle,
+    lease: OwnLease,
+    mut memory: HostMemory,
+    exchange: impl Fn(Option<Duration>) -> HostNews,
+) {
     let mut changes = raft.cluster_states();
     drop(changes.wait_for(|state| state.copies().revision > 0).await);
     let (began, mut had_host) = (Instant::now(), true);
@@ -43,6 +49,7 @@ async fn plan(raft: RaftHandle, lease: OwnLease, mut memory: HostMemory) {
         if !lease.holds() || raft.write_under_way().is_some_and(|it| it >= STALLED_FROM) {
             memory.excuse(began.elapsed());
         }
+        memory.hear(exchange(memory.last_start()));
         memory.observe(&state, raft.members().borrow().all(), began.elapsed());
         if !raft.is_leader() {
             continue;

@@ -16,7 +16,6 @@ use crate::discord::gateway::{DiscordRest, RestLimits};
 use crate::ports::api;
 use crate::ports::http::{self, HttpServer};
 use crate::ports::listener::OpenPort;
-use crate::shards::control;
 
 /// Starts a node on `host`.
 pub(in crate::app::node) async fn start(
@@ -77,10 +76,7 @@ pub(in crate::app::node) async fn start(
         endpoints,
         consumers,
     };
-    let hang_timeout = parts.config.hang_timeout;
-    let node = Box::pin(parts.assemble(member, discord, &told)).await?;
-    control::place_bot_copies(&node.member.raft, &node.member.lease, hang_timeout, &node.stop.rest);
-    Ok(node)
+    Box::pin(parts.assemble(member, discord, &told)).await
 }
 
 /// The ports that are open from a node's start.

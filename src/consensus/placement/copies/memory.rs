@@ -1,6 +1,9 @@
 //! What the plan of the copies needs to know about the past.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use super::progress::{CopyProgress, CopySigns, StartHistory, Verdict};
 use crate::base::model::{BotShard, NodeId};
@@ -29,6 +32,16 @@ pub struct HostMemory {
     histories: BTreeMap<Option<BotShard>, StartHistory>,
     has_been_ready: bool,
     hang_timeout: Option<Duration>,
+    news: HostNews,
+}
+
+/// What the nodes tell each other outside the log.
+#[derive(Debug, Default)]
+pub struct HostNews {
+    /// The hosts whose copy waits for Discord's REST API.
+    pub await_discord: BTreeSet<NodeId>,
+    /// How long the last start took. A node that has restarted has not seen it.
+    pub last_start: Option<Duration>,
 }
 
 impl HostMemory {
@@ -42,6 +55,17 @@ impl HostMemory {
     pub fn excuse(&mut self, now: Duration) {
         self.now = now;
         self.copies.values_mut().for_each(CopyProgress::forget_sessions);
+    }
+
+    /// Takes what the nodes say now.
+    pub fn hear(&mut self, news: HostNews) {
+        self.news = news;
+    }
+
+    /// The longest of the bot shards' last starts.
+    #[must_use]
+    pub fn last_start(&self) -> Option<Duration> {
+        self.histories.values().filter_map(|it| it.last_start).max()
     }
 
     /// Looks at the state. `now` counts from any fixed moment.
@@ -64,21 +88,25 @@ impl HostMemory {
         self.histories.retain(|shard, _| shard.map(|it| it.total) == copies.bot_shards);
         self.has_been_ready |= copies.placed.values().any(|it| it.report.is_ready);
         // A bot on the WebSocket API never has a claim, so it never counts as ready.
-        let can_be_ready = self.has_been_ready && state.claims().total().is_some();
+        let can_be_ready = (self.has_been_ready || self.news.last_start.is_some())
+            && state.claims().total().is_some();
         for (&id, copy) in &copies.placed {
             let (offer, place) = (state.offer_of(copy.node), (copy.node, copy.bot_shard));
             let deploy = (deploying == Some(id)).then_some(copies.deploy);
+            let awaits_discord = self.news.await_discord.contains(&copy.node);
             let signs = CopySigns {
                 node: copy.node,
                 process: (offer.map(|it| it.boot), copy.report.restarts, deploy),
                 is_ready: copy.report.is_ready,
                 ends_in_a_row: copy.report.ends_since_ready,
                 sessions: sessions(state, copy),
-                is_kept_waiting: !copy.report.is_ready && is_kept_waiting(state, copy),
+                is_kept_waiting: !copy.report.is_ready
+                    && (awaits_discord || is_kept_waiting(state, copy)),
                 has_deadline: can_be_ready && deploy.is_none(),
                 stops_first: offer.is_some_and(|it| it.stops_first),
             };
             let history = self.histories.entry(copy.bot_shard).or_default();
+            history.last_start = history.last_start.or(self.news.last_start);
             history
                 .home
                 .take_if(|home| !state.is_host(*home) || !state.nodes()[home].takes_shards());

@@ -15,7 +15,7 @@ mod progress;
 #[cfg(test)]
 mod tests;
 
-pub use memory::HostMemory;
+pub use memory::{HostMemory, HostNews};
 
 use std::collections::BTreeMap;
 

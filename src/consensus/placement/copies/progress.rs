@@ -65,7 +65,7 @@ pub(super) struct CopySigns {
 /// What the earlier copies of a bot shard have shown.
 #[derive(Debug, Default)]
 pub(super) struct StartHistory {
-    last_start: Option<Duration>,
+    pub(super) last_start: Option<Duration>,
     /// The deadlines that were missed since then.
     misses: u32,
     /// The host where it last worked.

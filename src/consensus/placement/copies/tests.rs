@@ -240,6 +240,28 @@ fn a_start_has_no_deadline_during_a_deploy_or_before_the_bot_was_ever_ready() {
 }
 
 #[test]
+fn time_in_which_a_copy_waits_for_discord_does_not_count() {
+    let mut rig = Rig::new(0, false);
+    rig.report(false);
+
+    rig.memory.hear(HostNews { await_discord: [NodeId(1)].into(), last_start: None });
+    assert_eq!(rig.wait(600), [1]);
+    rig.memory.hear(HostNews::default());
+
+    assert_eq!([44, 2].map(|seconds| rig.wait(seconds)), [vec![1], vec![1, 2]]);
+}
+
+#[test]
+fn a_leader_that_has_restarted_learns_the_last_start_from_the_others() {
+    let mut rig = Rig { memory: HostMemory::default(), ..Rig::new(0, true) };
+    rig.report(false);
+
+    rig.memory.hear(HostNews { last_start: Some(Duration::from_secs(20)), ..HostNews::default() });
+
+    assert_eq!([59, 3].map(|seconds| rig.wait(seconds)), [[1], [2]]);
+}
+
+#[test]
 fn a_restarted_node_keeps_its_copy_only_if_it_offers_again() {
     for (offers, expected) in [(true, 1), (false, 2)] {
         let mut rig = Rig::new(0, false);

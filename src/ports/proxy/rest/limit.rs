@@ -20,6 +20,7 @@ use super::{
 };
 use crate::discord::gateway::Interactions;
 use crate::ports::paths::Paths;
+use crate::ports::proxy::SupervisedConnections;
 use crate::ports::rest_limit::{
     Caller, Refusal, RefusalReason, RestLimiter, RestRequest, UNKNOWN_WEBHOOK, WaitUnit,
 };
@@ -32,6 +33,9 @@ const JSON_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// How long the body of a refused request is read and dropped. A client that is still sending would miss the answer.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How long libraries wait at most before they repeat a request after a server error.
+const RETRIES_WITHIN: Duration = Duration::from_secs(10);
 
 /// The kinds of ports that forward REST requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -49,6 +53,7 @@ pub(crate) enum PortKind {
 pub(crate) struct RestPort {
     pub(crate) kind: PortKind,
     pub(crate) interactions: Interactions,
+    pub(crate) supervised: SupervisedConnections,
     pub(crate) limiter: RestLimiter,
     /// Without permits, requests are only counted.
     pub(crate) needs_permits: bool,
@@ -126,6 +131,15 @@ impl Rest {
             }
         }
     }
+}
+
+/// How long a library waits after this answer.
+pub(super) fn retry_after(answer: &Response<Body>) -> Option<Duration> {
+    if answer.status() != StatusCode::TOO_MANY_REQUESTS {
+        return answer.status().is_server_error().then_some(RETRIES_WITHIN);
+    }
+    let seconds = answer.headers().get(header::RETRY_AFTER)?.to_str().ok()?;
+    Duration::try_from_secs_f64(seconds.parse().ok()?).ok()
 }
 
 fn answer_to(Refusal { reason, retry_ms }: Refusal, unit: WaitUnit) -> Response<Body> {

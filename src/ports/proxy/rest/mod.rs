@@ -134,7 +134,14 @@ impl Rest {
                 self.gateway(headers, |url| gateway_bot(url, self.shards.0())).await
             }
             Route::Discord if self.is_another_bot(headers) => self.unauthorized(),
-            Route::Discord => self.forward(request).await,
+            Route::Discord => {
+                let _waiting = self.port.supervised.request();
+                let answer = self.forward(request).await;
+                if let Some(pause) = limit::retry_after(&answer) {
+                    self.port.supervised.will_retry(pause);
+                }
+                answer
+            }
             Route::Unknown => unknown(headers),
             Route::Ambiguous => refuse(
                 StatusCode::BAD_REQUEST,

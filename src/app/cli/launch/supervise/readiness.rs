@@ -21,6 +21,7 @@ pub(super) struct ProcessClaims {
 impl ProcessClaims {
     /// For a process that is about to start.
     pub(super) fn from_now(node: Option<OwnBotLink>, shard: Option<BotShard>) -> Self {
+        node.iter().for_each(|it| it.connections.forget_retries());
         let claims = node.as_ref().map(OwnBotLink::claims).unwrap_or_default();
         let waiting = claims.waiting().iter().map(|it| &it.process);
         let processes = claims.held().map(|it| &it.process).chain(waiting);

@@ -2,7 +2,8 @@
 //!
 //! Once a second, voters ask all nodes, and the others ask the voters (`rounds`, `wire`). A node passes on what it has
 //! heard, so one broken link hides nothing. No leader and no disk take part. `commands` and `troubles` judge the result,
-//! and `delays` measures this process. This only informs people: it moves nothing, and fails no probe.
+//! and `delays` measures this process. This informs people, and fails no probe. It moves nothing, but the deadline of a
+//! bot's start uses two of the signs.
 
 mod commands;
 mod delays;
@@ -23,6 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::groups::OwnGroups;
 use crate::app::node::start::member::ClusterMember;
 use crate::base::model::{NodeId, Unpoisoned as _, whole_millis};
+use crate::consensus::placement::HostNews;
 use crate::consensus::raft::Beat;
 use crate::consensus::store::Pulse;
 use crate::discord::gateway::Interactions;
@@ -31,7 +33,7 @@ use crate::ports::consumer::{Consumers, GROUP_DEFAULT};
 use crate::ports::proxy::SupervisedConnections;
 use crate::shards::agent::ShardRegistry;
 use delays::{Delays, TICK};
-use troubles::ObservedNode;
+use troubles::{ObservedNode, SILENT_FROM};
 use wire::NodeSigns;
 
 pub(in crate::app::node) use wire::{HealthCursor, HealthReport};
@@ -57,6 +59,7 @@ struct KnownHealth {
     /// The last signs of the other nodes, and when they were measured.
     heard: BTreeMap<NodeId, (Instant, NodeSigns)>,
     bot_name: Option<String>,
+    bot_start: Option<Duration>,
     commands: Option<CommandsView>,
     troubles: Vec<Trouble>,
 }
@@ -94,6 +97,21 @@ impl HealthMonitor {
             interactions,
             nodes: others.chain([own]).collect(),
             bot_name: known.bot_name.clone(),
+        }
+    }
+
+    /// Passes on how long the bot's last start took, and returns what all nodes say about its starts.
+    pub(in crate::app::node) fn exchange(&self, bot_start: Option<Duration>) -> HostNews {
+        let now = Instant::now();
+        let own = self.connections.awaits_discord(now).then_some(self.me);
+        let mut known = self.known();
+        known.bot_start = bot_start;
+        let fresh = || known.heard.iter().filter(|(_, (at, _))| now - *at < SILENT_FROM);
+        let waiting = fresh().filter(|(_, (_, signs))| signs.bot_awaits_discord);
+        let starts = fresh().filter_map(|(_, (_, signs))| signs.bot_start_ms);
+        HostNews {
+            await_discord: waiting.map(|(id, _)| *id).chain(own).collect(),
+            last_start: starts.max().map(Duration::from_millis),
         }
     }
 
@@ -148,6 +166,8 @@ impl HealthMonitor {
             has_bot: self.groups.0.is_none() || groups.iter().any(|group| group.consumers > 0),
             awaits_bot: groups.iter().any(|group| group.absent_ms.is_some()),
             bot_silent_ms: self.connections.longest_silence(now).map(whole_millis),
+            bot_awaits_discord: self.connections.awaits_discord(now),
+            bot_start_ms: known.bot_start.map(whole_millis),
             ..NodeSigns::of_the_disk(&self.pulse)
         }
     }

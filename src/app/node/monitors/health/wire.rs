@@ -42,6 +42,12 @@ pub(super) struct NodeSigns {
     /// For how long a process of the bot that is connected there has answered nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bot_silent_ms: Option<u64>,
+    /// Whether a process that is starting there waits for Discord's REST API.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) bot_awaits_discord: bool,
+    /// How long the bot's last start took, as far as the node knows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) bot_start_ms: Option<u64>,
 }
 
 impl NodeSigns {

@@ -43,6 +43,7 @@ async fn endpoint(discord: &str) -> Endpoint {
     let port = RestPort {
         kind: PortKind::Gateway,
         interactions: Default::default(),
+        supervised: Default::default(),
         limiter: RestLimiter::new(None),
         needs_permits: true,
         paths: Arc::default(),
@@ -400,6 +401,7 @@ impl Queue {
         let port = RestPort {
             kind: PortKind::Gateway,
             interactions: Default::default(),
+            supervised: Default::default(),
             limiter: limiter.clone(),
             needs_permits: true,
             paths: Arc::default(),
