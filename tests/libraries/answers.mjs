@@ -1,5 +1,6 @@
 // A plain bot that answers every message. It hangs after SIGUSR2. Files in its folder give it habits:
-// - `broken`: it fails to start.
+// - `broken`: it fails to start, after so many seconds.
+// - `busy`: SIGUSR2 blocks it for only so many seconds.
 // - `stuck`: it hangs once before it logs in.
 // - `slow`: its start takes so many more seconds.
 // - `fragile`: it crashes so many seconds after it is ready.
@@ -10,9 +11,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 /** @type {(habit: string) => Promise<void>} */
 const takeTime = (habit) => sleep(1000 * Number(readFileSync(habit, "utf8")));
 
-if (existsSync("broken")) throw new Error("this version is broken");
-const hang = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
-process.on("SIGUSR2", hang);
+if (existsSync("broken")) {
+  await takeTime("broken");
+  throw new Error("this version is broken");
+}
+const hang = (ms = Infinity) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+process.on("SIGUSR2", () => hang(existsSync("busy") ? 1000 * Number(readFileSync("busy", "utf8")) : Infinity));
 if (existsSync("stuck")) {
   rmSync("stuck");
   hang();
@@ -33,9 +37,14 @@ client.on(Events.ClientReady, () => console.log(`ready ${process.pid}`));
 if (existsSync("fragile")) client.on(Events.ClientReady, () => takeTime("fragile").then(() => client.noSuchFunction()));
 client.on(Events.MessageCreate, (message) => {
   if (message.author.id === client.user.id) return;
-  message.channel.send("pong").then(
-    () => console.log(`answered ${message.id}`),
-    (error) => console.log(`failed ${message.id}: ${error}`),
-  );
+  // apolo counts an event as handled after a second, even if its handler still waits.
+  const waits = setTimeout(() => console.log(`waiting ${message.id}`), 800);
+  message.channel
+    .send("pong")
+    .then(
+      () => console.log(`answered ${message.id}`),
+      (error) => console.log(`failed ${message.id}: ${error}`),
+    )
+    .finally(() => clearTimeout(waits));
 });
 await client.login(process.env.BOTS_OWN_TOKEN);

@@ -1,6 +1,7 @@
 //! Tests a cluster that runs the bot itself: `apolo join … -- CMD`, `--bot-shards` and `apolo deploy`.
 
 mod refused;
+mod seeded;
 mod trial;
 mod troubles;
 

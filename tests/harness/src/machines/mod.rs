@@ -23,7 +23,7 @@ use apolo::{
 };
 use tokio::{sync::watch, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
-pub use troubles::Trouble;
+pub use troubles::{PendingTroubles, Trouble};
 
 use crate::{
     apolo,
@@ -42,6 +42,8 @@ pub enum Library {
     /// The same bot, as the child of a `ShardingManager`.
     ShardingManager,
     DiscordPy,
+    /// The same bot, as the child of a script that starts it again.
+    PythonManager,
 }
 
 impl Library {
@@ -51,6 +53,7 @@ impl Library {
             Self::DiscordJs => "node answers.mjs",
             Self::ShardingManager => "node manager.mjs",
             Self::DiscordPy => ".venv/bin/python answers.py",
+            Self::PythonManager => ".venv/bin/python manager.py",
         }
     }
 
@@ -58,7 +61,7 @@ impl Library {
     const fn parts(self) -> [&'static str; 3] {
         match self {
             Self::DiscordJs | Self::ShardingManager => ["npm", "node_modules", "answers.mjs"],
-            Self::DiscordPy => ["pip", ".venv", "answers.py"],
+            Self::DiscordPy | Self::PythonManager => ["pip", ".venv", "answers.py"],
         }
     }
 }
@@ -90,7 +93,7 @@ impl Machines {
         let package = serde_json::json!({ "scripts": { "start": library.command() } }).to_string();
         for folder in (0..3).map(|nth| nodes.file(nth, "")) {
             fs::create_dir(&folder).expect("a folder");
-            for script in [script, "manager.mjs"] {
+            for script in [script, "manager.mjs", "manager.py"] {
                 fs::copy(source.join(script), folder.join(script)).expect("a file");
             }
             symlink(source.join(packages), folder.join(packages)).expect("a link");
@@ -174,6 +177,15 @@ impl Machines {
                 sleep(every).await;
             }
         })));
+    }
+
+    pub fn stop_writing(&mut self) {
+        self.users = None;
+    }
+
+    /// The ids of the messages that users have written, without so many first ones.
+    pub fn written_after(&self, count: usize) -> Vec<String> {
+        self.sent.borrow()[count..].to_vec()
     }
 
     /// Waits until the bot answers a message that is written from now on.

@@ -32,16 +32,26 @@ pub enum Trouble {
 
 /// What earlier troubles have begun.
 #[derive(Default)]
-struct Pending {
+pub struct PendingTroubles {
     restarts: BTreeSet<usize>,
     deploys: Vec<JoinHandle<Output>>,
+}
+
+impl PendingTroubles {
+    pub fn has_restarts(&self) -> bool {
+        !self.restarts.is_empty()
+    }
+
+    pub fn has_deploys(&self) -> bool {
+        !self.deploys.iter().all(JoinHandle::is_finished)
+    }
 }
 
 impl Machines {
     /// Causes each trouble so many seconds after the one before it. Waits for the end of all restarts and deploys, and
     /// returns what each `apolo deploy` has said.
     pub async fn suffer(&mut self, troubles: &[(u64, Trouble)]) -> Vec<Output> {
-        let (mut pending, mut due) = (Pending::default(), Instant::now());
+        let (mut pending, mut due) = (PendingTroubles::default(), Instant::now());
         for &(seconds, trouble) in troubles {
             let pause = Duration::from_secs(seconds);
             due += pause;
@@ -54,13 +64,14 @@ impl Machines {
         }
         let have_ended = async || {
             self.continue_restarts(&mut pending);
-            pending.restarts.is_empty() && pending.deploys.iter().all(JoinHandle::is_finished)
+            !pending.has_restarts() && !pending.has_deploys()
         };
         until("the restarts and deploys end", have_ended).await;
         futures_util::future::try_join_all(pending.deploys).await.expect("no panic")
     }
 
-    fn cause(&mut self, trouble: Trouble, pending: &mut Pending) {
+    /// Causes one trouble, for a test that keeps the time itself. It must also call [`Self::continue_restarts`].
+    pub fn cause(&mut self, trouble: Trouble, pending: &mut PendingTroubles) {
         let is_running = |nth| self.nodes.running().any(|it| it == nth);
         match trouble {
             Trouble::BotHangs => self.signal_bots("USR2"),
@@ -101,7 +112,8 @@ impl Machines {
         }
     }
 
-    fn continue_restarts(&mut self, pending: &mut Pending) {
+    /// Starts the nodes again that have ended for a restart.
+    pub fn continue_restarts(&mut self, pending: &mut PendingTroubles) {
         let ended = pending.restarts.extract_if(.., |nth| self.nodes.take_exit(*nth).is_some());
         ended.collect::<Vec<_>>().into_iter().for_each(|nth| self.nodes.run(nth));
     }
