@@ -36,13 +36,12 @@ async fn a_bot_without_a_signal_handler_gets_no_event_twice_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bot_under_nohup_ignores_a_logout_and_reads_its_input() {
+async fn a_bot_under_nohup_ignores_sighup_and_reads_its_input() {
     for way in ["", RUN, "$APOLO exec --"] {
         let bot = BotFolder::new().await;
         let mut line = bot.start(&format!("nohup {way} sh bot.sh"));
         let pid = bot.pid("pid", 0).await;
 
-        line.signal(Signal::HUP);
         kill_process(pid, Signal::HUP).unwrap();
         line.type_in("hello\n");
 
@@ -50,7 +49,47 @@ async fn a_bot_under_nohup_ignores_a_logout_and_reads_its_input() {
         line.signal(Signal::TERM);
         line.status().await;
         assert_eq!(bot.reported("signal"), ["TERM"]);
-        assert!(!bot.said().contains("deploy"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn under_nohup_sighup_deploys_or_is_passed_on_but_a_logout_does_nothing() {
+    const NODE_BOT: &str = "
+        process.on('SIGHUP', () => console.log('signal HUP'));
+        process.on('SIGUSR2', () => console.log('signal USR2'));
+        console.log('pid ' + process.pid + '\\napolo ' + process.ppid);
+        setTimeout(() => {}, 90000);";
+    let ways = [(RUN, "deploying a new process"), ("$APOLO exec --", "signal HUP")];
+    for (way, effect) in ways.into_iter().filter(|_| works("script -V") && works("node -v")) {
+        let bot = BotFolder::new().await;
+        bot.write("bot.js", NODE_BOT);
+        let nohup = format!("exec nohup {way} node bot.js >>output 2>&1");
+        let terminal = bot.start(&format!("script -qec '{nohup}' /dev/null >screen"));
+        let apolo = KilledAtEnd(bot.pid("apolo", 0).await);
+
+        terminal.signal(Signal::KILL);
+        let has_no_terminal =
+            format!("test $(cut -d' ' -f7 /proc/{}/stat) = 0", apolo.0.as_raw_pid());
+        until("the logout", async || bot.command(&has_no_terminal).status().unwrap().success())
+            .await;
+        kill_process(apolo.0, Signal::USR2).unwrap();
+        bot.says("signal USR2").await;
+        assert!(!bot.said().contains(effect));
+
+        until(effect, async || {
+            kill_process(apolo.0, Signal::HUP).unwrap();
+            bot.said().contains(effect)
+        })
+        .await;
+    }
+}
+
+/// A process that has left its terminal.
+struct KilledAtEnd(Pid);
+
+impl Drop for KilledAtEnd {
+    fn drop(&mut self) {
+        let _ = kill_process(self.0, Signal::KILL);
     }
 }
 

@@ -11,7 +11,10 @@ use futures_util::StreamExt as _;
 use rustix::process::{Pid, Signal, getpid, kill_process, setsid, test_kill_process_group};
 use url::Url;
 
-use super::{BotCommand, caught, failover, not_started, shell_status, silence};
+use super::{
+    BotCommand, caught, failover, not_started, shell_status, silence,
+    supervise::{TerminalWatch, is_under_nohup},
+};
 use crate::app::cli::{CommandFailure, configure::warn, output::say, tether};
 use crate::app::node::free_port;
 use crate::base::config::GATEWAY_URL_VARIABLE;
@@ -105,6 +108,8 @@ async fn watch(bot: BotCommand) -> Result<(), CommandFailure> {
     let of_terminal = if io::stdin().is_terminal() { &OF_TERMINAL[..] } else { &[] };
     let kinds = [&PASSED_ON[..], &OF_TERMINAL].concat();
     let mut signals = caught(&kinds).map_err(|error| not_started(&error))?;
+    // Under `nohup`, a logout must not reach the bot.
+    let terminal = is_under_nohup().then(TerminalWatch::start).flatten();
     let mut process = bot.process_with(&[]).spawn().map_err(|error| not_started(&error))?;
     // In a group that another process leads, the bot's children can't be told from the others. `getpgrp` has no
     // answer if that process is outside the container. All processes end with PID 1 anyway.
@@ -113,6 +118,9 @@ async fn watch(bot: BotCommand) -> Result<(), CommandFailure> {
     let pid = process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     let pass_on = async {
         while let Some(kind) = signals.next().await {
+            if kind == Signal::HUP && TerminalWatch::has_hung_up(terminal.as_ref()).await {
+                continue;
+            }
             if let Some(pid) = pid.filter(|_| !of_terminal.contains(&kind)) {
                 // The process has not been waited for, so its id can't belong to another one.
                 let _ = kill_process(pid, kind);

@@ -31,8 +31,13 @@ pub(super) use supervise::{BotEnd, BotState, SupervisedBot, beside};
 pub(super) use supervise::{BotSignals, HangRule, Supervisor, bot_then_node, caught};
 
 use std::{
-    ffi::OsString, io, net::SocketAddr, os::unix::process::ExitStatusExt as _, path::PathBuf,
-    process::ExitStatus, sync::Arc,
+    ffi::OsString,
+    io,
+    net::SocketAddr,
+    os::unix::process::ExitStatusExt as _,
+    path::{Path, PathBuf},
+    process::ExitStatus,
+    sync::Arc,
 };
 
 use tempfile::TempDir;
@@ -104,6 +109,11 @@ impl BotCommand {
     fn process_with(&self, flags: &[&str]) -> Command {
         self.scripts.restore();
         let mut process = Command::new(&self.apolo);
+        // A child would get the default action for a signal that apolo catches. Only a shell can ignore it again.
+        if supervise::is_under_nohup() && Path::new("/bin/sh").exists() {
+            process = Command::new("/bin/sh");
+            process.args(["-c", r#"trap '' HUP; exec "$@""#, "sh"]).arg(&self.apolo);
+        }
         process.args(["exec", &format!("--end-with={}", std::process::id())]).args(flags).arg("--");
         process.env("APOLO_EXECUTABLE", &self.apolo);
         process.args(&self.words).envs(self.variables.iter().cloned()).kill_on_drop(true);

@@ -16,7 +16,7 @@ mod tree;
 
 pub(in crate::app::cli) use handle::{BotEnd, BotState, SupervisedBot};
 pub(in crate::app::cli) use life::HangRule;
-pub(in crate::app::cli) use signals::{BotSignals, caught};
+pub(in crate::app::cli) use signals::{BotSignals, TerminalWatch, caught, is_under_nohup};
 
 use std::{future::pending, sync::Arc};
 
@@ -73,7 +73,9 @@ pub(in crate::app::cli) async fn beside<T>(
         // Only the chat deploys, so SIGHUP ends the run.
         let hangup = async {
             signals.deploy_requested().await;
-            stop.cancel();
+            if !is_under_nohup() {
+                stop.cancel();
+            }
         };
         let started = started.get_or_init(|| bot.start(CopyOptions::default()));
         started.run_until(&bot.last_call.begun, hangup).await

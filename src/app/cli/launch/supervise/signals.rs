@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io,
-    sync::{Arc, Mutex, MutexGuard, OnceLock},
+    sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
 
@@ -12,9 +12,9 @@ use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::Notify,
-    time::{Instant, sleep},
+    time::sleep,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::app::cli::{CommandFailure, launch::not_started};
 use crate::base::log::info;
@@ -27,8 +27,8 @@ const TERMINAL_EVERY: Duration = Duration::from_secs(1);
 /// A shell sends SIGHUP before it ends, and the terminal is gone at most this long afterwards.
 const CLOSES_WITHIN: Duration = Duration::from_millis(500);
 
-/// A later SIGHUP does not come from the terminal's end: the process was disowned.
-const HANGUP_WITHIN: Duration = Duration::from_secs(3);
+/// How long after the terminal's end was noticed a SIGHUP may still come from it.
+const HANGUP_WITHIN: Duration = Duration::from_secs(2);
 
 /// What the signals of this process mean for its bots. The default gets none.
 #[derive(Clone, Debug, Default)]
@@ -42,12 +42,24 @@ struct ReceivedSignals {
     groups: Mutex<Vec<Pid>>,
 }
 
-/// Catches these signals. Under `nohup`, SIGHUP stays ignored, also for child processes.
+/// Tells the SIGHUP of a closed terminal from one that a person has sent.
+#[derive(Debug)]
+pub(in crate::app::cli) struct TerminalWatch(AbortOnDropHandle<()>);
+
+/// Whether this process was started with SIGHUP ignored.
+pub(in crate::app::cli) fn is_under_nohup() -> bool {
+    static AT_START: LazyLock<bool> = LazyLock::new(system::ignores_hangups);
+    *AT_START
+}
+
+/// Catches these signals.
 pub(in crate::app::cli) fn caught(
     kinds: &[Signal],
 ) -> io::Result<impl Stream<Item = Signal> + Unpin + use<>> {
+    // This can't be found out once SIGHUP is caught.
+    is_under_nohup();
     let mut streams = Vec::new();
-    for &kind in kinds.iter().filter(|it| **it != Signal::HUP || !system::ignores_hangups()) {
+    for &kind in kinds {
         let mut caught = signal(SignalKind::from_raw(kind.as_raw()))?;
         streams.push(stream::poll_fn(move |it| caught.poll_recv(it)).map(move |()| kind));
     }
@@ -57,25 +69,17 @@ pub(in crate::app::cli) fn caught(
 impl BotSignals {
     /// Catches the signals for the rest of the process's life. Those that mean its end cancel `stop`.
     pub(in crate::app::cli) fn catch(stop: &CancellationToken) -> Result<Self, CommandFailure> {
-        let mut terminal_seen = has_terminal().then(Instant::now);
+        let terminal = TerminalWatch::start();
         let mut kinds = vec![Signal::INT, Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];
-        kinds
-            .extend(terminal_seen.iter().flat_map(|_| [Signal::TSTP, Signal::CONT, Signal::WINCH]));
+        if terminal.is_some() {
+            kinds.extend([Signal::TSTP, Signal::CONT, Signal::WINCH]);
+        }
         let mut caught = caught(&kinds).map_err(|error| not_started(&error))?;
         let signals = Self::default();
         let (own, stop) = (signals.clone(), stop.clone());
         tokio::spawn(async move {
-            loop {
-                tokio::select! {
-                    kind = caught.next() => match kind {
-                        Some(kind) => own.take(kind, terminal_seen.is_some(), &stop).await,
-                        None => return,
-                    },
-                    () = sleep(TERMINAL_EVERY), if terminal_seen.is_some() => {
-                        let lately = terminal_seen.filter(|seen| seen.elapsed() < HANGUP_WITHIN);
-                        terminal_seen = has_terminal().then(Instant::now).or(lately);
-                    }
-                }
+            while let Some(kind) = caught.next().await {
+                own.take(kind, terminal.as_ref(), &stop).await;
             }
         });
         Ok(signals)
@@ -95,9 +99,14 @@ impl BotSignals {
         self.0.groups.lock().unpoisoned()
     }
 
-    async fn take(&self, kind: Signal, had_terminal: bool, stop: &CancellationToken) {
+    async fn take(&self, kind: Signal, terminal: Option<&TerminalWatch>, stop: &CancellationToken) {
         match kind {
-            Signal::HUP if !(had_terminal && terminal_closes().await) => self.0.deploy.notify_one(),
+            Signal::HUP if !TerminalWatch::has_hung_up(terminal).await => {
+                self.0.deploy.notify_one()
+            }
+            Signal::HUP if is_under_nohup() => {
+                info!("the terminal has closed, and the bot goes on")
+            }
             Signal::HUP | Signal::INT | Signal::TERM => {
                 if self.0.ending.set(kind).is_ok() {
                     info!("stopping the bot, and then the node");
@@ -118,11 +127,28 @@ impl BotSignals {
     }
 }
 
-async fn terminal_closes() -> bool {
-    if has_terminal() {
-        sleep(CLOSES_WITHIN).await;
+impl TerminalWatch {
+    /// `None` if this process has no terminal.
+    pub(in crate::app::cli) fn start() -> Option<Self> {
+        let watching = async {
+            while has_terminal() {
+                sleep(TERMINAL_EVERY).await;
+            }
+            sleep(HANGUP_WITHIN).await;
+        };
+        has_terminal().then(|| Self(AbortOnDropHandle::new(tokio::spawn(watching))))
     }
-    !has_terminal()
+
+    /// Whether the SIGHUP that has just come is that of the terminal's end.
+    pub(in crate::app::cli) async fn has_hung_up(watch: Option<&Self>) -> bool {
+        if watch.is_none_or(|it| it.0.is_finished()) {
+            return false;
+        }
+        if has_terminal() {
+            sleep(CLOSES_WITHIN).await;
+        }
+        !has_terminal()
+    }
 }
 
 fn has_terminal() -> bool {
