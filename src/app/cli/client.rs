@@ -18,7 +18,7 @@ use url::{Url, form_urlencoded::byte_serialize};
 
 use crate::base::config::{ClientFlags, Config};
 use crate::base::model::Token;
-use crate::ports::api::{ChangeResult, StatusView, Unhalted};
+use crate::ports::api::{ChangeResult, LogsView, StatusView, Unhalted};
 use crate::ports::http::{FORGOTTEN, SOCKET_FILE, SocketPath};
 use crate::ports::timeline::TimelineEntry;
 
@@ -150,6 +150,16 @@ impl ApiClient {
         let (entries, headers) = self.answer(Method::GET, &path, None).await?;
         let forgotten = headers.get(FORGOTTEN).and_then(|count| count.to_str().ok()?.parse().ok());
         Ok(Events { entries, forgotten: forgotten.unwrap_or(0) })
+    }
+
+    /// The bot's output after the cursor of an earlier answer.
+    pub(super) async fn logs(
+        &self,
+        after: &str,
+        bot_shard: Option<u32>,
+    ) -> Result<LogsView, CommandFailure> {
+        let only = bot_shard.map(|it| format!("&botShard={it}")).unwrap_or_default();
+        self.ask(Method::GET, &format!("logs?after={after}{only}"), None).await
     }
 
     /// Requests a change of the cluster. `parts` is the path below `/api/v1/`.
@@ -308,6 +318,9 @@ impl ApiClient {
                 self.whom
             )),
         };
+        if status == StatusCode::NOT_FOUND && failure.message().contains("no such path") {
+            return failure.help("The node's version of apolo is older than this command. Update it, or ask another node.");
+        }
         failure.with_again(match status {
             StatusCode::CONFLICT => Again::AfterChange,
             status if status.is_server_error() => Again::Soon,

@@ -84,7 +84,7 @@ fn step(copies: &CopiesView) -> Result<Option<String>, String> {
 
 fn failed(why: String) -> CommandFailure {
     CommandFailure::failed(format!("the deploy has stopped: {why}"))
-        .help("Fix or restore the code on every machine, and deploy again. A copy that restarts or moves runs the code that it finds.")
+        .help("`apolo logs` shows what the bot has printed. Fix or restore the code on every machine, and deploy again. A copy that restarts or moves runs the code that it finds.")
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ mod join;
 mod kv;
 mod launch;
 mod leave;
+mod logs;
 mod man;
 mod output;
 mod recover;
@@ -94,6 +95,8 @@ enum Command {
     Guild(guild::Arguments),
     /// Show what happened in the cluster, such as failovers and how long they took
     Events(events::Arguments),
+    /// Show the bot's recent output from all nodes, also that before a crash
+    Logs(logs::Arguments),
     /// Show the bot's REST requests by route, their rate limit, and how near Discord's ban is
     Rest(rest::Arguments),
     /// Hand off a node's shards, and give it none until `undrain`
@@ -161,6 +164,7 @@ Examples:
   apolo shards --data-dir /var/lib/apolo        ask a node with another data directory
   apolo status --endpoint http://10.0.0.7:3000  ask a node on another machine
   apolo events --follow                         watch what happens in the cluster
+  apolo logs --follow                           watch the bot's output, wherever it runs
   apolo doctor                                  check whether this machine can run a node
   apolo kv put greeting hello                   set a value that every node can read
   apolo jobs                                    count the jobs of every queue
@@ -192,6 +196,7 @@ pub fn run() -> ExitCode {
         }
     };
     let result = dispatch(cli.command);
+    launch::flush_bot_output();
     // A blocked log must not keep the process from ending.
     let can_write = crate::base::telemetry::flush_logs();
     match result {
@@ -227,6 +232,7 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         Command::Shards(arguments) => wait_for(shards::run(arguments)),
         Command::Guild(arguments) => wait_for(guild::run(arguments)),
         Command::Events(arguments) => wait_for(events::run(arguments)),
+        Command::Logs(arguments) => wait_for(logs::run(arguments)),
         Command::Rest(arguments) => wait_for(rest::run(arguments)),
         Command::Respawn(arguments) => wait_for(changes::respawn(arguments)),
         Command::Reshard(arguments) => wait_for(reshard::run(arguments)),

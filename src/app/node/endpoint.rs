@@ -6,7 +6,7 @@ use std::{io, net::SocketAddr};
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
 
-use super::{LastCall, NodeError, consumers::BotPort, default_ports, rest::RestService};
+use super::{BotOutput, LastCall, NodeError, consumers::BotPort, default_ports, rest::RestService};
 use crate::base::config::{Config, Origin};
 use crate::base::log::{info, warn};
 use crate::ports::consumer::Consumers;
@@ -28,6 +28,7 @@ pub(super) struct Endpoints {
     pub(super) ending: EndingSessions,
     pub(super) supervised: SupervisedConnections,
     pub(super) last_call: LastCall,
+    pub(super) output: BotOutput,
 }
 
 /// An open port.
@@ -78,6 +79,7 @@ impl Endpoints {
             rest,
             ending: EndingSessions::default(),
             last_call: LastCall::default(),
+            output: BotOutput::new(config),
         })
     }
 

@@ -37,6 +37,7 @@ pub(crate) use admin::peer_status::fuzz;
 pub(crate) use crate::ports::listener::free_port;
 pub(crate) use crate::ports::proxy::{ClaimBar, HeldEvents};
 pub use crate::shards::identify::limiter::identify_time;
+pub(crate) use admin::logs::{BotOutput, ProcessOutput};
 pub(crate) use copies::CopyHost;
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;

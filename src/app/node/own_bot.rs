@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use tokio::sync::watch;
 
-use super::{LastCall, Node, consumers::ShownPort, monitors::health::bot_name};
+use super::{BotOutput, LastCall, Node, consumers::ShownPort, monitors::health::bot_name};
 use crate::base::log::warn;
 use crate::base::model::NodeId;
 use crate::consensus::lease::OwnLease;
@@ -26,6 +26,7 @@ pub(crate) struct OwnBotLink {
     pub(crate) ending: EndingSessions,
     pub(crate) connections: SupervisedConnections,
     pub(crate) lease: OwnLease,
+    pub(crate) output: BotOutput,
     states: watch::Receiver<Arc<State>>,
     raft: RaftHandle,
     jobs: Jobs,
@@ -42,6 +43,7 @@ impl Node {
             ending: self.endpoints.ending.clone(),
             connections: self.endpoints.supervised.clone(),
             lease: self.member.lease.clone(),
+            output: self.endpoints.output.clone(),
             states: self.states(),
             raft: self.member.raft.clone(),
             jobs: self.jobs().clone(),

@@ -39,6 +39,8 @@ impl Format {
     pub(crate) const FORMER_PROCESSES: Self = Self(10);
     /// The first format in which a majority of the voters grants leases, instead of the leader.
     pub const VOTER_LEASES: Self = Self(10);
+    /// A node that can read this format keeps its bot's output, and tells it to other nodes.
+    pub(crate) const BOT_OUTPUT: Self = Self(11);
     /// The first format with messages between bot shards.
     pub(crate) const MAILBOXES: Self = Self(10);
     /// The first format in which nodes ask each other about guilds.

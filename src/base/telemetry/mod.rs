@@ -23,6 +23,7 @@ use crate::base::config::{Config, LogFormat};
 use crate::base::log::error;
 use crate::base::model::{escaped, panic_text};
 use queue::LogQueue;
+pub(crate) use queue::write_line;
 
 /// How long an ending process waits for its last log lines.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(2);

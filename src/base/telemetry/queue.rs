@@ -116,7 +116,8 @@ fn destination<'a, W: MakeWriter<'a>>(writer: &'a W, source: Option<LineSource>)
     writer.make_writer_for(&event)
 }
 
-fn write_line(mut log: impl Write, mut line: &[u8]) -> io::Result<()> {
+/// Writes all bytes, also to a file that does not block.
+pub(crate) fn write_line(mut log: impl Write, mut line: &[u8]) -> io::Result<()> {
     while !line.is_empty() {
         match log.write(line) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),

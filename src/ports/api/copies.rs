@@ -101,7 +101,7 @@ impl CopyRow {
     pub(crate) fn crash(&self) -> Option<String> {
         let how = self.last_end.as_ref().filter(|_| self.status == CopyStatus::Crashed)?;
         Some(format!(
-            "{} has ended ({how}), and is started again; that node's output says why",
+            "{} has ended ({how}), and is started again; `apolo logs` shows why",
             self.name()
         ))
     }

@@ -14,6 +14,7 @@ mod gateway;
 mod job_errors;
 mod jobs;
 mod kv;
+mod logs;
 mod notes;
 mod paths;
 mod ready;
@@ -40,6 +41,7 @@ pub use kv::{
     Expected, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore,
     KvText, RequestError, ScoreChange,
 };
+pub use logs::{LogLine, LogsRequest, LogsView};
 pub use paths::{PathProblem, PathProblemKind};
 pub(crate) use ready::gateway_readiness;
 pub use ready::{Readiness, ReadinessCondition, readiness};

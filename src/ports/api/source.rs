@@ -7,8 +7,8 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobsAnswer, JobsRequest, KvAnswer, KvRequest, RequestError, ReshardEnd, ReshardPlan,
-    ReshardRequest, StatusView, TokenAnswer, TokenAsk, Unhalted,
+    JobsAnswer, JobsRequest, KvAnswer, KvRequest, LogsRequest, LogsView, RequestError, ReshardEnd,
+    ReshardPlan, ReshardRequest, StatusView, TokenAnswer, TokenAsk, Unhalted,
 };
 use crate::base::model::{GuildId, ShardId, UnixMillis};
 use crate::consensus::state::kv::{RestoreStep, Restored};
@@ -64,6 +64,11 @@ pub trait Operations: Send + Sync {
     /// A guild of one of this node's shards, as JSON.
     fn guild(&self, _guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
         not_yet(GuildProblem::Unavailable)
+    }
+
+    /// The recent output of the bot's processes on all nodes. The error is a sentence for the operator.
+    fn logs(&self, _request: LogsRequest) -> BoxFuture<'_, Result<LogsView, String>> {
+        not_yet(String::from)
     }
 
     /// A backup taken at one moment, in at most this version. By default, the cluster's data format decides.

@@ -26,10 +26,10 @@ impl AccessRefusal {
     pub(super) const fn advice(self) -> &'static str {
         match self {
             Self::NoToken => {
-                "this node has no APOLO_API_TOKEN, so it accepts changes only through its data directory: run the command beside the node with --data-dir, or set APOLO_API_TOKEN_FILE for both the node and the command"
+                "this node has no APOLO_API_TOKEN, so it accepts this request only through its data directory: run the command beside the node with --data-dir, or set APOLO_API_TOKEN_FILE for both the node and the command"
             }
             Self::WrongToken => {
-                "changes on this port need the node's APOLO_API_TOKEN: set it for the command too, or send it as `Authorization: Bearer …`"
+                "on this port, the request needs the node's APOLO_API_TOKEN: set it for the command too, or send it as `Authorization: Bearer …`"
             }
         }
     }

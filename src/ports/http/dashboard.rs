@@ -28,6 +28,7 @@ const INDEX: &str = "apolo (a browser shows the dashboard here)
 /api/v1/shards/SHARD  one shard, with its history
 /api/v1/guilds/ID     any guild of the bot, as in Discord's GUILD_CREATE
 /api/v1/events[?shard=SHARD]  past events; with `Accept: text/event-stream`, new ones as they happen
+/api/v1/logs          the recent output of the bot's processes on all nodes
 /api/v1/drain/NODE    POST: hand off a node's shards, and give it none; /api/v1/undrain/NODE ends that
 /api/v1/move/SHARD/NODE  POST: move a shard to a node
 /api/v1/respawn[/SHARD]  POST: restart the connection and the handlers of a shard, or of all

@@ -27,7 +27,7 @@ mod tests {
 
     use super::*;
     use crate::ports::api::{
-        ChangeResult, HealthBody, JobsRequest, Readiness, ReshardPlan, ReshardRequest,
+        ChangeResult, HealthBody, JobsRequest, LogsView, Readiness, ReshardPlan, ReshardRequest,
         ShardHistory, StatusView, Unhalted,
     };
     use crate::ports::http::{routes::Startup, shared::ProblemBody};
@@ -110,7 +110,7 @@ mod tests {
         let mut answers =
             written.with_transform(RecursiveTransform(narrow_answer)).into_generator();
         answers.subschema_for::<(StatusView, ShardHistory, HealthBody, Readiness, Startup)>();
-        answers.subschema_for::<(ChangeResult, Unhalted, ReshardPlan, ProblemBody<'_>)>();
+        answers.subschema_for::<(ChangeResult, Unhalted, ReshardPlan, LogsView, ProblemBody<'_>)>();
         let mut requests = settings.into_generator();
         requests.subschema_for::<(JobsRequest, ReshardRequest)>();
         let mut all: Value = answers

@@ -16,7 +16,9 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::model::{ShardId, Token};
-use crate::ports::api::{ChangeRequest, HealthBody, Source, gateway_readiness, readiness};
+use crate::ports::api::{
+    ChangeRequest, HealthBody, LogsRequest, Source, gateway_readiness, readiness,
+};
 
 use super::{
     access::ConnectionKind,
@@ -68,6 +70,7 @@ pub(super) fn router(
         .route("/startup", get(startup))
         .route("/metrics", get(metrics))
         .route("/api/v1/openapi.json", get(openapi::document))
+        .route("/api/v1/logs", get(logs))
         .route("/api/v1/unhalt", post(unhalt))
         .route("/api/v1/drain/{node}", post(drain))
         .route("/api/v1/undrain/{node}", post(undrain))
@@ -139,6 +142,20 @@ async fn startup(State(shared): State<Shared>) -> Response {
 
 async fn metrics(State(shared): State<Shared>) -> Response {
     ([(header::CONTENT_TYPE, PROMETHEUS)], shared.source.metrics()).into_response()
+}
+
+/// This needs the same permission as changes, because a bot may print personal data and secrets.
+async fn logs(
+    request: Result<Query<LogsRequest>, QueryRejection>,
+    (State(shared), Extension(kind), headers): CallerContext,
+) -> Response {
+    if let Some(refused) = refusal(&shared, kind, &headers) {
+        return refused;
+    }
+    match request {
+        Ok(Query(request)) => answer(shared.source.operations().logs(request).await),
+        Err(rejection) => problem(StatusCode::BAD_REQUEST, &rejection.body_text()),
+    }
 }
 
 async fn unhalt(

@@ -1,5 +1,6 @@
 //! Tests a cluster that runs the bot itself: `apolo join … -- CMD`, `--bot-shards` and `apolo deploy`.
 
+mod logs;
 mod refused;
 mod seeded;
 mod trial;

@@ -1,4 +1,4 @@
-//! The greeting, and logs that fail or block.
+//! The greeting, the bot's output, and logs that fail or block.
 
 use std::os::{fd::OwnedFd, unix::net::UnixStream};
 
@@ -52,4 +52,42 @@ async fn a_node_with_a_blocked_log_starts_serves_and_stops() {
     until("a session", async || bot.discord.truth().identifies_accepted == 1).await;
     line.signal(Signal::TERM);
     assert_eq!(line.status().await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_keeps_its_terminal_and_every_byte_that_it_writes() {
+    const SCRIPT: &str = r#"test -t 1 && test -t 2 && printf '<%s \033[31mred\033[0m\n\377' "$(stty size <&2)"
+        printf 'error\n>' >&2"#;
+    for way in BOTH_WAYS.into_iter().filter(|_| works("script -V")) {
+        let bot = BotFolder::new().await;
+        bot.write("bot.sh", SCRIPT);
+        let terminal =
+            format!("script -qec 'stty rows 31 cols 97; exec {way} sh bot.sh' /dev/null");
+
+        bot.start(&format!("{terminal} >screen")).status().await;
+
+        let screen = fs::read(bot.folder.path().join("screen")).unwrap();
+        let expected = b"<31 97 \x1b[31mred\x1b[0m\r\n\xfferror\r\n>";
+        assert!(
+            screen.windows(expected.len()).any(|it| it == expected),
+            "{}",
+            screen.escape_ascii()
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn output_and_errors_stay_apart_and_whole_at_an_exit() {
+    for way in BOTH_WAYS.into_iter().filter(|_| works("node -v")) {
+        let bot = BotFolder::new().await;
+        bot.write(
+            "bot.js",
+            "console.log('x'.repeat(1e6)); console.error('an error'); process.exit();",
+        );
+
+        bot.start(&format!("{way} node bot.js >printed")).status().await;
+
+        assert_eq!(fs::read(bot.folder.path().join("printed")).unwrap().len(), 1_000_001);
+        assert!(bot.said().contains("an error\n"));
+    }
 }

@@ -28,7 +28,9 @@ mod supervise;
 pub(super) use copies::CopyRunner;
 #[cfg(feature = "simulator")]
 pub(super) use supervise::{BotEnd, BotState, SupervisedBot, beside};
-pub(super) use supervise::{BotSignals, HangRule, Supervisor, bot_then_node, caught};
+pub(super) use supervise::{
+    BotSignals, HangRule, Supervisor, bot_then_node, caught, flush_bot_output,
+};
 
 use std::{
     ffi::OsString,

@@ -34,6 +34,11 @@ const reported = new Set();
 const connections = new Map();
 let crashedAt = -Infinity;
 
+// apolo reads the output through a pipe, but it ends in a file, to which Node.js would write without a queue.
+if (!globalThis.Bun && !globalThis.Deno && process.env.APOLO_BLOCKING_OUTPUT) {
+  for (const stream of [process.stdout, process.stderr]) stream._handle?.setBlocking?.(true);
+}
+
 if (node) {
   freePortsBeforeListening();
   redirectHttp();

@@ -4,7 +4,7 @@
 //! answers:
 //!
 //! - Status: `rows`, `bot_shards` and `gauges` describe the state. `peer_status` asks the other nodes.
-//! - Data: `kv`, `jobs` and `backup`.
+//! - Data: `kv`, `jobs`, `backup` and `logs`.
 //! - Changes: `changes`, `reshard` and `tokens`.
 
 mod backup;
@@ -14,6 +14,7 @@ pub(super) mod copies;
 mod gauges;
 pub(super) mod jobs;
 pub(super) mod kv;
+pub(super) mod logs;
 pub(super) mod peer_status;
 mod reshard;
 mod rows;

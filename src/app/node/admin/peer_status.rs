@@ -17,11 +17,12 @@ use tokio::{
 };
 
 use super::bot_shards::{NodeBacklogs, OwnGateway};
+use super::logs::{BotOutput, LogPage};
 use crate::app::node::monitors::groups::OwnGroups;
 use crate::app::node::monitors::health::{HealthCursor, HealthMonitor, HealthReport};
 use crate::base::hooks::spawn_blocking;
 use crate::base::log::info;
-use crate::base::model::{LogIndex, NodeId, ShardId, ShardTotal};
+use crate::base::model::{Format, LogIndex, NodeId, ShardId, ShardTotal};
 use crate::consensus::placement::NodeGroups;
 use crate::consensus::state::{NodePresence, State};
 use crate::consensus::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
@@ -59,6 +60,8 @@ enum StatusRequest {
     Groups,
     /// Asks for the node's part of the backlogs of this many bot shards. Older nodes refuse this.
     Backlogs(ShardTotal),
+    /// Asks for the bot's output after a line's id. Older nodes refuse this.
+    Logs { after: u64, bot_shard: Option<u32> },
 }
 
 /// The answer to a request.
@@ -69,6 +72,7 @@ enum StatusAnswer {
     Health(HealthReport),
     Groups(NodeGroups),
     Backlogs(NodeBacklogs),
+    Logs(LogPage),
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -245,6 +249,29 @@ impl PeerStatus {
         }
     }
 
+    /// Asks `node` for its bot's output. The error says why there is none.
+    pub(super) async fn logs(
+        &self,
+        node: NodeId,
+        after: u64,
+        bot_shard: Option<u32>,
+    ) -> Result<LogPage, &'static str> {
+        if self
+            .transport
+            .connected()
+            .iter()
+            .any(|it| it.node == node && it.reads < Format::BOT_OUTPUT)
+        {
+            return Err(
+                "its version of apolo does not keep it, so read that node's own output, or update it",
+            );
+        }
+        match self.request(node, &StatusRequest::Logs { after, bot_shard }, ORDER_WITHIN).await {
+            Some(StatusAnswer::Logs(page)) => Ok(page),
+            _ => Err("that node does not answer"),
+        }
+    }
+
     async fn request(
         &self,
         node: NodeId,
@@ -264,6 +291,7 @@ pub(in crate::app::node) fn serve(
     groups: OwnGroups,
     gateway: OwnGateway,
     health: HealthMonitor,
+    output: BotOutput,
     own_status: impl Fn() -> OwnStatus + Send + Sync + 'static,
 ) {
     let answer = move |ask| match ask {
@@ -271,6 +299,9 @@ pub(in crate::app::node) fn serve(
         StatusRequest::Health(after) => StatusAnswer::Health(health.report(after)),
         StatusRequest::Groups => StatusAnswer::Groups(groups.now()),
         StatusRequest::Backlogs(total) => StatusAnswer::Backlogs(gateway.backlogs(total)),
+        StatusRequest::Logs { after, bot_shard } => {
+            StatusAnswer::Logs(output.page(after, bot_shard))
+        }
         StatusRequest::Respawn(shards) => {
             let count = shards.iter().filter(|shard| registry.respawn(**shard)).count();
             info!(shards = count, "restarting shards, as another node requested");

@@ -14,6 +14,7 @@ use super::{
     gauges::{self, ExtraGauges},
     jobs::{self, JobsApi},
     kv,
+    logs::{self, BotOutput},
     peer_status::{OwnStatus, PeerStatus},
     reshard,
     rows::{add, as_known_here, halt, row},
@@ -44,8 +45,9 @@ use crate::consensus::state::{
 use crate::consensus::transport::Credentials;
 use crate::ports::api::{
     self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
-    KvAnswer, KvRequest, KvUsage, NodeRow, Operations, RaftRole, RequestError, ReshardEnd,
-    ReshardPlan, ReshardRequest, ShardRow, Source, StatusView, TokenAnswer, TokenAsk, Unhalted,
+    KvAnswer, KvRequest, KvUsage, LogsRequest, LogsView, NodeRow, Operations, RaftRole,
+    RequestError, ReshardEnd, ReshardPlan, ReshardRequest, ShardRow, Source, StatusView,
+    TokenAnswer, TokenAsk, Unhalted,
 };
 use crate::ports::paths::Paths;
 use crate::ports::rest_limit;
@@ -83,6 +85,7 @@ pub(in crate::app::node) struct NodeView {
     pub(in crate::app::node) gateway: OwnGateway,
     pub(in crate::app::node) rest: OwnRest,
     pub(in crate::app::node) resharder: Resharder,
+    pub(in crate::app::node) output: BotOutput,
 }
 
 impl fmt::Debug for NodeView {
@@ -284,6 +287,10 @@ impl Operations for NodeView {
 
     fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
         show_guild(self.state(), &self.registry, &self.lookup, guild).boxed()
+    }
+
+    fn logs(&self, request: LogsRequest) -> BoxFuture<'_, Result<LogsView, String>> {
+        logs::collect(self, self.state(), request).map(Ok).boxed()
     }
 
     fn backup(

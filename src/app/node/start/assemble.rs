@@ -340,6 +340,7 @@ impl Parts {
             bot_port: self.endpoints.bot_port.as_ref().map(BotPort::shown),
             rest: self.endpoints.rest.own.clone(),
             resharder: resharder.clone(),
+            output: self.endpoints.output.clone(),
             gateway: OwnGateway {
                 address: self.endpoints.gateway.as_ref().map(|it| it.address),
                 last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),
@@ -387,7 +388,8 @@ impl Parts {
         let look = move || {
             shown.upgrade().map(|startup_status| startup_status.own_status()).unwrap_or_default()
         };
-        peer_status::serve(&member.transport, registry, self.own_groups(), gateway, health, look);
+        let (groups, output) = (self.own_groups(), self.endpoints.output.clone());
+        peer_status::serve(&member.transport, registry, groups, gateway, health, output, look);
     }
 
     fn own_groups(&self) -> OwnGroups {

@@ -3,11 +3,13 @@
 //! A [`Supervisor`] starts copies of the bot, and returns a [`SupervisedBot`] for each. Behind it, `restart` starts the
 //! process again after a crash, and `deploy` replaces it. `readiness` reads from the claims how far a process has come.
 //! `process` watches it, and `life` decides whether it works. `tree` is a process with its children. Only `signals` catches
-//! signals.
+//! signals. `output` and `lines` keep what a process writes.
 
 mod deploy;
 mod handle;
 mod life;
+mod lines;
+mod output;
 mod process;
 mod readiness;
 mod restart;
@@ -16,6 +18,7 @@ mod tree;
 
 pub(in crate::app::cli) use handle::{BotEnd, BotState, SupervisedBot};
 pub(in crate::app::cli) use life::HangRule;
+pub(in crate::app::cli) use output::flush_bot_output;
 pub(in crate::app::cli) use signals::{BotSignals, TerminalWatch, caught, is_under_nohup};
 
 use std::{future::pending, sync::Arc};

@@ -15,6 +15,7 @@ use super::{
     deploy::DeployRequests,
     handle::DeployRequest,
     life::{EndsInARow, ProcessLife},
+    output::OutputCapture,
     process::{ProcessEnd, StartedProcess},
     readiness::ProcessClaims,
     tree::ProcessTree,
@@ -155,7 +156,15 @@ impl Supervision {
         }
         process.envs(self.options.variables.iter().cloned());
         let reads_input = self.options.shard.is_none_or(|shard| shard.index == 0);
+        let capture = node.as_ref().and_then(|node| {
+            let unkept =
+                |error: &io::Error| warn!(%error, "`apolo logs` will lack this process's output");
+            Some((OutputCapture::of(&mut process).inspect_err(unkept).ok()?, &node.output))
+        });
         let tree = ProcessTree::start(process, reads_input, signals.clone())?;
+        if let Some((capture, output)) = capture {
+            capture.start(output, tree.id(), self.options.shard.map(|it| it.index))?;
+        }
         debug!(pid = tree.id(), "the bot has been started");
         let life = ProcessLife::new(self.supervisor.hang_rule, Instant::now());
         Ok(StartedProcess { tree, claims, life, bar: None })

@@ -117,7 +117,10 @@ impl BotSignals {
                 self.send(kill_process_group, Signal::STOP);
                 let _ = kill_process(getpid(), Signal::STOP);
             }
-            Signal::CONT | Signal::WINCH => self.send(kill_process_group, kind),
+            Signal::CONT | Signal::WINCH => {
+                super::output::resize_terminals();
+                self.send(kill_process_group, kind);
+            }
             _ => self.send(kill_process, kind),
         }
     }

@@ -53,7 +53,7 @@ impl ObservedCluster {
     pub(super) fn troubles(&self) -> Vec<Trouble> {
         let bot = (self.botless_for >= ABSENT_FROM).then(|| {
             let text = if self.starts_bot {
-                "the bot is not connected, so no command is answered: apolo is starting it; if this lasts, read its output"
+                "the bot is not connected, so no command is answered: apolo is starting it; if this lasts, see `apolo logs`"
             } else {
                 "the bot has no process at all, so no command is answered: start it"
             };

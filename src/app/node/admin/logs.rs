@@ -1,0 +1,258 @@
+//! Keeps the recent output of the bot's processes on this node, and collects that of all nodes.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::view::NodeView;
+use crate::base::config::Config;
+use crate::base::model::{NodeId, Token, UnixMillis, Unpoisoned as _};
+use crate::consensus::state::{NodePresence, NodeRecord, State};
+use crate::ports::api::{LogLine, LogsRequest, LogsView};
+
+/// How much is kept of each process. So one that floods can't displace the last words of its predecessor.
+const LINES_MAX: usize = 1_000;
+const BYTES_MAX: usize = 128 * 1024;
+
+/// How many ended processes are kept: of one bot shard, and in all.
+const ENDED_MAX: usize = 3;
+const ENDED_IN_ALL_MAX: usize = 32;
+
+/// The most JSON in one node's answer, which must fit into a frame of one mebibyte.
+const PAGE_BYTES_MAX: usize = 960 * 1024;
+
+/// The output of this node's processes. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct BotOutput {
+    kept: Arc<Mutex<KeptOutput>>,
+    /// What no line may contain.
+    pub(crate) secrets: Arc<[Token]>,
+}
+
+#[derive(Debug)]
+struct KeptOutput {
+    /// The oldest first.
+    processes: Vec<Arc<Mutex<KeptProcess>>>,
+    /// The ids of lines begin at the node's start time, so a reader can go on after a restart.
+    last_id: u64,
+}
+
+#[derive(Debug, Default)]
+struct KeptProcess {
+    pid: u32,
+    bot_shard: Option<u32>,
+    lines: VecDeque<(u64, LogLine)>,
+    bytes: usize,
+}
+
+/// Takes the lines of one process, which counts as ended when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct ProcessOutput(BotOutput, Arc<Mutex<KeptProcess>>);
+
+/// One node's newest lines, without its name.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct LogPage {
+    lines: Vec<LogLine>,
+    last_id: u64,
+    /// Whether older lines did not fit.
+    is_cut: bool,
+    has_run_bot: bool,
+}
+
+impl BotOutput {
+    pub(in crate::app::node) fn new(config: &Config) -> Self {
+        let secrets = [&config.token, &config.api_token, &config.bot_token];
+        let kept = KeptOutput { processes: Vec::new(), last_id: UnixMillis::now().0 * 1_000 };
+        let secrets = secrets.into_iter().flatten().cloned().collect();
+        Self { kept: Arc::new(Mutex::new(kept)), secrets }
+    }
+
+    /// Adds a process, and forgets the oldest ended ones.
+    pub(crate) fn of_process(&self, pid: u32, bot_shard: Option<u32>) -> ProcessOutput {
+        let process =
+            Arc::new(Mutex::new(KeptProcess { pid, bot_shard, ..KeptProcess::default() }));
+        let (mut kept, mut ended) = (self.kept(), Vec::<Option<u32>>::new());
+        kept.processes.reverse();
+        kept.processes.retain(|other| {
+            let shard = other.lock().unpoisoned().bot_shard;
+            let later = ended.iter().filter(|it| **it == shard).count();
+            let (runs, fits) =
+                (Arc::strong_count(other) > 1, later < ENDED_MAX && ended.len() < ENDED_IN_ALL_MAX);
+            if !runs && fits {
+                ended.push(shard);
+            }
+            runs || fits
+        });
+        kept.processes.reverse();
+        kept.processes.push(Arc::clone(&process));
+        ProcessOutput(self.clone(), process)
+    }
+
+    /// The lines after an id. An id that this node has not reached is from before its restart.
+    pub(super) fn page(&self, after: u64, bot_shard: Option<u32>) -> LogPage {
+        let kept = self.kept();
+        let (last_id, has_run_bot) = (kept.last_id, !kept.processes.is_empty());
+        let is_wanted = |(id, line): &&(u64, LogLine)| {
+            (*id > after || after > last_id)
+                && bot_shard.is_none_or(|it| it == line.bot_shard.unwrap_or(0))
+        };
+        let mut found = BTreeMap::new();
+        for process in &kept.processes {
+            found.extend(process.lock().unpoisoned().lines.iter().filter(is_wanted).cloned());
+        }
+        drop(kept);
+        let (count, mut bytes) = (found.len(), 0);
+        let fitting = found.into_values().rev().take_while(|line| {
+            bytes += serde_json::to_vec(line).map_or(0, |json| json.len() + 1);
+            bytes <= PAGE_BYTES_MAX
+        });
+        let mut lines: Vec<_> = fitting.collect();
+        lines.reverse();
+        LogPage { is_cut: lines.len() < count, lines, last_id, has_run_bot }
+    }
+
+    fn kept(&self) -> MutexGuard<'_, KeptOutput> {
+        self.kept.lock().unpoisoned()
+    }
+}
+
+impl ProcessOutput {
+    pub(crate) fn push(&self, text: String, at_ms: UnixMillis) {
+        let mut kept = self.0.kept();
+        let mut process = self.1.lock().unpoisoned();
+        let (pid, bot_shard) = (process.pid, process.bot_shard);
+        let number = process.lines.back().map_or(1, |(_, last)| last.number + 1);
+        kept.last_id += 1;
+        process.bytes += text.len();
+        let line = LogLine { at_ms, node: String::new(), bot_shard, pid, number, text };
+        process.lines.push_back((kept.last_id, line));
+        while process.lines.len() > LINES_MAX || process.bytes > BYTES_MAX {
+            let Some((_, oldest)) = process.lines.pop_front() else { break };
+            process.bytes -= oldest.text.len();
+        }
+    }
+}
+
+/// Asks all nodes. The cursor has the id of each node's last line.
+pub(super) async fn collect(view: &NodeView, state: Arc<State>, request: LogsRequest) -> LogsView {
+    let positions = request.after.split('_').filter_map(|it| it.split_once('-'));
+    let seen: BTreeMap<&str, u64> =
+        positions.filter_map(|(node, id)| Some((node, id.parse().ok()?))).collect();
+    let after = |node: NodeId| seen.get(node.to_string().as_str()).copied().unwrap_or(0);
+    let mut asked = Vec::new();
+    for (id, node) in state.nodes() {
+        asked.push(ask(view, *id, node, after(*id), request.bot_shard));
+    }
+    let pages = join_all(asked).await;
+    let (mut logs, mut cursor, mut has_run_bot) = (LogsView::default(), Vec::new(), false);
+    for ((id, NodeRecord { name, .. }), page) in state.nodes().iter().zip(pages) {
+        let page = page.unwrap_or_else(|why| {
+            logs.notes.push(format!("the output on {name} is missing: {why}"));
+            LogPage { last_id: after(*id), has_run_bot: true, ..LogPage::default() }
+        });
+        if page.is_cut {
+            logs.notes.push(format!(
+                "older lines on {name} are left out: choose one copy with --bot-shard"
+            ));
+        }
+        has_run_bot |= page.has_run_bot;
+        cursor.push(format!("{id}-{}", page.last_id));
+        logs.lines
+            .extend(page.lines.into_iter().map(|line| LogLine { node: name.clone(), ..line }));
+    }
+    if !has_run_bot {
+        logs.notes.push(
+            "no node has started the bot; only the output of a command after -- is kept".to_owned(),
+        );
+    }
+    logs.lines.sort_by_key(|line| line.at_ms);
+    LogsView { cursor: cursor.join("_"), ..logs }
+}
+
+async fn ask(
+    view: &NodeView,
+    id: NodeId,
+    node: &NodeRecord,
+    after: u64,
+    bot_shard: Option<u32>,
+) -> Result<LogPage, &'static str> {
+    if id == view.me {
+        return Ok(view.output.page(after, bot_shard));
+    }
+    if node.presence == NodePresence::Lost {
+        return Err("that node is lost");
+    }
+    view.peer_status.logs(id, after, bot_shard).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::transport::Protocol;
+
+    fn output() -> BotOutput {
+        BotOutput::new(&Config::default())
+    }
+
+    fn write(process: &ProcessOutput, text: &str, times: usize) {
+        (0..times).for_each(|_| process.push(text.to_owned(), UnixMillis(0)));
+    }
+
+    fn pids(page: &LogPage) -> Vec<u32> {
+        page.lines.iter().map(|line| line.pid).collect()
+    }
+
+    #[test]
+    fn a_flood_is_bounded_and_leaves_the_lines_before_a_crash() {
+        for (text, kept) in [(String::new(), LINES_MAX), ("x".repeat(1_024), 128)] {
+            let output = output();
+            write(&output.of_process(1, None), "last words", 1);
+
+            write(&output.of_process(2, None), &text, 5_000);
+
+            let lines = output.page(0, None).lines;
+            assert_eq!((&*lines[0].text, lines.len()), ("last words", 1 + kept));
+            assert_eq!(lines[kept].number, 5_000);
+        }
+    }
+
+    #[test]
+    fn a_crash_loop_displaces_neither_a_running_process_nor_another_bot_shard() {
+        let output = output();
+        let running = output.of_process(1, Some(0));
+        write(&running, "", 1);
+        write(&output.of_process(2, Some(1)), "", 1);
+
+        (10..=20).for_each(|pid| write(&output.of_process(pid, Some(0)), "", 1));
+
+        assert_eq!(pids(&output.page(0, None)), [1, 2, 17, 18, 19, 20]);
+        assert_eq!(pids(&output.page(0, Some(1))), [2]);
+    }
+
+    #[test]
+    fn a_reader_gets_each_line_once_and_all_after_a_restart() {
+        let output = output();
+        write(&output.of_process(1, None), "", 1);
+        let seen = output.page(0, None).last_id;
+
+        write(&output.of_process(2, None), "", 1);
+
+        assert_eq!(pids(&output.page(seen, None)), [2]);
+        assert_eq!(pids(&output.page(u64::MAX, None)), [1, 2]);
+    }
+
+    #[test]
+    fn an_answer_has_the_newest_lines_that_fit_into_a_frame() {
+        let output = output();
+        (0..4).for_each(|pid| write(&output.of_process(pid, None), &"\0".repeat(128), 1_000));
+
+        let page = output.page(0, None);
+
+        assert!(page.is_cut && pids(&page).ends_with(&[3]));
+        assert!(serde_json::to_vec(&page).unwrap().len() < Protocol::Neighbour.frame_max());
+    }
+}
