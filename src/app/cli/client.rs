@@ -146,7 +146,7 @@ impl ApiClient {
 
     /// The events after the one with this id.
     pub(super) async fn events(&self, since: u64) -> Result<Events, CommandFailure> {
-        let path = format!("events?bot=true&since={since}");
+        let path = format!("events?bot=true&copies=true&since={since}");
         let (entries, headers) = self.answer(Method::GET, &path, None).await?;
         let forgotten = headers.get(FORGOTTEN).and_then(|count| count.to_str().ok()?.parse().ok());
         Ok(Events { entries, forgotten: forgotten.unwrap_or(0) })

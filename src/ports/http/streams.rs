@@ -69,6 +69,9 @@ struct Since {
     /// Whether a list includes the events about the bot's processes. A stream always does.
     #[serde(default)]
     bot: bool,
+    /// The same for the events about its copies.
+    #[serde(default)]
+    copies: bool,
 }
 
 impl Since {
@@ -93,6 +96,7 @@ async fn events(
             (timeline.forgotten_since(wanted.since), timeline.since(wanted.since));
         entries.retain(|entry| wanted.wants(entry));
         entries.retain(|entry| wanted.bot || !entry.kind.is_of_the_bot());
+        entries.retain(|entry| wanted.copies || !entry.kind.is_of_a_copy());
         let mut response = Json(entries).into_response();
         if forgotten > 0 {
             response.headers_mut().insert(FORGOTTEN, forgotten.into());

@@ -52,11 +52,21 @@ pub enum FactKind {
     BotMissing,
     /// The bot has a process again.
     BotConnected,
+    /// A node has been told to start a copy of the bot.
+    CopyStarted,
+    /// A copy of the bot has its guilds.
+    CopyReady,
+    /// A copy's process has ended by itself, or hung.
+    CopyCrashed,
+    /// A copy has been told to stop, or was given up.
+    CopyStopped,
+    /// A deploy has begun, ended or failed.
+    Deploy,
 }
 
 impl FactKind {
     /// Every kind.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 24] = [
         Self::NodeJoined,
         Self::NodeLeft,
         Self::NodeStarted,
@@ -76,6 +86,11 @@ impl FactKind {
         Self::Resharded,
         Self::BotMissing,
         Self::BotConnected,
+        Self::CopyStarted,
+        Self::CopyReady,
+        Self::CopyCrashed,
+        Self::CopyStopped,
+        Self::Deploy,
     ];
 
     /// Its name in the API.
@@ -101,6 +116,11 @@ impl FactKind {
             Self::Resharded => "resharded",
             Self::BotMissing => "botMissing",
             Self::BotConnected => "botConnected",
+            Self::CopyStarted => "copyStarted",
+            Self::CopyReady => "copyReady",
+            Self::CopyCrashed => "copyCrashed",
+            Self::CopyStopped => "copyStopped",
+            Self::Deploy => "deploy",
         }
     }
 
@@ -113,6 +133,18 @@ impl FactKind {
     /// Whether it is about the bot's processes. Older versions of `apolo events` can't read a list with these kinds.
     pub(crate) const fn is_of_the_bot(self) -> bool {
         matches!(self, Self::BotMissing | Self::BotConnected)
+    }
+
+    /// Whether it is about the bot's copies. These kinds are newer still.
+    pub(crate) const fn is_of_a_copy(self) -> bool {
+        matches!(
+            self,
+            Self::CopyStarted
+                | Self::CopyReady
+                | Self::CopyCrashed
+                | Self::CopyStopped
+                | Self::Deploy
+        )
     }
 }
 
@@ -219,7 +251,14 @@ impl Fact {
             }
             FactKind::BotMissing => "the bot has no process at all".to_owned(),
             FactKind::BotConnected => "a process of the bot has connected".to_owned(),
-            FactKind::Halted | FactKind::Unhalted | FactKind::Resharded => self.more.clone(),
+            FactKind::Halted
+            | FactKind::Unhalted
+            | FactKind::Resharded
+            | FactKind::CopyStarted
+            | FactKind::CopyReady
+            | FactKind::CopyCrashed
+            | FactKind::CopyStopped
+            | FactKind::Deploy => self.more.clone(),
         }
     }
 

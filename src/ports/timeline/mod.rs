@@ -10,6 +10,7 @@
 //!             diff, spans     └─▶ the leader's log lines and metrics
 //! ```
 
+mod copies;
 mod diff;
 mod fact;
 mod log;

@@ -73,6 +73,7 @@ impl Narrator {
         facts.extend(facts_of_moves(&before, state, &moves));
         facts.extend(diff::conditions(&before, state));
         facts.extend(self.spans.finish(state, now));
+        facts.extend(super::copies::changes(&before, state));
         facts
     }
 

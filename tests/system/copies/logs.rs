@@ -47,4 +47,7 @@ async fn any_node_shows_the_output_before_a_crash_and_follows_the_next_process()
     assert!(
         said(&remote.env_remove("APOLO_API_TOKEN").output().unwrap()).contains("APOLO_API_TOKEN")
     );
+    until("the crash", async || prints(host, &["events"]).contains("has ended (exit status: 3)"))
+        .await;
+    assert!(!nodes.get(host, "api/v1/events?bot=true").await.unwrap().contains("copyCrashed"));
 }

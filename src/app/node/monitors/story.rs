@@ -32,7 +32,8 @@ pub(in crate::app::node) async fn record_timeline(
         }
         let timeline_entries = observe(&mut narrator, &mut states);
         if raft.is_leader() {
-            timeline_entries.iter().for_each(log);
+            // The code that starts and stops copies logs that itself.
+            timeline_entries.iter().filter(|it| !it.kind.is_of_a_copy()).for_each(log);
         }
         timeline.push(timeline_entries, UnixMillis::now());
     }

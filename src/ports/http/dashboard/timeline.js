@@ -20,6 +20,11 @@ const KINDS = {
   shardDead: ['dead', 'shards'],
   botMissing: ['no bot', 'nodes'],
   botConnected: ['bot', 'nodes'],
+  copyStarted: ['bot starts', 'nodes'],
+  copyReady: ['bot ready', 'nodes'],
+  copyCrashed: ['bot crashed', 'nodes'],
+  copyStopped: ['bot stops', 'nodes'],
+  deploy: ['deploy', 'nodes'],
   halted: ['halted', 'shards'],
   unhalted: ['unhalted', 'shards'],
 };
@@ -30,7 +35,8 @@ const KEPT_MAX = 2_048;
 const SHOWN_MAX = 300;
 // Events of one kind within this time share a row, because a node's shards come and go together.
 const TOGETHER_MS = 5_000;
-const APART = new Set(['failover', 'handoff', 'nodeLost', 'nodeBack', 'halted', 'unhalted', 'leaderChanged', 'resharded', 'botMissing', 'botConnected']);
+const APART = new Set(['failover', 'handoff', 'nodeLost', 'nodeBack', 'halted', 'unhalted', 'leaderChanged', 'resharded', 'botMissing', 'botConnected',
+  'copyStarted', 'copyReady', 'copyCrashed', 'copyStopped', 'deploy']);
 
 const MINUTE = 60_000;
 const SPANS = [5, 15, 60, 360, 1_440].map((minutes) => minutes * MINUTE);

@@ -1,0 +1,167 @@
+//! Compares two states, and says what the bot's copies have done, and why. Pure.
+
+use std::sync::Arc;
+
+use super::{Fact, FactKind, diff::name};
+use crate::consensus::state::copies::{BotCopy, Copies, CopyId, StartReason};
+use crate::consensus::state::{Drain, State};
+
+pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
+    let (old, new) = (before.copies(), after.copies());
+    if Arc::ptr_eq(old, new) {
+        return Vec::new();
+    }
+    let mut facts = Vec::new();
+    let mut tell = |kind, copy: &BotCopy, what: String| {
+        let node =
+            name(if after.nodes().contains_key(&copy.node) { after } else { before }, copy.node);
+        let bot = copy
+            .bot_shard
+            .map_or_else(|| "the bot".to_owned(), |it| format!("bot shard {}", it.index));
+        facts.push(Fact { more: format!("{bot} on {node} {what}"), ..Fact::at(kind, node) });
+    };
+    for (id, is) in &new.placed {
+        let was = old.placed.get(id);
+        if was.is_none() {
+            tell(FactKind::CopyStarted, is, format!("starts{}", why_started(after, *id, is)));
+        } else if before.offer_of(is.node) != after.offer_of(is.node) && after.is_host(is.node) {
+            tell(FactKind::CopyStarted, is, "starts, because its node has restarted".to_owned());
+        }
+        let has_crashed = is.report.restarts > was.map_or(0, |it| it.report.restarts);
+        if let Some(how) = is.report.last_end.as_ref().filter(|_| has_crashed) {
+            tell(FactKind::CopyCrashed, is, format!("has ended ({how})"));
+        }
+        if is.report.is_ready && (has_crashed || was.is_none_or(|it| !it.report.is_ready)) {
+            tell(FactKind::CopyReady, is, "is ready".to_owned());
+        }
+    }
+    for (id, was) in old.placed.iter().filter(|(_, it)| !it.is_stopping) {
+        let is = new.placed.get(id);
+        if is.is_none_or(|it| it.is_stopping) {
+            tell(FactKind::CopyStopped, was, why_stopped(after, *id, is.unwrap_or(was)));
+        }
+    }
+    facts.extend(
+        of_the_deploy(old, new)
+            .into_iter()
+            .map(|more| Fact { more, ..Fact::new(FactKind::Deploy) }),
+    );
+    facts
+}
+
+fn why_started(state: &State, id: CopyId, copy: &BotCopy) -> String {
+    let mut earlier = state
+        .copies()
+        .rivals(id)
+        .filter(|(other, it)| *other < id && it.bot_shard == copy.bot_shard && !it.is_stopping);
+    let Some(from) = earlier.next().map(|(_, it)| name(state, it.node)) else {
+        return String::new();
+    };
+    match copy.reason {
+        StartReason::Missing => format!(", because it is not ready in time on {from}"),
+        StartReason::Loss => format!(", because {from} is lost"),
+        StartReason::Drain => format!(", because {from} is drained or stops"),
+        StartReason::Balance => format!(", because {from} has too many copies"),
+    }
+}
+
+/// The leader commits no reason for a stop, but the state shows it.
+fn why_stopped(state: &State, id: CopyId, copy: &BotCopy) -> String {
+    let mut others = state
+        .copies()
+        .placed
+        .iter()
+        .filter(|(other, it)| **other != id && it.overlaps(copy.bot_shard));
+    let ready =
+        others.find(|(_, it)| it.report.is_ready && !it.is_stopping && it.node != copy.node);
+    let ends = copy.report.ends_since_ready;
+    let why = match (state.nodes().get(&copy.node), ready) {
+        _ if !state.is_host(copy.node) => {
+            return "is given up, because its node is gone".to_owned();
+        }
+        _ if copy.total() != state.copies().bot_shards => "--bot-shards has changed".to_owned(),
+        _ if ends > 1 => format!("it has ended {ends} times in a row"),
+        (_, Some((_, other))) => format!("the copy on {} is ready", name(state, other.node)),
+        (Some(node), _) if node.drain != Drain::No => "its node is drained or stops".to_owned(),
+        _ if !copy.report.is_ready => "it is not ready".to_owned(),
+        _ => "it moves to another node".to_owned(),
+    };
+    format!("stops, because {why}")
+}
+
+fn of_the_deploy(old: &Copies, new: &Copies) -> Vec<String> {
+    let (number, has_begun) = (new.deploy, new.deploy != old.deploy);
+    let has_ended = (has_begun || old.deploying().is_some()) && new.deploying().is_none();
+    let end = new
+        .deploy_failure
+        .as_ref()
+        .map_or_else(|| "is done".to_owned(), |why| format!("has failed: {why}"));
+    let steps = [has_begun.then(|| "has begun".to_owned()), has_ended.then_some(end)];
+    steps.into_iter().flatten().map(|step| format!("deploy {number} {step}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::model::NodeId;
+    use crate::consensus::state::copies::{CopyCommand, CopyReport, CopyStep, tests::Hosts};
+
+    fn told(hosts: &mut Hosts, command: CopyCommand) -> String {
+        let before = hosts.0.clone();
+        hosts.change(command);
+        changes(&before, &hosts.0).iter().map(Fact::text).collect::<Vec<_>>().join("; ")
+    }
+
+    fn step(hosts: &mut Hosts, step: CopyStep) -> String {
+        let plan = CopyCommand::Plan(hosts.0.copies().revision, vec![step]);
+        told(hosts, plan)
+    }
+
+    #[test]
+    fn a_move_names_its_reason() {
+        let mut hosts = Hosts::new(0, false);
+        let id = hosts.start_on(1)[0];
+        hosts.lose(1);
+
+        let start = step(&mut hosts, CopyStep::Start(NodeId(2), None, StartReason::Loss));
+        let stop = step(&mut hosts, CopyStep::Stop(id));
+
+        assert_eq!(start, "the bot on node-2 starts, because node-1 is lost");
+        assert_eq!(stop, "the bot on node-1 is given up, because its node is gone");
+        assert_eq!(step(&mut hosts, CopyStep::Forget(id)), "");
+    }
+
+    #[test]
+    fn a_crash_says_how_the_process_has_ended() {
+        let mut hosts = Hosts::new(2, false);
+        let id = hosts.start_on(1)[1];
+        let last_end = Some("it hung".to_owned());
+        let report =
+            CopyReport { restarts: 3, ends_since_ready: 3, last_end, ..CopyReport::default() };
+
+        let crash = told(&mut hosts, CopyCommand::Report(id, report));
+        let stop = step(&mut hosts, CopyStep::Stop(id));
+
+        assert_eq!(crash, "bot shard 1 on node-1 has ended (it hung)");
+        assert_eq!(stop, "bot shard 1 on node-1 stops, because it has ended 3 times in a row");
+    }
+
+    #[test]
+    fn a_deploy_has_a_beginning_and_an_end() {
+        let mut hosts = Hosts::new(0, false);
+        let copy = hosts.start_on(1)[0];
+
+        for (number, failure, end) in
+            [(1, Some("why".to_owned()), "1 has failed: why"), (2, None, "2 is done")]
+        {
+            assert_eq!(
+                told(&mut hosts, CopyCommand::Deploy(number)),
+                format!("deploy {number} has begun")
+            );
+            assert_eq!(
+                told(&mut hosts, CopyCommand::Deployed { copy, number, failure }),
+                format!("deploy {end}")
+            );
+        }
+    }
+}
