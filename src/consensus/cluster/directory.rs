@@ -59,6 +59,9 @@ const FOUNDER_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a node may wait to be admitted before it looks for more members than those that it has met.
 const ADMISSION_PATIENCE: Duration = Duration::from_secs(1);
 
+/// How often the only member asks its configured peers. So a node with a copy of its data directory learns of it.
+const ALONE_SEARCH_EVERY: Duration = Duration::from_secs(3);
+
 /// The options with which a directory is started.
 #[derive(Clone, Debug)]
 pub struct DirectoryOptions {
@@ -197,6 +200,7 @@ impl DirectoryState {
                 // If the list of members is no longer updated, keep the last one.
                 changed = members.changed() => if changed.is_err() { sleep(pause).await },
                 () = sleep(pause), if !is_alone => {}
+                () = sleep(ALONE_SEARCH_EVERY).then(|()| self.search(&missing)), if is_alone && !self.candidates.is_empty() => {}
             }
         }
     }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::base::model::{Ahead, CLOCK_OFF_MIN, UnixMillis};
+use crate::base::model::{Ahead, CLOCK_OFF_MIN, UnixMillis, Unpoisoned as _};
 
 use super::{
     CloseCode, ConnectionEnded, Peer, StreamError,
@@ -178,6 +178,9 @@ fn check_hello(
     dialled: bool,
 ) -> Result<SettledHello, Mismatch> {
     let holder = connection.holder();
+    if holder.identity.node == shared.identity.node && hello.process != shared.process {
+        *shared.twin.lock().unpoisoned() = Some((Instant::now(), connection.remote()));
+    }
     let version = hello.check(&shared.identity, &holder.identity)?;
     hello.check_profile(shared.profile)?;
     hello.check_format(shared.local.formats())?;

@@ -68,6 +68,7 @@ impl Transport {
             tasks: TaskTracker::new(),
             seed: options.seed,
             peers: Mutex::new(BTreeMap::new()),
+            twin: Mutex::default(),
         });
         shared.spawn(dial::listen(shared.clone()));
         Ok(Self { shared })
@@ -175,6 +176,12 @@ impl Transport {
     #[doc(hidden)]
     pub fn open_door(&self, join_handler: impl JoinHandler) {
         self.serve_join_requests(join_handler);
+    }
+
+    /// The address of another process with this node's identity, if one has connected within this time.
+    pub(crate) fn twin(&self, within: Duration) -> Option<SocketAddr> {
+        let seen = *self.shared.twin.lock().unpoisoned();
+        seen.filter(|(at, _)| at.elapsed() < within).map(|(_, address)| address)
     }
 
     /// Sends one frame and waits for the answer, on a stream of its own.

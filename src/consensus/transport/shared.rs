@@ -3,10 +3,11 @@
 use std::{
     collections::BTreeMap,
     fmt,
+    net::SocketAddr,
     sync::{Arc, Mutex},
 };
 
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::base::model::{BootEpoch, NodeId, Profile, UnixMillis, Unpoisoned as _};
@@ -44,6 +45,8 @@ pub(super) struct Shared {
     /// A seed that makes jitter repeatable in tests.
     pub(super) seed: Option<u64>,
     pub(super) peers: Mutex<BTreeMap<NodeId, Arc<PeerSlot>>>,
+    /// When and from where another process with this node's identity has last connected.
+    pub(super) twin: Mutex<Option<(Instant, SocketAddr)>>,
 }
 
 impl fmt::Debug for Shared {

@@ -3,6 +3,7 @@
 mod logs;
 mod refused;
 mod seeded;
+mod slips;
 mod trial;
 mod troubles;
 

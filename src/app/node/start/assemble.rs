@@ -377,7 +377,7 @@ impl Parts {
     /// Shows the node over HTTP and to the other nodes.
     fn show(&self, view: NodeView, member: &ClusterMember, stop: &CancellationToken) {
         let health = view.health.clone();
-        health.start(member, &view, self.startup_status.told(), &self.threads, stop);
+        health.start(member, &view, &self.config, self.startup_status.told(), &self.threads, stop);
         let (signs, hang_timeout) = (health.clone(), self.config.hang_timeout);
         let exchange = move |last_start| signs.exchange(last_start);
         control::place_bot_copies(&member.raft, &member.lease, hang_timeout, exchange, stop);

@@ -16,12 +16,14 @@ use crate::app::node::{
     start::member::ClusterMember,
     threads::Threads,
 };
+use crate::base::config::Config;
 use crate::base::log::{info, warn};
 use crate::base::model::{Format, NodeId, UnixMillis};
 use crate::base::vital::vital;
 use crate::consensus::lease::OwnLease;
 use crate::consensus::raft::{Leadership, RaftHandle};
 use crate::consensus::state::{NodePresence, State, claims::ClaimStatus};
+use crate::consensus::transport::Transport;
 use crate::ports::api::{CommandsView, Trouble};
 use crate::ports::timeline::{Fact, Timeline};
 use crate::shards::backlog::Backlogs;
@@ -32,7 +34,13 @@ const ROUND: Duration = Duration::from_secs(1);
 /// A trouble that returns within this time is not logged again.
 const OVER_AFTER: Duration = Duration::from_secs(30);
 
+/// A node with a copy of this one's data directory connects every few seconds.
+const TWIN_SEEN_WITHIN: Duration = Duration::from_secs(15);
+
 struct HealthRounds {
+    transport: Transport,
+    expected_nodes: usize,
+    wanted_voters: usize,
     monitor: HealthMonitor,
     peers: PeerStatus,
     raft: RaftHandle,
@@ -55,11 +63,15 @@ impl HealthMonitor {
         &self,
         member: &ClusterMember,
         view: &NodeView,
+        config: &Config,
         timeline: Timeline,
         threads: &Threads,
         stop: &CancellationToken,
     ) {
         let rounds = HealthRounds {
+            transport: member.transport.clone(),
+            expected_nodes: config.expect,
+            wanted_voters: config.voters,
             monitor: self.clone(),
             peers: PeerStatus::new(member.me, member.transport.clone()),
             lease: member.lease.clone(),
@@ -168,6 +180,9 @@ impl HealthRounds {
             leaderless_for: lasting(&mut self.leaderless_since, !has_leader, now),
             botless_for: lasting(&mut self.botless_since, is_botless, now),
             starts_bot: state.staying_hosts().next().is_some(),
+            expected_nodes: self.expected_nodes,
+            wanted_voters: self.wanted_voters,
+            twin: self.transport.twin(TWIN_SEEN_WITHIN),
             fall: commands.and_then(|commands| commands.note()),
         }
     }

@@ -1,6 +1,6 @@
 //! Puts into words what is wrong with the nodes, the cluster and the bot. Pure.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use super::wire::NodeSigns;
 use crate::base::model::HealthStatus::{self, Critical, Degraded, Healthy};
@@ -17,6 +17,9 @@ const BOT_SILENT_FROM_MS: u64 = 3_000;
 
 /// A shorter time without a leader or without the bot is an election or a reconnect.
 const ABSENT_FROM: Duration = Duration::from_secs(3);
+
+/// Fewer voters survive no loss.
+const VOTERS_SAFE: usize = 3;
 
 /// The kind of the trouble that the timeline also reports.
 pub(super) const NO_BOT: &str = "noBot";
@@ -44,6 +47,11 @@ pub(super) struct ObservedCluster {
     pub(super) botless_for: Duration,
     /// Whether a node has the bot's command, so that the operator must not start the bot.
     pub(super) starts_bot: bool,
+    /// The values of `--expect` and `--voters`.
+    pub(super) expected_nodes: usize,
+    pub(super) wanted_voters: usize,
+    /// Where another process with this node's identity runs.
+    pub(super) twin: Option<SocketAddr>,
     /// The warning about commands, if there is one.
     pub(super) fall: Option<String>,
 }
@@ -60,8 +68,36 @@ impl ObservedCluster {
             trouble(NO_BOT, Critical, text.to_owned())
         });
         let fall = self.fall.clone().map(|text| trouble("commands", Degraded, text));
-        let whole = [self.of_the_voters(), bot, fall].into_iter().flatten();
+        let whole = [self.of_the_voters(), self.of_the_members(), bot, fall].into_iter().flatten();
         whole.chain(self.nodes.iter().flat_map(ObservedNode::troubles)).collect()
+    }
+
+    /// Why the cluster is not the one that its owner believes to have.
+    fn of_the_members(&self) -> Option<Trouble> {
+        let (members, expected) = (self.nodes.len(), self.expected_nodes);
+        let learners = self.nodes.iter().filter(|it| !it.is_voter && !it.is_lost);
+        let learner = learners.map(|it| &it.name).next();
+        let (kind, text) = if let Some(twin) = self.twin {
+            let text = format!(
+                "the node at {twin} has a copy of this node's data directory, so both run the bot: on all machines but \
+                 one, stop apolo, delete the data directory (apolo-data), and start apolo again"
+            );
+            ("copiedData", text)
+        } else if members < expected.min(VOTERS_SAFE) {
+            let text = format!(
+                "the cluster has only {members} of the {expected} nodes that --expect names, so it survives no loss: \
+                 start the others; if they run, `apolo status` there says why they have not joined"
+            );
+            ("fewNodes", text)
+        } else {
+            let name = learner.filter(|_| self.voters < self.wanted_voters.min(VOTERS_SAFE))?;
+            let text = format!(
+                "{name} does not vote yet, so the loss of a voter would stop the cluster: wait until it has caught up, \
+                 which usually takes seconds"
+            );
+            ("fewVoters", text)
+        };
+        Some(trouble(kind, Degraded, text))
     }
 
     fn of_the_voters(&self) -> Option<Trouble> {
@@ -224,6 +260,23 @@ mod tests {
 
         assert_eq!(kinds(&cluster), ["botSilent b"]);
         assert_eq!(cluster.troubles()[0].level, Degraded);
+    }
+
+    #[test]
+    fn a_cluster_that_survives_no_loss_against_its_settings_names_the_cause() {
+        let mut cluster = ObservedCluster { expected_nodes: 3, wanted_voters: 3, ..cluster() };
+        assert_eq!(cluster.troubles(), []);
+
+        (cluster.nodes[2].is_voter, cluster.voters) = (false, 2);
+        assert!(cluster.troubles()[0].text.starts_with("c does not vote yet"));
+        cluster.wanted_voters = 1;
+        assert_eq!(cluster.troubles(), []);
+
+        cluster.nodes.truncate(1);
+        cluster.voters = 1;
+        assert_eq!(kinds(&cluster), ["fewNodes -"]);
+        cluster.twin = Some(SocketAddr::from(([10, 0, 0, 2], 7400)));
+        assert_eq!(kinds(&cluster), ["copiedData -"]);
     }
 
     #[test]
