@@ -5,6 +5,7 @@
 // - `slow`: its start takes so many more seconds.
 // - `fragile`: it crashes so many seconds after it is ready.
 // - `tidy`: it cleans up for so many seconds after SIGTERM.
+// - `pays`: it takes each message for a `!pay`, and pays before it answers.
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -37,6 +38,7 @@ client.on(Events.ClientReady, () => console.log(`ready ${process.pid}`));
 if (existsSync("fragile")) client.on(Events.ClientReady, () => takeTime("fragile").then(() => client.noSuchFunction()));
 client.on(Events.MessageCreate, (message) => {
   if (message.author.id === client.user.id) return;
+  if (existsSync("pays")) console.log(`paid ${message.id}`);
   // apolo counts an event as handled after a second, even if its handler still waits.
   const waits = setTimeout(() => console.log(`waiting ${message.id}`), 800);
   message.channel

@@ -67,6 +67,8 @@ pub struct Config {
     pub gateway_addr: Option<SocketAddr>,
     /// Whether a new process of the bot waits until the one that has its shard ends, instead of taking over.
     pub spares: bool,
+    /// Whether a process on the cluster's gateway gets the events that a lost one may have read.
+    pub(crate) repeats: bool,
     /// How a deploy replaces a process of the bot.
     pub(crate) deploy: DeployOrder,
     /// How long a process of the bot may answer nothing before it counts as hung.
@@ -205,6 +207,7 @@ impl Default for Config {
             discord_addr: None,
             gateway_addr: None,
             spares: false,
+            repeats: true,
             deploy: DeployOrder::StartFirst,
             hang_timeout: None,
             runs_bot: false,

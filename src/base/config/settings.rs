@@ -133,6 +133,17 @@ pub const SETTINGS: &[Setting] = &[
         show: |config| Some(if config.spares { "on" } else { "off" }.to_owned()),
     },
     Setting {
+        key: "repeats",
+        env: &["APOLO_REPEATS"],
+        placeholder: "WHEN",
+        help: "After a crash, deliver the events again that the bot may have read: on, or off to drop them",
+        expected: "on or off",
+        default: Some("on"),
+        scope: Scope::Node,
+        set: |config, text| value::switch(text).map(|on| config.repeats = on),
+        show: |config| Some(if config.repeats { "on" } else { "off" }.to_owned()),
+    },
+    Setting {
         key: "deploy",
         env: &["APOLO_DEPLOY"],
         placeholder: "ORDER",

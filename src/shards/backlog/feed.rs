@@ -1,6 +1,10 @@
 //! The side of a backlog that the shard's deliverer uses.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use tokio::time::{Instant, timeout};
 
@@ -97,6 +101,13 @@ impl BacklogFeed {
     /// Gives no process the guilds before the shard has taken this event.
     pub(crate) fn show_guilds_from(&self, position: Checkpoint) {
         self.shared.lock().shows_guilds_from = position;
+    }
+
+    /// No earlier owner has delivered an event after this one.
+    pub(crate) fn note_replay(&self, last: Checkpoint) {
+        if self.backlogs.0.forbids_repeats.load(SeqCst) {
+            self.shared.lock().note_replay(last);
+        }
     }
 
     /// Sets whether the processes acknowledge events as soon as they have read them.

@@ -143,10 +143,10 @@ impl FormerProcess {
             };
             if is_shown(queue) && !queue.entries[at].kind.may_overtake() {
                 queue.discard(at, DropReason::Superseded);
-                queue.pop_closed();
             } else {
-                queue.entries[at].stage = Stage::Waiting;
+                queue.take_back_lent(at);
             }
+            queue.pop_closed();
             queue.send(now);
         }
     }

@@ -24,6 +24,7 @@ mod former;
 mod message;
 mod opening;
 mod queue;
+mod repeats;
 mod send;
 mod shard;
 mod subscription;
@@ -81,6 +82,7 @@ struct BacklogsState {
     size: usize,
     states: watch::Receiver<Arc<State>>,
     is_serving: AtomicBool,
+    forbids_repeats: AtomicBool,
     shards: Mutex<BTreeMap<ShardId, Arc<SharedBacklog>>>,
     shard_count: AtomicUsize,
     bytes: AtomicUsize,
@@ -123,6 +125,7 @@ impl Backlogs {
             size,
             states,
             is_serving: AtomicBool::new(false),
+            forbids_repeats: AtomicBool::new(false),
             shards: Mutex::default(),
             shard_count: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -134,6 +137,11 @@ impl Backlogs {
     pub(crate) fn serve(&self, is_serving: bool) {
         self.0.is_serving.store(is_serving, SeqCst);
         self.shards().values().for_each(|shared| shared.changed.notify_one());
+    }
+
+    /// Lets no process get an event that another one may have read. Call it before the first shard starts.
+    pub(crate) fn forbid_repeats(&self) {
+        self.0.forbids_repeats.store(true, SeqCst);
     }
 
     pub(crate) fn is_serving(&self) -> bool {
@@ -162,6 +170,9 @@ impl Backlogs {
             counted_bytes: AtomicUsize::new(0),
             changed: Notify::new(),
         });
+        if self.0.forbids_repeats.load(SeqCst) {
+            shared.lock().forbid_repeats(start);
+        }
         let mut shards = self.shards();
         shards.insert(id, Arc::clone(&shared));
         self.0.shard_count.store(shards.len(), SeqCst);

@@ -92,6 +92,7 @@ impl EventQueue {
         if has_gap {
             return Err(SubscribeRefusal::Gap);
         }
+        self.drop_repeats(subscribe)?;
         self.end_reader(Delivery::Ended);
         let is_new = std::mem::replace(&mut self.last_claim, claim) != claim;
         let from = self.after(written);

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::{
     Acknowledgement, Delivery,
     entry::{Entry, EntryKind, Stage},
+    repeats::EarlierDelivery,
     send::{Predecessor, Reader, ReaderId},
     shard::REPLAYED_MAX,
 };
@@ -28,6 +29,8 @@ pub(crate) enum DropReason {
     Crashes,
     /// They are interactions that can't be answered any more, or that another process may have answered.
     Interaction,
+    /// An earlier process may have read them, and repeats are off.
+    Repeat,
 }
 
 #[derive(Debug)]
@@ -61,6 +64,8 @@ pub(super) struct EventQueue {
     /// When the process last made progress, or had nothing to do.
     pub(super) heard: Instant,
     pub(super) suspects: Suspects,
+    /// Set under `--repeats off`.
+    pub(super) without_repeats: Option<EarlierDelivery>,
     /// Dropped events that are not reported yet.
     pub(super) dropped: Vec<(DropReason, u64)>,
 }
@@ -75,6 +80,7 @@ impl DropReason {
             Self::Superseded => "superseded",
             Self::Crashes => "crashes",
             Self::Interaction => "interaction",
+            Self::Repeat => "repeat",
         }
     }
 }
@@ -98,6 +104,7 @@ impl EventQueue {
             is_paused: false,
             heard: now,
             suspects: Suspects::default(),
+            without_repeats: None,
             dropped: Vec::new(),
         }
     }

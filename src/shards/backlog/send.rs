@@ -230,6 +230,7 @@ impl EventQueue {
     ) -> Option<Reader> {
         let reader = self.reader.take_if(|reader| reader.id == id)?;
         let unwritten = self.after(self.written);
+        self.note_written(self.written);
         self.written = Checkpoint::default();
         if has_crashed {
             let unhandled = self.entries.range(..unwritten).filter(|entry| entry.is_open());
@@ -286,9 +287,12 @@ impl EventQueue {
     pub(super) fn end_predecessor(&mut self, now: Instant) {
         let Some(Predecessor { reader, .. }) = self.predecessor.take() else { return };
         (reader.sink)(Delivery::Ended);
-        for entry in self.entries.iter_mut().filter(|entry| entry.stage == Stage::Lent) {
-            entry.stage = Stage::Waiting;
+        for at in 0..self.entries.len() {
+            if self.entries[at].stage == Stage::Lent {
+                self.take_back_lent(at);
+            }
         }
+        self.pop_closed();
         self.send(now);
     }
 }

@@ -260,9 +260,14 @@ impl ShardBacklog {
     /// Divides the waiting events among another number of bot shards.
     fn change_total(&mut self, total: ShardTotal, now: Instant) {
         self.end_former(|_| true, now);
+        let replayed = self.replayed();
         let before =
             std::mem::replace(&mut self.queues, queues(total, self.shard, self.shards, now));
         self.total = total;
+        if let Some(replayed) = replayed {
+            self.forbid_repeats(replayed);
+            self.note_replay(replayed);
+        }
         self.queues.values_mut().for_each(|queue| queue.is_paused = self.run == Run::Paused);
         let (mut entries, mut dropped) = (Vec::new(), Vec::new());
         for mut queue in before.into_values() {
@@ -297,6 +302,7 @@ impl ShardBacklog {
         let before = self.handled_before.iter().map(|(_, handled)| *handled);
         let handled = own.map(|queue| queue.handled).chain(before).max().unwrap_or_default();
         let passed = self.shows_guilds_from.max(handled).max(subscribe.written);
+        let passed = passed.max(self.replayed().unwrap_or_default());
         let is_early = subscribe.needs != Needs::Nothing && self.taken < passed;
         let is_closed = !self.is_serving || self.run != Run::Running;
         if is_closed || is_early || is_other && claim < self.newest_claim {

@@ -2,6 +2,7 @@
 
 mod logs;
 mod refused;
+mod repeats;
 mod seeded;
 mod slips;
 mod trial;

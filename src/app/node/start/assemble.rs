@@ -457,6 +457,9 @@ impl Parts {
             backlog_size: usize::try_from(self.config.backlog_size).unwrap_or(usize::MAX),
             stop: stop.clone(),
         });
+        if !self.config.repeats {
+            relay.backlogs().forbid_repeats();
+        }
         tokio::spawn(vital("the relay", relay.clone().run()));
         Some(relay)
     }

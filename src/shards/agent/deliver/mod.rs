@@ -408,6 +408,9 @@ impl Deliverer {
         let Dispatch { name, json, sequence, .. } = dispatch;
         let raw = Arc::new(json);
         self.window.note_taken(sequence);
+        if name.as_str() == "RESUMED" {
+            self.window.note_resumed();
+        }
         self.tracker.begin(sequence);
         self.guilds.take(name.as_str(), sequence, &raw);
         if self.role.has_guilds() {
@@ -425,6 +428,9 @@ impl Deliverer {
     }
 
     fn publish_progress(&mut self) {
+        if let Some(backlog) = self.backlog.feed() {
+            backlog.note_replay(self.window.position(self.window.inherited()));
+        }
         let handled = self.read_backlog_limits();
         self.window.note_heartbeats(self.role.received.heartbeats(), self.role.received.sequence());
         if self.window.is_filling() {

@@ -164,6 +164,13 @@ impl DeliveryWindow {
         self.replayed.get_or_insert(self.taken);
     }
 
+    /// Notes that a RESUMED has been taken. If the replay seemed to be over, it may have contained an earlier one.
+    pub(super) const fn note_resumed(&mut self) {
+        if self.open_replay.is_some() && self.replayed.is_some() {
+            self.replayed = Some(self.taken);
+        }
+    }
+
     /// Notes how many heartbeats Discord has answered, and the last event that had come from the socket after that.
     pub(super) fn note_heartbeats(&mut self, answered: u64, received: Sequence) {
         match self.open_replay {
@@ -294,6 +301,19 @@ mod tests {
 
     const fn at(session: u64, sequence: u64) -> Checkpoint {
         Checkpoint { session: SessionNumber(session), sequence: Sequence(sequence) }
+    }
+
+    #[test]
+    fn a_replay_that_contains_an_earlier_resumed_ends_with_the_last_one() {
+        let mut window = DeliveryWindow::after_crash(at(1, 10), Endless);
+        window.note_taken(Sequence(12));
+        window.note_resumed();
+        window.note_replayed();
+
+        window.note_taken(Sequence(20));
+        window.note_resumed();
+
+        assert_eq!(window.inherited(), Sequence(20));
     }
 
     /// A reported shard that goes on after event 10 of session 1, and has inherited nothing.

@@ -1,5 +1,6 @@
 //! Tests of one shard's backlog, with a clock of their own.
 
+mod repeats;
 mod totals;
 
 use std::sync::mpsc;
@@ -84,8 +85,9 @@ impl Rig {
     ) -> Result<Process, SubscribeRefusal> {
         let bot_shard = BotShard::new(index, self.total).unwrap();
         let (claim, window) = (epoch(claim), u32::MAX);
-        let subscribe =
-            Subscribe { bot_shard, claim, needs, written: at(written), handled: at(0), window };
+        // A new session knows no position yet.
+        let written = if written == 0 { Checkpoint::default() } else { at(written) };
+        let subscribe = Subscribe { bot_shard, claim, needs, written, handled: at(0), window };
         let (sender, deliveries) = mpsc::channel();
         let sink = Box::new(move |delivery| drop(sender.send(delivery)));
         let (id, opening) = self.backlog.subscribe(subscribe, sink, self.now)?;

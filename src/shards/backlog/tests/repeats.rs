@@ -1,0 +1,119 @@
+//! Tests of a backlog under `--repeats off`.
+
+use super::*;
+
+/// The backlog of an owner that has resumed after event 10.
+fn resumed() -> Rig {
+    let mut rig = Rig::after(10, None);
+    rig.backlog.forbid_repeats(at(10));
+    rig
+}
+
+/// The same, if Discord had nothing to replay.
+fn running() -> Rig {
+    let mut rig = resumed();
+    rig.backlog.note_replay(at(10));
+    rig
+}
+
+fn crash(rig: &mut Rig, process: &Process) {
+    rig.backlog.queue(process.bot_shard).unwrap().release(process.id, ShardId(0), true);
+}
+
+#[test]
+fn a_crash_costs_the_written_events_and_the_next_guilds_contain_their_changes() {
+    let mut rig = running();
+    let old = rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 2);
+    rig.acknowledge(&old, 13, 11);
+    crash(&mut rig, &old);
+
+    let new = rig.start(0, 6);
+
+    assert_eq!((new.got(), rig.dropped()), (vec![14], vec![(DropReason::Repeat, 2)]));
+    let listed = new.opening.list(vec![GUILDS[0]], [].into_iter());
+    assert_eq!(listed, [ListedGuild { guild: GUILDS[0], before: Some(Sequence(14)) }]);
+}
+
+#[test]
+fn the_loss_of_the_entry_node_costs_all_that_was_sent_to_it() {
+    let mut rig = running();
+    let old = rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+    rig.backlog.queue(old.bot_shard).unwrap().lose_reader(Delivery::Ended);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+
+    let resumed = rig.subscribe((0, 6), Needs::List, 0).unwrap();
+
+    assert_eq!((resumed.got(), rig.dropped()), (vec![13], vec![(DropReason::Repeat, 2)]));
+}
+
+#[test]
+fn a_process_does_not_resume_across_a_change_that_it_may_have_missed() {
+    let mut rig = running();
+    rig.start(0, 5);
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+
+    assert_eq!(rig.open((0, 6), Needs::List, 0).err(), Some(SubscribeRefusal::Gap));
+}
+
+#[test]
+fn after_a_failover_a_new_process_waits_for_the_end_of_the_replay_and_gets_none_of_it() {
+    let mut rig = resumed();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+    assert_eq!(rig.open((0, 6), Needs::Guilds, 0).err(), Some(SubscribeRefusal::NotNow));
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+
+    rig.backlog.note_replay(at(13));
+
+    assert_eq!((rig.start(0, 6).got(), rig.dropped()), (vec![14], vec![(DropReason::Repeat, 3)]));
+}
+
+#[test]
+fn a_process_that_outlives_a_failover_loses_nothing() {
+    let mut rig = resumed();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 3);
+
+    let process = rig.subscribe((0, 5), Needs::Nothing, 11).unwrap();
+
+    assert_eq!((process.got(), rig.dropped()), (vec![12, 13], vec![]));
+}
+
+#[test]
+fn a_crash_during_a_failover_costs_only_what_the_entry_node_has_written() {
+    let mut rig = resumed();
+    let old = rig.subscribe((0, 5), Needs::Nothing, 12).unwrap();
+    crash(&mut rig, &old);
+
+    rig.push("MESSAGE_CREATE", GUILDS[0], 4);
+    rig.backlog.note_replay(at(14));
+
+    assert_eq!(rig.start(0, 6).got(), [13, 14]);
+}
+
+#[test]
+fn events_that_an_old_process_has_not_acknowledged_in_a_deploy_do_not_come_back() {
+    let mut rig = running();
+    let old = rig.predecessor(0);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 2);
+    let new = rig.start(0, 6);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    rig.acknowledge_lent(&old, &[11]);
+
+    rig.backlog.queue(old.bot_shard).unwrap().leave(old.id, rig.now);
+
+    assert_eq!((new.got(), rig.dropped()), (vec![13], vec![(DropReason::Repeat, 1)]));
+}
+
+#[test]
+fn another_number_of_bot_shards_gets_no_repeats_either() {
+    let mut rig = running();
+    rig.start(0, 5);
+    rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+    rig.push("MESSAGE_CREATE", GUILDS[1], 1);
+
+    rig.total = 1;
+
+    assert_eq!(rig.start(0, 6).got(), [12]);
+}
