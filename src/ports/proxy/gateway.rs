@@ -25,8 +25,6 @@ pub(crate) struct GatewayPort {
     pub(crate) lease: OwnLease,
     /// The bot's token. Bots use the same one here as at Discord.
     pub(crate) token: Token,
-    /// Whether this node starts the bot, and so ends a process that was replaced.
-    pub(crate) runs_bot: bool,
     /// Whether new processes wait instead of taking over.
     pub(crate) has_spares: bool,
     /// The presence for a bot that sets none.

@@ -67,9 +67,9 @@ async fn a_deploy_repeats_nothing_while_the_nodes_renew_their_certificates() {
     let before = replaced();
     nodes.rotate_ca();
     until("a connection is replaced", async || replaced() > before).await;
+    old.reads(true);
     new.reads(true);
     chat.reaches(|| new.got().messages.iter().cloned().collect()).await;
-    old.reads(true);
     old.close().await;
 
     assert_eq!(repeated(&[&old, &new], &chat.stop().await).await, 0);
@@ -98,6 +98,26 @@ async fn the_old_process_answers_while_the_new_one_loads_and_takes_over_again_if
 
     drop(new);
     old.until("it is asked to identify", |got| got.count("op 9") == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_new_process_gets_the_events_that_the_old_one_hangs_with_during_a_deploy() {
+    let nodes = Nodes::start(1, &[]).await;
+    let old = Process::start(nodes.gateway(0), [0, 1]).await;
+    let new = Process::identify(nodes.gateway(0), [0, 1]).await;
+    new.reads(false);
+    until("the old one hands over", async || nodes.log(0).contains("takes over")).await;
+    let write = |guild| happen(&nodes.discord, guild, EventKind::MessageCreate);
+    let mut messages: Vec<_> = nodes.guilds().into_iter().map(write).collect();
+    repeated(&[&old], &messages).await;
+
+    old.reads(false);
+    messages = nodes.guilds().into_iter().map(write).collect();
+    let taken = async || nodes.metric(r#"apolo_events_total{type="MESSAGE_CREATE""#).await;
+    until("they are lent", async || taken().await >= 2.0 * messages.len() as f64).await;
+    new.reads(true);
+
+    assert_eq!(repeated(&[&new], &messages).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

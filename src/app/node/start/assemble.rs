@@ -420,7 +420,6 @@ impl Parts {
             token: self.token.clone(),
             ending: self.endpoints.ending.clone(),
             supervised: self.endpoints.supervised.clone(),
-            runs_bot: self.config.runs_bot,
             has_spares: self.config.spares,
             presence: presence.clone(),
             machine: host_name(),

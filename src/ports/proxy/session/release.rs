@@ -203,13 +203,10 @@ impl BotSession<'_, '_> {
         let now = Instant::now();
         let has_unhandled = |shard| self.progress.journal().unhandled().any(|it| it.shard == shard);
         for shard in self.subscriptions.relieved(has_unhandled, now) {
-            // A process that is slow to answer will still read these events, unless this node is about to end it.
             let read = self.progress.remove_read_if(|it| it.shard == shard);
-            let unread = self.progress.remove_if(|it| it.shard == shard);
             self.subscriptions.handle(read);
-            if !self.gateway.runs_bot {
-                self.subscriptions.handle(unread);
-            }
+            // The process may never read the others, so the owner takes them back.
+            self.progress.remove_if(|it| it.shard == shard);
             self.subscriptions.acknowledge(shard, now);
             self.detach(shard);
         }
