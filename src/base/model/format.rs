@@ -49,6 +49,8 @@ impl Format {
     pub(crate) const COPIES: Self = Self(10);
     /// The first format in which the shards change by themselves, and a switch tolerates events without a pair.
     pub(crate) const AUTO_RESHARDING: Self = Self(10);
+    /// The first format in which an old process keeps its events when a connection between nodes is replaced.
+    pub(crate) const MOVING_CHANNELS: Self = Self(11);
 }
 
 impl Default for Format {

@@ -78,7 +78,7 @@ struct Routes(Mutex<Option<HashMap<u64, Route>>>);
 #[derive(Debug)]
 struct Route {
     replies: Outlet<ToEntry>,
-    /// Only a predecessor's channel goes on after [`ToEntry::Done`]. It can't be opened again on another stream.
+    /// Only a predecessor's channel goes on after [`ToEntry::Done`]. Its owner says when it moves to another stream.
     is_done: bool,
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
+use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId};
 use crate::shards::backlog::{Acknowledgement, Delivery, ListedGuild, Subscribe};
 
 /// From an entry node to a shard's owner.
@@ -41,6 +41,8 @@ pub(crate) enum Request {
     },
     /// Asks an old shard for the new voice servers of the calls that it has kept through a resharding.
     VoiceServers(BotShard),
+    /// Continues the subscription of a predecessor with this claim, after [`ToEntry::Moves`]. Needs format 11.
+    Continue(BotShard, Epoch),
 }
 
 /// From a shard's owner to an entry node. An owner that can't serve a request ends the channel without a word.
@@ -58,6 +60,8 @@ pub(crate) enum ToEntry {
     Chunk(String),
     /// The request is carried out.
     Done,
+    /// The channel of a predecessor is about to lose its connection, and must be opened anew. Needs format 11.
+    Moves,
 }
 
 /// The guilds that a shard has for a bot shard.
@@ -78,7 +82,7 @@ mod tests {
 
     use super::*;
     use crate::base::codec::{decode, encode};
-    use crate::base::model::{BotShard, Epoch, LogIndex, SessionNumber};
+    use crate::base::model::{LogIndex, SessionNumber};
     use crate::discord::gateway::EventName;
     use crate::shards::backlog::{Needs, WaitingEvent};
 
@@ -86,6 +90,15 @@ mod tests {
         let bytes = encode(1, message);
         assert_eq!(encode(1, &decode::<T>(1, &bytes).unwrap()), bytes);
         bytes.iter().map(|byte| format!("{byte:02x}")).chain(["\n".to_owned()]).collect()
+    }
+
+    #[test]
+    fn the_messages_of_a_channel_that_moves_have_the_bytes_that_other_versions_read() {
+        let claim = Epoch { generation: 1, index: LogIndex(9) };
+        let request = Request::Continue(BotShard::new(1, 3).unwrap(), claim);
+
+        assert_eq!(recorded(&ToOwner::Open(ShardId(4), request)), "0100040503010109\n");
+        assert_eq!(recorded(&ToEntry::Moves), "0106\n");
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod channel;
 mod link;
 mod message;
 mod owner;
+mod predecessor;
 mod requests;
 mod tickets;
 mod timers;
@@ -53,6 +54,7 @@ use crate::shards::agent::ShardRegistry;
 use crate::shards::backlog::Backlogs;
 use link::Link;
 use owner::Owner;
+use predecessor::MovingSubscriptions;
 
 /// What the relay needs.
 #[derive(Debug)]
@@ -95,7 +97,8 @@ impl Relay {
         let RelayOptions { boot, raft, transport, paths, registry, groups, backlog_size, stop } =
             options;
         let backlogs = Backlogs::new(backlog_size, raft.states());
-        let owner = Arc::new(Owner { backlogs, registry, states: raft.states() });
+        let moving = MovingSubscriptions::default();
+        let owner = Arc::new(Owner { backlogs, registry, states: raft.states(), moving });
         for protocol in [Protocol::Relay, Protocol::RelayGuilds] {
             // The transport's own threads also renew the lease, so events must not pass through them.
             let (owner, bots) = (Arc::clone(&owner), runtime::Handle::current());
@@ -156,9 +159,10 @@ impl Relay {
             return self.0.owner.serve(shard, request, replies, CancellationToken::new());
         }
         let protocol = match request {
-            Request::Subscribe(_) | Request::Command(_) | Request::VoiceServers(_) => {
-                Protocol::Relay
-            }
+            Request::Subscribe(_)
+            | Request::Command(_)
+            | Request::VoiceServers(_)
+            | Request::Continue(..) => Protocol::Relay,
             Request::Guilds { .. } | Request::Members { .. } => Protocol::RelayGuilds,
         };
         let mut links = self.0.links.lock().unpoisoned();

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     channel::{Inbox, Outlet, next},
     message::{Listing, Request, ToEntry, ToOwner},
+    predecessor::{MovingSubscriptions, OwnerChannel},
 };
 use crate::base::log::warn;
 use crate::base::model::{BotShard, GuildId, Sequence, ShardId};
@@ -37,6 +38,7 @@ pub(super) struct Owner {
     pub(super) backlogs: Backlogs,
     pub(super) registry: ShardRegistry,
     pub(super) states: watch::Receiver<Arc<State>>,
+    pub(super) moving: MovingSubscriptions,
 }
 
 impl Owner {
@@ -63,6 +65,10 @@ impl Owner {
                     owner
                         .subscription(shard, reader, subscribe, inbox, Arc::new(replies), retired)
                         .await
+                }
+                Request::Continue(bot_shard, claim) => {
+                    let channel = OwnerChannel { inbox, replies: Arc::new(replies), retired };
+                    owner.moving.continue_on((shard, bot_shard, claim), channel)
                 }
                 Request::Guilds { guilds, with_members } => {
                     read_guilds(&reader, guilds, with_members, &replies).await
@@ -122,16 +128,9 @@ impl Owner {
             subscription.start();
         }
         // 3. Pass on what the entry node says.
-        let mut is_assisting = false;
         loop {
             let message = tokio::select! {
                 message = next(&mut inbox) => message?,
-                // A predecessor can't subscribe again, so events that it has not acknowledged would come twice.
-                () = retired.cancelled(), if is_assisting => {
-                    is_assisting = false;
-                    subscription.relieve();
-                    continue;
-                }
                 () = reader.up_to_date(), if !is_whole => {
                     is_whole = true;
                     replies.send(ToEntry::Outdated);
@@ -151,10 +150,9 @@ impl Owner {
                     return Some(());
                 }
                 ToOwner::Assist => {
-                    // Lent events must come after this.
-                    replies.send(ToEntry::Done);
-                    subscription.assist();
-                    is_assisting = true;
+                    let key = (shard, subscribe.bot_shard, subscribe.claim);
+                    let channel = OwnerChannel { inbox, replies, retired };
+                    return self.serve_predecessor(key, subscription, channel).await;
                 }
                 ToOwner::Open(..) | ToOwner::Next => return None,
             }

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::{Acknowledgement, SharedBacklog, queue::EventQueue, send::ReaderId};
+use super::{
+    Acknowledgement, SharedBacklog,
+    queue::EventQueue,
+    send::{Reader, ReaderId, Sink},
+};
 use crate::base::model::{BotShard, ShardId};
 
 /// A place in a shard's backlog. When it is dropped, nothing is known about the events that were sent last.
@@ -32,11 +36,11 @@ impl Subscription {
         self.change(|queue, _| drop(queue.release(self.id, self.shard, has_crashed)));
     }
 
-    /// The process has handed over. It gets the events that need not wait for its successor.
-    pub(crate) fn assist(&self) {
+    /// The process has handed over. From now on, `sink` gets the events that need not wait for its successor.
+    pub(crate) fn assist(&self, sink: Sink) {
         self.change(|queue, now| {
             if let Some(reader) = queue.release(self.id, self.shard, false) {
-                queue.assist(reader, now);
+                queue.assist(Reader { sink, ..reader }, now);
             }
         });
     }

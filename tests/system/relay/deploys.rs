@@ -52,7 +52,7 @@ async fn a_deploy_repeats_nothing_while_a_node_with_a_long_lease_is_frozen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deploy_repeats_nothing_while_the_nodes_renew_their_certificates() {
+async fn the_old_process_goes_on_and_nothing_repeats_while_the_nodes_renew_their_certificates() {
     let nodes = Nodes::start(3, &[PATIENT, "--log-level=info,apolo::transport::peer=debug"]).await;
     let old = Process::start(nodes.gateway(0), [0, 1]).await;
     let new = Process::identify(nodes.gateway(1), [0, 1]).await;
@@ -66,8 +66,13 @@ async fn a_deploy_repeats_nothing_while_the_nodes_renew_their_certificates() {
     let replaced = || nodes.log(0).matches("connection replaced").count();
     let before = replaced();
     nodes.rotate_ca();
-    until("a connection is replaced", async || replaced() > before).await;
+    until("both connections are replaced", async || replaced() >= before + 2).await;
     old.reads(true);
+    for guild in nodes.guilds() {
+        happen(&nodes.discord, guild, EventKind::InteractionCreate);
+    }
+    let guilds = nodes.guilds().len();
+    old.until("a command of each guild", |got| got.count("INTERACTION_CREATE") == guilds).await;
     new.reads(true);
     chat.reaches(|| new.got().messages.iter().cloned().collect()).await;
     old.close().await;

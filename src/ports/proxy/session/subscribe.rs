@@ -96,6 +96,12 @@ impl BotSession<'_, '_> {
             }
             OwnerNews::Listed(shard, listing) => self.listed(shard, listing),
             OwnerNews::NeedsAcknowledgement => self.settle_read(),
+            OwnerNews::Moves(shard) => {
+                let (relay, key) = (&self.gateway.relay, self.set.key(shard));
+                let request = Request::Continue(bot_shard, self.claim.epoch);
+                self.subscriptions
+                    .reopen(shard, |owner, replies| relay.open(owner, key, request, replies));
+            }
             OwnerNews::Overrun(shard) => {
                 warn!(%bot_shard, shard = shard.0, "a process of the bot has read nothing for 10 s while the shard's backlog was full, so it has to identify again");
                 return Err(Interruption::Invalid);

@@ -70,6 +70,8 @@ pub(super) enum OwnerNews {
     /// Pass this on to [`Subscriptions::listed`].
     Listed(ShardId, Listing),
     NeedsAcknowledgement,
+    /// Call [`Subscriptions::reopen`].
+    Moves(ShardId),
     /// The process has lost its place in the backlog.
     Overrun(ShardId),
     /// A process that has resumed its session has missed events.
@@ -159,6 +161,20 @@ impl Subscriptions {
         detached
     }
 
+    /// Replaces a shard's channel by another one to the same owner, and keeps the events that have come on it.
+    pub(super) fn reopen(
+        &mut self,
+        shard: ShardId,
+        open: impl FnOnce(NodeId, Outlet<ToEntry>) -> Outlet<ToOwner>,
+    ) {
+        let Some(channel) = self.feeds.get_mut(&shard).and_then(|it| it.channel.as_mut()) else {
+            return;
+        };
+        self.tags += 1;
+        channel.tag = self.tags << 32 | u64::from(shard.0);
+        channel.outlet = open(channel.owner.node, Outlet::new(&self.inbox, channel.tag));
+    }
+
     /// Ends a shard's channel, and forgets the events that have come on it. Returns whether there was a channel.
     pub(super) fn detach(&mut self, shard: ShardId) -> bool {
         let Some(feed) = self.feeds.get_mut(&shard) else { return false };
@@ -217,6 +233,7 @@ impl Subscriptions {
                 self.detach(shard);
                 return Some(OwnerNews::Outdated(shard));
             }
+            ToEntry::Moves => return Some(OwnerNews::Moves(shard)),
             ToEntry::Listed(listing) => return Some(OwnerNews::Listed(shard, listing)),
             ToEntry::Done | ToEntry::Guilds(_) | ToEntry::Chunk(_) => {}
         }
