@@ -60,10 +60,8 @@ async fn calls_survive_a_drain_and_the_loss_of_the_entry_node_and_end_with_their
 async fn a_process_that_joins_a_channel_is_told_where_to_connect_and_the_bot_leaves_when_it_ends() {
     on_both_ports(async |port| {
         let nodes = Nodes::start(1, &[]).await;
-        // On the gateway, a process that joins right after the last one was killed may get no voice server.
-        let kills: &[bool] = if port == Port::PerNode { &[true, false] } else { &[false] };
 
-        for is_killed in kills {
+        for is_killed in [true, false] {
             let process = Process::start(port.of(&nodes), [0, 1]).await;
             join(&process, &guilds(&nodes)[..1]).await;
             assert!(process.got().voice_channels.contains(&CHANNEL.into()), "{port:?}");
@@ -76,6 +74,23 @@ async fn a_process_that_joins_a_channel_is_told_where_to_connect_and_the_bot_lea
         until("the bot leaves", async || nodes.calls() == 0).await;
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_that_joins_before_it_hears_of_a_killed_ones_join_gets_its_voice_server() {
+    let nodes = Nodes::start(1, &[]).await;
+    let (mut old, guild) = (Process::start(nodes.gateway(0), [0, 1]).await, guilds(&nodes)[0]);
+    old.reads(false);
+    set_channel(&old, guild, Some(CHANNEL));
+    let has_come = async || nodes.metric(r#"apolo_events_total{type="VOICE_SERVER"#).await > 0.0;
+    until("the answer waits as an event", has_come).await;
+    old.kill().await;
+
+    let new = Process::identify(nodes.gateway(0), [0, 1]).await;
+    join(&new, &[guild]).await;
+
+    assert_eq!(new.got().voice_channels, [CHANNEL]);
+    assert_eq!(nodes.calls(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,11 +2,15 @@
 //!
 //! At Discord, a bot leaves its voice channels when it ends, because its session ends too. Here the session continues.
 //! The bot would stay in the channel, and a new process that joins it would get no voice server.
+//!
+//! The join of a process that was killed may still wait as an event, so that the next one's guilds do not show it. If that
+//! process joins before the event comes, its join is repeated after a leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use crate::base::model::GuildId;
 use crate::consensus::state::claims::{Claim, ClaimChange, ClaimOrigin};
@@ -19,7 +23,7 @@ pub(super) struct Calls {
     /// Whether it may be a new process all the same, because only its address says otherwise.
     may_be_new: bool,
     /// The guilds for which it has sent a voice command in this session.
-    commanded: BTreeSet<GuildId>,
+    commanded: BTreeMap<GuildId, VoiceCommands>,
     joined: BTreeSet<GuildId>,
     /// The value of `joined` that was last reported to the cluster.
     reported: BTreeSet<GuildId>,
@@ -29,6 +33,15 @@ pub(super) struct Calls {
     hidden: BTreeSet<GuildId>,
 }
 
+/// A process's voice commands in one guild.
+#[derive(Debug)]
+struct VoiceCommands {
+    first_at: Instant,
+    last: String,
+    /// Whether the last one was repeated, and the leave before that has not come back as an event.
+    awaits_leave: bool,
+}
+
 /// What to do with an event or a guild that may show the bot in a voice channel.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum CallVerdict {
@@ -36,6 +49,8 @@ pub(super) enum CallVerdict {
     Hide,
     /// The call belongs to no running process. Leave it, and don't show it.
     Leave,
+    /// The same, but the process has joined in vain since. Send this command of it again.
+    Rejoin(String),
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
@@ -69,9 +84,12 @@ impl Calls {
 
     /// Takes a command of the process. Returns `None` unless it is about a voice channel, and otherwise whether the bot
     /// must leave the channel first. Discord sends no voice server for a join that changes nothing.
-    pub(super) fn command(&mut self, guild: GuildId, frame: &str) -> Option<bool> {
+    pub(super) fn command(&mut self, guild: GuildId, frame: &str, now: Instant) -> Option<bool> {
         let state = voice_command(frame)?;
-        self.commanded.insert(guild);
+        let before = self.commanded.remove(&guild);
+        self.hidden.extend(before.as_ref().is_some_and(|it| it.awaits_leave).then_some(guild));
+        let (first_at, last) = (before.map_or(now, |it| it.first_at), frame.to_owned());
+        self.commanded.insert(guild, VoiceCommands { first_at, last, awaits_leave: false });
         if state.channel_id.is_some() {
             self.joined.insert(guild);
         } else {
@@ -82,11 +100,33 @@ impl Calls {
         Some(is_repeated)
     }
 
-    /// Takes the data of a VOICE_STATE_UPDATE. `bot` is the id of the bot's user.
-    pub(super) fn event(&mut self, guild: GuildId, data: &str, bot: &str) -> CallVerdict {
+    /// Takes the data of a VOICE_STATE_UPDATE, which has `arrived` from Discord by then. `bot` is the id of the bot's user.
+    pub(super) fn event(
+        &mut self,
+        guild: GuildId,
+        data: &str,
+        bot: &str,
+        arrived: Instant,
+    ) -> CallVerdict {
         let Some(state) = own_state(data, bot) else { return CallVerdict::Show };
-        match (state.channel_id.is_some(), self.hidden.contains(&guild)) {
-            (true, true) if !self.commanded.contains(&guild) => CallVerdict::Hide,
+        let (is_in_call, is_hidden) = (state.channel_id.is_some(), self.hidden.contains(&guild));
+        if let Some(commands) = self.commanded.get_mut(&guild).filter(|_| self.may_be_new) {
+            if arrived < commands.first_at {
+                let is_in_vain = is_in_call && !is_hidden && self.joined.contains(&guild);
+                let rejoins = is_in_vain && !std::mem::replace(&mut commands.awaits_leave, true);
+                return if rejoins {
+                    CallVerdict::Rejoin(commands.last.clone())
+                } else {
+                    CallVerdict::Hide
+                };
+            }
+            if commands.awaits_leave {
+                commands.awaits_leave = is_in_call;
+                return CallVerdict::Hide;
+            }
+        }
+        match (is_in_call, is_hidden) {
+            (true, true) if !self.commanded.contains_key(&guild) => CallVerdict::Hide,
             (true, _) => {
                 self.hidden.remove(&guild);
                 self.found(guild, state)
@@ -141,7 +181,7 @@ impl Calls {
 
     /// The bot turns out to be in a voice channel.
     fn found(&mut self, guild: GuildId, state: VoiceState) -> CallVerdict {
-        let is_commanded = self.commanded.contains(&guild);
+        let is_commanded = self.commanded.contains_key(&guild);
         if !is_commanded && !self.adopts {
             self.hidden.insert(guild);
             return CallVerdict::Leave;
@@ -195,20 +235,35 @@ mod tests {
 
     #[test]
     fn a_new_process_neither_sees_the_call_of_an_earlier_one_nor_its_end() {
-        let mut calls = Calls::default();
+        let (mut calls, now) = (Calls::default(), Instant::now());
 
         assert_eq!(calls.guild(GUILD, &guild(), "7").as_deref(), Some(r#"{"voice_states":[]}"#));
-        assert_eq!(calls.command(GUILD, JOIN), Some(false));
+        assert_eq!(calls.command(GUILD, JOIN, now), Some(false));
 
         assert_eq!(
-            [LEFT, IN_CALL, LEFT].map(|it| calls.event(GUILD, it, "7")),
+            [LEFT, IN_CALL, LEFT].map(|it| calls.event(GUILD, it, "7", now)),
             [CallVerdict::Hide, CallVerdict::Show, CallVerdict::Show]
         );
     }
 
     #[test]
     fn a_join_of_an_earlier_process_that_still_waits_as_an_event_is_ended() {
-        assert_eq!(Calls::default().event(GUILD, IN_CALL, "7"), CallVerdict::Leave);
+        assert_eq!(Calls::default().event(GUILD, IN_CALL, "7", Instant::now()), CallVerdict::Leave);
+    }
+
+    #[test]
+    fn a_join_is_repeated_once_if_that_of_an_earlier_process_comes_only_after_it() {
+        let (mut calls, before) = (Calls { may_be_new: true, ..Calls::default() }, Instant::now());
+        let after = before + std::time::Duration::from_secs(1);
+        calls.command(GUILD, JOIN, after);
+
+        let earlier = [IN_CALL, LEFT, IN_CALL].map(|it| calls.event(GUILD, it, "7", before));
+        let own = [IN_CALL, LEFT, IN_CALL].map(|it| calls.event(GUILD, it, "7", after));
+
+        let rejoin = CallVerdict::Rejoin(JOIN.to_owned());
+        assert_eq!(earlier, [rejoin, CallVerdict::Hide, CallVerdict::Hide]);
+        assert_eq!(own, [CallVerdict::Hide, CallVerdict::Hide, CallVerdict::Show]);
+        assert_eq!(calls.joined(), [GUILD]);
     }
 
     #[test]
@@ -217,7 +272,7 @@ mod tests {
             let mut calls = Calls { adopts: true, may_be_new: true, ..Calls::default() };
             assert_eq!(calls.guild(GUILD, &guild(), "7"), None);
 
-            assert_eq!(calls.command(GUILD, &frame), Some(leaves));
+            assert_eq!(calls.command(GUILD, &frame, Instant::now()), Some(leaves));
         }
     }
 }

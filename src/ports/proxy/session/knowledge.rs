@@ -1,6 +1,8 @@
 //! Tracks what a process knows of its guilds, channels and calls, and decides how it gets each guild and event. Pure.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, time::Duration};
+
+use tokio::time::Instant;
 
 use super::{
     calls::{CallVerdict, Calls},
@@ -34,6 +36,8 @@ pub(super) enum Effect {
     Write { name: &'static str, data: String },
     /// End a voice call that belongs to no running process.
     LeaveCall(GuildId),
+    /// Send a voice command of the process again.
+    JoinCall(GuildId, String),
 }
 
 /// How a process gets an event. By default, it gets nothing.
@@ -120,12 +124,13 @@ impl ProcessKnowledge {
         shards: ShardTotal,
         event: &WaitingEvent,
         data: &'a str,
+        now: Instant,
     ) -> PreparedEvent<'a> {
         let (name, guild) = (event.name.as_str(), event.guild);
         let mut prepared = PreparedEvent::default();
         if name == "READY" {
             prepared.before = self.keep_guilds(shard, shards, named_by_ready(data).into_iter());
-        } else {
+        } else if self.shows_call(event, data, now, &mut prepared.before) {
             prepared.data = self.filter(name, guild, data, &mut prepared.before);
         }
         if let (Some(guild), Some(data)) = (guild, prepared.data.as_deref()) {
@@ -136,6 +141,29 @@ impl ProcessKnowledge {
         prepared
     }
 
+    /// Returns `false` for an event about a voice call that the process must not hear of.
+    fn shows_call(
+        &mut self,
+        event: &WaitingEvent,
+        data: &str,
+        now: Instant,
+        before: &mut Vec<Effect>,
+    ) -> bool {
+        let ("VOICE_STATE_UPDATE", Some(guild)) = (event.name.as_str(), event.guild) else {
+            return true;
+        };
+        let arrived = now.checked_sub(Duration::from_millis(event.waited_ms.into())).unwrap_or(now);
+        match self.calls.event(guild, data, &self.bot, arrived) {
+            CallVerdict::Show => return true,
+            CallVerdict::Hide => {}
+            CallVerdict::Leave => before.push(Effect::LeaveCall(guild)),
+            CallVerdict::Rejoin(frame) => {
+                before.extend([Effect::LeaveCall(guild), Effect::JoinCall(guild, frame)])
+            }
+        }
+        false
+    }
+
     /// The data that the process gets for an event, if any.
     fn filter<'a>(
         &mut self,
@@ -144,13 +172,6 @@ impl ProcessKnowledge {
         data: &'a str,
         before: &mut Vec<Effect>,
     ) -> Option<Cow<'a, str>> {
-        if let ("VOICE_STATE_UPDATE", Some(guild)) = (name, guild) {
-            let verdict = self.calls.event(guild, data, &self.bot);
-            before.extend((verdict == CallVerdict::Leave).then_some(Effect::LeaveCall(guild)));
-            if verdict != CallVerdict::Show {
-                return None;
-            }
-        }
         if !self.intents.admits(name, guild.is_some(), data, &self.bot) {
             return None;
         }
@@ -211,13 +232,14 @@ mod tests {
     }
 
     fn prepare<'a>(process: &mut ProcessKnowledge, name: &str, data: &'a str) -> PreparedEvent<'a> {
-        process.event(ShardId(0), ShardTotal::ONE, &event(name, 1), data)
+        process.event(ShardId(0), ShardTotal::ONE, &event(name, 1), data, Instant::now())
     }
 
     fn names(effects: &[Effect]) -> Vec<&'static str> {
         let name = |effect: &Effect| match effect {
             Effect::Write { name, .. } => *name,
             Effect::LeaveCall(_) => "leave",
+            Effect::JoinCall(..) => "join",
         };
         effects.iter().map(name).collect()
     }

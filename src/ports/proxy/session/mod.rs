@@ -435,7 +435,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             Command::Guild { guild, frame } => {
                 let target =
                     if is_voice { CommandTarget::Call(guild) } else { CommandTarget::Guild(guild) };
-                if self.knowledge.calls_mut().command(guild, &frame) == Some(true) {
+                if self.knowledge.calls_mut().command(guild, &frame, Instant::now()) == Some(true) {
                     self.commands.send(target, leave_call(guild));
                 }
                 self.members

@@ -8,6 +8,7 @@ use super::{
     progress::{Transmit, WrittenEvent},
     subscriptions::ShardEvent,
 };
+use crate::ports::relay::CommandTarget;
 use crate::shards::backlog::DropReason;
 use crate::shards::bot::Event;
 
@@ -69,6 +70,9 @@ impl BotSession<'_, '_> {
             match effect {
                 Effect::Write { name, data } => self.write_own(name, &data),
                 Effect::LeaveCall(guild) => self.leave_stray_call(guild),
+                Effect::JoinCall(guild, frame) => {
+                    self.commands.send(CommandTarget::Call(guild), frame)
+                }
             }
         }
     }
@@ -89,7 +93,7 @@ impl BotSession<'_, '_> {
             return self.progress.pass_over(written);
         }
         let PreparedEvent { before, data, after } =
-            self.knowledge.event(shard, self.shards, &event, data);
+            self.knowledge.event(shard, self.shards, &event, data, now);
         self.apply(before);
         let Some(data) = data else { return self.progress.pass_over(written) };
         if name == "INTERACTION_CREATE" {
