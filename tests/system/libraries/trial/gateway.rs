@@ -24,6 +24,8 @@ pub(super) struct Gateway {
     calls: BTreeSet<GuildId>,
     /// The shard whose session Discord has dropped since the last comparison.
     dropped: Option<ShardId>,
+    /// How many calls a new process has been told to join since the last comparison.
+    rejoined: usize,
 }
 
 impl Gateway {
@@ -31,7 +33,7 @@ impl Gateway {
     pub(super) async fn start(nodes: &Nodes) -> (Self, Bots) {
         let (service, stored) = (Service::start(vec![nodes.gateway(0)]).await, nodes.guilds());
         let calls = stored.iter().copied().collect();
-        let gateway = Self { service, entry: 0, calls, dropped: None };
+        let gateway = Self { service, entry: 0, calls, dropped: None, rejoined: 0 };
         let mut bots = Bots::new((0..SCRIPTS.len()).map(|nth| gateway.start_bot(nth, &stored)));
         for bot in bots.running() {
             bot.ready().await;
@@ -42,7 +44,16 @@ impl Gateway {
         (gateway, bots)
     }
 
-    pub(super) fn start_bot(&self, nth: usize, stored: &[GuildId]) -> Bot {
+    /// Calls end with their process, so the next one joins every other one again, and must not keep the rest.
+    pub(super) fn start_successor(&mut self, nth: usize) -> Bot {
+        let own = self.calls.extract_if(.., |guild| (guild.0 >> 22) % 2 == nth as u64);
+        let stored: Vec<_> = own.collect::<Vec<_>>().into_iter().step_by(2).collect();
+        self.calls.extend(&stored);
+        self.rejoined = stored.len();
+        self.start_bot(nth, &stored)
+    }
+
+    fn start_bot(&self, nth: usize, stored: &[GuildId]) -> Bot {
         let stored = json!(Vec::from_iter(stored.iter().map(GuildId::to_string))).to_string();
         let shards = format!("[{nth}]");
         let variables =
@@ -74,7 +85,10 @@ impl Gateway {
             let own = Guilds::real(discord, total().shards(), total()).of_shards(&[nth], 2);
             assert_eq!(own.without_members().difference(&bot.cache().await.without_members()), "");
         }
-        assert_eq!((bots.count("reminder"), bots.count("forgot")), (0, 0));
+        let rejoined = std::mem::take(&mut self.rejoined);
+        assert_eq!(bots.count("reminder") + bots.count("forgot"), rejoined);
+        let forgot = bots.heard("forgot");
+        assert!(!guilds.iter().any(|guild| forgot.contains(&guild.to_string())), "{forgot:?}");
         let dropped = self.dropped.take();
         for guild in bots.heard("outage") {
             let shard = shard_for_guild(GuildId(guild.parse().expect("an id")), total());

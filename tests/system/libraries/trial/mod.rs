@@ -193,9 +193,9 @@ impl Trial {
     async fn strike(&mut self, trouble: Trouble) {
         match trouble {
             Trouble::KillBot(nth) => {
-                let next = match &self.setup {
+                let next = match &mut self.setup {
                     Setup::PerNode(script) => script.start(&Port::PerNode.url(&self.nodes, nth)),
-                    Setup::Gateway(gateway) => gateway.start_bot(nth, &[]),
+                    Setup::Gateway(gateway) => gateway.start_successor(nth),
                 };
                 self.bots.kill(nth, next).await;
                 self.outlived[nth] = 0;
