@@ -142,3 +142,32 @@ async fn counts_from_zero(port: Port) {
 async fn a_server_that_counts_from_zero_and_omits_unavailable_causes_no_repeat_and_no_join() {
     on_both_ports(counts_from_zero).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_event_repeats_after_all_nodes_have_stopped_at_once_even_if_one_is_slow() {
+    let mut nodes = Nodes::start(3, &[PATIENT]).await;
+    let slow = nodes.owner(ShardId(0)).await;
+    let start = |index| Process::start(nodes.gateway(slow), [index, 6]);
+    let mut all = join_all((0..6).map(start)).await;
+    // The owner of this process's shard waits for it when it stops.
+    all[0].reads(false);
+    let chat = Chat::start(&nodes);
+    chat.goes_on(2 * nodes.guilds().len()).await;
+
+    (0..3).for_each(|nth| nodes.signal(nth, "TERM"));
+    for process in &all[1..] {
+        process.closed().await;
+    }
+    all[0].kill().await;
+    for nth in 0..3 {
+        assert!(nodes.ended(nth).await.success());
+    }
+    (0..3).for_each(|nth| nodes.run(nth));
+    nodes.are_whole().await;
+    for index in 0..6 {
+        all.push(Process::start(nodes.gateway(0), [index, 6]).await);
+    }
+
+    let repeats = repeated(&all.iter().collect::<Vec<_>>(), &chat.stop().await).await;
+    assert_eq!(repeats, 0, "{}", nodes.last_lines());
+}

@@ -19,7 +19,9 @@ const ATTEMPTS_MAX: usize = 3;
 /// any shards that remain after [`WITHIN`].
 pub(in crate::app::node) async fn hand_off(raft: &RaftHandle, me: NodeId, boot: BootEpoch) {
     let mut states = raft.states();
-    if !others_take_shards(&states.borrow(), me) {
+    // Even if no node takes them, others that are stopping must learn that this one still needs the quorum.
+    let is_alone = states.borrow().nodes().len() < 2 || !raft.reaches_quorum();
+    if is_alone && !others_take_shards(&states.borrow(), me) {
         return;
     }
     for attempt in 1.. {

@@ -3,7 +3,7 @@
 //! 1. `signals` asks for the stop, and `handoff` moves the shards to other nodes.
 //! 2. The node delivers nothing more, lets handlers finish, commits the last checkpoints, and closes the connections in a
 //!    way that keeps the sessions. `last_call` lets a supervised bot end before the ports close.
-//! 3. It hands over the leadership, stops Raft, and closes the store.
+//! 3. It waits for nodes that stop `together` with it. It then hands over the leadership, stops Raft, and closes the store.
 //!
 //! `leave` also removes the node from the cluster.
 
@@ -11,6 +11,7 @@ pub(super) mod handoff;
 pub(super) mod last_call;
 pub(super) mod leave;
 pub(super) mod signals;
+mod together;
 
 use std::time::Duration;
 
@@ -184,7 +185,8 @@ impl Node {
             timeout(RELEASES_WITHIN, releases),
             timeout(RELEASES_WITHIN, requests),
         );
-        // 3. Stop the leader's loop and the background tasks.
+        // 3. Stop the leader's loop and the background tasks, once no other stopping node needs them.
+        together::wait_for_others(&self.member).await;
         self.stop.rest.cancel();
         let _ = tokio::join!(self.control, self.discord, self.upkeep, self.permits);
         // 4. Hand over the leadership, then stop HTTP, Raft and the store.

@@ -1,6 +1,6 @@
 //! The final reports of shards that stopped for a handoff, until they are committed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     guild_count_proposer,
@@ -75,6 +75,26 @@ impl FinalReports {
                 warn!(%error, "could not release stopped shards yet");
             }
         });
+    }
+
+    /// Proposes the remaining reports one last time, because the node stops.
+    pub(in crate::shards::agent) async fn finish(&mut self) {
+        let raft = self.raft.clone();
+        let finished = async {
+            if self.proposing.is_under_way() {
+                self.settled().await;
+            }
+            let state = Arc::clone(&self.raft.states().borrow());
+            self.forget_the_settled(&state);
+            self.propose(&state);
+            if self.proposing.is_under_way() {
+                self.settled().await;
+            }
+        };
+        tokio::select! {
+            () = finished => {}
+            () = raft.quorum_missed() => {}
+        }
     }
 
     /// Waits until the current proposal has finished.

@@ -59,21 +59,24 @@ pub(super) fn due(
     (report.checkpoint.is_some() || report.health.is_some()).then_some(report)
 }
 
-/// The report on a shard that has stopped in an orderly way, once its checkpoint covers everything that was delivered.
+/// The last report on a shard whose node stops.
 ///
-/// Its `last_check` is empty. This tells the next owner that no event after the checkpoint was delivered, so none has
-/// to be marked as redelivered.
+/// If the checkpoint covers everything that was delivered, `last_check` is empty. This tells the next owner that no event
+/// has to be marked as redelivered. Otherwise the shard is reported as disconnected. Other nodes that stop wait for either.
 pub(super) fn stopped(
     shard: ShardId,
     progress: &Progress,
     committed: &Shard,
 ) -> Option<ShardReport> {
     let delivered = Checkpoint { session: progress.session, sequence: progress.maybe_delivered() };
-    let health = ShardHealth { last_check: None, ..committed.health() };
     let settled = committed.session().is_some() && committed.checkpoint() >= delivered;
+    let health = if settled {
+        ShardHealth { last_check: None, ..committed.health() }
+    } else {
+        ShardHealth { status: ShardStatus::Disconnected, ..committed.health() }
+    };
     let report = ShardReport::new(shard, committed.epoch()?);
-    (settled && committed.health() != health)
-        .then_some(ShardReport { health: Some(health), ..report })
+    (committed.health() != health).then_some(ShardReport { health: Some(health), ..report })
 }
 
 /// The final report on a stopped shard. It contains everything, even if the cluster knows it already. The guild counts
@@ -194,14 +197,14 @@ mod tests {
         let last_check = |report: Option<ShardReport>| report.unwrap().health.unwrap().last_check;
 
         assert_eq!(last_check(stopped(SHARD, &progress(7), committed)), None);
-        assert_eq!(stopped(SHARD, &progress(8), committed), None);
+        assert_eq!(last_check(stopped(SHARD, &progress(8), committed)), Some(NOW));
         let word = |delivered| {
             let seen = ObservedShard { progress: progress(delivered), ..seen(7) };
             last_check(Some(final_report(&seen, committed, NOW)))
         };
         assert_eq!([word(7), word(8)], [None, Some(NOW)]);
         let progress = Progress { inherited: Sequence(8), ..progress(7) };
-        assert_eq!(stopped(SHARD, &progress, committed), None);
+        assert_eq!(last_check(stopped(SHARD, &progress, committed)), Some(NOW));
         let seen = ObservedShard { progress, ..seen(7) };
         assert_eq!(last_check(Some(final_report(&seen, committed, NOW))), Some(NOW));
     }

@@ -106,6 +106,7 @@ impl Agent {
 
     /// Commits the final progress of the shards, which have all stopped.
     pub(in crate::shards::agent) async fn last_report(&mut self) {
+        self.final_reports.finish().await;
         for _ in 0..LAST_REPORTS_MAX {
             let states = self.raft.states();
             let state = Arc::clone(&states.borrow());
