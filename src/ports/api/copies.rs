@@ -2,6 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{
+    Readiness, StatusView,
+    ready::{condition, of_the_node},
+};
+
 /// The copies of the bot's command that the nodes run.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -58,6 +63,20 @@ pub enum CopyStatus {
     Stopping,
     /// Its node is lost.
     Lost,
+}
+
+/// Decides whether a load balancer should send the visitors of the bot's own website to this machine.
+pub(crate) fn copy_readiness(view: &StatusView) -> Readiness {
+    // Without a lease, the node does not learn that its copy has been replaced.
+    let mut conditions = of_the_node(view);
+    conditions.retain(|it| matches!(it.name.as_str(), "lease" | "draining"));
+    let mut rows = view.gateway.iter().flat_map(|it| &it.copies).flat_map(|it| &it.rows);
+    let has_copy = rows.any(|it| it.node == view.node.name && it.status == CopyStatus::Ready);
+    let count = if has_copy { "a" } else { "no" };
+    conditions
+        .push(condition("copy", has_copy, || format!("{count} copy of the bot is ready here")));
+    let ready = conditions.iter().all(|condition| condition.holds);
+    Readiness { ready, conditions, notes: Vec::new() }
 }
 
 impl CopiesView {

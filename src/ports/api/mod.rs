@@ -26,6 +26,7 @@ mod troubles;
 mod view;
 
 pub use commands::{CommandTimes, CommandsView};
+pub(crate) use copies::copy_readiness;
 pub use copies::{CopiesView, CopyRow, CopyStatus};
 #[cfg(test)]
 pub(crate) use gateway::tests::gateway as sample_gateway;

@@ -92,7 +92,7 @@ pub(crate) fn gateway_readiness(view: &StatusView) -> Readiness {
 }
 
 /// The conditions for being a working member of the cluster.
-fn of_the_node(view: &StatusView) -> Vec<ReadinessCondition> {
+pub(super) fn of_the_node(view: &StatusView) -> Vec<ReadinessCondition> {
     let lacks = view.lacks.as_deref().unwrap_or("`apolo status` shows the state of each node");
     vec![
         condition("member", view.waiting.is_none(), || match &view.waiting {
@@ -323,7 +323,11 @@ pub(super) fn list_numbers(numbers: impl Iterator<Item = u32>) -> Option<String>
     }
 }
 
-fn condition(name: &str, holds: bool, detail: impl FnOnce() -> String) -> ReadinessCondition {
+pub(super) fn condition(
+    name: &str,
+    holds: bool,
+    detail: impl FnOnce() -> String,
+) -> ReadinessCondition {
     ReadinessCondition { name: name.to_owned(), holds, detail: detail() }
 }
 

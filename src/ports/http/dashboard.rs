@@ -16,6 +16,7 @@ const INDEX: &str = "apolo (a browser shows the dashboard here)
 /health               200 while the process and its disk work, else 503
 /ready                200 or 503, with every condition
 /ready?for=gateway    200 if the bot's processes can connect here, else 503
+/ready?for=copy       200 if a copy of the bot is ready here, else 503
 /startup              200 once the data directory is open, also while other nodes are missing
 /metrics              metrics for Prometheus
 /api/v1/openapi.json  this API as OpenAPI 3.1

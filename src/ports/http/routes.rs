@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::model::{ShardId, Token};
 use crate::ports::api::{
-    ChangeRequest, HealthBody, LogsRequest, Source, gateway_readiness, readiness,
+    ChangeRequest, HealthBody, LogsRequest, Source, copy_readiness, gateway_readiness, readiness,
 };
 
 use super::{
@@ -125,8 +125,9 @@ async fn ready(
     let readiness = match query.as_ref().map(|query| query.purpose.as_deref()) {
         Ok(None) => readiness(&shared.source.view()),
         Ok(Some("gateway")) => gateway_readiness(&shared.source.view()),
+        Ok(Some("copy")) => copy_readiness(&shared.source.view()),
         Ok(Some(_)) | Err(_) => {
-            return problem(StatusCode::BAD_REQUEST, "the only value of `for` is `gateway`");
+            return problem(StatusCode::BAD_REQUEST, "`for` must be `gateway` or `copy`");
         }
     };
     let code = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
