@@ -10,7 +10,7 @@ use super::{
     greeting,
     launch::{BotCommand, BotSignals, CopyRunner, HangRule, Supervisor, bot_then_node},
 };
-use crate::app::node::{CopyHost, Node, NodeError, Options, shutdown_requested};
+use crate::app::node::{CopyHost, Node, NodeError, Options, follow_stop_signals};
 use crate::base::config::{Config, DeployOrder, NodeFlags, Origin};
 use crate::base::log::info;
 use crate::base::model::{BOT_SHARDS_MAX, ShardTotal};
@@ -105,12 +105,11 @@ pub(super) async fn node(
     };
     let stop = CancellationToken::new();
     let signals = (!bot.command.is_empty()).then(|| BotSignals::catch(&stop)).transpose()?;
-    // The bot's stop must not begin before its signal is known. A second signal still ends the process.
-    tokio::spawn(shutdown_requested(if bot.command.is_empty() {
-        stop.clone()
-    } else {
-        stop.child_token()
-    }));
+    // The bot's stop must not begin before its signal is known. A second signal still takes effect.
+    tokio::spawn(follow_stop_signals(
+        if bot.command.is_empty() { stop.clone() } else { stop.child_token() },
+        signals.as_ref().map(BotSignals::hurry).unwrap_or_default(),
+    ));
     let node = tokio::select! {
         node = Node::start(options) => node?,
         () = stop.cancelled() => return Ok(()),

@@ -10,8 +10,8 @@ use tokio::{
 };
 
 use super::{Node, admin, stop::handoff};
-use crate::base::log::{debug, warn};
-use crate::base::model::{BootEpoch, Format, NodeId, ShardTotal};
+use crate::base::log::{debug, info, warn};
+use crate::base::model::{BootEpoch, Format, NodeId, ShardTotal, escaped};
 use crate::consensus::lease::OwnLease;
 use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::copies::{BotCopy, Copies, CopyCommand, CopyId, HostOffer};
@@ -21,8 +21,9 @@ use crate::consensus::state::{Command, State};
 /// must not cost the bot its memory. Only timers run meanwhile, because events need the lease.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a node that stops waits for the successors of its copies. Its whole stop should fit into 30 s.
-const MOVES_WITHIN: Duration = Duration::from_secs(15);
+/// How long a node that stops waits for the successors of its copies. A bot may build when it starts. The node's whole
+/// stop should fit into 90 s, which systemd allows by default.
+const MOVES_WITHIN: Duration = Duration::from_secs(45);
 
 /// How often to look at the lease, and to repeat a proposal.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -110,11 +111,19 @@ impl CopyHost {
         admin::copies::deploy(&self.raft).await.map(drop)
     }
 
-    /// Announces the node's stop, and waits until other hosts run its copies.
-    pub(crate) async fn hand_off(&self) {
+    /// Announces the node's stop, and waits until other hosts run its copies, or until a message in `hurry`.
+    pub(crate) async fn hand_off(&self, hurry: &watch::Sender<()>) {
         let me = self.raft.id();
+        let moved = async {
+            let mut hurry = hurry.subscribe();
+            info!(at_most = ?MOVES_WITHIN, "the bot runs here until it is ready on another node; a second signal ends the wait");
+            tokio::select! {
+                () = moved_away(&self.raft) => {}
+                _ = hurry.changed() => warn!("received a second signal: the bot stops now, and its events wait"),
+            }
+        };
         if can_move(&self.latest.borrow(), me) {
-            tokio::join!(handoff::hand_off(&self.raft, me, self.boot), moved_away(&self.raft));
+            tokio::join!(handoff::hand_off(&self.raft, me, self.boot), moved);
         }
     }
 }

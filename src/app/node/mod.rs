@@ -49,8 +49,8 @@ pub use start::cluster_config::ClusterConfigError;
 pub use start::identity::has_proof;
 pub(crate) use start::preview::refusal;
 pub(crate) use stop::last_call::LastCall;
-pub(crate) use stop::signals::SAME_SIGNAL_WITHIN;
 pub use stop::signals::shutdown_requested;
+pub(crate) use stop::signals::{SAME_SIGNAL_WITHIN, follow_stop_signals};
 
 pub use crate::consensus::store::{Quarantine, has_left, quarantines};
 

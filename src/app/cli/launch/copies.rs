@@ -42,7 +42,7 @@ impl CopyRunner {
         let ending = CancellationToken::new();
         let follow_signals = async {
             stop.run_until_cancelled(self.deploy_on_request(signals)).await;
-            self.host.hand_off().await;
+            self.host.hand_off(&signals.hurry()).await;
             ending.cancel();
         };
         let follow_state = async {

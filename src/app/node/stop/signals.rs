@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::{
     signal::unix::{SignalKind, signal},
+    sync::watch,
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
@@ -21,6 +22,11 @@ pub(crate) const SAME_SIGNAL_WITHIN: Duration = Duration::from_millis(300);
 ///
 /// Exiting at once is safe: the last commit has the sessions and checkpoints, from which the next start resumes.
 pub async fn shutdown_requested(stop: CancellationToken) {
+    follow_stop_signals(stop, watch::Sender::default()).await;
+}
+
+/// The same, but while `hurry` has a receiver, a further signal only goes there.
+pub(crate) async fn follow_stop_signals(stop: CancellationToken, hurry: watch::Sender<()>) {
     let (Ok(mut terminate), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {
@@ -33,10 +39,16 @@ pub async fn shutdown_requested(stop: CancellationToken) {
             _ = interrupt.recv() => Instant::now(),
         }
     };
-    let first = next().await;
+    let mut last = next().await;
     info!("received a signal to stop");
     stop.cancel();
-    while next().await < first + SAME_SIGNAL_WITHIN {}
+    loop {
+        while next().await < last + SAME_SIGNAL_WITHIN {}
+        if hurry.send(()).is_err() {
+            break;
+        }
+        last = Instant::now();
+    }
     warn!("received a second signal: ending at once");
     crate::base::telemetry::flush_logs();
     std::process::exit(EXIT_INTERRUPTED);

@@ -11,7 +11,7 @@ use futures_util::{Stream, StreamExt as _, stream};
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 use tokio::{
     signal::unix::{SignalKind, signal},
-    sync::Notify,
+    sync::{Notify, watch},
     time::sleep,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -38,6 +38,7 @@ pub(in crate::app::cli) struct BotSignals(Arc<ReceivedSignals>);
 struct ReceivedSignals {
     ending: OnceLock<Signal>,
     deploy: Notify,
+    hurry: watch::Sender<()>,
     /// The process groups of the running bots.
     groups: Mutex<Vec<Pid>>,
 }
@@ -88,6 +89,11 @@ impl BotSignals {
     /// Waits for a SIGHUP that does not come from a closed terminal.
     pub(in crate::app::cli) async fn deploy_requested(&self) {
         self.0.deploy.notified().await;
+    }
+
+    /// Carries a second signal to the wait for the bot's successor.
+    pub(in crate::app::cli) fn hurry(&self) -> watch::Sender<()> {
+        self.0.hurry.clone()
     }
 
     /// The signal that has told this process to end.
