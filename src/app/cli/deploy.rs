@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
+use super::{
+    CommandFailure,
+    client::ApiClient,
+    configure::{configure, warn},
+    output::say,
+};
 use crate::base::config::ClientFlags;
 use crate::base::model::escaped;
 use crate::ports::api::{CopiesView, CopyRow};
@@ -44,7 +49,11 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
                     "the deploy has stopped: a newer deploy has replaced it",
                 ));
             }
-            let Some(step) = step(&copies).map_err(failed)? else {
+            let step = step(&copies);
+            if !matches!(step, Ok(Some(_))) {
+                copies.warnings.iter().for_each(|warning| warn(warning));
+            }
+            let Some(step) = step.map_err(failed)? else {
                 return say(format_args!("deployed: {0} of {0} replaced and ready", copies.wanted));
             };
             if step != shown {

@@ -8,7 +8,7 @@ use super::{
     CommandFailure,
     configure::{configure, warn_in_log},
     greeting,
-    launch::{BotCommand, BotSignals, CopyRunner, HangRule, Supervisor, bot_then_node},
+    launch::{BotCommand, BotSignals, CopyRunner, HangRule, Inspector, Supervisor, bot_then_node},
 };
 use crate::app::node::{CopyHost, Node, NodeError, Options, follow_stop_signals};
 use crate::base::config::{Config, DeployOrder, NodeFlags, Origin};
@@ -92,6 +92,7 @@ pub(super) async fn node(
     config.runs_bot = !bot.command.is_empty();
     let (greets, order) = (greeting::shorten_log(&mut config), config.deploy);
     let hang_rule = HangRule::of(&config, bot.may_be_debugged);
+    let inspector = Inspector::new(&config);
     telemetry::start_logs(&config, io::stderr)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;
     let metrics =
@@ -122,7 +123,9 @@ pub(super) async fn node(
         info!(http = %node.http_addr(), "serving /health, /ready, /metrics and /api/v1");
     }
     match signals {
-        Some(signals) => Box::pin(with_bot(node, bot, order, hang_rule, &signals, &stop)).await?,
+        Some(signals) => {
+            Box::pin(with_bot(node, bot, order, hang_rule, inspector, &signals, &stop)).await?
+        }
         None => Box::pin(node.run(stop)).await?,
     }
     info!("every session can be resumed");
@@ -135,6 +138,7 @@ async fn with_bot(
     BotArguments { bot_shards, command, is_placed, .. }: BotArguments,
     order: DeployOrder,
     hang_rule: HangRule,
+    inspector: Inspector,
     signals: &BotSignals,
     stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
@@ -148,6 +152,7 @@ async fn with_bot(
     let runner = CopyRunner {
         supervisor,
         host: CopyHost::of(&node),
+        inspector,
         bot_shards: bot_shards.and_then(|count| ShardTotal::new(count).ok()),
         stops_first: order == DeployOrder::StopFirst,
     };

@@ -2,7 +2,7 @@
 //!
 //! [`CopyHost`] tells that code which copies this node has to run, and commits what they do. `control` places them.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
@@ -14,7 +14,9 @@ use crate::base::log::{debug, info, warn};
 use crate::base::model::{BootEpoch, Format, NodeId, ShardTotal, escaped};
 use crate::consensus::lease::OwnLease;
 use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::copies::{BotCopy, Copies, CopyCommand, CopyId, HostOffer};
+use crate::consensus::state::copies::{
+    BotCopy, Copies, CopyCommand, CopyId, HostFindings, HostOffer,
+};
 use crate::consensus::state::{Command, State};
 
 /// How long a node may lack its lease before it ends its copies. An election or a pause of the machine is shorter, and
@@ -49,6 +51,40 @@ impl CopyHost {
         let _ = self.raft.cluster_states().wait_for(|it| it.format() >= Format::COPIES).await;
         let offer = HostOffer { boot: self.boot, bot_shards, stops_first };
         self.commit(CopyCommand::Offer(self.raft.id(), offer)).await;
+    }
+
+    /// Logs each new risk in the findings, and keeps them in the state as soon as its format has them.
+    pub(crate) async fn describe(&self, mut findings: watch::Receiver<HostFindings>) -> Infallible {
+        let (me, mut states, mut logged) = (self.raft.id(), self.raft.cluster_states(), Vec::new());
+        loop {
+            let (own, state) = (findings.borrow_and_update().clone(), states.borrow().clone());
+            let name = state.nodes().get(&me).map_or("this machine", |it| it.name.as_str());
+            let mut risks = admin::findings::risks(&own, name);
+            if own.keeps_copies && (Format::COPIES..Format::HOST_FINDINGS).contains(&state.format())
+            {
+                risks.push("--bot-moves never has no effect until the cluster has data format 11; `apolo status` says what is missing".to_owned());
+            }
+            for risk in risks.iter().filter(|it| !logged.contains(*it)) {
+                warn!("{}", escaped(risk));
+            }
+            logged = risks;
+            // Comparing with the state also corrects earlier findings that were committed late.
+            let differs = |it: &Arc<State>| {
+                it.format() >= Format::HOST_FINDINGS && it.findings_of(me) != Some(&own)
+            };
+            tokio::select! {
+                true = async { states.wait_for(differs).await.is_ok() } => {
+                    self.commit(CopyCommand::Describe(me, self.boot, own.clone())).await;
+                    sleep(LOOK_EVERY).await;
+                }
+                _ = findings.changed() => {}
+            }
+        }
+    }
+
+    /// Whether the cluster has given this node a copy.
+    pub(crate) fn has_copy(&self) -> bool {
+        self.copies().placed.values().any(|copy| copy.node == self.raft.id())
     }
 
     /// Whether this is the cluster's only node.
@@ -124,6 +160,9 @@ impl CopyHost {
         };
         if can_move(&self.latest.borrow(), me) {
             tokio::join!(handoff::hand_off(&self.raft, me, self.boot), moved);
+        } else if self.has_copy() && self.latest.borrow().keeps_copies(me) {
+            // A shard that moves after the bot has stopped would lose the commands that it holds.
+            handoff::hand_off(&self.raft, me, self.boot).await;
         }
     }
 }
@@ -143,6 +182,7 @@ pub(super) async fn moved_away(raft: &RaftHandle) {
 
 fn can_move(state: &State, me: NodeId) -> bool {
     state.copies().placed.values().any(|copy| copy.node == me)
+        && !state.keeps_copies(me)
         && state.staying_hosts().any(|(id, node)| id != me && node.takes_shards())
 }
 

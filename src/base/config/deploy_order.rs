@@ -5,8 +5,10 @@ use super::Invalid;
 /// How a deploy replaces a process of the bot.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum DeployOrder {
-    /// The old process ends once the new one works.
+    /// As `StartFirst`, but again as `StopFirst` if the new process needs a port of the old one.
     #[default]
+    Auto,
+    /// The old process ends once the new one works.
     StartFirst,
     /// The new process starts once the old one has ended.
     StopFirst,
@@ -14,13 +16,14 @@ pub(crate) enum DeployOrder {
 
 impl DeployOrder {
     pub(super) fn parse(text: &str) -> Result<Self, Invalid> {
-        let mut all = [Self::StartFirst, Self::StopFirst].into_iter();
+        let mut all = [Self::Auto, Self::StartFirst, Self::StopFirst].into_iter();
         all.find(|order| text.eq_ignore_ascii_case(order.as_str()))
             .ok_or_else(|| Invalid::new("is not an order of deploying"))
     }
 
     pub(super) const fn as_str(self) -> &'static str {
         match self {
+            Self::Auto => "auto",
             Self::StartFirst => "start-first",
             Self::StopFirst => "stop-first",
         }

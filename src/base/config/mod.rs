@@ -71,6 +71,8 @@ pub struct Config {
     pub(crate) repeats: bool,
     /// How a deploy replaces a process of the bot.
     pub(crate) deploy: DeployOrder,
+    /// Whether the bot may move to another machine. Unset, it may, and a change of its data files causes a warning.
+    pub(crate) bot_moves: Option<bool>,
     /// How long a process of the bot may answer nothing before it counts as hung.
     pub(crate) hang_timeout: Option<Duration>,
     /// Whether the node starts the bot itself. It can then tell the bot where its ports are.
@@ -208,7 +210,8 @@ impl Default for Config {
             gateway_addr: None,
             spares: false,
             repeats: true,
-            deploy: DeployOrder::StartFirst,
+            deploy: DeployOrder::Auto,
+            bot_moves: None,
             hang_timeout: None,
             runs_bot: false,
             backlog_size: 0,

@@ -147,12 +147,27 @@ pub const SETTINGS: &[Setting] = &[
         key: "deploy",
         env: &["APOLO_DEPLOY"],
         placeholder: "ORDER",
-        help: "start-first, or stop-first for a bot's command that can't run twice",
-        expected: "start-first or stop-first",
-        default: Some("start-first"),
+        help: "start-first, or stop-first for a bot's command that can't run twice; auto tries start-first, and stops first if the bot holds a port",
+        expected: "auto, start-first or stop-first",
+        default: Some("auto"),
         scope: Scope::Node,
         set: |config, text| DeployOrder::parse(text).map(|order| config.deploy = order),
         show: |config| Some(config.deploy.as_str().to_owned()),
+    },
+    Setting {
+        key: "bot-moves",
+        env: &["APOLO_BOT_MOVES"],
+        placeholder: "WHEN",
+        help: "never lets a bot's command wait for its machine; always lets it move without its files [default: it moves, and changed data files cause a warning]",
+        expected: "never or always",
+        default: None,
+        scope: Scope::Node,
+        set: |config, text| {
+            let moves = ["never", "always"].iter().position(|it| text.eq_ignore_ascii_case(it));
+            let moves = moves.ok_or_else(|| Invalid::new("is not a rule for moving the bot"));
+            moves.map(|nth| config.bot_moves = Some(nth == 1))
+        },
+        show: |config| config.bot_moves.map(|it| if it { "always" } else { "never" }.to_owned()),
     },
     Setting {
         key: "hang-timeout",

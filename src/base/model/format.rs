@@ -51,6 +51,8 @@ impl Format {
     pub(crate) const AUTO_RESHARDING: Self = Self(10);
     /// The first format in which an old process keeps its events when a connection between nodes is replaced.
     pub(crate) const MOVING_CHANNELS: Self = Self(11);
+    /// The first format in which hosts say what they know about the bot, and can keep it from moving.
+    pub(crate) const HOST_FINDINGS: Self = Self(11);
 }
 
 impl Default for Format {

@@ -111,6 +111,8 @@ pub struct State {
     identify_fields: Option<Arc<IdentifyFields>>,
     /// By the index of the bot shard. Not part of version 9.
     mailboxes: CopyOnWrite<BTreeMap<u32, claims::Mailbox>>,
+    /// Not part of version 10.
+    findings: CopyOnWrite<BTreeMap<NodeId, copies::HostFindings>>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -249,6 +251,7 @@ impl State {
             copies: Arc::clone(&self.copies),
             identify_fields: self.identify_fields.clone(),
             mailboxes: self.mailboxes.clone(),
+            findings: self.findings.clone(),
         }
     }
 

@@ -26,6 +26,8 @@ pub struct CopiesView {
     pub deploy: u32,
     /// Why that deploy has stopped.
     pub deploy_failure: Option<String>,
+    /// Warnings about the bot itself, such as a data file that it changes, or code that differs between machines.
+    pub warnings: Vec<String>,
 }
 
 /// A copy of the bot.
@@ -104,6 +106,7 @@ impl CopiesView {
         [no_host, self.rows.iter().find_map(CopyRow::crash), differing, failure]
             .into_iter()
             .flatten()
+            .chain(self.warnings.clone())
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests a cluster that runs the bot itself: `apolo join … -- CMD`, `--bot-shards` and `apolo deploy`.
 
 mod logs;
+mod owns;
 mod refused;
 mod repeats;
 mod seeded;

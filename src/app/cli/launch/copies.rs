@@ -11,6 +11,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::Inspector;
 use super::supervise::{BotSignals, BotState, CopyOptions, SupervisedBot, Supervisor};
 use crate::app::cli::CommandFailure;
 use crate::app::node::CopyHost;
@@ -32,6 +33,7 @@ const REASON_BYTES_MAX: usize = 512;
 pub(in crate::app::cli) struct CopyRunner {
     pub(in crate::app::cli) supervisor: Supervisor,
     pub(in crate::app::cli) host: CopyHost,
+    pub(in crate::app::cli) inspector: Inspector,
     pub(in crate::app::cli) bot_shards: Option<ShardTotal>,
     pub(in crate::app::cli) stops_first: bool,
 }
@@ -59,7 +61,8 @@ impl CopyRunner {
                 }
             }
         };
-        tokio::join!(Box::pin(follow_signals), Box::pin(follow_state));
+        let inspect = ending.run_until_cancelled(self.inspector.run(&self.host, &self.supervisor));
+        tokio::join!(Box::pin(inspect), Box::pin(follow_signals), Box::pin(follow_state));
     }
 
     /// Runs one copy on this node, until `stop` or until it ends for good.
@@ -72,6 +75,7 @@ impl CopyRunner {
         tokio::select! {
             end = bot.follow_signals(signals, stop) => end,
             never = self.adopt(&bot) => match never {},
+            never = self.inspector.run(&self.host, &self.supervisor), if self.host.is_alone() => match never {},
         }
     }
 
@@ -189,6 +193,11 @@ impl CopyRunner {
                     .then_some(copies.deploy)
             };
             let number = self.host.wait_for(turn).await;
+            self.supervisor.findings.send_modify(|it| {
+                if std::mem::replace(&mut it.deploy, number) != number {
+                    it.taken_port = None;
+                }
+            });
             let failure = tokio::select! {
                 deployed = bot.deploy() => deployed.err().as_deref().map(shortened),
                 () = self.host.wait_for(|it| (it.deploy != number).then_some(())) => continue,

@@ -13,7 +13,8 @@
 //! The bot never outlives apolo. It is started by way of `apolo exec --end-with`, which ties itself to its parent and
 //! then becomes the bot. `init.rs` reaps its orphans in a container.
 //!
-//! `copies.rs` supervises the copies that a cluster gives to this node.
+//! `copies.rs` supervises the copies that a cluster gives to this node, and `inspect` looks for habits of the bot
+//! that don't suit a cluster.
 
 #[cfg(feature = "simulator")]
 pub(super) mod bypass;
@@ -21,11 +22,13 @@ mod copies;
 pub(super) mod exec;
 mod failover;
 pub(super) mod init;
+mod inspect;
 mod scripts;
 mod silence;
 mod supervise;
 
 pub(super) use copies::CopyRunner;
+pub(super) use inspect::Inspector;
 #[cfg(feature = "simulator")]
 pub(super) use supervise::{BotEnd, BotState, SupervisedBot, beside};
 pub(super) use supervise::{

@@ -5,6 +5,7 @@
 //   Clients get the node's address before they connect, so the `Host` header names the node.
 // - It gives discord.js the shard in APOLO_BOT_SHARD.
 // - It tells the node when the bot ends on purpose, so that its last events do not come again.
+// - It reports the bot's ports and its launcher. See `supervise/reports.rs`.
 'use strict';
 
 const { Buffer } = require('node:buffer');
@@ -12,8 +13,9 @@ const EventEmitter = require('node:events');
 const { writeFileSync } = require('node:fs');
 const { syncBuiltinESMExports } = require('node:module');
 const { isIPv6 } = require('node:net');
-const { join } = require('node:path');
+const { join, relative } = require('node:path');
 const { urlToHttpOptions } = require('node:url');
+const { isMainThread } = require('node:worker_threads');
 
 const REST_HOST = /^((canary|ptb)\.)?discord(app)?\.com$/;
 const GATEWAY_HOST = /^gateway(-[a-z0-9-]+)?\.discord\.gg$/;
@@ -28,6 +30,9 @@ const CRASH_MS = 3000;
 /** After the usual code 1000, the node would count the events that a crashing bot has read as handled. */
 const CLOSED_BY_CRASH = 4000;
 
+/** The path of a script that is not the bot's own, such as that of npm or nodemon, as seen from the bot's folder. */
+const TOOL_PATH = /(^|\/)(\.|node_modules\/|bin\/)/;
+
 const node = process.env.APOLO_GATEWAY_URL && new URL(process.env.APOLO_GATEWAY_URL);
 const reported = new Set();
 /** For each open gateway connection, the sequence numbers of the last event `received` and the last one `dispatched`. */
@@ -40,7 +45,8 @@ if (!globalThis.Bun && !globalThis.Deno && process.env.APOLO_BLOCKING_OUTPUT) {
 }
 
 if (node) {
-  freePortsBeforeListening();
+  followPorts();
+  markFirstProcess();
   redirectHttp();
   if (globalThis.Bun || globalThis.Deno) redirectGlobals();
   adaptEmitters();
@@ -160,9 +166,24 @@ function adaptShardingManager(manager, prototype) {
   const shard = ownShard();
   if (!shard) return;
   manager.spawn = function (options) {
+    reportOfProcess('launched');
     Object.assign(this, { shardList: [shard.id], totalShards: shard.count });
     return prototype.spawn.call(this, { ...options, amount: shard.count });
   };
+}
+
+/** The first process that runs the bot's own code leaves its id to its children. */
+function markFirstProcess() {
+  if (globalThis.Deno || !ownShard() || !process.argv[1]) return;
+  if (!TOOL_PATH.test(relative('.', process.argv[1]))) process.env.APOLO_FIRST_PROCESS ??= String(process.pid);
+}
+
+/** Under `--bot-shards`, only that process should connect. */
+function reportConnection() {
+  if (!ownShard()) return;
+  reportOfProcess(`connects-${process.pid}`);
+  const first = variable('APOLO_FIRST_PROCESS');
+  if (first && (first !== String(process.pid) || !isMainThread)) reportOfProcess('launched');
 }
 
 /** The shard of this copy, under `--bot-shards`. */
@@ -238,19 +259,24 @@ function goesToNode(origin, path, isWebSocket) {
     ? isNode || isNodeWithoutPort || GATEWAY_HOST.test(url.hostname)
     : (isNode || REST_HOST.test(url.hostname)) && /^\/api\//.test(path);
   if (goes) report(isWebSocket ? 'gateway' : 'rest');
+  if (goes && isWebSocket) reportConnection();
   return goes;
 }
 
 /** Creates an empty file. From these files, apolo explains why a bot has not connected. */
-function report(name) {
+function report(name, folder = 'APOLO_REPORTS') {
   if (reported.has(name)) return;
   reported.add(name);
-  const path = variable('APOLO_REPORTS');
+  const path = variable(folder);
   try {
     if (path && isPermitted({ name: 'write', path })) writeFileSync(join(path, name), '');
   } catch {
     // The bot works without the file.
   }
+}
+
+function reportOfProcess(name) {
+  report(name, 'APOLO_PROCESS_REPORTS');
 }
 
 function variable(name) {
@@ -266,20 +292,40 @@ function isPermitted(permission) {
 function before(object, name, hook) {
   const own = Object.getOwnPropertyDescriptor(object, name) && object[name];
   function value(...args) {
-    hook(...args);
+    hook.apply(this, args);
     return (own ?? Object.getPrototypeOf(object)[name]).apply(this, args);
   }
   Object.defineProperty(object, name, { value, writable: true, configurable: true });
 }
 
-/** Before the bot listens on one of apolo's default ports, the node that has it is asked to move. */
-function freePortsBeforeListening() {
-  before(require('node:net').Server.prototype, 'listen', (first) => freePort(Number(first?.port ?? first)));
+/** Reports which ports the bot gets. Before it listens on one of apolo's default ports, that node is asked to move. */
+function followPorts() {
+  const reportRefusal = (port, error) => error?.code === 'EADDRINUSE' && reportOfProcess(`refused-${port}`);
+  const ports = new WeakMap();
+  before(require('node:net').Server.prototype, 'listen', function (first) {
+    const port = Number(first?.port ?? first);
+    if (!(port > 0)) return;
+    freePort(port);
+    if (!ports.has(this)) {
+      this.on('listening', () => reportOfProcess(`listens-${ports.get(this)}`));
+      // A listener for `error` would prevent the crash.
+      this.on(EventEmitter.errorMonitor, (error) => reportRefusal(ports.get(this), error));
+    }
+    ports.set(this, port);
+  });
   if (globalThis.Bun) {
     const { serve } = globalThis.Bun;
     globalThis.Bun.serve = (options) => {
-      freePort(Number(options?.port ?? variable('BUN_PORT') ?? variable('PORT') ?? 3000));
-      return serve(options);
+      const port = Number(options?.port ?? variable('BUN_PORT') ?? variable('PORT') ?? 3000);
+      freePort(port);
+      try {
+        const server = serve(options);
+        reportOfProcess(`listens-${port}`);
+        return server;
+      } catch (error) {
+        reportRefusal(port, error);
+        throw error;
+      }
     };
   }
 }

@@ -5,6 +5,7 @@
   `Host` header names the node.
 - It gives discord.py and its forks the shard in APOLO_BOT_SHARD.
 - It tells the node when the bot ends on purpose, so that its last events do not come again.
+- It reports the bot's ports and its launcher. See `supervise/reports.rs`.
 """
 
 from __future__ import annotations
@@ -93,7 +94,22 @@ def goes_to_node(node: Any, url: Any, is_websocket: bool) -> bool:
         goes = (is_node or bool(fullmatch(REST_HOST, host))) and url.raw_path.startswith("/api/")
     if goes:
         report("gateway" if is_websocket else "rest")
+    if goes and is_websocket and BOT_SHARD:
+        # Under `--bot-shards`, only the first process should connect.
+        report_of_process(f"connects-{os.getpid()}")
+        if os.environ.get("APOLO_FIRST_PROCESS") not in (None, str(os.getpid())):
+            report_of_process("launched")
     return goes
+
+
+def mark_first_process() -> None:
+    """The first process that runs the bot's own code leaves its id to its children. Tools such as poetry do not."""
+    script, words = sys.argv[0], getattr(sys, "orig_argv", None)
+    if script == "-m" and words:
+        script = words[-len(sys.argv)].replace(".", "/")
+    is_tool = any(part.startswith(".") or part == "bin" for part in os.path.relpath(script or ".").split("/"))
+    if not is_tool and (os.path.exists(script) or os.path.exists(f"{script}.py")):
+        os.environ.setdefault("APOLO_FIRST_PROCESS", str(os.getpid()))
 
 
 def assign_shard(library: ModuleType) -> None:
@@ -248,9 +264,9 @@ def before(owner: Any, name: str, hook: Callable[..., None]) -> None:
     setattr(owner, name, hooked)
 
 
-def report(name: str) -> None:
+def report(name: str, variable: str = "APOLO_REPORTS") -> None:
     """Creates an empty file. From these files, apolo explains why a bot has not connected."""
-    folder = os.environ.get("APOLO_REPORTS")
+    folder = os.environ.get(variable)
     if not folder or name in reported:
         return
     reported.add(name)
@@ -260,15 +276,30 @@ def report(name: str) -> None:
         pass  # The bot works without the file.
 
 
-def free_ports_before_binding(module: ModuleType) -> None:
-    """Before the bot binds one of apolo's default ports, the node that has it is asked to move."""
+def report_of_process(name: str) -> None:
+    report(name, "APOLO_PROCESS_REPORTS")
+
+
+def follow_ports(module: ModuleType) -> None:
+    """Reports which ports the bot gets. Before it binds one of apolo's default ports, that node is asked to move."""
+    from errno import EADDRINUSE
+
     bind = module.socket.bind
 
     def free_and_bind(self: Any, address: Any) -> None:
         port = address[1] if isinstance(address, tuple) and len(address) > 1 else None
-        if port in (3000, 3001, 3002) and self.type == module.SOCK_STREAM:
+        if not port or self.type != module.SOCK_STREAM:
+            bind(self, address)
+            return
+        if port in (3000, 3001, 3002):
             free_port(port)
-        bind(self, address)
+        try:
+            bind(self, address)
+        except OSError as error:
+            if error.errno == EADDRINUSE:
+                report_of_process(f"refused-{port}")
+            raise
+        report_of_process(f"listens-{port}")
 
     module.socket.bind = free_and_bind
 
@@ -298,7 +329,7 @@ def adapt() -> None:
     adapters: dict[str, Callable[[ModuleType], None]] = {
         "aiohttp.client_reqrep": redirect,
         "aiohttp.client_ws": announce_ends,
-        "socket": free_ports_before_binding,
+        "socket": follow_ports,
         "subprocess": adapt_subprocess,
         **dict.fromkeys(["discord", "disnake", "nextcord"], assign_shard),
     }
@@ -309,6 +340,8 @@ def adapt() -> None:
     for name in ("execv", "execve", "_exit"):
         before(os, name, run_exit_hooks)
     pass_on_to_children()
+    if BOT_SHARD:
+        mark_first_process()
     report(f"loaded/{os.getpid()}")
 
 

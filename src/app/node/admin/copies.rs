@@ -45,6 +45,7 @@ pub(super) fn view(state: &State) -> Option<CopiesView> {
         rows,
         deploy: copies.deploy,
         deploy_failure: copies.deploy_failure.clone(),
+        warnings: super::findings::warnings(state),
     })
 }
 
@@ -64,6 +65,7 @@ fn status(state: &State, copy: &BotCopy) -> CopyStatus {
 
 pub(super) fn publish(copies: &CopiesView) {
     gauge!("apolo_bot_copies_missing").set(copies.wanted - copies.ready);
+    gauge!("apolo_bot_warnings").set(copies.warnings.len() as f64);
     for status in CopyStatus::ALL {
         let count = copies.rows.iter().filter(|row| row.status == status).count();
         gauge!("apolo_bot_copies", "status" => status.as_str()).set(count as f64);

@@ -7,6 +7,7 @@
 //! - A lost node that returns before the successor has the claim keeps its copy.
 //! - A bot that does not work on one host is tried on the others in turn, without end.
 //! - A copy that is only late goes on while another host tries, unless its host stops first.
+//! - A copy on a host with `--bot-moves never` moves only when that is drained or removed. This goes before the rest.
 //!
 //! `progress.rs` judges each copy, `memory.rs` keeps the times, and this file decides.
 
@@ -65,6 +66,7 @@ impl<'a> CopyPlan<'a> {
     fn forget(&mut self) -> Vec<CopyStep> {
         let is_over = |copy: &BotCopy| match self.state.offer_of(copy.node) {
             Some(_) => copy.is_stopping && !self.state.is_host(copy.node),
+            None if self.state.keeps_copies(copy.node) => copy.is_stopping,
             None => !self.memory.is_awaited(copy.node),
         };
         self.all().filter(|(_, copy)| is_over(copy)).map(|(id, _)| CopyStep::Forget(id)).collect()
@@ -109,6 +111,9 @@ impl<'a> CopyPlan<'a> {
     fn move_away(&mut self, (id, copy): Placed<'_>) -> Option<CopyStep> {
         // A node that has just restarted is about to start the copy again.
         self.state.offer_of(copy.node)?;
+        if self.state.keeps_copies(copy.node) {
+            return None;
+        }
         if !self.state.is_host(copy.node) {
             let to = self.best_host(copy.bot_shard, |_, _| true)?;
             return Some(self.start(to, copy.bot_shard, StartReason::Loss));
@@ -173,7 +178,8 @@ impl<'a> CopyPlan<'a> {
             is_quiet && node.takes_shards() && self.memory.is_steady(id)
         });
         let load = |node| self.load.get(&node).copied().unwrap_or_default();
-        let fullest = self.all().max_by_key(|(_, copy)| load(copy.node));
+        let movable = self.all().filter(|(_, copy)| !self.state.keeps_copies(copy.node));
+        let fullest = movable.max_by_key(|(_, copy)| load(copy.node));
         let uneven = fullest.zip(to).filter(|((_, copy), to)| load(copy.node) > load(*to) + 1);
         Vec::from_iter(uneven.map(|(copy, to)| self.replace(copy, to, StartReason::Balance)))
     }

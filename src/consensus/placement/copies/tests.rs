@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::{progress::ENDS_MAX, *};
 use crate::consensus::state::Command;
 use crate::consensus::state::claims::{ClaimChange, ClaimCommand};
-use crate::consensus::state::copies::{CopyCommand, CopyReport, tests::Hosts};
+use crate::consensus::state::copies::{CopyCommand, CopyReport, HostFindings, tests::Hosts};
 
 struct Rig {
     hosts: Hosts,
@@ -119,6 +119,62 @@ impl Rig {
     fn bring_back(&mut self, node: u64) {
         self.hosts.apply(Command::ReturnNode(self.hosts.0.life(NodeId(node)).unwrap()));
     }
+}
+
+/// One copy, on a host with `--bot-moves never`.
+fn kept_copy(stops_first: bool) -> Rig {
+    let mut rig = Rig::new(0, stops_first);
+    rig.hosts.describe(1, HostFindings { keeps_copies: true, ..HostFindings::default() });
+    rig
+}
+
+#[test]
+fn a_copy_that_must_not_move_waits_through_a_failure_a_stop_a_loss_and_a_slow_restart() {
+    for stops_first in [false, true] {
+        let mut rig = kept_copy(stops_first);
+        let (node, boot) = (NodeId(1), rig.hosts.0.nodes()[&NodeId(1)].boot);
+        let copies = rig.hosts.0.copies().placed.keys().copied().collect::<Vec<_>>();
+
+        rig.fail_on(1);
+        rig.wait(60);
+        rig.hosts.apply(Command::StopNode { node, boot });
+        rig.wait(60);
+        rig.hosts.lose(1);
+        rig.wait(60);
+        rig.hosts.boot(1);
+        rig.wait(60);
+        rig.hosts.offer(1, 0, stops_first);
+
+        assert_eq!(rig.settle(), [1]);
+        assert!(rig.hosts.0.copies().placed.keys().eq(&copies));
+    }
+}
+
+#[test]
+fn a_copy_that_must_not_move_leaves_a_drained_host_even_if_that_is_lost() {
+    for is_lost in [false, true] {
+        let mut rig = kept_copy(false);
+        if is_lost {
+            rig.hosts.lose(1);
+        }
+
+        rig.drain(1, true);
+
+        assert_eq!(rig.settle(), [2]);
+    }
+}
+
+#[test]
+fn copies_that_must_not_move_are_not_balanced() {
+    let mut hosts = Hosts::new(3, false);
+    hosts.start_on(1);
+    hosts.describe(1, HostFindings { keeps_copies: true, ..HostFindings::default() });
+    let mut rig = Rig { hosts, memory: HostMemory::default(), now: Duration::ZERO };
+    rig.settle();
+
+    rig.now += Duration::from_hours(1);
+
+    assert_eq!(rig.settle(), [1, 1, 1]);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CopyId, CopyReport, HostOffer, StartReason};
-use crate::base::model::{BotShard, NodeId, ShardTotal};
+use super::{CopyId, CopyReport, HostFindings, HostOffer, StartReason};
+use crate::base::model::{BootEpoch, BotShard, NodeId, ShardTotal};
 
 /// A change of the copies. Each may be proposed twice. New variants go to the end.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -27,6 +27,8 @@ pub enum CopyCommand {
         /// Why it has failed, which ends the deploy.
         failure: Option<String>,
     },
+    /// A host's process says what it knows about the bot. Needs format 11.
+    Describe(NodeId, BootEpoch, HostFindings),
 }
 
 /// One decision of the leader.

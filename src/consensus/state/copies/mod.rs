@@ -7,11 +7,13 @@
 
 mod command;
 mod copy;
+mod findings;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use command::{CopyCommand, CopyStep};
 pub use copy::{BotCopy, CopyId, CopyReport, HostOffer, StartReason};
+pub use findings::{CodeVersion, HostFindings};
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -130,6 +132,7 @@ impl Copies {
                 }
                 self.deploy_failure = failure;
             }
+            CopyCommand::Describe(..) => return None,
         }
         Some(())
     }
@@ -162,6 +165,9 @@ impl State {
     }
 
     pub(super) fn apply_copies(&mut self, command: CopyCommand) -> Outcome {
+        if let CopyCommand::Describe(node, boot, findings) = command {
+            return self.describe_host(node, boot, findings);
+        }
         let is_start = |step: &CopyStep| matches!(step, CopyStep::Start(..));
         let starts_process =
             matches!(&command, CopyCommand::Plan(_, steps) if steps.iter().any(is_start));

@@ -42,6 +42,12 @@ impl Hosts {
         self.change(CopyCommand::Offer(node, HostOffer { boot, bot_shards, stops_first }));
     }
 
+    pub(crate) fn describe(&mut self, node: u64, findings: HostFindings) {
+        self.apply(Command::RaiseFormat(Format::HOST_FINDINGS));
+        let boot = self.0.nodes()[&NodeId(node)].boot;
+        self.change(CopyCommand::Describe(NodeId(node), boot, findings));
+    }
+
     pub(crate) fn lose(&mut self, node: u64) {
         let loss = self.0.life(NodeId(node)).unwrap();
         self.apply(Command::BeginLoss(loss));
@@ -152,5 +158,30 @@ fn commands_and_copies_keep_their_bytes() {
     let hex = |bytes: &Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let written = written.iter().map(hex).collect::<Vec<_>>().join("\n");
     assert_eq!(written, include_str!("../../../../tests/data/state/copies-v10.txt").trim());
+    assert_eq!(decode_state(&encode_state(&hosts.0)), Ok(hosts.0));
+}
+
+#[test]
+fn findings_need_their_format_and_the_current_process_and_keep_their_bytes() {
+    let mut hosts = Hosts::new(0, false);
+    let code = Some(CodeVersion { checksum: 5, files: 6, newest: Some("b".to_owned()) });
+    let findings = HostFindings {
+        keeps_copies: true,
+        data_file: Some("a".to_owned()),
+        code,
+        has_launcher: true,
+        deploy: 7,
+        taken_port: Some(80),
+    };
+    let command = Command::Copies(CopyCommand::Describe(NodeId(2), BootEpoch(1), findings));
+
+    assert_eq!(hosts.apply(command.clone()), Outcome::Stale);
+    hosts.apply(Command::RaiseFormat(Format::HOST_FINDINGS));
+    assert_eq!(hosts.apply(command.clone()), Outcome::Applied);
+    hosts.boot(2);
+    assert_eq!(hosts.apply(command.clone()), Outcome::Stale);
+
+    let hex: String = encode_command(&command).iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(hex, include_str!("../../../../tests/data/state/findings-v11.txt").trim());
     assert_eq!(decode_state(&encode_state(&hosts.0)), Ok(hosts.0));
 }

@@ -2,15 +2,16 @@
 
 use std::{future::pending, io, time::Duration};
 
+use futures_util::future::join_all;
 use rustix::process::Signal;
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{
     BotState, handle::DeployRequest, life::EndsInARow, process::StartedProcess,
-    readiness::ProcessClaims, restart::Supervision,
+    readiness::ProcessClaims, reports::PortConflict, restart::Supervision,
 };
 use crate::base::config::DeployOrder;
-use crate::base::log::{error, info};
+use crate::base::log::{error, info, warn};
 
 /// How long a new process may take to get all guilds. Libraries start a shard every five seconds.
 const READY_WITHIN: Duration = Duration::from_mins(15);
@@ -62,7 +63,9 @@ impl Supervision {
         }
         let can_go_on = self.running.as_ref().is_some_and(|it| !it.life.is_hung());
         let deployed = match self.supervisor.order {
-            DeployOrder::StartFirst if can_go_on => self.start_first(later).await,
+            DeployOrder::Auto | DeployOrder::StartFirst if can_go_on => {
+                self.start_first(later).await
+            }
             _ => self.stop_first(later).await,
         };
         if deployed.is_ok() {
@@ -76,15 +79,26 @@ impl Supervision {
         // 1. Start the new process, and wait until it has taken over.
         let new = self.start_process().map_err(|error| old_goes_on(not_started(&error)))?;
         let new = self.other.insert(new);
-        let reached = reach(new, later, |it| it.is_ready() || it.is_spare()).await;
-        if reached.is_ok() && new.claims.is_spare() {
+        let old = self.running.as_ref().filter(|_| self.supervisor.order == DeployOrder::Auto);
+        let conflict = PortConflict(old.and_then(|it| it.reports.clone()).zip(new.reports.clone()));
+        let trial = async {
+            reach(new, later, |it| it.is_ready() || it.is_spare()).await?;
+            if new.claims.is_spare() {
+                return Ok(true);
+            }
+            // 2. Keep the old one until the new one has passed its trial.
+            pass_trial(new).await.map(|()| false)
+        };
+        let tried: Result<bool, String> = tokio::select! {
+            tried = trial => tried,
+            () = conflict.arises() => Err("the new process has found a port in use".to_owned()),
+        };
+        if let Some(port) = conflict.port().await.filter(|_| later.next.is_none()) {
+            return self.repeat_as_stop_first(port, later).await;
+        }
+        if tried == Ok(true) {
             return self.make_way_for_spare(later).await;
         }
-        // 2. Keep the old one until the new one has passed its trial.
-        let tried = match reached {
-            Ok(()) => pass_trial(new).await,
-            Err(reason) => Err(reason),
-        };
         if let Err(reason) = tried {
             let is_replaced = later.next.is_some();
             let reason = old_goes_on(if is_replaced {
@@ -102,7 +116,27 @@ impl Supervision {
             old.end(Signal::TERM).await;
         }
         self.other = None;
-        Ok(())
+        // The new process may have needed the port only while the old one was ending.
+        match conflict.port().await {
+            Some(port) => self.repeat_as_stop_first(port, later).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn repeat_as_stop_first(
+        &mut self,
+        port: u16,
+        later: &mut DeployRequests,
+    ) -> Result<(), String> {
+        warn!(
+            port,
+            "the new process needs a port that the old one holds, so the deploy is repeated as stop-first"
+        );
+        self.supervisor.findings.send_modify(|it| it.taken_port = Some(port));
+        let both = self.running.iter_mut().chain(&mut self.other);
+        join_all(both.map(|it| it.stop(Signal::TERM))).await;
+        (self.running, self.other) = (None, None);
+        self.stop_first(later).await
     }
 
     /// Ends the new process, and waits until the old one has its bot shards back.

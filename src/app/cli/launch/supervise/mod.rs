@@ -3,7 +3,7 @@
 //! A [`Supervisor`] starts copies of the bot, and returns a [`SupervisedBot`] for each. Behind it, `restart` starts the
 //! process again after a crash, and `deploy` replaces it. `readiness` reads from the claims how far a process has come.
 //! `process` watches it, and `life` decides whether it works. `tree` is a process with its children. Only `signals` catches
-//! signals. `output` and `lines` keep what a process writes.
+//! signals. `output` and `lines` keep what a process writes, and `reports` has what its scripts say.
 
 mod deploy;
 mod handle;
@@ -12,6 +12,7 @@ mod lines;
 mod output;
 mod process;
 mod readiness;
+mod reports;
 mod restart;
 mod signals;
 mod tree;
@@ -23,6 +24,7 @@ pub(in crate::app::cli) use signals::{BotSignals, TerminalWatch, caught, is_unde
 
 use std::{future::pending, sync::Arc};
 
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::BotCommand;
@@ -31,6 +33,8 @@ use crate::app::node::{ClaimBar, LastCall, Node, OwnBotLink};
 use crate::base::config::DeployOrder;
 use crate::base::log::info;
 use crate::base::model::BotShard;
+use crate::consensus::state::copies::HostFindings;
+use reports::RunningReports;
 
 /// Starts copies of a bot.
 #[derive(Clone, Debug)]
@@ -42,6 +46,9 @@ pub(in crate::app::cli) struct Supervisor {
     hang_rule: HangRule,
     signals: BotSignals,
     last_call: LastCall,
+    pub(super) reports: RunningReports,
+    /// What this machine has to tell the cluster about the bot.
+    pub(super) findings: watch::Sender<HostFindings>,
 }
 
 /// What sets one copy of the bot apart.
@@ -122,6 +129,8 @@ impl Supervisor {
             hang_rule: HangRule::default(),
             signals: BotSignals::default(),
             last_call: LastCall::default(),
+            reports: RunningReports::default(),
+            findings: watch::Sender::default(),
         }
     }
 

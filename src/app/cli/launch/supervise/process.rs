@@ -1,6 +1,6 @@
 //! Watches one process of the bot, and ends it if it hangs.
 
-use std::{fmt, io, process::ExitStatus};
+use std::{fmt, io, process::ExitStatus, sync::Arc};
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     life::{LOOK_EVERY, ProcessLife},
     readiness::ProcessClaims,
+    reports::ProcessReports,
     tree::ProcessTree,
 };
 use crate::app::node::ClaimBar;
@@ -19,6 +20,8 @@ pub(super) struct StartedProcess {
     pub(super) tree: ProcessTree,
     pub(super) claims: ProcessClaims,
     pub(super) life: ProcessLife,
+    /// `None` if their folder could not be created. The bot works without it.
+    pub(super) reports: Option<Arc<ProcessReports>>,
     /// Set once the process is told to end.
     pub(super) bar: Option<ClaimBar>,
 }

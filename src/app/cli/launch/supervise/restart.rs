@@ -155,6 +155,8 @@ impl Supervision {
             process.envs(url.map(|url| (BOT_URL_VARIABLE, url)));
         }
         process.envs(self.options.variables.iter().cloned());
+        let reports = self.supervisor.reports.add().ok();
+        process.envs(reports.as_ref().map(|it| ("APOLO_PROCESS_REPORTS", it.path())));
         let reads_input = self.options.shard.is_none_or(|shard| shard.index == 0);
         let capture = node.as_ref().and_then(|node| {
             let unkept =
@@ -167,7 +169,7 @@ impl Supervision {
         }
         debug!(pid = tree.id(), "the bot has been started");
         let life = ProcessLife::new(self.supervisor.hang_rule, Instant::now());
-        Ok(StartedProcess { tree, claims, life, bar: None })
+        Ok(StartedProcess { tree, claims, life, reports, bar: None })
     }
 
     async fn stop(&mut self) {

@@ -180,6 +180,7 @@ impl HealthRounds {
             leaderless_for: lasting(&mut self.leaderless_since, !has_leader, now),
             botless_for: lasting(&mut self.botless_since, is_botless, now),
             starts_bot: state.staying_hosts().next().is_some(),
+            waits_for_host: state.nodes().keys().any(|id| state.is_waited_for(*id)),
             expected_nodes: self.expected_nodes,
             wanted_voters: self.wanted_voters,
             twin: self.transport.twin(TWIN_SEEN_WITHIN),

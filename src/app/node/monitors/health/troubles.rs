@@ -47,6 +47,8 @@ pub(super) struct ObservedCluster {
     pub(super) botless_for: Duration,
     /// Whether a node has the bot's command, so that the operator must not start the bot.
     pub(super) starts_bot: bool,
+    /// Whether a copy waits for its machine.
+    pub(super) waits_for_host: bool,
     /// The values of `--expect` and `--voters`.
     pub(super) expected_nodes: usize,
     pub(super) wanted_voters: usize,
@@ -60,7 +62,9 @@ impl ObservedCluster {
     /// All troubles: first those of the whole, then those of each node.
     pub(super) fn troubles(&self) -> Vec<Trouble> {
         let bot = (self.botless_for >= ABSENT_FROM).then(|| {
-            let text = if self.starts_bot {
+            let text = if self.waits_for_host {
+                "the bot is not connected, so no command is answered: it waits for its machine"
+            } else if self.starts_bot {
                 "the bot is not connected, so no command is answered: apolo is starting it; if this lasts, see `apolo logs`"
             } else {
                 "the bot has no process at all, so no command is answered: start it"

@@ -1,0 +1,194 @@
+//! Scans the bot's folder for the version of its code, and for data files that change. A scan blocks.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    fs::{self, Metadata},
+    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
+    path::{Path, PathBuf},
+};
+
+use super::names::{self, FileKind};
+use crate::base::log::warn;
+use crate::consensus::state::copies::CodeVersion;
+
+/// The most entries that a scan looks at. A bot has far fewer without its dependencies.
+const ENTRIES_MAX: usize = 20_000;
+
+/// The most entries of one folder. A fuller one holds data, such as a file for each user, so a sample is enough.
+pub(super) const FOLDER_ENTRIES_MAX: usize = 1_000;
+
+/// A larger file is no source code.
+const CODE_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The most code that a scan reads. It reads only files that have changed.
+const CODE_BYTES_MAX: u64 = 64 << 20;
+
+/// The longest path that gets into the replicated state.
+const PATH_CHARS_MAX: usize = 200;
+
+/// A file that was modified more seconds before it arrived is a copy, such as one by `rsync -a`.
+const WRITTEN_WITHIN_SECONDS: u64 = 2;
+
+/// The folder in which the bot runs, as the last scan has seen it.
+#[derive(Debug)]
+pub(super) struct BotFolder {
+    root: PathBuf,
+    /// The node's own directory, which often lies within.
+    data_dir: PathBuf,
+    files: BTreeMap<PathBuf, SeenFile>,
+    /// Whether the scan has seen all code. `None` before the first one.
+    is_complete: Option<bool>,
+    data_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SeenFile {
+    kind: FileKind,
+    bytes: u64,
+    /// Seconds and nanoseconds.
+    modified: (i64, i64),
+    /// When the file or its attributes last changed on this machine. No tool can set this.
+    touched: (i64, i64),
+    /// Of code.
+    checksum: u32,
+    /// Of data: how many scans have found it changed while the bot ran.
+    changes: u32,
+}
+
+impl BotFolder {
+    pub(super) const fn new(root: PathBuf, data_dir: PathBuf) -> Self {
+        Self { root, data_dir, files: BTreeMap::new(), is_complete: None, data_file: None }
+    }
+
+    /// Looks at the folder again. `may_be_bot` says whether the bot may have caused the changes since the last scan.
+    pub(super) fn scan(&mut self, may_be_bot: bool) {
+        // 1. Find the files, and read the code that has changed.
+        let old_code = self.code().map(|it| it.checksum);
+        let old = std::mem::take(&mut self.files);
+        let is_complete =
+            self.list() && self.code_files().map(|it| it.1.bytes).sum::<u64>() <= CODE_BYTES_MAX;
+        let was_complete = self.is_complete.replace(is_complete);
+        if !is_complete && was_complete != Some(false) {
+            warn!(
+                "the bot's folder is too large, so its code is not compared with that on other machines"
+            );
+        }
+        for (path, file) in
+            self.files.iter_mut().filter(|it| is_complete && it.1.kind == FileKind::Code)
+        {
+            let same = old.get(path).filter(|old| {
+                (old.touched, old.bytes) == (file.touched, file.bytes) && was_complete == Some(true)
+            });
+            file.checksum = same.map_or_else(|| checksum(&self.root.join(path)), |it| it.checksum);
+        }
+        // 2. Count the changes of data. Those that come with new code are its owner's.
+        let is_bot =
+            may_be_bot && was_complete.is_some() && old_code == self.code().map(|it| it.checksum);
+        for (path, file) in &mut self.files {
+            let old = old.get(path);
+            let is_written = old
+                .is_none_or(|old| (old.modified, old.bytes) != (file.modified, file.bytes))
+                && file.touched.0.abs_diff(file.modified.0) <= WRITTEN_WITHIN_SECONDS
+                && file.bytes > 0;
+            file.changes =
+                old.map_or(0, |it| it.changes).saturating_add((is_bot && is_written).into());
+        }
+        let is_changed = |path: &PathBuf| {
+            self.files
+                .get(path)
+                .is_some_and(|it| matches!(it.kind, FileKind::Data(least) if it.changes >= least))
+        };
+        let first = self.data_file.iter().chain(self.files.keys()).find(|it| is_changed(it));
+        self.data_file = first.cloned();
+    }
+
+    pub(super) fn forget_changes(&mut self) {
+        self.files.values_mut().for_each(|file| file.changes = 0);
+        self.data_file = None;
+    }
+
+    /// A data file that the bot has changed. For a write-ahead log of SQLite, this is its database.
+    pub(super) fn data_file(&self) -> Option<String> {
+        Some(shown(self.data_file.as_ref()?).trim_end_matches("-wal").to_owned())
+    }
+
+    pub(super) fn code(&self) -> Option<CodeVersion> {
+        self.is_complete.filter(|is_complete| *is_complete)?;
+        let (mut all, mut files) = (crc32fast::Hasher::new(), 0);
+        for (path, file) in self.code_files() {
+            all.update(path.as_os_str().as_bytes());
+            all.update(&file.checksum.to_le_bytes());
+            files += 1;
+        }
+        let newest = self.code_files().max_by_key(|it| it.1.modified).map(|it| shown(it.0));
+        Some(CodeVersion { checksum: all.finalize(), files, newest })
+    }
+
+    /// JavaScript with the name of a TypeScript file is build output, wherever the compiler has put it.
+    fn code_files(&self) -> impl Iterator<Item = (&PathBuf, &SeenFile)> {
+        let all = || self.files.iter().filter(|(_, file)| file.kind == FileKind::Code);
+        let typed: BTreeSet<_> =
+            all().filter_map(|it| names::stem(it.0, "ts mts cts tsx")).collect();
+        all().filter(move |it| {
+            names::stem(it.0, "js mjs cjs jsx").is_none_or(|it| !typed.contains(it))
+        })
+    }
+
+    /// Notes the files, those near the top first, and follows no link. Returns whether it has seen all code.
+    fn list(&mut self) -> bool {
+        // Under a supervisor that sets no folder, this would be the whole machine.
+        if fs::canonicalize(&self.root).is_ok_and(|it| it.parent().is_none()) {
+            return false;
+        }
+        let identity = |it: &Metadata| (it.dev(), it.ino());
+        let data_dir = fs::metadata(&self.data_dir).ok().as_ref().map(identity);
+        let (mut folders, mut seen) = (VecDeque::from([PathBuf::new()]), 0);
+        while let Some(folder) = folders.pop_front() {
+            let entries = fs::read_dir(self.root.join(&folder)).into_iter().flatten().flatten();
+            let entries: Vec<_> = entries.take(FOLDER_ENTRIES_MAX).collect();
+            let has = |name: &str| entries.iter().any(|it| it.file_name() == name);
+            let (is_top, is_full) = (seen == 0, entries.len() == FOLDER_ENTRIES_MAX);
+            let is_project = is_top || has("package.json");
+            seen += entries.len();
+            for entry in if is_top || !has("pyvenv.cfg") { &entries[..] } else { &[] } {
+                let name = entry.file_name().to_string_lossy().into_owned();
+                let found = entry.metadata().ok().filter(|_| !name.starts_with('.'));
+                let (Some(found), path) = (found, folder.join(&name)) else { continue };
+                if !found.is_dir() {
+                    self.files.extend(SeenFile::new(&path, &found, is_full).map(|it| (path, it)));
+                } else if !is_full
+                    && !names::is_skipped(&name, is_project)
+                    && Some(identity(&found)) != data_dir
+                {
+                    folders.push_back(path);
+                }
+            }
+            if seen > ENTRIES_MAX || is_top && is_full {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl SeenFile {
+    fn new(path: &Path, found: &Metadata, is_sample: bool) -> Option<Self> {
+        let (kind, bytes) = (names::kind_of(path)?, found.len());
+        let may_be_code = !is_sample && bytes <= CODE_FILE_BYTES_MAX;
+        let (modified, touched) =
+            ((found.mtime(), found.mtime_nsec()), (found.ctime(), found.ctime_nsec()));
+        let file = Self { kind, bytes, modified, touched, checksum: 0, changes: 0 };
+        (found.is_file() && (may_be_code || kind != FileKind::Code)).then_some(file)
+    }
+}
+
+/// Git may check the same text out with CRLF on one machine.
+fn checksum(path: &Path) -> u32 {
+    let mut text = fs::read(path).unwrap_or_default();
+    text.retain(|byte| *byte != b'\r');
+    crc32fast::hash(&text)
+}
+
+fn shown(path: &Path) -> String {
+    path.to_string_lossy().chars().take(PATH_CHARS_MAX).collect()
+}

@@ -1,0 +1,91 @@
+//! Looks at the bot on this machine for what a cluster can't handle: data in files, other code, and a launcher.
+//!
+//! ```text
+//!  the bot's folder ──▶ folder.rs ──┐
+//!  the scripts' reports ────────────┼──▶ HostFindings ──▶ the state ──▶ warnings at every node
+//!  a deploy that was repeated ──────┘
+//! ```
+//!
+//! These are guesses, so they only warn. `names.rs` says which files are code, and which are data.
+
+mod folder;
+mod names;
+#[cfg(test)]
+mod tests;
+
+use std::{convert::Infallible, future::pending, path::PathBuf, time::Duration};
+
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
+
+use super::Supervisor;
+use crate::app::node::CopyHost;
+use crate::base::config::Config;
+use folder::BotFolder;
+
+/// The shortest pause between two scans.
+const SCAN_EVERY: Duration = Duration::from_secs(5);
+
+/// The pause is this many times as long as the scan, so a large folder takes 1 % of a core.
+const PAUSE_FACTOR: u32 = 100;
+
+/// The longest pause. The first scan reads all code, and a paused machine makes any scan look slow.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Keeps the cluster informed about the bot on this machine.
+#[derive(Debug)]
+pub(in crate::app::cli) struct Inspector {
+    data_dir: PathBuf,
+    /// The value of `--bot-moves`.
+    moves: Option<bool>,
+}
+
+impl Inspector {
+    pub(in crate::app::cli) fn new(config: &Config) -> Self {
+        Self { data_dir: config.data_dir.clone(), moves: config.bot_moves }
+    }
+
+    pub(super) async fn run(&self, host: &CopyHost, supervisor: &Supervisor) -> Infallible {
+        supervisor.findings.send_modify(|it| it.keeps_copies = self.moves == Some(false));
+        tokio::select! {
+            never = host.describe(supervisor.findings.subscribe()) => never,
+            never = self.scan(host, supervisor) => never,
+        }
+    }
+
+    async fn scan(&self, host: &CopyHost, supervisor: &Supervisor) -> Infallible {
+        let mut folder = BotFolder::new(".".into(), self.data_dir.clone());
+        let (mut last_deploy, mut had_copy) = (host.copies().deploy, false);
+        loop {
+            let (copies, began) = (host.copies(), Instant::now());
+            let has_copy = host.has_copy();
+            let has_run = std::mem::replace(&mut had_copy, has_copy) || has_copy;
+            // The owner changes files before a deploy, and the new code may keep its data elsewhere.
+            let is_deployed = std::mem::replace(&mut last_deploy, copies.deploy) != copies.deploy;
+            let (running, is_alone) = (supervisor.reports.clone(), host.is_alone());
+            let scan = move || {
+                if !is_alone {
+                    folder.scan(has_run && !is_deployed);
+                }
+                if is_deployed {
+                    folder.forget_changes();
+                }
+                (folder, running.show_launcher())
+            };
+            let Ok((scanned, has_launcher)) = spawn_blocking(scan).await else {
+                return pending().await;
+            };
+            folder = scanned;
+            supervisor.findings.send_modify(|it| {
+                it.data_file = folder.data_file().filter(|_| self.moves.is_none() && !is_alone);
+                it.code = folder.code();
+                it.has_launcher = has_launcher && copies.wanted().nth(1).is_some();
+            });
+            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(SCAN_EVERY, PAUSE_MAX);
+            let deploy = host.wait_for(|it| (it.deploy != last_deploy).then_some(()));
+            let _ = timeout(pause, deploy).await;
+        }
+    }
+}

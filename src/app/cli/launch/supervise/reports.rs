@@ -1,0 +1,142 @@
+//! Reads what the scripts report about one process of the bot, with its children.
+//!
+//! A report is an empty file:
+//!
+//! | name | a process |
+//! |---|---|
+//! | `listens-PORT` | has bound this TCP port |
+//! | `refused-PORT` | has found the port in use |
+//! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
+//! | `launched` | has done so, and the bot's own code has started it |
+
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use rustix::process::{Pid, test_kill_process};
+use tempfile::TempDir;
+use tokio::{task::spawn_blocking, time::sleep};
+
+use crate::base::model::Unpoisoned as _;
+
+/// The most files that are read. A launcher whose child keeps crashing adds one each time.
+const FILES_MAX: usize = 1_024;
+
+/// How often a deploy looks for a port that is in use.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The folder with the reports of one process. Dropping this removes it.
+#[derive(Debug)]
+pub(super) struct ProcessReports {
+    folder: TempDir,
+    /// systemd does not clean a folder that is locked.
+    _lock: File,
+}
+
+/// The reports of all processes that run. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(in crate::app::cli::launch) struct RunningReports(Arc<Mutex<Vec<Weak<ProcessReports>>>>);
+
+/// The reports of a deploy's old and new process.
+#[derive(Clone, Debug)]
+pub(super) struct PortConflict(pub(super) Option<(Arc<ProcessReports>, Arc<ProcessReports>)>);
+
+impl RunningReports {
+    /// Creates the folder for a new process.
+    pub(super) fn add(&self) -> io::Result<Arc<ProcessReports>> {
+        let folder = TempDir::with_prefix("apolo-process-")?;
+        let lock = File::open(folder.path())?;
+        let _ = lock.try_lock();
+        let reports = Arc::new(ProcessReports { folder, _lock: lock });
+        let mut all = self.0.lock().unpoisoned();
+        all.retain(|it| it.strong_count() > 0);
+        all.push(Arc::downgrade(&reports));
+        Ok(reports)
+    }
+
+    /// Whether a copy has started the bot in further processes. This blocks.
+    pub(in crate::app::cli::launch) fn show_launcher(&self) -> bool {
+        let all: Vec<_> = self.0.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
+        all.iter().any(|reports| {
+            // A launcher in another language, such as a shell, shows only by its children.
+            let connected = reports.numbers("connects-").filter_map(Pid::from_raw);
+            reports.has("launched")
+                || connected.filter(|pid| test_kill_process(*pid).is_ok()).count() > 1
+        })
+    }
+}
+
+impl ProcessReports {
+    pub(super) fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.path().join(name).exists()
+    }
+
+    fn numbers<T: std::str::FromStr>(&self, prefix: &str) -> impl Iterator<Item = T> {
+        let files = fs::read_dir(self.path()).into_iter().flatten().flatten().take(FILES_MAX);
+        files.filter_map(move |it| it.file_name().to_str()?.strip_prefix(prefix)?.parse().ok())
+    }
+}
+
+impl PortConflict {
+    /// A port that the old process has bound, and that the new one has found in use.
+    pub(super) async fn port(&self) -> Option<u16> {
+        let (old, new) = self.0.clone()?;
+        let find = move || {
+            let refused: Vec<u16> = new.numbers("refused-").collect();
+            refused.into_iter().find(|port| old.has(&format!("listens-{port}")))
+        };
+        spawn_blocking(find).await.ok()?
+    }
+
+    /// Waits until there is such a port.
+    pub(super) async fn arises(&self) {
+        while self.port().await.is_none() {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(running: &RunningReports, names: &[&str]) -> Arc<ProcessReports> {
+        let reports = running.add().unwrap();
+        names.iter().for_each(|name| fs::write(reports.path().join(name), "").unwrap());
+        reports
+    }
+
+    #[tokio::test]
+    async fn only_a_port_of_the_old_process_is_a_conflict() {
+        let running = RunningReports::default();
+        let old = with(&running, &["listens-80", "refused-81"]);
+        let conflict = |names: &[&str]| PortConflict(Some((old.clone(), with(&running, names))));
+
+        assert_eq!(conflict(&["refused-81", "refused-82", "listens-80"]).port().await, None);
+        assert_eq!(conflict(&["refused-81", "refused-80"]).port().await, Some(80));
+    }
+
+    #[test]
+    fn a_launcher_shows_by_two_living_processes_and_only_while_its_copy_runs() {
+        let running = RunningReports::default();
+        let own = format!("connects-{}", std::process::id());
+        let parent = format!("connects-{}", std::os::unix::process::parent_id());
+        let ended = format!("connects-{}", i32::MAX);
+
+        let _restarted = with(&running, &[&own, &ended]);
+        assert!(!running.show_launcher());
+        let launcher = with(&running, &[&own, &parent]);
+        assert!(running.show_launcher());
+        drop(launcher);
+
+        assert!(!running.show_launcher());
+    }
+}

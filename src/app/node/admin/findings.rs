@@ -1,0 +1,130 @@
+//! Turns what the hosts have found out about the bot into warnings.
+
+use std::collections::BTreeMap;
+
+use crate::consensus::state::State;
+use crate::consensus::state::copies::{CodeVersion, HostFindings};
+
+const LAUNCHER: &str = "under --bot-shards, the bot's command starts a manager or another launcher, which sees only \
+                        its own copy, so broadcastEval and guild counts miss the other guilds: remove --bot-shards, or \
+                        start the bot's own file and replace broadcastEval with apolo-client's messages";
+
+/// All warnings, for the status.
+pub(super) fn warnings(state: &State) -> Vec<String> {
+    let mut nodes: Vec<_> = state.nodes().iter().collect();
+    nodes.sort_by_key(|(_, node)| &node.name);
+    let (copies, mut warnings, mut versions) = (state.copies(), Vec::new(), Vec::new());
+    for (&id, node) in nodes {
+        let (Some(findings), name) = (state.findings_of(id), &node.name) else { continue };
+        if state.is_waited_for(id) {
+            warnings.push(format!(
+                "the bot waits for {name}, which has --bot-moves never: start that node with the bot's command, or \
+                 run `apolo drain {name}` to move the bot without its files"
+            ));
+        }
+        if !state.is_host(id) {
+            continue;
+        }
+        for risk in risks(findings, name) {
+            if !warnings.contains(&risk) {
+                warnings.push(risk);
+            }
+        }
+        if let Some(port) = findings.taken_port.filter(|_| findings.deploy == copies.deploy) {
+            warnings.push(format!(
+                "the last deploy was repeated as stop-first on {name}, because the old process held port {port}; \
+                 --deploy stop-first saves the first try"
+            ));
+        }
+        versions.extend(findings.code.as_ref().map(|code| (name.as_str(), code)));
+    }
+    warnings.extend(differing_code(&versions));
+    warnings
+}
+
+/// The warnings that a host also writes to its own log.
+pub(in crate::app::node) fn risks(findings: &HostFindings, name: &str) -> Vec<String> {
+    let data = findings.data_file.as_ref().map(|file| {
+        format!(
+            "the bot changes {file} on {name}, and would find other data after a move to another machine: keep the \
+             data in a database server, or set --bot-moves to never (wait for this machine) or always (move anyway)"
+        )
+    });
+    data.into_iter().chain(findings.has_launcher.then(|| LAUNCHER.to_owned())).collect()
+}
+
+fn differing_code(versions: &[(&str, &CodeVersion)]) -> Option<String> {
+    let mut groups: BTreeMap<u32, (Vec<&str>, &CodeVersion)> = BTreeMap::new();
+    for &(name, code) in versions {
+        groups.entry(code.checksum).or_insert_with(|| (Vec::new(), code)).0.push(name);
+    }
+    let described = groups.values().map(|(names, CodeVersion { files, newest, .. })| {
+        let newest = newest.as_deref().unwrap_or("none");
+        format!("{} (files: {files}, newest: {newest})", names.join(", "))
+    });
+    let mut described: Vec<_> = described.collect();
+    described.sort_unstable();
+    (described.len() > 1).then(|| {
+        format!(
+            "the bot's code differs between {}: a copy runs the code that it finds, so put the same on every machine, \
+             and deploy",
+            described.join(" and ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::state::copies::{CopyCommand, tests::Hosts};
+
+    #[test]
+    fn hosts_are_grouped_by_their_code_and_a_lost_one_does_not_count() {
+        let mut hosts = Hosts::new(0, false);
+        for (node, checksum) in [(1, 7), (2, 3), (3, 7)] {
+            let code =
+                CodeVersion { checksum, files: node as u32, newest: Some("a.js".to_owned()) };
+            hosts.describe(node, HostFindings { code: Some(code), ..HostFindings::default() });
+        }
+
+        let expected =
+            "between node-1, node-3 (files: 1, newest: a.js) and node-2 (files: 2, newest: a.js):";
+        assert!(warnings(&hosts.0)[0].contains(expected), "{:?}", warnings(&hosts.0));
+        hosts.lose(2);
+
+        assert_eq!(warnings(&hosts.0), [""; 0]);
+    }
+
+    #[test]
+    fn a_launcher_is_named_once_and_a_port_only_until_the_next_deploy() {
+        let mut hosts = Hosts::new(2, false);
+        hosts.describe(1, HostFindings { has_launcher: true, ..HostFindings::default() });
+        let taken_port = Some(8080);
+        hosts.describe(
+            2,
+            HostFindings { has_launcher: true, taken_port, ..HostFindings::default() },
+        );
+
+        assert!(
+            warnings(&hosts.0)[1].contains("on node-2, because the old process held port 8080")
+        );
+        hosts.change(CopyCommand::Deploy(1));
+
+        assert_eq!(warnings(&hosts.0), [LAUNCHER]);
+    }
+
+    #[test]
+    fn a_bot_that_waits_for_its_machine_says_so() {
+        let mut hosts = Hosts::new(0, false);
+        hosts.start_on(1);
+        for node in 1..=2 {
+            hosts.describe(node, HostFindings { keeps_copies: true, ..HostFindings::default() });
+        }
+        assert_eq!(warnings(&hosts.0), [""; 0]);
+
+        (1..=2).for_each(|node| hosts.lose(node));
+
+        let [only] = &warnings(&hosts.0)[..] else { panic!("one warning") };
+        assert!(only.contains("`apolo drain node-1`"), "{only}");
+    }
+}

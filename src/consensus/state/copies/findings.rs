@@ -1,0 +1,73 @@
+//! What a host knows about the bot on its machine.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::model::{BootEpoch, Format, NodeId};
+use crate::consensus::state::{Drain, Outcome, State};
+
+/// What a host says about the bot. Only `keeps_copies` affects the plan; the rest leads to warnings.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct HostFindings {
+    /// Whether it has `--bot-moves never`.
+    pub keeps_copies: bool,
+    /// A data file that has changed while the bot ran there. `None` if `--bot-moves` is set.
+    pub data_file: Option<String>,
+    /// The code in the bot's folder. `None` until it has been read, and if there is too much.
+    pub code: Option<CodeVersion>,
+    /// Whether a copy for a bot shard has started the bot in further processes.
+    pub has_launcher: bool,
+    /// The number of the last deploy that has come to this host.
+    pub deploy: u32,
+    /// The port because of which that deploy was repeated as `stop-first`.
+    pub taken_port: Option<u16>,
+}
+
+/// The source files in a bot's folder.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct CodeVersion {
+    /// The checksum of their paths and contents. Nodes compare only this, so all releases must compute it alike.
+    pub checksum: u32,
+    /// Their number.
+    pub files: u32,
+    /// The path of the one that was modified last.
+    pub newest: Option<String>,
+}
+
+impl State {
+    /// What the node has last said about the bot. It may have restarted since.
+    #[must_use]
+    pub fn findings_of(&self, node: NodeId) -> Option<&HostFindings> {
+        self.findings.get(&node).filter(|_| self.nodes.contains_key(&node))
+    }
+
+    /// Whether the node's copies wait for it instead of moving.
+    #[must_use]
+    pub fn keeps_copies(&self, node: NodeId) -> bool {
+        self.findings_of(node).is_some_and(|it| it.keeps_copies)
+            && matches!(self.nodes[&node].drain, Drain::No | Drain::Stopping { wanted: false })
+    }
+
+    /// Whether a copy waits for this node, which stops, is lost, or has not offered again.
+    #[must_use]
+    pub fn is_waited_for(&self, node: NodeId) -> bool {
+        self.keeps_copies(node)
+            && !(self.is_host(node) && self.nodes[&node].takes_shards())
+            && self.copies.placed.values().any(|copy| copy.node == node)
+    }
+
+    pub(super) fn describe_host(
+        &mut self,
+        node: NodeId,
+        boot: BootEpoch,
+        findings: HostFindings,
+    ) -> Outcome {
+        if self.format < Format::HOST_FINDINGS
+            || self.nodes.get(&node).is_none_or(|it| it.boot != boot)
+        {
+            return Outcome::Stale;
+        }
+        self.findings.retain(|id, _| self.nodes.contains_key(id));
+        self.findings.insert(node, findings);
+        Outcome::Applied
+    }
+}
