@@ -46,6 +46,9 @@ const MEMBER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// numbers, libraries would wait 5 s for each shard, or refuse to start.
 const SESSIONS: u32 = 1_000;
 
+/// From this many shards on, Discordeno rounds a new total up to a multiple of `max_concurrency`.
+const ROUNDED_FROM_SHARDS: u32 = 100;
+
 /// A day in milliseconds, for `reset_after`.
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -226,7 +229,7 @@ fn gateway_bot(url: String, shards: u32) -> Value {
             "total": sessions,
             "remaining": sessions,
             "reset_after": DAY_MS,
-            "max_concurrency": sessions,
+            "max_concurrency": if shards < ROUNDED_FROM_SHARDS { sessions } else { shards },
         },
     })
 }

@@ -134,6 +134,15 @@ async fn read_until(stream: &mut TcpStream, wanted: &str) -> String {
     String::from_utf8(read).unwrap()
 }
 
+#[test]
+fn a_large_bot_gets_a_bucket_for_each_shard_and_no_reason_to_round_its_total_up() {
+    for shards in [100, 448, 2_000] {
+        let answer = super::gateway_bot(String::new(), shards);
+
+        assert_eq!(answer["session_start_limit"]["max_concurrency"], shards);
+    }
+}
+
 #[tokio::test]
 async fn the_gateway_is_where_the_bot_found_the_node() {
     let endpoint = endpoint("http://127.0.0.1:1").await;
