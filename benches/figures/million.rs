@@ -1,19 +1,23 @@
 //! The copies of up to a million guilds on three nodes, with a bot on the gateway of one.
 
-use std::time::Duration;
+use std::{fs, thread::available_parallelism, time::Duration};
 
 use apolo::{
     ShardTotal,
     simulator::{Options, Simulator},
 };
-use futures_util::future::try_join_all;
-use tokio::{runtime::Runtime, time::Instant};
+use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use tokio::{
+    runtime::{Builder, Handle, Runtime},
+    time::Instant,
+};
 
 use crate::{
     Failure,
     cluster::{Cluster, NODES, established, until},
     gateway_client::{Arrivals, Client},
     report::{Goal, Report},
+    usage::processor_time,
 };
 
 /// The guilds and the shards of one bot shard. A million guilds have 64 bot shards, and 448 shards.
@@ -33,13 +37,17 @@ const IDENTIFIES_A_DAY: u32 = 5_000;
 /// The bot connects after the start, and the shards must not wait for it.
 const FLAGS: &[&str] = &["--wait-for", "none"];
 
+/// The name of the bot's threads. The simulator has the others of this process.
+const BOT_THREAD: &str = "bot";
+
 const NAME: &str = "many guilds on three nodes";
 
 pub(crate) fn measure(report: &mut Report, guilds: u32) -> Result<(), Failure> {
-    Runtime::new()?.block_on(run(report, guilds))
+    let bot_threads = Builder::new_multi_thread().thread_name(BOT_THREAD).enable_all().build()?;
+    Runtime::new()?.block_on(run(report, guilds, bot_threads.handle()))
 }
 
-async fn run(report: &mut Report, guilds: u32) -> Result<(), Failure> {
+async fn run(report: &mut Report, guilds: u32, bot_threads: &Handle) -> Result<(), Failure> {
     let bot_shards = guilds.div_ceil(BOT_SHARD.0);
     let shards = bot_shards * BOT_SHARD.1;
     eprintln!("{shards} shards with {guilds} guilds on three nodes");
@@ -59,12 +67,7 @@ async fn run(report: &mut Report, guilds: u32) -> Result<(), Failure> {
     let mut cluster = Cluster::start(simulator, NODES, shards as usize, FLAGS).await?;
     add(report, "first start to all READY", began.elapsed());
     tell_copies(report, &cluster, "first start", began).await?;
-    let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(ENTRY));
-    let (began, arrivals, mut bot) = (Instant::now(), Arrivals::default(), Vec::new());
-    for index in 0..bot_shards {
-        bot.push(Client::start(&url, [index, bot_shards], &arrivals, Duration::ZERO).await?);
-    }
-    add(report, "the bot gets its guilds, shard after shard", began.elapsed());
+    let bot = start_bot(report, &cluster, bot_shards, bot_threads).await?;
     let (mut bytes, mut resident) = (Vec::new(), Vec::new());
     for node in cluster.nodes.running() {
         let size = cluster.gauge(node, "apolo_guild_copies_bytes").await;
@@ -96,6 +99,55 @@ async fn run(report: &mut Report, guilds: u32) -> Result<(), Failure> {
         eprintln!("  broken: {rule:?}: {broken:?}");
     }
     Ok(())
+}
+
+/// Starts as many bot shards at once as there are cores, as apolo has a sharding manager do.
+async fn start_bot(
+    report: &mut Report,
+    cluster: &Cluster,
+    bot_shards: u32,
+    bot_threads: &Handle,
+) -> Result<Vec<Client>, Failure> {
+    let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(ENTRY));
+    let cores = available_parallelism()?.get();
+    let start = |index: u32| {
+        let url = url.clone();
+        let started = bot_threads.spawn(async move {
+            Client::start(&url, [index, bot_shards], &Arrivals::default(), Duration::ZERO).await
+        });
+        async move {
+            let client: Result<Client, Failure> = started.await?;
+            client
+        }
+    };
+
+    let (began, nodes_before) = (Instant::now(), cluster.processor_time()?);
+    let bot: Vec<Client> =
+        stream::iter(0..bot_shards).map(start).buffer_unordered(cores).try_collect().await?;
+    let (took, by_bot) = (began.elapsed(), bot_processor_time()?);
+    let by_nodes = cluster.processor_time()? - nodes_before;
+
+    add(report, "the bot gets its guilds", took);
+    add(report, "the bot's processor time for that", by_bot);
+    add(report, "the nodes' processor time for that", by_nodes);
+    let (ratio, goal) = (took.div_duration_f64(by_bot + by_nodes), Some(Goal::AtMost(1.3)));
+    let name = format!("{NAME}: the bot's start, to that processor time");
+    report.add(name.as_str(), "ratio", goal, vec![ratio]);
+    report.add(format!("{name} on {cores} cores"), "ratio", goal, vec![ratio * cores as f64]);
+    Ok(bot)
+}
+
+fn bot_processor_time() -> Result<Duration, Failure> {
+    let mut used = Duration::ZERO;
+    for thread in fs::read_dir("/proc/self/task")? {
+        let thread = thread?;
+        // A thread of the simulator may have ended since it was listed.
+        let name = fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
+        if name.trim_end() == BOT_THREAD {
+            used += processor_time(&format!("self/task/{}", thread.file_name().display()))?;
+        }
+    }
+    Ok(used)
 }
 
 fn add(report: &mut Report, what: &str, took: Duration) {
