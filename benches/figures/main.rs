@@ -12,6 +12,7 @@
 mod bullmq;
 mod churn;
 mod cluster;
+mod comeback;
 mod commits;
 mod etcd;
 mod gateway;
@@ -141,6 +142,9 @@ enum Group {
     /// The copies of 1,000,000 guilds on three nodes: their size, and how soon they are whole after starts and a failover
     /// (needs 12 GB of disk, and about half an hour on 2 cores).
     MillionGuilds,
+    /// From a crash or a lost machine until a sharded discord.py or discord.js bot serves all its guilds again (needs what
+    /// `.ci/run` installs in `tests/libraries`).
+    Comeback,
     /// Latency and rate of commits with 1, 64 and 256 writers, three nodes beside three etcds (needs `etcd` 3.4).
     Commits,
     /// From `kill -9` of the leader to the first committed write, profiles lan and fast, beside etcd (needs `etcd` 3.4).
@@ -175,6 +179,7 @@ impl Group {
             Self::Guilds => guilds::measure(report, rounds),
             Self::GuildEvents => throughput::with_copy(report, rounds),
             Self::MillionGuilds => million::measure(report, options.guilds),
+            Self::Comeback => comeback::measure(report, rounds),
             Self::Commits => commits::measure(report, rounds),
             Self::LeaderKill => leader_kill::measure(report, rounds),
             Self::Resume => resume::measure(report, rounds),
