@@ -8,7 +8,10 @@ const client = new Client({
   shardCount: getInfo().TOTAL_SHARDS,
 });
 client.cluster = new ClusterClient(client);
-client.once(Events.ClientReady, () => console.log('the bot is ready'));
+client.once(Events.ClientReady, () => {
+  client.cluster.triggerReady();
+  console.log('the bot is ready');
+});
 client.on(Events.MessageCreate, async (message) => {
   if (message.author.id !== client.user.id) await answer(message.id, (reply) => message.channel.send(reply));
 });

@@ -4,6 +4,7 @@
 // - It sends requests for Discord's REST API and gateway to the node at APOLO_GATEWAY_URL, and changes no other request.
 //   Clients get the node's address before they connect, so the `Host` header names the node.
 // - It gives discord.js the shard in APOLO_BOT_SHARD.
+// - It removes the libraries' own pauses between identifies, because the node has no limit on them.
 // - It tells the node when the bot ends on purpose, so that its last events do not come again.
 // - It reports the bot's ports and its launcher. See `supervise/reports.rs`.
 'use strict';
@@ -11,7 +12,7 @@
 const { Buffer } = require('node:buffer');
 const EventEmitter = require('node:events');
 const { writeFileSync } = require('node:fs');
-const { syncBuiltinESMExports } = require('node:module');
+const Module = require('node:module');
 const { isIPv6 } = require('node:net');
 const { join, relative } = require('node:path');
 const { urlToHttpOptions } = require('node:url');
@@ -33,6 +34,14 @@ const CLOSED_BY_CRASH = 4000;
 /** The path of a script that is not the bot's own, such as that of npm or nodemon, as seen from the bot's folder. */
 const TOOL_PATH = /(^|\/)(\.|node_modules\/|bin\/)/;
 
+/** As many buckets as a bot can have shards, so that no shard waits for another. */
+const BUCKETS = 4096;
+/** The managers' default pauses for each shard, and the signatures of `spawn` that are known to have them. */
+const SHARDING_MANAGER = { pauseMs: 5500, signature: /^async spawn\(\{[^}]*\bdelay\b[^,]*=\s*5_?500\b/ };
+const CLUSTER_MANAGER = { pauseMs: 7000, signature: /^async spawn\(\{[^}]*\bdelay\b[^,]*=\s*7(_?000|e3)\b/ };
+/** A longer timer would fire at once. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
+
 const node = process.env.APOLO_GATEWAY_URL && new URL(process.env.APOLO_GATEWAY_URL);
 const reported = new Set();
 /** For each open gateway connection, the sequence numbers of the last event `received` and the last one `dispatched`. */
@@ -50,6 +59,7 @@ if (node) {
   redirectHttp();
   if (globalThis.Bun || globalThis.Deno) redirectGlobals();
   adaptEmitters();
+  adaptEris();
   announceExit();
   passOnToChildren();
   report(`loaded/${process.pid}`);
@@ -69,7 +79,7 @@ function redirectHttp() {
       };
     }
   }
-  syncBuiltinESMExports();
+  Module.syncBuiltinESMExports();
 }
 
 /** The options that send a call of `request([url], [options], [callback])` to the node, if it belongs there. */
@@ -125,6 +135,7 @@ function adaptEmitters() {
     [['setSocket', 'pong', 'terminate', 'addEventListener'], adaptWs],
     [['handlePacket', 'checkShardsReady', 'connect'], adaptDiscordJs],
     [['createShard', 'respawnAll', 'spawn'], adaptShardingManager],
+    [['createCluster', 'respawnAll', 'spawn'], adaptClusterManager],
   ];
   const { init } = EventEmitter;
   EventEmitter.init = function (...args) {
@@ -154,6 +165,7 @@ function adaptDiscordJs(manager) {
   if (shard) {
     before(manager, 'connect', () => Object.assign(manager.client.options, { shards: [shard.id], shardCount: shard.count }));
   }
+  if (manager.attachEvents) before(manager, 'attachEvents', () => addBuckets(manager._ws));
   // discord.js receives a burst of events before it dispatches the first, and holds them back until its status is 0.
   before(manager, 'handlePacket', (packet, from) => {
     const progress = connections.get(manager._ws?.strategy?.shards?.get(from?.id)?.connection);
@@ -161,15 +173,129 @@ function adaptDiscordJs(manager) {
   });
 }
 
-/** Without this, the manager of each copy would start all shards. */
+/** A client pauses only for lack of buckets. The node's own answer has enough, but a REST proxy passes Discord's on. */
+function addBuckets(sockets) {
+  const fetchInformation = sockets?.fetchGatewayInformation?.bind(sockets);
+  if (!fetchInformation) return;
+  sockets.fetchGatewayInformation = async (...args) => {
+    const gateway = await fetchInformation(...args);
+    if (gateway?.session_start_limit && isRedirected(gateway.url)) gateway.session_start_limit.max_concurrency = BUCKETS;
+    return gateway;
+  };
+}
+
+/** discord.js' `ShardingManager`. */
 function adaptShardingManager(manager, prototype) {
   const shard = ownShard();
-  if (!shard) return;
+  const { pauseMs, signature } = SHARDING_MANAGER;
+  if (shard) {
+    // Without this, the manager of each copy would start all shards.
+    manager.spawn = function (options) {
+      reportOfProcess('launched');
+      Object.assign(this, { shardList: [shard.id], totalShards: shard.count });
+      return prototype.spawn.call(this, { ...options, amount: shard.count });
+    };
+  } else if (signature.test(prototype.spawn)) {
+    manager.spawn = function (options) {
+      if (options?.delay !== undefined) return prototype.spawn.call(this, options);
+      const left = () => this.shardList.length - this.shards.size;
+      const stop = startTogether(this, 'shardCreate', left, () => (left() > 0 ? pauseMs : 0));
+      return prototype.spawn.call(this, { ...options, delay: 0 }).finally(stop);
+    };
+  }
+}
+
+/** discord-hybrid-sharding's `ClusterManager`. Its queue starts the clusters, and pauses after each. */
+function adaptClusterManager(manager, prototype) {
+  const { pauseMs, signature } = CLUSTER_MANAGER;
+  if (!signature.test(prototype.spawn)) return;
   manager.spawn = function (options) {
-    reportOfProcess('launched');
-    Object.assign(this, { shardList: [shard.id], totalShards: shard.count });
-    return prototype.spawn.call(this, { ...options, amount: shard.count });
+    const { queue, spawnOptions } = this;
+    // The constructor has put the default into `spawnOptions`.
+    const isDefault = options?.delay === undefined && spawnOptions?.delay === pauseMs;
+    if (!isDefault || !queue?.options?.auto || !Array.isArray(queue.queue)) return prototype.spawn.call(this, options);
+    before(queue, 'add', (item) => (item.timeout = 0));
+    const stop = startTogether(this, 'clusterCreate', () => queue.queue.length, (it) => pauseMs * it.shardList.length);
+    return prototype.spawn.call(this, options).finally(() => {
+      delete queue.add;
+      stop();
+    });
   };
+}
+
+/**
+ * Has a manager start as many children at once as there are cores, until the returned function is called. A manager
+ * awaits each child's `spawn`, which now returns as soon as the next child may start.
+ *
+ * `left` says how many children are still to be created, and `pauseOf` how long the library would pause after one.
+ */
+function startTogether(manager, created, left, pauseOf) {
+  const cores = countCores();
+  const starting = new Set();
+  /** When the library's own pauses would let the next child start. */
+  let due;
+  const msUntilDue = () => Math.max(0, due - performance.now());
+
+  async function start(child, spawn, timeout) {
+    due ??= performance.now();
+    const hasTimeout = timeout !== -1 && timeout !== Infinity;
+    // A child shares the processors with others. At a cluster's first start, it also waits for Discord's schedule.
+    const longer = Math.min(timeout * cores + msUntilDue(), TIMER_MS_MAX);
+    // discord.js remembers the timeout for the child's next start.
+    child.spawn = (next) => spawn(next === longer ? timeout : next);
+    due += pauseOf(child);
+
+    const spawned = spawn(hasTimeout ? longer : timeout);
+    const ready = Promise.all([spawned, new Promise((resolve) => child.once('ready', resolve))]);
+    starting.add(ready);
+    // A failure stays in the set, and so reaches the manager.
+    ready.then(() => starting.delete(ready), () => {});
+
+    // The last child starts alone, because bots take its READY to mean that all are ready.
+    const untilRoom = async () => {
+      while (starting.size >= (left() > 1 ? cores : 1)) await Promise.race(starting);
+    };
+    if (hasTimeout) return untilRoom();
+    // Without a timeout, the library would not wait for READY. A spare may never get one.
+    let timer;
+    const untilDue = new Promise((resolve) => (timer = setTimeout(resolve, msUntilDue())));
+    return Promise.race([untilRoom(), untilDue]).finally(() => clearTimeout(timer));
+  }
+
+  const adapt = (child) => {
+    const spawn = child.spawn.bind(child);
+    child.spawn = (timeout) => start(child, spawn, timeout);
+  };
+  manager.on(created, adapt);
+  return () => manager.off(created, adapt);
+}
+
+function countCores() {
+  const os = require('node:os');
+  return isPermitted({ name: 'sys', kind: 'cpus' }) ? os.availableParallelism?.() ?? (os.cpus().length || 1) : 1;
+}
+
+/** Eris asks for its buckets only if its token begins with `Bot `. Its emitters may be those of eventemitter3. */
+function adaptEris() {
+  const { load } = Module.prototype;
+  if (!load) return;
+  Module.prototype.load = function (file, ...rest) {
+    const result = load.call(this, file, ...rest);
+    const shards = /\/gateway\/ShardManager\.js$/.test(file) && this.exports?.prototype;
+    if (shards?.setConcurrency && shards.tryConnect) {
+      before(shards, 'tryConnect', function () {
+        const { options, gatewayURL } = this._client ?? {};
+        if (options?.shardConcurrency === 'auto' && isRedirected(gatewayURL)) this.setConcurrency(BUCKETS);
+      });
+    }
+    return result;
+  };
+}
+
+/** Whether this address of a gateway leads to the node. */
+function isRedirected(address) {
+  const url = parse(address);
+  return Boolean(url) && (url.host === node.host || GATEWAY_HOST.test(url.hostname));
 }
 
 /** The first process that runs the bot's own code leaves its id to its children. */
@@ -222,7 +348,7 @@ function announceExit() {
   before(process, 'emit', (name) => name === 'unhandledRejection' && noteCrash());
   const announce = () => connections.forEach((it, socket) => announceEnd(socket, it.dispatched ?? it.received));
   for (const name of ['exit', 'execve']) if (process[name]) before(process, name, announce);
-  syncBuiltinESMExports();
+  Module.syncBuiltinESMExports();
 }
 
 function isCrashing() {

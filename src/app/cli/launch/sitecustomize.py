@@ -4,6 +4,7 @@
   discord.py, its forks and hikari all use aiohttp. A request gets the node's address before aiohttp connects, so the
   `Host` header names the node.
 - It gives discord.py and its forks the shard in APOLO_BOT_SHARD.
+- It removes the libraries' own pauses between identifies, because the node has no limit on them.
 - It tells the node when the bot ends on purpose, so that its last events do not come again.
 - It reports the bot's ports and its launcher. See `supervise/reports.rs`.
 """
@@ -32,6 +33,10 @@ EVENT_HEAD = r'\{"t":"\w+","s":(\d+),"op":0,'
 HEAD_BYTES = 128
 # After the usual code 1000, the node would count the events that a crashing bot has read as handled.
 CLOSED_BY_CRASH = 4000
+# The libraries' default pause between identifies.
+PAUSE_SECONDS = 5.0
+# As many buckets as a bot can have shards, so that no shard waits for another.
+BUCKETS = 4096
 
 reported: set[str] = set()
 exit_hooks: list[Callable[[], None]] = []
@@ -112,6 +117,11 @@ def mark_first_process() -> None:
         os.environ.setdefault("APOLO_FIRST_PROCESS", str(os.getpid()))
 
 
+def adapt_discord_py(library: ModuleType) -> None:
+    assign_shard(library)
+    remove_pause(library)
+
+
 def assign_shard(library: ModuleType) -> None:
     """Gives each client the shard of this copy, under `--bot-shards`. All copies have the same code, so this wins."""
     if not BOT_SHARD or not hasattr(library, "AutoShardedClient"):
@@ -126,6 +136,72 @@ def assign_shard(library: ModuleType) -> None:
             client.shard_id = shard
 
     before(library.Client, "login", assign)
+
+
+def remove_pause(library: ModuleType) -> None:
+    """Skips the pause in the library's `before_identify_hook`. A bot's own hook replaces that one, and so stays."""
+    import asyncio
+    from functools import wraps
+    from time import monotonic
+
+    pause: Any = getattr(getattr(library, "Client", None), "before_identify_hook", None)
+    launch: Any = getattr(getattr(library, "AutoShardedClient", None), "launch_shard", None)
+    code = getattr(pause, "__code__", None)
+    if not launch or not code or code.co_names != ("asyncio", "sleep") or "initial" not in code.co_varnames:
+        return
+    identified_at: dict[int | None, float] = {}
+
+    @wraps(pause)
+    async def pause_for_repeats(client: Any, shard_id: int | None, *, initial: bool = False) -> None:
+        # Nothing else slows down a shard that has to identify again and again.
+        is_repeat = shard_id in identified_at and monotonic() < identified_at[shard_id] + PAUSE_SECONDS
+        await pause(client, shard_id, initial=initial or ("gateway" in reported and not is_repeat))
+        identified_at[shard_id] = monotonic()
+
+    @wraps(launch)
+    async def launch_until_ready(client: Any, gateway: Any, shard_id: int, **options: Any) -> None:
+        await launch(client, gateway, shard_id, **options)
+        # The forks call `on_ready` soon after the last launch, even if a shard has no READY. At a cluster's first
+        # start, READY follows Discord's schedule, so they need their pause.
+        if "gateway" in reported and hasattr(client._connection, "shards_launched"):
+            try:
+                await client.wait_for("shard_connect", check=lambda it: it == shard_id, timeout=PAUSE_SECONDS)
+            except asyncio.TimeoutError:
+                pass
+
+    library.Client.before_identify_hook = pause_for_repeats
+    library.AutoShardedClient.launch_shard = launch_until_ready
+
+
+def adapt_hikari(module: ModuleType) -> None:
+    """hikari pauses only for lack of buckets. The node's answer has enough, but a REST proxy passes Discord's on."""
+    from functools import wraps
+    from re import fullmatch
+
+    try:
+        rest, start = module.rest_impl.RESTClientImpl, module.GatewayBot.start
+        fetch = rest.fetch_gateway_bot_info
+    except AttributeError:
+        return
+    is_default = False
+
+    @wraps(start)
+    async def note_and_start(bot: Any, **options: Any) -> None:
+        nonlocal is_default
+        is_default = options.get("startup_window_delay", PAUSE_SECONDS) == PAUSE_SECONDS
+        await start(bot, **options)
+
+    @wraps(fetch)
+    async def fetch_with_buckets(client: Any) -> Any:
+        gateway = await fetch(client)
+        try:
+            if is_default and fullmatch(f"wss://{GATEWAY_HOST}/?", gateway.url):
+                gateway.session_start_limit.max_concurrency = BUCKETS
+        except AttributeError:
+            pass  # This version keeps its pauses.
+        return gateway
+
+    module.GatewayBot.start, rest.fetch_gateway_bot_info = note_and_start, fetch_with_buckets
 
 
 class Connection:
@@ -266,10 +342,10 @@ def before(owner: Any, name: str, hook: Callable[..., None]) -> None:
 
 def report(name: str, variable: str = "APOLO_REPORTS") -> None:
     """Creates an empty file. From these files, apolo explains why a bot has not connected."""
-    folder = os.environ.get(variable)
-    if not folder or name in reported:
-        return
+    folder, is_new = os.environ.get(variable), name not in reported
     reported.add(name)
+    if not folder or not is_new:
+        return
     try:
         open(os.path.join(folder, name), "w").close()
     except OSError:
@@ -331,7 +407,8 @@ def adapt() -> None:
         "aiohttp.client_ws": announce_ends,
         "socket": follow_ports,
         "subprocess": adapt_subprocess,
-        **dict.fromkeys(["discord", "disnake", "nextcord"], assign_shard),
+        **dict.fromkeys(["discord", "disnake", "nextcord"], adapt_discord_py),
+        "hikari.impl.gateway_bot": adapt_hikari,
     }
     for name in adapters.keys() & sys.modules.keys():
         adapters[name](sys.modules[name])
