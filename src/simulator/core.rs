@@ -48,6 +48,8 @@ pub(super) struct SimulatorCore {
     pub options: Options,
     pub edge: Edge,
     pub recommended_shards: AtomicU32,
+    pub shard_multiple: AtomicU32,
+    pub disallowed_intents: AtomicU64,
     pub replay_ready: AtomicBool,
     pub has_real_sizes: AtomicBool,
     pub ledger: Mutex<IdentifyRecords>,
@@ -110,6 +112,8 @@ impl SimulatorCore {
         Self {
             edge,
             recommended_shards: AtomicU32::new(options.recommended_shards.get()),
+            shard_multiple: AtomicU32::new(options.shard_multiple),
+            disallowed_intents: AtomicU64::new(options.disallowed_intents),
             replay_ready: AtomicBool::new(options.replay_ready),
             has_real_sizes: AtomicBool::new(false),
             ledger: Mutex::new(ledger),

@@ -109,7 +109,10 @@ fn admit(line: &ConnectionLine, identify: &Identify) -> Result<Attached, LoginRe
         }
     }
     let (id, total, intents) = identify
-        .check(core.options.shard_multiple, core.options.disallowed_intents)
+        .check(
+            core.shard_multiple.load(Ordering::Relaxed),
+            core.disallowed_intents.load(Ordering::Relaxed),
+        )
         .map_err(|violation| refuse(core, &violation))?;
     if let Some(fault) = core.strike(Step::Identify, Some(id.0), Some(line.url)) {
         return Err((LoginAnswer::of(&fault), format!("fault {}", fault.name())));

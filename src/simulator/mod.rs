@@ -54,7 +54,13 @@ mod wire;
 pub mod world;
 mod writer;
 
-use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 #[cfg(feature = "cli")]
 pub(crate) use chat::ChatLink;
@@ -157,7 +163,7 @@ impl Simulator {
     /// Gives the guilds the sizes of a large bot's: a GUILD_CREATE then has 25 kB on average, 11 kB at the median, and
     /// 128 kB at p99. Call this before the first IDENTIFY. [`Options::tiny_guilds`] goes first.
     pub fn use_real_sizes(&self) {
-        self.core.has_real_sizes.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.core.has_real_sizes.store(true, Ordering::Relaxed);
     }
 
     /// Everything that has happened so far.
@@ -238,6 +244,24 @@ impl Simulator {
     /// follows. A shard that grows past 2,500 guilds is closed with 4011.
     pub fn grow(&self, guilds: u32) {
         guilds::grow(&self.core, guilds);
+    }
+
+    /// Recommends this number of shards, and closes each later IDENTIFY with 4010 unless it has a multiple of it.
+    pub fn require_multiple_of(&self, total: ShardTotal) {
+        self.core.shard_multiple.store(total.get(), Ordering::Relaxed);
+        self.core.recommended_shards.store(total.get(), Ordering::Relaxed);
+    }
+
+    /// Closes each later IDENTIFY with 4014 if it has one of these intents. Sessions that have them go on.
+    pub fn withdraw_intents(&self, intents: u64) {
+        self.core.disallowed_intents.fetch_or(intents, Ordering::Relaxed);
+    }
+
+    /// Sends no more interactions to the present sessions, even after a RESUME (discord-api-docs #8162).
+    pub fn deafen_sessions(&self) {
+        for shard in self.core.all_shards() {
+            shard.lock().sessions.iter_mut().for_each(|it| it.session.is_deaf = true);
+        }
     }
 
     /// Begins an outage of a guild. [`EventKind::GuildCreate`] ends it.

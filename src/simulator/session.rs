@@ -78,6 +78,8 @@ pub(super) struct SimulatedSession {
     pub transport: SessionTransport,
     pub view: GuildView,
     pub began_ms: u64,
+    /// Whether it gets no interactions.
+    pub is_deaf: bool,
     attachment: Attachment,
     /// In ascending order. Events after `sent` are still to be sent.
     entries: VecDeque<SentDispatch>,
@@ -111,6 +113,7 @@ impl SimulatedSession {
             transport,
             view: GuildView::default(),
             began_ms,
+            is_deaf: false,
             attachment: Attachment::Live { connection },
             entries: VecDeque::new(),
             keep,

@@ -195,6 +195,9 @@ impl ShardState {
         };
         let mut shared: Option<(u64, Arc<str>)> = None;
         for SessionWriter { session, .. } in &mut self.sessions {
+            if session.is_deaf && event.name == "INTERACTION_CREATE" {
+                continue;
+            }
             if event.kind.reaches(session.intents)
                 && let Some(data) = world.arrival_as_seen(event, session.view)
             {
