@@ -20,11 +20,14 @@ use crate::base::model::{Sequence, SessionNumber, Unpoisoned as _};
 /// The largest gateway command in bytes (Gateway docs, "Sending Events").
 pub const COMMAND_BYTES_MAX: usize = 4_096;
 
-/// How many commands may wait for Discord's rate limit of 120 in 60 s: half a minute's worth.
+/// How many commands may wait for Discord's rate limit of 120 in 60 s: half a minute's worth. As many requests may too.
 pub const COMMANDS_WAITING_MAX: usize = 64;
 
 /// How many commands are sent within [`SENT_WITHIN`]. Fewer than 120, because Discord counts heartbeats too.
 const SENT_MAX: usize = 110;
+
+/// Requests wait once this many commands were sent. The rest is kept for voice and presence, which users wait for.
+const REQUESTS_UP_TO: usize = 100;
 
 /// Longer than Discord's minute, because a command that is delayed on its way may arrive together with those of the
 /// next minute.
@@ -99,6 +102,7 @@ impl ReplayRequests {
 #[derive(Clone, Debug)]
 pub struct Commands {
     sender: mpsc::Sender<String>,
+    requests: mpsc::Sender<String>,
     shared: Arc<OutboxState>,
 }
 
@@ -129,8 +133,8 @@ pub enum CommandError {
 impl Commands {
     /// Queues a command, which is JSON.
     ///
-    /// Commands are sent in order, as soon as Discord's limit of 120 in 60 s allows. If the connection ends first, they
-    /// are sent after the RESUME. If the session ends first, they are dropped.
+    /// Commands are sent in order, as soon as Discord's limit of 120 in 60 s allows. Only requests, such as for members,
+    /// let others go first. If the connection ends first, commands are sent after the RESUME. If the session ends first, they are dropped.
     ///
     /// # Errors
     ///
@@ -146,7 +150,8 @@ impl Commands {
         {
             return Err(CommandError::Disconnected);
         }
-        self.sender.try_send(json).map_err(|error| match error {
+        let queue = if is_request(&json) { &self.requests } else { &self.sender };
+        queue.try_send(json).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => CommandError::Full,
             mpsc::error::TrySendError::Closed(_) => CommandError::Disconnected,
         })
@@ -169,15 +174,26 @@ impl Commands {
 
     /// When the last command was sent, or `now` if some are waiting.
     pub(crate) fn last_used(&self, now: Instant) -> Option<Instant> {
-        let is_waiting = self.sender.capacity() < self.sender.max_capacity();
+        let is_waiting =
+            [&self.sender, &self.requests].iter().any(|it| it.capacity() < it.max_capacity());
         if is_waiting { Some(now) } else { *self.shared.last_sent.lock().unpoisoned() }
     }
+}
+
+/// Whether a command asks for members, sounds or channels. Libraries send one for each guild, hundreds at once.
+pub(crate) fn is_request(json: &str) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Command {
+        op: u8,
+    }
+    serde_json::from_str(json).is_ok_and(|Command { op }| matches!(op, 8 | 31 | 43))
 }
 
 /// The receiving end of [`Commands`].
 #[derive(Debug)]
 pub(super) struct Outbox {
     receiver: mpsc::Receiver<String>,
+    requests: mpsc::Receiver<String>,
     /// When the last [`SENT_MAX`] commands were sent.
     sent: VecDeque<Instant>,
     shared: Arc<OutboxState>,
@@ -186,9 +202,11 @@ pub(super) struct Outbox {
 impl Outbox {
     pub(super) fn new() -> (Commands, Self) {
         let (sender, receiver) = mpsc::channel(COMMANDS_WAITING_MAX);
+        let (requests, requested) = mpsc::channel(COMMANDS_WAITING_MAX);
         let shared = Arc::<OutboxState>::default();
         let sent = VecDeque::with_capacity(SENT_MAX);
-        (Commands { sender, shared: Arc::clone(&shared) }, Self { receiver, sent, shared })
+        let commands = Commands { sender, requests, shared: Arc::clone(&shared) };
+        (commands, Self { receiver, requests: requested, sent, shared })
     }
 
     pub(super) fn set_connected(&self, connected: bool) {
@@ -197,24 +215,27 @@ impl Outbox {
 
     /// Waits for a command that may be sent now. Never returns if all senders are gone. Cancel safe.
     pub(super) async fn next(&mut self) -> String {
-        if self.sent.len() == SENT_MAX {
-            sleep_until(self.sent[0] + SENT_WITHIN).await;
-            self.sent.pop_front();
-        }
-        match self.receiver.recv().await {
-            Some(command) => {
-                self.sent.push_back(Instant::now());
-                *self.shared.last_sent.lock().unpoisoned() = Some(Instant::now());
-                command
+        let command = loop {
+            let now = Instant::now();
+            while self.sent.pop_front_if(|at| *at + SENT_WITHIN <= now).is_some() {}
+            let (count, oldest) = (self.sent.len(), self.sent.front().copied().unwrap_or(now));
+            tokio::select! {
+                biased;
+                Some(command) = self.receiver.recv(), if count < SENT_MAX => break command,
+                Some(request) = self.requests.recv(), if count < REQUESTS_UP_TO => break request,
+                () = async { sleep_until(oldest + SENT_WITHIN).await }, if count >= REQUESTS_UP_TO => {}
+                else => std::future::pending::<()>().await,
             }
-            None => std::future::pending().await,
-        }
+        };
+        self.sent.push_back(Instant::now());
+        *self.shared.last_sent.lock().unpoisoned() = Some(Instant::now());
+        command
     }
 
     /// Drops the waiting commands, because their session has ended. Returns how many there were.
     pub(super) fn clear(&mut self) -> usize {
         let mut count = 0;
-        while self.receiver.try_recv().is_ok() {
+        while self.receiver.try_recv().is_ok() || self.requests.try_recv().is_ok() {
             count += 1;
         }
         count
@@ -263,6 +284,23 @@ mod tests {
         assert_eq!(sent[SENT_MAX - 1], Duration::ZERO);
         assert_eq!(sent[SENT_MAX], SENT_WITHIN);
         assert_eq!(sent[2 * SENT_MAX - 1], SENT_WITHIN);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_voice_command_waits_behind_no_request_for_members() {
+        let (commands, mut outbox) = Outbox::new();
+        outbox.set_connected(true);
+        let (began, members, voice) = (Instant::now(), r#"{"op":8}"#, r#"{"d":{},"op":4}"#);
+        for _ in 0..REQUESTS_UP_TO {
+            commands.try_send(members.into()).unwrap();
+            outbox.next().await;
+        }
+        while commands.try_send(members.into()).is_ok() {}
+
+        commands.try_send(voice.into()).unwrap();
+
+        assert_eq!((&*outbox.next().await, began.elapsed()), (voice, Duration::ZERO));
+        assert_eq!((&*outbox.next().await, began.elapsed()), (members, SENT_WITHIN));
     }
 
     #[tokio::test]

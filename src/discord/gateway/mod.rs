@@ -70,6 +70,7 @@ mod turns;
 mod twin;
 
 pub(crate) use clock::DiscordClock;
+pub(crate) use control::is_request;
 pub use control::{
     COMMAND_BYTES_MAX, COMMANDS_WAITING_MAX, CommandError, Commands, ReplayRequests,
 };

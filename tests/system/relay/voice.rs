@@ -28,6 +28,23 @@ pub(super) async fn join(process: &Process, guilds: &[GuildId]) {
     process.until("the servers", |got| got.count("VOICE_SERVER_UPDATE") == guilds.len()).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_begins_while_hundreds_of_requests_for_members_wait() {
+    on_both_ports(async |port| {
+        let discord = harness::discord::small_bot(1, 0.0);
+        let nodes = Nodes::start_with(discord, 1, &[harness::nodes::PATIENT]).await;
+        let (process, guild) = (Process::start(port.of(&nodes), [0, 1]).await, guilds(&nodes)[0]);
+        let ask = json!({ "guild_id": guild.to_string(), "user_ids": "7", "presences": true });
+        (0..500).for_each(|_| process.say(&json!({ "op": 8, "d": ask })));
+        process.until("the first answers", |got| got.count("GUILD_MEMBERS_CHUNK") >= 90).await;
+
+        join(&process, &[guild]).await;
+
+        assert!(process.count("GUILD_MEMBERS_CHUNK") <= 100, "within the same minute");
+    })
+    .await;
+}
+
 /// One guild of each shard.
 pub(super) fn guilds(nodes: &Nodes) -> Vec<GuildId> {
     nodes.shards.shards().map(|shard| nodes.discord.guild_ids(shard, nodes.shards)[0]).collect()

@@ -6,18 +6,20 @@ use serde_json::Value;
 
 use crate::base::log::{debug, warn};
 use crate::base::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
-use crate::discord::gateway::CommandError;
+use crate::discord::gateway::{CommandError, is_request};
 use crate::ports::proxy::connection::bot_payload::Command;
 use crate::ports::proxy::session::presence::{is_empty, presence_command};
 use crate::shards::agent::ShardRegistry;
 
-/// The most commands that wait because their shards' queues are full. A library sends at most 120 a minute.
+/// The most commands that wait because their shards' queues are full. A library sends at most 120 a minute. As many
+/// requests may wait too.
 const WAITING_MAX: usize = 256;
 
 /// Commands that have not been sent to Discord yet.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
-    waiting: VecDeque<(ShardId, String)>,
+    /// Each with its shard, and whether it is a request. Other commands do not wait behind requests.
+    waiting: VecDeque<((ShardId, bool), String)>,
     /// The shards in which the process sets the presence. `None` while another process has them.
     pub(super) share: Option<ShardShare>,
     /// The bot's presence, and the sessions to which it was sent.
@@ -32,8 +34,10 @@ impl Outgoing {
             return self.show(presence);
         }
         for (shard, frame) in command.by_shard(total) {
-            if self.waiting.len() < WAITING_MAX {
-                self.waiting.push_back((shard, frame));
+            let is_request = is_request(&frame);
+            if self.waiting.iter().filter(|(queue, _)| queue.1 == is_request).count() < WAITING_MAX
+            {
+                self.waiting.push_back(((shard, is_request), frame));
             } else {
                 warn!(shard = shard.0, "a gateway command was dropped: 256 are already waiting");
             }
@@ -63,11 +67,12 @@ impl Outgoing {
     /// Sends the commands for which there is room. Returns whether others are left.
     pub(super) fn send(&mut self, registry: &ShardRegistry) -> bool {
         let mut full = BTreeSet::new();
-        self.waiting.retain(|(shard, frame)| {
-            if full.contains(shard) {
+        self.waiting.retain(|(queue, frame)| {
+            let shard = queue.0;
+            if full.contains(queue) {
                 return true;
             }
-            let sent = match registry.commands(*shard) {
+            let sent = match registry.commands(shard) {
                 Some(commands) => commands.try_send(frame.clone()),
                 None => {
                     debug!(
@@ -87,7 +92,7 @@ impl Outgoing {
                     false
                 }
                 Err(CommandError::Full | CommandError::Disconnected) => {
-                    full.insert(*shard);
+                    full.insert(*queue);
                     true
                 }
             }

@@ -2,9 +2,11 @@
 
 use std::{
     collections::BTreeMap,
+    pin::pin,
     sync::{Arc, Mutex},
 };
 
+use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,7 +39,12 @@ pub(super) struct CommandQueues {
     queues: Arc<Mutex<BTreeMap<ShardId, CommandQueue>>>,
 }
 
-type CommandQueue = mpsc::Sender<(CommandTarget, String)>;
+/// Voice and presence have a queue of their own, so that they wait behind no request for members.
+#[derive(Debug)]
+struct CommandQueue {
+    prompt: mpsc::Sender<(CommandTarget, String)>,
+    requests: mpsc::Sender<(CommandTarget, String)>,
+}
 
 /// Answers a process's requests for members from the owners' guild copies, one after the other.
 #[derive(Debug)]
@@ -69,19 +76,38 @@ impl CommandQueues {
             CommandTarget::Shard(key) => key.number(),
         };
         let mut queues = self.queues.lock().unpoisoned();
-        let queue = queues.entry(shard).or_insert_with(|| {
-            let (queue, mut frames) = mpsc::channel::<(CommandTarget, String)>(WAITING_MAX);
-            let relay = self.relay.clone();
-            self.relay.spawn(async move {
-                while let Some((target, frame)) = frames.recv().await {
-                    relay.command(target, &frame).await;
-                }
-            });
-            queue
-        });
+        let both = queues.entry(shard).or_insert_with(|| CommandQueue::spawn(&self.relay));
+        let is_request = matches!(target, CommandTarget::Guild(_));
+        let queue = if is_request { &both.requests } else { &both.prompt };
         if queue.try_send((target, frame)).is_err() {
             count_dropped_command(shard, "4,096 commands are already waiting");
         }
+    }
+}
+
+impl CommandQueue {
+    fn spawn(relay: &Relay) -> Self {
+        let (prompt, mut frames) = mpsc::channel::<(CommandTarget, String)>(WAITING_MAX);
+        let (requests, mut requested) = mpsc::channel::<(CommandTarget, String)>(WAITING_MAX);
+        let own = relay.clone();
+        relay.spawn(async move {
+            // The stream keeps a request that waits for the rate limit, while other commands pass it.
+            let relay = own.clone();
+            let requested = stream::poll_fn(move |cx| requested.poll_recv(cx));
+            let mut sent = pin!(requested.then(move |(target, frame)| {
+                let relay = relay.clone();
+                async move { relay.command(target, &frame).await }
+            }));
+            loop {
+                tokio::select! {
+                    biased;
+                    Some((target, frame)) = frames.recv() => own.command(target, &frame).await,
+                    Some(()) = sent.next() => {}
+                    else => break,
+                }
+            }
+        });
+        Self { prompt, requests }
     }
 }
 
