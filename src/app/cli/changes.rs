@@ -111,9 +111,14 @@ Use this if the handlers of a shard hang. They get 8 s to finish. Then the shard
 reconnects and resumes its session. Events since the oldest one that was still
 being handled are delivered again, marked as redelivered.
 
+With --new-session, the shard ends its session and identifies anew instead. Its
+voice calls end, and events are missing until it has identified. This is refused
+if too few of today's identifies are left.
+
 Examples:
-  apolo respawn 3        shard 3, on any node
-  apolo respawn --all    all shards of all nodes")]
+  apolo respawn 3                      shard 3, on any node
+  apolo respawn --all                  all shards of all nodes
+  apolo respawn --all --new-session    if Discord sends no more commands")]
 pub(super) struct RespawnArguments {
     /// Number of the shard
     #[arg(required_unless_present = "all", conflicts_with = "all")]
@@ -121,13 +126,16 @@ pub(super) struct RespawnArguments {
     /// Respawn all shards
     #[arg(long)]
     all: bool,
+    /// Begin a new session at Discord, instead of resuming
+    #[arg(long)]
+    new_session: bool,
     #[command(flatten)]
     flags: ClientFlags,
 }
 
 pub(super) async fn respawn(arguments: RespawnArguments) -> Result<(), CommandFailure> {
     let shard = arguments.shard.map(|shard| shard.to_string());
-    let mut path = vec!["respawn"];
+    let mut path = vec![if arguments.new_session { "new-session" } else { "respawn" }];
     path.extend(shard.as_deref());
     change(arguments.flags, &path).await
 }

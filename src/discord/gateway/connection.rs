@@ -59,6 +59,8 @@ pub(super) enum ConnectionOutcome {
     Ended(EndedConnection),
     /// The bot asked for earlier events again.
     Asked(ResumeFrom),
+    /// An operator asked for a new session.
+    Abandoned,
     /// The node is stopping the shard, or the queue has no reader any more.
     Stopped,
 }
@@ -127,6 +129,7 @@ enum ConnectionEvent {
     Fenced,
     Drain,
     Asked(ResumeFrom),
+    Abandon,
     Leave(Result<Permit, PermitError>),
     CaughtUp,
     Room,
@@ -198,8 +201,8 @@ impl<'a> GatewayConnection<'a> {
             && !around.stop.is_fenced()
             && !around.stop.is_paused()
         {
-            let is_last =
-                around.stop.ends_session() && matches!(outcome, ConnectionOutcome::Stopped);
+            let is_last = matches!(outcome, ConnectionOutcome::Abandoned)
+                || around.stop.ends_session() && matches!(outcome, ConnectionOutcome::Stopped);
             self.link.close(wait, is_last).await;
         }
         (outcome, lived)
@@ -258,6 +261,9 @@ impl<'a> GatewayConnection<'a> {
                 ConnectionEvent::Asked(request) => {
                     return (ConnectionOutcome::Asked(request), Some(Duration::ZERO));
                 }
+                ConnectionEvent::Abandon if self.core.session.is_some() => {
+                    return (ConnectionOutcome::Abandoned, Some(self.timers.close));
+                }
                 ConnectionEvent::CaughtUp => {
                     let end = EndedConnection::new(Cause::Own, "the handlers have caught up");
                     return (ConnectionOutcome::Ended(end), Some(Duration::ZERO));
@@ -281,7 +287,9 @@ impl<'a> GatewayConnection<'a> {
                     self.has_unsent = true;
                     self.link.send(if json == HEARTBEAT { self.core.heartbeat() } else { json });
                 }
-                ConnectionEvent::Room | ConnectionEvent::Pumped(Pumped::Changed) => {}
+                ConnectionEvent::Abandon
+                | ConnectionEvent::Room
+                | ConnectionEvent::Pumped(Pumped::Changed) => {}
             }
         }
     }
@@ -317,6 +325,7 @@ impl<'a> GatewayConnection<'a> {
             () = around.stop.fenced() => ConnectionEvent::Fenced,
             () = around.stop.drained() => ConnectionEvent::Drain,
             request = around.control.asked() => ConnectionEvent::Asked(request),
+            () = around.control.ending() => ConnectionEvent::Abandon,
             leave = around.stop.outside_pause(granted(waiting)), if awaits_permit => ConnectionEvent::Leave(leave),
             () = around.stop.outside_pause(feed.low()), if behind => ConnectionEvent::CaughtUp,
             () = feed.low(), if pause.is_some() => ConnectionEvent::Room,

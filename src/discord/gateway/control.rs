@@ -1,4 +1,4 @@
-//! What other parts of the node may ask of a running supervisor: to replay events, and to send gateway commands.
+//! What other parts of the node may ask of a running supervisor: to replay events, to end its session, and to send gateway commands.
 
 use std::{
     collections::VecDeque,
@@ -44,6 +44,7 @@ pub struct ReplayRequests(Arc<CommandSlot>);
 struct CommandSlot {
     request: Mutex<Option<ResumeFrom>>,
     asked: Notify,
+    ending: Notify,
 }
 
 /// A request to go back in a session.
@@ -80,6 +81,16 @@ impl ReplayRequests {
         *slot = Some(ResumeFrom { session, after, undecodable });
         drop(slot);
         self.0.asked.notify_one();
+    }
+
+    /// Ends the session, so that the shard identifies anew. Does nothing if the shard has none.
+    pub(crate) fn end_session(&self) {
+        self.0.ending.notify_one();
+    }
+
+    /// Waits for [`Self::end_session`]. Cancel safe.
+    pub(super) async fn ending(&self) {
+        self.0.ending.notified().await;
     }
 
     /// Waits for a request and takes it. Cancel safe.

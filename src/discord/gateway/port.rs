@@ -86,7 +86,7 @@ pub enum Oddity {
 pub enum LostReason {
     /// Op 9 with `d: false`: the RESUME came too late, or Discord's buffer no longer reaches back to the sequence.
     InvalidSession,
-    /// A close code that ends the session: 4003, 4007 or 4009.
+    /// A close code that ends the session, such as 4009, or the 1000 of `apolo respawn --new-session`.
     Closed(u16),
 }
 

@@ -18,7 +18,7 @@ use super::{
     link::GatewayLink,
     numbering,
     options::GatewayOptions,
-    port::{ConnectionPhase, ConnectionStatus, Exit, Permits},
+    port::{ConnectionPhase, ConnectionStatus, Exit, LostReason, Permits},
     reconnect::{
         Cause, ConnectionAttempt, LostConnection, ReconnectPolicy, ReconnectStep, ResumeUrl,
     },
@@ -227,6 +227,13 @@ impl Supervisor {
                 self.core.disconnect("the bot asked for earlier events again");
                 self.core.rewind(request);
                 EndedConnection::new(Cause::Own, "the bot asked for earlier events again")
+            }
+            ConnectionOutcome::Abandoned => {
+                let reason = "an operator asked for a new session";
+                self.core.disconnect(reason);
+                self.core.lose_session(LostReason::Closed(1000));
+                self.outbox.clear();
+                EndedConnection::new(Cause::Own, reason)
             }
             ConnectionOutcome::Stopped => {
                 self.core.disconnect("stopped");

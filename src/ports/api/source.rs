@@ -144,6 +144,11 @@ pub enum ChangeRequest {
         /// The shard. By default, all shards.
         shard: Option<ShardId>,
     },
+    /// Ends the sessions of shards, which then identify anew.
+    NewSession {
+        /// The shard. By default, all shards.
+        shard: Option<ShardId>,
+    },
     /// Removes a node that is lost for good.
     Remove {
         /// The node's name or id.

@@ -33,6 +33,7 @@ const INDEX: &str = "apolo (a browser shows the dashboard here)
 /api/v1/drain/NODE    POST: hand off a node's shards, and give it none; /api/v1/undrain/NODE ends that
 /api/v1/move/SHARD/NODE  POST: move a shard to a node
 /api/v1/respawn[/SHARD]  POST: restart the connection and the handlers of a shard, or of all
+/api/v1/new-session[/SHARD]  POST: end the session of a shard, or of all, and identify anew
 /api/v1/reshard       POST: change the shards while the bot runs; also /api/v1/reshard/abort and /end-calls
 /api/v1/deploy        POST: replace the bot's copies one by one
 /api/v1/transfer-leader[/NODE]  POST: make another node the leader

@@ -76,6 +76,8 @@ pub(super) fn router(
         .route("/api/v1/undrain/{node}", post(undrain))
         .route("/api/v1/respawn", post(respawn_all))
         .route("/api/v1/respawn/{shard}", post(respawn))
+        .route("/api/v1/new-session", post(new_sessions))
+        .route("/api/v1/new-session/{shard}", post(new_session))
         .route("/api/v1/move/{shard}/{node}", post(move_shard))
         .route("/api/v1/remove/{node}", post(remove))
         .route("/api/v1/deploy", post(deploy))
@@ -189,6 +191,14 @@ async fn respawn(Path(shard): Path<u32>, asked: CallerContext) -> Response {
 
 async fn respawn_all(asked: CallerContext) -> Response {
     change(ChangeRequest::Respawn { shard: None }, asked).await
+}
+
+async fn new_session(Path(shard): Path<u32>, asked: CallerContext) -> Response {
+    change(ChangeRequest::NewSession { shard: Some(ShardId(shard)) }, asked).await
+}
+
+async fn new_sessions(asked: CallerContext) -> Response {
+    change(ChangeRequest::NewSession { shard: None }, asked).await
 }
 
 async fn remove(Path(node): Path<String>, asked: CallerContext) -> Response {

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::deliver::progress::Progress;
 use super::tap::ShardTap;
 use crate::base::model::{Epoch, Sequence, ShardId, Unpoisoned as _};
-use crate::discord::gateway::{Commands, ConnectionStatus, ReceivedSequence};
+use crate::discord::gateway::{Commands, ConnectionStatus, ReceivedSequence, ReplayRequests};
 use crate::discord::guilds::GuildReader;
 
 /// The shards of this node. Clones share the same list.
@@ -30,6 +30,7 @@ pub(crate) struct RegisteredShard {
     pub(crate) guilds: GuildReader,
     /// Stops the shard. The agent then starts it again if the node still owns it.
     pub(super) stop: CancellationToken,
+    pub(super) control: ReplayRequests,
     /// How often it reconnected in the last ten minutes, if that is too often.
     pub(super) connects_of_late: Option<usize>,
     /// Whether a fatal close code has stopped it. It is still listed, but does not run.
@@ -103,6 +104,13 @@ impl ShardRegistry {
         let entries = self.0.lock().unpoisoned();
         let runs = entries.get(&shard).filter(|entry| !entry.halted && !entry.stop.is_cancelled());
         runs.map(|entry| entry.stop.cancel()).is_some()
+    }
+
+    /// Ends the session of a shard that runs here, so that it identifies anew. Returns false as [`Self::respawn`] does.
+    pub(crate) fn end_session(&self, shard: ShardId) -> bool {
+        let end =
+            |it: &RegisteredShard| (!it.stop.is_cancelled()).then(|| it.control.end_session());
+        self.with_live(shard, end).flatten().is_some()
     }
 
     /// The epoch under which the shard with this key runs here, in either set.

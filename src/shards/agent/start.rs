@@ -19,7 +19,7 @@ use super::{
 use crate::base::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
 use crate::consensus::lease::Fence;
 use crate::consensus::state::{ClusterConfig, Shard, State};
-use crate::discord::gateway::{self, Commands, Intents, ResumePoint, Supervisor};
+use crate::discord::gateway::{self, Commands, Intents, ReplayRequests, ResumePoint, Supervisor};
 use crate::discord::guilds::{GuildCopy, GuildReader};
 use crate::shards::backlog::BacklogFeed;
 use crate::shards::bot::{ClosureBot, DynBot, ShardContext};
@@ -84,7 +84,7 @@ impl Agent {
             role,
         };
         running.follow_resharding(state, shard);
-        self.options.registry.put(shard, registered(&running));
+        self.options.registry.put(shard, registered(&running, handles.control));
         self.running.insert(shard, running);
         let connection =
             shard::ShardConnection { supervisor, feed: handles.feed, begun: handles.begun };
@@ -185,7 +185,7 @@ impl Agent {
     }
 }
 
-fn registered(running: &RunningShard) -> RegisteredShard {
+fn registered(running: &RunningShard, control: ReplayRequests) -> RegisteredShard {
     RegisteredShard {
         epoch: running.epoch,
         key: running.key,
@@ -196,6 +196,7 @@ fn registered(running: &RunningShard) -> RegisteredShard {
         commands: running.shared.commands.clone(),
         guilds: running.shared.guilds.clone(),
         stop: running.stop.clone(),
+        control,
         connects_of_late: None,
         halted: false,
     }

@@ -12,6 +12,7 @@ mod lapses;
 mod long_absence;
 mod lookup;
 mod moves;
+mod new_sessions;
 mod reshard;
 mod rest;
 mod routes;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::join_all;
 
-use super::peer_status::PeerStatus;
+use super::{peer_status::PeerStatus, reshard::identifies_left};
 use crate::base::model::{NodeId, ShardId};
 use crate::consensus::raft::{ProposeError, RaftHandle};
 use crate::consensus::state::{Command, NodePresence, NodeRecord, Outcome, ShardMove, State};
@@ -24,7 +24,7 @@ pub(in crate::app::node) async fn change(
         ChangeRequest::Move { shard, to } => hand_off(&state, shard, &to)?,
         ChangeRequest::Remove { node } => return remove(raft, &state, admin, &node).await,
         ChangeRequest::Deploy => return super::copies::deploy(raft).await,
-        ChangeRequest::Leave | ChangeRequest::Respawn { .. } => {
+        ChangeRequest::Leave | ChangeRequest::Respawn { .. } | ChangeRequest::NewSession { .. } => {
             return Err("this is not for the log".to_owned());
         }
         ChangeRequest::TransferLeader { to } => return transfer_leader(&state, admin, to).await,
@@ -168,6 +168,7 @@ pub(in crate::app::node) async fn respawn(
     registry: &ShardRegistry,
     peer_status: &PeerStatus,
     wanted: Option<ShardId>,
+    new_session: bool,
 ) -> Result<ChangeResult, String> {
     let total = state.shards().len();
     if let Some(shard) = wanted.filter(|shard| !state.shards().contains_key(shard)) {
@@ -185,12 +186,20 @@ pub(in crate::app::node) async fn respawn(
             "no node owns a shard to restart at the moment; the leader will assign it".to_owned()
         );
     }
+    if new_session {
+        // A session that has ended stays ended, even if no identify is granted.
+        let has_session = |id: &&ShardId| state.shards()[*id].session().is_some();
+        let needed = owners.values().flatten().filter(has_session).count();
+        identifies_left(&state, needed as u32, false)?;
+    }
+    let respawn =
+        |shard| if new_session { registry.end_session(shard) } else { registry.respawn(shard) };
     let asked = owners.iter().map(async |(node, shards)| {
         if *node == me {
-            let count = shards.iter().filter(|shard| registry.respawn(**shard)).count();
+            let count = shards.iter().filter(|shard| respawn(**shard)).count();
             return (node, Some(u32::try_from(count).unwrap_or(u32::MAX)));
         }
-        (node, peer_status.respawn(*node, shards.clone()).await)
+        (node, peer_status.respawn(*node, shards.clone(), new_session).await)
     });
     let answers = join_all(asked).await;
     let name = |node| state.nodes().get(node).map_or_else(String::new, |node| node.name.clone());
@@ -202,7 +211,7 @@ pub(in crate::app::node) async fn respawn(
             Err("there is nothing to restart, or it is restarting already: see `apolo shards`"
                 .to_owned())
         }
-        (_, []) => Ok(ChangeResult { done: done(count, wanted) }),
+        (_, []) => Ok(ChangeResult { done: done(count, wanted, new_session) }),
         (_, silent) => Err(format!(
             "{count} shards are being restarted; no answer came from {}: try again, or see `apolo status`",
             silent.join(", ")
@@ -210,8 +219,12 @@ pub(in crate::app::node) async fn respawn(
     }
 }
 
-fn done(count: u32, wanted: Option<ShardId>) -> String {
+fn done(count: u32, wanted: Option<ShardId>, new_session: bool) -> String {
     match wanted {
+        Some(shard) if new_session => {
+            format!("shard {shard} ends its session, and identifies anew")
+        }
+        None if new_session => format!("{count} shards end their sessions, and identify anew"),
         Some(shard) => format!("shard {shard} is being restarted, and resumes its session"),
         None => format!("{count} shards are being restarted, and resume their sessions"),
     }

@@ -62,6 +62,8 @@ enum StatusRequest {
     Backlogs(ShardTotal),
     /// Asks for the bot's output after a line's id. Older nodes refuse this.
     Logs { after: u64, bot_shard: Option<u32> },
+    /// Asks the node to end the sessions of these shards, if it runs them. Older nodes refuse this.
+    EndSessions(Vec<ShardId>),
 }
 
 /// The answer to a request.
@@ -234,8 +236,14 @@ impl PeerStatus {
         &self,
         node: NodeId,
         shards: Vec<ShardId>,
+        new_session: bool,
     ) -> Option<u32> {
-        match self.request(node, &StatusRequest::Respawn(shards), ORDER_WITHIN).await? {
+        let ask = if new_session {
+            StatusRequest::EndSessions(shards)
+        } else {
+            StatusRequest::Respawn(shards)
+        };
+        match self.request(node, &ask, ORDER_WITHIN).await? {
             StatusAnswer::Respawned(count) => Some(count),
             _ => None,
         }
@@ -301,6 +309,10 @@ pub(in crate::app::node) fn serve(
         StatusRequest::Backlogs(total) => StatusAnswer::Backlogs(gateway.backlogs(total)),
         StatusRequest::Logs { after, bot_shard } => {
             StatusAnswer::Logs(output.page(after, bot_shard))
+        }
+        StatusRequest::EndSessions(shards) => {
+            let count = shards.iter().filter(|shard| registry.end_session(**shard)).count();
+            StatusAnswer::Respawned(u32::try_from(count).unwrap_or(u32::MAX))
         }
         StatusRequest::Respawn(shards) => {
             let count = shards.iter().filter(|shard| registry.respawn(**shard)).count();

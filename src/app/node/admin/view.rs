@@ -256,9 +256,11 @@ impl Source for NodeView {
 
 impl Operations for NodeView {
     fn change(&self, change: ChangeRequest) -> BoxFuture<'_, Result<ChangeResult, String>> {
-        if let ChangeRequest::Respawn { shard } = change {
+        if let ChangeRequest::Respawn { shard } | ChangeRequest::NewSession { shard } = change {
+            let is_new = matches!(change, ChangeRequest::NewSession { .. });
             let (state, registry) = (self.state(), &self.registry);
-            return changes::respawn(state, self.me, registry, &self.peer_status, shard).boxed();
+            return changes::respawn(state, self.me, registry, &self.peer_status, shard, is_new)
+                .boxed();
         }
         if change != ChangeRequest::Leave {
             return changes::change(&self.raft, &self.admin, change).boxed();

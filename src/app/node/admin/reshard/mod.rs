@@ -15,6 +15,7 @@ use crate::ports::api::{
     ReshardStage, ReshardView, SideSetView, SideShardRow,
 };
 use crate::shards::reshard::Resharder;
+pub(super) use plan::identifies_left;
 
 impl Resharder {
     /// Plans a resharding, and begins it unless the request is a dry run. Repeating a request changes nothing.

@@ -109,7 +109,12 @@ fn check_total(state: &State, total: ShardTotal) -> Result<(), String> {
     Ok(())
 }
 
-fn identifies_left(state: &State, needed: u32, replaces: bool) -> Result<u32, String> {
+/// How many identifies are left today. An error if fewer than `needed` can be spent.
+pub(in crate::app::node) fn identifies_left(
+    state: &State,
+    needed: u32,
+    replaces: bool,
+) -> Result<u32, String> {
     let ledger = state.ledger();
     if state.has_outgrown_shards() && !replaces {
         return Err("a shard has too many guilds: choose more shards, or below data format 10, restart with --new-sessions and run `apolo unhalt`".to_owned());
