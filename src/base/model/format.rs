@@ -53,6 +53,8 @@ impl Format {
     pub(crate) const MOVING_CHANNELS: Self = Self(11);
     /// The first format in which hosts say what they know about the bot, and can keep it from moving.
     pub(crate) const HOST_FINDINGS: Self = Self(11);
+    /// The first format in which the shards are replaced after close code 4010.
+    pub(crate) const REFUSED_TOTALS: Self = Self(11);
 }
 
 impl Default for Format {

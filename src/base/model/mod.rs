@@ -52,6 +52,7 @@ pub use secret::Token;
 pub use session::{Checkpoint, Sequence, Session, SessionId, SessionNumber};
 #[doc(hidden)]
 pub use shard_set::ShardSet;
+pub(crate) use sharding::likely_multiple;
 pub use sharding::{
     DISCORD_GUILDS_PER_SHARD_MAX, GUILDS_PER_SHARD_DEFAULT, LARGE_BOT_GUILDS, SHARDS_MAX, ShardId,
     ShardTotal, ShardTotalError, recommended_total, shard_count, shard_for_guild, shard_multiple,

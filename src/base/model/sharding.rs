@@ -119,6 +119,11 @@ pub const fn shard_multiple(guilds: u64, recommended: ShardTotal, max_concurrenc
     if is_large && recommended.get().is_multiple_of(max_concurrency) { max_concurrency } else { 1 }
 }
 
+/// The multiple for a total that apolo chooses later. Discord may require it of a bot that is not large yet.
+pub(crate) const fn likely_multiple(recommended: ShardTotal, max_concurrency: u32) -> u32 {
+    shard_multiple(u64::MAX, recommended, max_concurrency)
+}
+
 /// The shard that a guild belongs to: `(guild_id >> 22) % num_shards` (Gateway docs, "Sharding").
 ///
 /// ```

@@ -153,7 +153,7 @@ impl FatalClose {
                 "Discord refused the token: put the bot's current token into DISCORD_TOKEN, start every node again, then run `apolo unhalt`."
             }
             4010 => {
-                "Discord refused the number of shards: set --total-shards to the one that `apolo doctor` names, start every node again with --new-sessions, then run `apolo unhalt`."
+                "Discord refused the number of shards: unless apolo changes it by itself, run `apolo reshard N` with the one that `apolo doctor` names, which needs no `apolo unhalt`."
             }
             4011 => {
                 "A shard would see more than 2,500 guilds: unless apolo adds shards by itself, run `apolo reshard N` with more, which needs no `apolo unhalt`."

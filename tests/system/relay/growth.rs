@@ -110,6 +110,28 @@ async fn after_4011_a_fixed_total_waits_for_the_command_and_the_bot_keeps_its_se
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn after_4010_the_bot_gets_the_multiple_that_discord_requires() {
+    let trial = async |is_automatic: bool| {
+        let flag = if is_automatic { "--auto-reshard=on" } else { "--auto-reshard=off" };
+        let mut nodes = Nodes::start_with(discord(2, 40), 1, &[PATIENT, flag]).await;
+        let process = Process::start(nodes.gateway(0), [0, 1]).await;
+
+        nodes.discord.require_multiple_of(ShardTotal::new(16).unwrap());
+        let fault = Fault::Close { code: Some(4009), when: When::Now };
+        nodes.discord.inject(Injection::from(fault).on([0])).unwrap();
+        if !is_automatic {
+            is_blocked_by(&nodes, "--auto-reshard off").await;
+            nodes.change_total(0, 16).await;
+        }
+
+        has_shards(&mut nodes, 16).await;
+        is_served(&nodes, &process).await;
+        assert_eq!(nodes.discord.truth().identifies_refused, 1);
+    };
+    tokio::join!(trial(true), trial(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "loads thousands of guilds several times"]
 async fn a_bot_that_outgrows_its_shard_while_running_or_stopped_gets_all_its_guilds() {
     for is_stopped in [false, true] {

@@ -216,7 +216,7 @@ impl DiscordApi {
         }
     }
 
-    /// Waits before the next request. Close code 4011 ends the wait, because the recommendation is outdated then.
+    /// Waits before the next request. Close codes 4010 and 4011 end the wait, because the recommendation is outdated then.
     async fn wait(&self, pause: Duration, raft: &RaftHandle) {
         let mut states = raft.cluster_states();
         let outgrown = async {

@@ -205,7 +205,7 @@ impl State {
     /// Nothing can be compared with a closed shard. To the nodes this looks like a switch, after which every session is lost.
     fn replace(&mut self, from: ClusterConfig, to: ClusterConfig) -> Option<()> {
         let fits = self.cluster_config == Some(from) && to.application == from.application;
-        (fits && to.total > from.total && self.has_outgrown_shards()).then_some(())?;
+        (fits && self.is_mended_by(to.total)).then_some(())?;
         self.reshard(from.total, to);
         self.shards.values_mut().for_each(|shard| *shard = Shard::default());
         self.ledger.unhalt();

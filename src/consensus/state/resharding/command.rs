@@ -40,7 +40,7 @@ pub enum ReshardCommand {
     /// deploy, the bot's old process handles events that overtake others.
     Skip(ShardId, Epoch, SessionNumber, Vec<Sequence>),
     /// Replaces the live set at once by shards without sessions, and ends the halt, after Discord has closed a shard for
-    /// having too many guilds. Not read below data format 10.
+    /// having too many guilds or a wrong total. Not read below data format 10.
     Replace {
         /// The configuration that Discord has refused.
         from: ClusterConfig,

@@ -26,8 +26,8 @@ pub use skipped::SkippedEvents;
 
 use super::{ClusterConfig, Shard, State, shared::CopyOnWrite};
 use crate::base::model::{
-    GuildId, LogIndex, NodeId, SessionId, SessionNumber, ShardId, ShardSet, UnixMillis,
-    shard_for_guild,
+    Format, GuildId, LogIndex, NodeId, SessionId, SessionNumber, ShardId, ShardSet, ShardTotal,
+    UnixMillis, shard_for_guild,
 };
 
 /// What the cluster knows about its reshardings.
@@ -116,10 +116,24 @@ impl State {
         &self.resharding
     }
 
-    /// Whether identifies are halted because a shard has too many guilds.
+    /// Whether identifies are halted because a shard has too many guilds, or the bot needs another number of shards.
     #[must_use]
     pub fn has_outgrown_shards(&self) -> bool {
-        self.ledger.halted().is_some_and(|halt| halt.code == 4011)
+        self.ledger.halted().is_some_and(|halt| halt.code == 4011) || self.has_refused_total()
+    }
+
+    /// Whether Discord has closed a shard with 4010, and another total may replace the shards.
+    pub(crate) fn has_refused_total(&self) -> bool {
+        self.format >= Format::REFUSED_TOTALS
+            && self.ledger.halted().is_some_and(|halt| halt.code == 4010)
+    }
+
+    /// Whether shards with this total may end a halt. After 4010, fewer shards may do too.
+    pub(crate) fn is_mended_by(&self, total: ShardTotal) -> bool {
+        self.cluster_config.is_some_and(|it| {
+            total > it.total && self.has_outgrown_shards()
+                || total < it.total && self.has_refused_total()
+        })
     }
 
     /// A shard of either set.

@@ -145,6 +145,22 @@ fn only_shards_that_have_too_many_guilds_are_replaced_and_only_once() {
 }
 
 #[test]
+fn after_4010_more_or_fewer_shards_replace_the_old_ones_once_all_members_agree() {
+    for total in [1, 16] {
+        let replace =
+            || ReshardCommand::Replace { from: cluster_config(2), to: cluster_config(total) };
+        let mut log = Log::with_side_set();
+        log.ok(Command::RaiseFormat(Format::AUTO_RESHARDING));
+        log.ok(Command::Halt { code: 4010, shard: ShardId(1) });
+        assert_eq!(log.reshard(replace()), Outcome::Stale);
+
+        log.ok(Command::RaiseFormat(Format::REFUSED_TOTALS));
+
+        assert_eq!((log.reshard(replace()), log.state.ledger().halted()), (Outcome::Applied, None));
+    }
+}
+
+#[test]
 fn a_switch_is_stale_after_anything_has_ended_its_pause() {
     let ends: [fn(&mut Log); 5] = [
         |log| log.ok(Command::Resharding(ReshardCommand::CancelPause(LogIndex(log.index)))),

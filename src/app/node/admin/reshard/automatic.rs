@@ -91,8 +91,11 @@ impl AutoResharder {
         };
 
         // 2. Ask as an operator would.
-        let total =
-            next_total(state).ok_or("the bot has far more shards than Discord recommends")?;
+        let total = next_total(state).ok_or(if state.has_refused_total() {
+            "Discord refuses a number of shards that fits its own recommendation"
+        } else {
+            "the bot has far more shards than Discord recommends"
+        })?;
         let request = ReshardRequest {
             total: Some(total),
             timeout_ms: Some(connect_ms(state, total.get()) + COMPARED_WITHIN_MS),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::base::model::{
-    GuildId, ShardSet, ShardTotal, shard_count, shard_for_guild, shard_multiple,
+    GuildId, ShardSet, ShardTotal, likely_multiple, shard_count, shard_for_guild,
 };
 use crate::consensus::state::State;
 
@@ -30,7 +30,7 @@ pub(super) enum Shortage {
     /// Discord recommends more, but no shard is nearly full.
     Foreseen,
     NearlyFull,
-    /// Discord has closed a shard with 4011.
+    /// Discord has closed a shard with 4010 or 4011.
     Closed,
 }
 
@@ -50,13 +50,29 @@ impl Shortage {
 pub(super) fn next_total(state: &State) -> Option<ShardTotal> {
     let live = state.guild_counts().iter().filter(|(id, _)| !id.is_side());
     let guilds: Vec<_> = live.flat_map(|(_, counts)| counts.guilds()).map(|it| it.guild).collect();
-    let gateway = state.gateway()?;
-    choose(
-        state.cluster_config()?.total,
-        &guilds,
-        gateway.recommended,
-        gateway.limits.max_concurrency,
-    )
+    let (gateway, present) = (state.gateway()?, state.cluster_config()?.total);
+    if state.has_refused_total() {
+        return after_refusal(present, &guilds, gateway.recommended);
+    }
+    choose(present, &guilds, gateway.recommended, gateway.limits.max_concurrency)
+}
+
+/// Every multiple of the recommendation suits Discord. If it has refused one, guessing would only spend identifies.
+fn after_refusal(
+    present: ShardTotal,
+    guilds: &[GuildId],
+    recommended: ShardTotal,
+) -> Option<ShardTotal> {
+    (!present.get().is_multiple_of(recommended.get())).then_some(())?;
+    first_with_room((1..=EXCESS_MAX).map(|times| times * recommended.get()), guilds)
+}
+
+fn first_with_room(totals: impl Iterator<Item = u32>, guilds: &[GuildId]) -> Option<ShardTotal> {
+    totals.filter_map(|total| ShardTotal::new(total).ok()).find(|total| {
+        let mut sizes = vec![0; total.get() as usize];
+        guilds.iter().for_each(|guild| sizes[shard_for_guild(*guild, *total).0 as usize] += 1);
+        sizes.into_iter().all(|size: u32| size < FULL_FROM)
+    })
 }
 
 /// Both the guilds and the recommendation may be outdated. If they ask for no more shards, the total doubles.
@@ -69,14 +85,9 @@ fn choose(
     let count = guilds.len() as u64;
     let expected = shard_count(count, GUILDS_PER_NEW_SHARD).max(recommended).get();
     let least = if expected > present.get() { expected } else { present.get() * 2 };
-    let multiple = shard_multiple(count, recommended, buckets);
-    let has_room = |total: &ShardTotal| {
-        let mut sizes = vec![0; total.get() as usize];
-        guilds.iter().for_each(|guild| sizes[shard_for_guild(*guild, *total).0 as usize] += 1);
-        sizes.into_iter().all(|size: u32| size < FULL_FROM)
-    };
+    let multiple = likely_multiple(recommended, buckets);
     let totals = (least..=expected * EXCESS_MAX).filter(|total| total.is_multiple_of(multiple));
-    totals.filter_map(|total| ShardTotal::new(total).ok()).find(has_room)
+    first_with_room(totals, guilds)
 }
 
 /// The aborted attempts to add shards. Every node follows them, so that a new leader waits too.
@@ -121,6 +132,7 @@ mod tests {
             ("by the guilds", 2, 4_100, 1, 2, Some(5)),
             ("as recommended", 2, 4_100, 1, 6, Some(6)),
             ("a large bot's multiple", 80, 161_000, 1, 160, Some(176)),
+            ("a multiple that Discord may require", 16, 33_000, 1, 32, Some(48)),
             ("two would leave all guilds on one shard", 1, 2_000, 2, 1, Some(3)),
             ("closed, and nothing is known", 2, 0, 1, 1, Some(4)),
             ("closed again and again", 8, 0, 1, 1, None),
@@ -132,6 +144,15 @@ mod tests {
             let total = choose(present, &guilds, recommended, 16);
 
             assert_eq!(total.map(ShardTotal::get), expected, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_refused_total_gives_way_to_the_recommendation_unless_that_was_refused() {
+        for (present, expected) in [(2, Some(16)), (20, Some(16)), (16, None), (32, None)] {
+            let [present, recommended] = [present, 16].map(|it| ShardTotal::new(it).unwrap());
+
+            assert_eq!(after_refusal(present, &[], recommended).map(ShardTotal::get), expected);
         }
     }
 

@@ -13,12 +13,11 @@ use crate::shards::reshard::{NodeFacts, needs_other_intents};
 const FREE_MIN: u64 = 256 << 20;
 
 /// What an operator must know if [`replaces`] holds.
-pub(super) const REPLACED: &str = "Discord has closed a shard with 4011, so every session and voice call ends, and events are missing until the new shards have identified";
+pub(super) const REPLACED: &str = "Discord has closed a shard with 4010 or 4011, so every session and voice call ends, and events are missing until the new shards have identified";
 
 /// Whether the new shards replace the old ones at once, because Discord has closed one of those.
 pub(super) fn replaces(state: &State, to: ClusterConfig) -> bool {
-    let grows = state.cluster_config().is_some_and(|from| to.total > from.total);
-    grows && state.has_outgrown_shards() && state.format() >= Format::AUTO_RESHARDING
+    state.is_mended_by(to.total) && state.format() >= Format::AUTO_RESHARDING
 }
 
 /// The plan, or the reason for a refusal. `nodes` has the name of each running node, and its answer.
@@ -116,7 +115,7 @@ pub(in crate::app::node) fn identifies_left(
     replaces: bool,
 ) -> Result<u32, String> {
     let ledger = state.ledger();
-    if state.has_outgrown_shards() && !replaces {
+    if state.has_outgrown_shards() && !state.has_refused_total() && !replaces {
         return Err("a shard has too many guilds: choose more shards, or below data format 10, restart with --new-sessions and run `apolo unhalt`".to_owned());
     }
     if let Some(halt) = ledger.halted().filter(|_| !replaces) {
