@@ -55,6 +55,9 @@ impl Format {
     pub(crate) const HOST_FINDINGS: Self = Self(11);
     /// The first format in which the shards are replaced after close code 4010.
     pub(crate) const REFUSED_TOTALS: Self = Self(11);
+    /// The first format in which an intent can be removed without new sessions. Nodes that learn intents then also add
+    /// quiet ones, and learn a new cluster's total.
+    pub(crate) const NARROWED_INTENTS: Self = Self(11);
 }
 
 impl Default for Format {

@@ -384,6 +384,7 @@ impl Command {
             Self::Jobs(_) => Format::JOBS,
             Self::Claims(_) => Format::CLAIMS,
             Self::Resharding(ReshardCommand::Replace { .. }) => Format::AUTO_RESHARDING,
+            Self::Resharding(ReshardCommand::Narrow { .. }) => Format::NARROWED_INTENTS,
             Self::Resharding(_) => Format::RESHARDING,
             Self::BeginLoss(_) => Format::VOTER_LEASES,
             Self::Copies(_) => Format::COPIES,

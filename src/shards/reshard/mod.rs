@@ -59,6 +59,9 @@ use wire::{NodeRequest, decode, encode};
 /// How long a node may take to measure its disk.
 const FACTS_WITHIN: Duration = Duration::from_secs(3);
 
+/// The one objection that concerns only the number of shards.
+pub(crate) const FIXED_TOTAL: &str = "was started with --total-shards";
+
 /// A node's part in reshardings. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Resharder {
@@ -67,6 +70,8 @@ pub struct Resharder {
     sampler: Sampler,
     /// What keeps the cluster from adding shards by itself, while it has too few.
     pub(crate) obstacle: watch::Sender<Option<String>>,
+    /// Whether this node learns the intents from its bot.
+    pub(crate) learns_intents: bool,
 }
 
 impl Resharder {
@@ -88,7 +93,7 @@ impl Resharder {
             }
         };
         transport.register(Protocol::Reshard, transport::answer(answer));
-        Self { raft, transport, sampler, obstacle: watch::Sender::default() }
+        Self { raft, transport, sampler, obstacle: watch::Sender::default(), learns_intents: false }
     }
 
     /// The name of each running node, and its facts if it answers.
@@ -97,8 +102,9 @@ impl Resharder {
     }
 
     /// Why the shards must not change by themselves. Every running node has to agree.
-    pub(crate) async fn objection(&self, state: &State) -> Option<String> {
-        if let Some(own) = (self.sampler.objection)() {
+    pub(crate) async fn objection(&self, state: &State, changes_total: bool) -> Option<String> {
+        let counts = |objection: &str| changes_total || objection != FIXED_TOTAL;
+        if let Some(own) = (self.sampler.objection)().filter(|it| counts(it)) {
             return Some(format!("this node {own}"));
         }
         if state.format() < Format::AUTO_RESHARDING {
@@ -106,7 +112,7 @@ impl Resharder {
         }
         let answers = self.ask_running::<Option<String>>(state, &NodeRequest::Objection).await;
         answers.into_iter().find_map(|(name, answer)| match answer {
-            Some(objection) => Some(format!("{name} {}", objection?)),
+            Some(objection) => Some(format!("{name} {}", objection.filter(|it| counts(it))?)),
             // A resharding that has begun goes on through a failover.
             None => {
                 state.resharding().pending().is_none().then(|| format!("{name} does not answer"))

@@ -1,6 +1,9 @@
 //! Tests that the sessions of nodes with a bot's command follow the bot's IDENTIFY.
 
-use apolo::simulator::{Options, world::EventKind};
+use apolo::{
+    ShardId, ShardTotal,
+    simulator::{Fault, Injection, Options, When, world::EventKind},
+};
 use harness::{
     discord::{happen, small_bot},
     nodes::{Nodes, PATIENT, TOKEN},
@@ -119,4 +122,73 @@ async fn a_bot_that_adds_the_mobile_status_gets_new_sessions() {
 
     assert!(nodes.discord.is_on_mobile() && nodes.are_connected());
     assert_eq!((repeated(&[&new], &chat.stop().await).await, nodes.identifies_spent()), (0, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withdrawn_intent_that_the_bot_has_dropped_costs_only_the_refused_session() {
+    let nodes = launch(1, 3).await;
+    let old = identify(&nodes, 0, MEMBERS).await;
+    old.ready().await;
+    old.close().await;
+    let process = Process::start(nodes.gateway(0), [0, 1]).await;
+    let guild = nodes.discord.guild_ids(ShardId(1), nodes.shards)[0];
+
+    nodes.discord.withdraw_intents(MEMBERS);
+    let fault = Fault::Close { code: Some(4009), when: When::Now };
+    nodes.discord.inject(Injection::from(fault).on([0])).expect("it can strike");
+    let mut messages = Vec::new();
+    until("a new session", async || {
+        messages.push(happen(&nodes.discord, guild, EventKind::MessageCreate));
+        nodes.identifies_spent() > 0
+    })
+    .await;
+
+    // The other sessions still have the intent, which no later process may notice.
+    assert_eq!(repeated(&[&process], &messages).await, 0);
+    process.close().await;
+    let next = Process::start(nodes.gateway(0), [0, 1]).await;
+    happen(&nodes.discord, guild, EventKind::MemberAdd);
+    messages = vec![happen(&nodes.discord, guild, EventKind::MessageCreate)];
+    assert_eq!((repeated(&[&next], &messages).await, next.count("GUILD_MEMBER_ADD")), (0, 0));
+    assert_eq!((nodes.identifies_spent(), nodes.discord.truth().identifies_refused), (1, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bot_without_their_intent_gets_no_events_about_emojis_and_sees_them_after_a_restart() {
+    let nodes = launch(1, 1).await;
+    let old = Process::start(nodes.gateway(0), [0, 1]).await;
+    let guild = nodes.guilds()[0];
+    let emojis = || nodes.discord.guild(guild).expect("the bot is in it")["emojis"].clone();
+    let before = emojis();
+    while emojis() == before {
+        happen(&nodes.discord, guild, EventKind::GuildEmojisUpdate);
+    }
+    repeated(&[&old], &[happen(&nodes.discord, guild, EventKind::MessageCreate)]).await;
+    old.close().await;
+
+    let mut new = harness::bot::Connection::open(&harness::bot::url(nodes.gateway(0)))
+        .await
+        .expect("it is let in");
+    let _ = new.say(&harness::bot::identify(TOKEN, INTENTS, &json!({}))).await;
+    let shown = loop {
+        let frame = new.frame().await.expect("a frame");
+        let payload: serde_json::Value =
+            serde_json::from_str(frame.as_text().unwrap_or("{}")).expect("JSON");
+        if payload["t"] == "GUILD_CREATE" && payload["d"]["id"] == guild.to_string() {
+            break payload["d"]["emojis"].clone();
+        }
+    };
+
+    assert_eq!((shown, old.count("GUILD_EMOJIS_UPDATE")), (emojis(), 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_starts_with_the_shards_of_its_bot() {
+    let mut nodes = launch(3, 1).await;
+
+    Process::start(nodes.gateway(1), [2, 4]).await;
+
+    nodes.shards = ShardTotal::new(4).expect("a valid total");
+    nodes.are_whole().await;
+    assert_eq!(nodes.identifies_spent(), 0);
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::situation::{History, SetFate, Situation};
 use crate::base::config::Intents;
-use crate::base::model::ShardSet;
+use crate::base::model::{Format, ShardSet};
 use crate::ports::proxy::IntentVerdict;
 
 const PRIVILEGED: u64 = Intents::ALL.bits() & !Intents::UNPRIVILEGED.bits();
@@ -29,10 +29,17 @@ const ABORTED_PAUSE_MAX: Duration = Duration::from_hours(6);
 /// How often the mobile status may cost new sessions. Two versions of a bot may disagree about it.
 const RENEWS_EVERY: Duration = Duration::from_hours(1);
 
+/// How long a privileged intent stays after the bot has dropped it. Until then, a rollback needs no new sessions.
+const UNUSED_FOR: Duration = Duration::from_hours(24);
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum IntentStep {
     /// Set these intents, and drop the sessions. There are none, or Discord no longer accepts their intents.
     Replace(u64),
+    /// Remove these intents, which Discord has withdrawn, and keep the sessions.
+    Narrow(u64),
+    /// Remove these intents with a resharding, before Discord withdraws them.
+    Remove(u64),
     Unhalt,
     /// Add these intents with a resharding.
     Add(u64),
@@ -55,6 +62,9 @@ pub(super) struct IntentLearner {
     /// The newest set of shards, and the app that it has identified as.
     shown: (ShardSet, Option<String>),
     renewed: Option<Instant>,
+    /// The privileged intents that no process asks for, and when to remove them.
+    unused: (u64, Option<Instant>),
+    was_refused: bool,
 }
 
 impl IntentLearner {
@@ -63,6 +73,7 @@ impl IntentLearner {
         Self {
             may_start: situation.history == History::Sessions,
             was_halted: situation.is_halted,
+            was_refused: situation.fate == SetFate::Refused,
             shown: (situation.set, situation.app.clone()),
             ..Self::default()
         }
@@ -76,18 +87,26 @@ impl IntentLearner {
     /// The next step. Call [`Self::took`] or [`Self::failed`] after it.
     pub(super) fn decide(&mut self, situation: &Situation, now: Instant) -> Option<IntentStep> {
         self.observe(situation, now);
-        let Situation { live, history, is_halted, is_first, .. } = *situation;
+        let Situation { history, is_halted, is_first, .. } = *situation;
         let wanted = situation.wanted.filter(|_| self.rests_until.is_none())?;
         // No IDENTIFY may be on its way, or its session would have other intents than the cluster.
         let is_unused = history == History::NoIdentify || !self.may_start;
-        if is_unused && wanted != live || is_halted && live & PRIVILEGED & !wanted != 0 {
-            return is_first.then_some(IntentStep::Replace(wanted));
+        let (unused, removes_at) = self.unused;
+        let may_narrow = situation.format >= Format::NARROWED_INTENTS;
+        if is_halted && unused != 0 && history == History::Sessions && may_narrow {
+            return is_first.then_some(IntentStep::Narrow(unused));
+        }
+        if is_unused && !situation.fits_bot() || is_halted && unused != 0 {
+            return is_first.then_some(IntentStep::Replace(wanted | situation.quiet));
         }
         if is_halted {
             return (is_first && self.refused.is_none()).then_some(IntentStep::Unhalt);
         }
         if history != History::Sessions || self.asked.is_some() {
             return None;
+        }
+        if is_first && !situation.is_resharding() && removes_at.is_some_and(|at| now >= at) {
+            return Some(IntentStep::Remove(unused));
         }
         let may_renew = is_first && self.renewed.is_none_or(|at| now >= at + RENEWS_EVERY);
         match self.missing(situation) {
@@ -112,7 +131,8 @@ impl IntentLearner {
     /// A step was taken. `set` is that of the resharding that it has begun.
     pub(super) fn took(&mut self, step: IntentStep, set: Option<ShardSet>, now: Instant) {
         match step {
-            IntentStep::Replace(_) => self.refused = None,
+            IntentStep::Replace(_) | IntentStep::Narrow(_) => self.refused = None,
+            IntentStep::Remove(_) => self.unused.1 = Some(now + UNUSED_FOR),
             IntentStep::Unhalt => self.was_halted = false,
             IntentStep::Add(added) => self.asked = set.map(|set| (set, added)),
             IntentStep::Renew => self.renewed = Some(now),
@@ -125,7 +145,8 @@ impl IntentLearner {
 
     fn observe(&mut self, situation: &Situation, now: Instant) {
         let has_sessions = situation.history == History::Sessions;
-        self.may_start |= has_sessions || situation.wanted == Some(situation.live);
+        self.may_start |= has_sessions || situation.fits_bot();
+        self.observe_unused(situation, now);
         self.refused.take_if(|(_, until)| now >= *until);
         self.rests_until.take_if(|until| now >= *until);
         if !std::mem::replace(&mut self.was_halted, situation.is_halted) && situation.is_halted {
@@ -148,6 +169,19 @@ impl IntentLearner {
             self.missing_since.get_or_insert(now);
         } else if !situation.is_resharding() {
             self.missing_since = None;
+        }
+    }
+
+    fn observe_unused(&mut self, situation: &Situation, now: Instant) {
+        let Some(wanted) = situation.wanted else { return };
+        let unused = situation.live & PRIVILEGED & !wanted;
+        if unused != self.unused.0 {
+            self.unused = (unused, (unused != 0).then(|| now + UNUSED_FOR));
+        }
+        // Discord does not say which intent it has refused. If it is an unused one, no resharding succeeds with it.
+        let is_refused = situation.fate == SetFate::Refused;
+        if !std::mem::replace(&mut self.was_refused, is_refused) && is_refused {
+            self.unused.1 = self.unused.1.map(|_| now);
         }
     }
 

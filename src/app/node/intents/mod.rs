@@ -1,8 +1,9 @@
 //! Lets the cluster's intents follow its bot, on a node that runs the bot and has no `--intents`.
 //!
-//! - A new cluster starts no shard before the first IDENTIFY, and takes its intents.
+//! - A new cluster starts no shard before the first IDENTIFY. It takes its intents, and at least its number of shards.
 //! - A resharding adds the intents that a later process asks for. If Discord refuses them, the sessions stay.
-//! - An intent is removed only if Discord refuses it, because other programs may rely on it.
+//! - Sessions that are new anyway also get the quiet intents that keep the guild copies right.
+//! - Only privileged intents are removed: at once if Discord withdraws them, and otherwise after a day without use.
 //!
 //! `situation` reads the state, `learner` decides, and this file acts. The gateway follows the [`IntentVerdict`].
 
@@ -20,12 +21,13 @@ use crate::base::config::{Config, Intents};
 use crate::base::log::{info, warn};
 use crate::base::model::ShardSet;
 use crate::base::vital::vital;
-use crate::consensus::state::{ClusterConfig, Command};
+use crate::consensus::state::{ClusterConfig, Command, resharding::ReshardCommand};
 use crate::ports::api::{RequestError, ReshardRequest};
 use crate::ports::proxy::IntentVerdict;
 use crate::shards::reshard::Resharder;
 use learner::{IntentLearner, IntentStep};
 use situation::Situation;
+pub(super) use situation::quiet_intents;
 
 /// How often the processes are compared with the shards.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -46,7 +48,9 @@ impl LearnedIntents {
         stop: &CancellationToken,
     ) -> Option<Self> {
         config.takes_bots_intents.then_some(())?;
-        let learner = IntentLearner::new(&Situation::of(&resharder.state(), resharder.raft().id()));
+        let is_total_set = config.total_shards.is_some();
+        let situation = Situation::of(&resharder.state(), resharder.raft().id(), is_total_set);
+        let learner = IntentLearner::new(&situation);
         let (may_start, verdict) = (CancellationToken::new(), watch::Sender::default());
         if learner.may_start() {
             may_start.cancel();
@@ -54,7 +58,7 @@ impl LearnedIntents {
             info!("the shards start when the bot has identified, and get its intents");
         }
         let learned = Self { may_start: may_start.clone(), verdicts: verdict.subscribe() };
-        let following = Box::pin(run(learner, resharder.clone(), may_start, verdict));
+        let following = Box::pin(run(learner, resharder.clone(), is_total_set, may_start, verdict));
         let following = stop.clone().run_until_cancelled_owned(following);
         tokio::spawn(vital("the task that follows the bot's intents", following));
         Some(learned)
@@ -64,6 +68,7 @@ impl LearnedIntents {
 async fn run(
     mut learner: IntentLearner,
     resharder: Resharder,
+    is_total_set: bool,
     may_start: CancellationToken,
     verdict: watch::Sender<IntentVerdict>,
 ) {
@@ -72,7 +77,7 @@ async fn run(
         resharder.raft().beat().tick(CHECK_EVERY).await;
         let (state, now) = (resharder.state(), Instant::now());
         let (situation, config) =
-            (Situation::of(&state, resharder.raft().id()), state.cluster_config());
+            (Situation::of(&state, resharder.raft().id(), is_total_set), state.cluster_config());
         drop(state);
         let step = learner.decide(&situation, now);
         verdict.send_replace(learner.verdict(&situation, now));
@@ -82,7 +87,7 @@ async fn run(
         let missing = situation.own.iter().fold(0, |all, it| all | it) & !situation.live;
         metrics::gauge!("apolo_bot_intents_missing").set(missing.count_ones());
         let Some((step, config)) = step.zip(config) else { continue };
-        match take(step, config, &resharder).await {
+        match take(step, config, &situation, &resharder).await {
             Ok(set) => {
                 learner.took(step, set, Instant::now());
                 logged = None;
@@ -103,14 +108,35 @@ async fn run(
 async fn take(
     step: IntentStep,
     config: ClusterConfig,
+    situation: &Situation,
     resharder: &Resharder,
 ) -> Result<Option<ShardSet>, String> {
     match step {
         IntentStep::Replace(intents) => {
-            let cluster_config = ClusterConfig { intents, ..config };
+            let total = situation.higher_total.unwrap_or(config.total);
+            let cluster_config = ClusterConfig { total, intents, ..config };
             let change = Command::Reshard { from: config.total, cluster_config };
             resharder.raft().propose(change).await.map_err(|error| error.to_string())?;
             info!(%cluster_config, "the cluster has the intents of the bot");
+            Ok(None)
+        }
+        IntentStep::Narrow(removed) => {
+            let change = Command::Resharding(ReshardCommand::Narrow { from: config, removed });
+            resharder.raft().propose(change).await.map_err(|error| error.to_string())?;
+            let removed = Intents::among(removed);
+            warn!(%removed, "Discord refuses the intents, so new sessions go without those that the bot has dropped");
+            Ok(None)
+        }
+        IntentStep::Remove(unused) => {
+            let removed = remove(config.intents & !unused | situation.quiet, resharder).await;
+            let unused = Intents::among(unused);
+            // The bot lacks nothing, so a failure must not delay other steps.
+            match removed {
+                Ok(()) => info!(%unused, "a resharding removes intents that the bot has dropped"),
+                Err(reason) => {
+                    info!(%unused, reason, "intents that the bot has dropped stay for another day")
+                }
+            }
             Ok(None)
         }
         IntentStep::Unhalt => {
@@ -119,7 +145,7 @@ async fn take(
             Ok(None)
         }
         IntentStep::Add(added) => {
-            let intents = Some(config.intents | added);
+            let intents = Some(config.intents | added | situation.quiet);
             let plan = resharder.request(ReshardRequest { intents, ..ReshardRequest::default() });
             let plan = plan.await.map_err(reason_of)?;
             let added = Intents::among(added);
@@ -132,6 +158,15 @@ async fn take(
             Ok(Some(set))
         }
     }
+}
+
+/// Reshards to these intents, unless a node objects. Other programs may rely on the present ones.
+async fn remove(intents: u64, resharder: &Resharder) -> Result<(), String> {
+    if let Some(objection) = resharder.objection(&resharder.state(), false).await {
+        return Err(objection);
+    }
+    let request = ReshardRequest { intents: Some(intents), ..ReshardRequest::default() };
+    resharder.request(request).await.map(drop).map_err(reason_of)
 }
 
 fn reason_of(error: RequestError) -> String {

@@ -3,19 +3,34 @@
 use std::collections::BTreeSet;
 
 use crate::base::config::Intents;
-use crate::base::model::{NodeId, ShardSet};
+use crate::base::model::{Format, NodeId, ShardSet, ShardTotal, likely_multiple};
 use crate::consensus::state::{
-    State,
+    GatewayLimits, State,
     claims::{ClaimRequest, ClaimStatus},
 };
 
 /// The intent `GUILDS`. The node's copy of the guilds needs it, even if the bot does not.
 const GUILDS: u64 = 1;
 
+/// The intents for expressions and scheduled events. They need no approval, and bring few events. Without them, a bot
+/// that restarts would see these parts of a guild as they were when the session began.
+pub(super) const QUIET: u64 = 1 << 3 | 1 << 16;
+
+/// The intents that new sessions get besides the bot's. Older nodes would wait for exactly the bot's.
+pub(in crate::app::node) fn quiet_intents(state: &State) -> u64 {
+    if state.format() >= Format::NARROWED_INTENTS { QUIET } else { 0 }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Situation {
     /// The intents of the shards.
     pub(super) live: u64,
+    /// See [`quiet_intents`].
+    pub(super) quiet: u64,
+    pub(super) format: Format,
+    /// The total for a new cluster whose bot has more shards. Otherwise its shards would share limits that they do not
+    /// share at Discord.
+    pub(super) higher_total: Option<ShardTotal>,
     pub(super) history: History,
     /// Whether identifies are halted, because Discord has refused these intents.
     pub(super) is_halted: bool,
@@ -57,7 +72,7 @@ pub(super) enum SetFate {
 }
 
 impl Situation {
-    pub(super) fn of(state: &State, me: NodeId) -> Self {
+    pub(super) fn of(state: &State, me: NodeId, is_total_set: bool) -> Self {
         let (claims, resharding) = (state.claims(), state.resharding());
         let connected = || claims.held().filter(|it| it.status == ClaimStatus::Connected);
         let processes = || {
@@ -67,7 +82,17 @@ impl Situation {
             all.map(|(node, bits)| (node, Intents::among(bits).bits()))
         };
         let has_begun = state.shards().values().any(|shard| shard.checkpoint().session.0 > 0);
+        let format = state.format();
+        let may_raise = format >= Format::NARROWED_INTENTS && !has_begun && !is_total_set;
+        let bot_total = claims.waiting().iter().map(|it| it.process.bot_shard.total).max();
+        let higher_total = bot_total.filter(|_| may_raise).and_then(|bot| {
+            let present = state.cluster_config()?.total;
+            higher_total(present, bot, state.gateway()?, state.ledger().reserve())
+        });
         Self {
+            quiet: quiet_intents(state),
+            format,
+            higher_total,
             live: state.cluster_config().map_or(0, |it| it.intents),
             history: match state.ledger().granted() {
                 _ if has_begun => History::Sessions,
@@ -91,7 +116,26 @@ impl Situation {
         }
     }
 
+    /// Whether the cluster is set up as its first sessions should be.
+    pub(super) fn fits_bot(&self) -> bool {
+        self.wanted.is_some_and(|it| it | self.quiet == self.live) && self.higher_total.is_none()
+    }
+
     pub(super) const fn is_resharding(&self) -> bool {
         matches!(self.fate, SetFate::Connecting | SetFate::Accepted(_))
     }
+}
+
+/// `None` if the cluster has enough shards, or could not start more today.
+pub(super) fn higher_total(
+    present: ShardTotal,
+    bot: ShardTotal,
+    gateway: &GatewayLimits,
+    reserve: u32,
+) -> Option<ShardTotal> {
+    let multiple = likely_multiple(gateway.recommended, gateway.limits.max_concurrency);
+    let total = bot.get().next_multiple_of(multiple);
+    ShardTotal::new(total)
+        .ok()
+        .filter(|_| bot > present && total + reserve <= gateway.limits.remaining)
 }

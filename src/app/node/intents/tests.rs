@@ -1,9 +1,11 @@
 //! Tests of when the intents change.
 
 use super::{
-    situation::{History, SetFate},
+    situation::{History, QUIET, SetFate, higher_total},
     *,
 };
+use crate::base::model::{Format, ShardTotal, UnixMillis};
+use crate::consensus::state::{GatewayLimits, IdentifyLimits};
 
 const GUILDS: u64 = 1;
 const MESSAGES: u64 = 1 << 9;
@@ -34,6 +36,7 @@ impl Rig {
         let Situation { live, is_halted, set, fate, .. } = &mut self.situation;
         match step {
             IntentStep::Replace(intents) => *live = intents,
+            IntentStep::Narrow(removed) => *live &= !removed,
             IntentStep::Unhalt => *is_halted = false,
             _ => (set.0, *fate) = (set.0.wrapping_add(1), SetFate::Connecting),
         }
@@ -115,7 +118,7 @@ fn a_refusal_does_not_delay_a_version_without_that_intent() {
 }
 
 #[test]
-fn an_intent_is_removed_only_once_discord_refuses_it() {
+fn in_an_older_format_a_withdrawn_intent_costs_all_sessions() {
     let mut rig = Rig::new(History::Sessions, GUILDS | CONTENT);
     assert_eq!(rig.identify(GUILDS), None);
 
@@ -144,4 +147,75 @@ fn the_mobile_status_costs_new_sessions_once_an_hour_at_most() {
 
     assert_eq!((rig.after(3_599), rig.after(1)), (None, Some(IntentStep::Renew)));
     assert_eq!(rig.after(3_600), None);
+}
+
+#[test]
+fn a_withdrawn_intent_that_the_bot_has_dropped_costs_no_other_session() {
+    let mut rig = Rig::new(History::Sessions, GUILDS | MESSAGES | CONTENT);
+    rig.situation.format = Format::NARROWED_INTENTS;
+    assert_eq!(rig.identify(GUILDS), None);
+
+    rig.situation.is_halted = true;
+
+    let steps = [Some(IntentStep::Narrow(CONTENT)), Some(IntentStep::Unhalt), None];
+    assert_eq!([0; 3].map(|seconds| rig.after(seconds)), steps);
+}
+
+#[test]
+fn a_privileged_intent_is_removed_a_day_after_its_last_use_and_only_beside_the_bot() {
+    let mut rig = Rig::new(History::Sessions, GUILDS | MESSAGES | CONTENT);
+    assert_eq!((rig.identify(GUILDS), rig.after(86_399)), (None, None));
+    assert_eq!((rig.identify(GUILDS | CONTENT), rig.identify(GUILDS)), (None, None));
+    assert_eq!(rig.after(86_399), None);
+    rig.situation.wanted = None;
+    assert_eq!(rig.after(1), None);
+
+    assert_eq!(rig.identify(GUILDS), Some(IntentStep::Remove(CONTENT)));
+
+    rig.situation.fate = SetFate::Aborted;
+    assert_eq!((rig.after(86_399), rig.after(1)), (None, Some(IntentStep::Remove(CONTENT))));
+}
+
+#[test]
+fn an_unused_intent_is_removed_at_once_if_discord_refuses_a_resharding_with_it() {
+    let mut rig = Rig::new(History::Sessions, GUILDS | CONTENT);
+    assert_eq!(rig.identify(GUILDS | MESSAGES), Some(IntentStep::Add(MESSAGES)));
+
+    rig.situation.fate = SetFate::Refused;
+
+    assert_eq!((rig.after(0), rig.after(15)), (None, Some(IntentStep::Remove(CONTENT))));
+}
+
+#[test]
+fn only_a_new_cluster_changes_for_the_quiet_intents_alone() {
+    for (history, step) in [
+        (History::NoIdentify, Some(IntentStep::Replace(GUILDS | QUIET))),
+        (History::Sessions, None),
+    ] {
+        let mut rig = Rig::new(history, GUILDS);
+        rig.situation.quiet = QUIET;
+
+        assert_eq!((rig.identify(GUILDS), rig.after(86_400)), (step, None));
+        assert!(rig.learner.may_start());
+    }
+}
+
+#[test]
+fn a_new_cluster_has_at_least_the_shards_of_its_bot_if_discord_allows_that() {
+    for (recommended, bot, expected) in
+        [(1, 4, Some(4)), (4, 4, None), (6, 4, None), (16, 20, Some(32)), (1, 901, None)]
+    {
+        let [recommended, bot] = [recommended, bot].map(|it| ShardTotal::new(it).unwrap());
+        let limits = IdentifyLimits {
+            max_concurrency: 16,
+            total: 1_000,
+            remaining: 1_000,
+            resets_at: UnixMillis(0),
+        };
+        let gateway = GatewayLimits { url: String::new(), recommended, limits };
+
+        let total = higher_total(recommended, bot, &gateway, 100);
+
+        assert_eq!(total.map(ShardTotal::get), expected, "{recommended} and {bot}");
+    }
 }

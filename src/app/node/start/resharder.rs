@@ -11,7 +11,7 @@ use super::{
 use crate::base::vital::vital;
 use crate::discord::guilds::Guilds;
 use crate::shards::agent::ShardRegistry;
-use crate::shards::reshard::{NodeFacts, Resharder};
+use crate::shards::reshard::{FIXED_TOTAL, NodeFacts, Resharder};
 
 /// It runs until `stop`.
 pub(super) fn start(
@@ -30,8 +30,9 @@ pub(super) fn start(
         processes: processes.as_ref().map(|read| read()).unwrap_or_default(),
     });
     let (raft, transport) = (member.raft.clone(), member.transport.clone());
-    let resharder =
+    let mut resharder =
         Resharder::new(raft, transport, registry.clone(), facts, Arc::new(objection(parts)));
+    resharder.learns_intents = parts.config.takes_bots_intents;
     // On the node's own threads, so that a busy bot can't prolong a pause.
     let leading = vital("the task that leads reshardings", resharder.clone().run());
     parts.threads.spawn(stop.clone().run_until_cancelled_owned(leading));
@@ -47,15 +48,14 @@ fn objection(parts: &Parts) -> impl Fn() -> Option<&'static str> + Send + Sync +
     let consumers = parts.consumers.clone();
     move || match &consumers {
         _ if !is_on => Some("was started with --auto-reshard off"),
-        _ if is_fixed => Some("was started with --total-shards"),
         None => Some("runs a bot in Rust, which sees the shards' numbers"),
         _ if processes.as_ref().is_some_and(|read| !read().is_empty()) => {
             Some("has a process on the per-node port, which would lose its session")
         }
-        Some(consumers) => consumers
-            .groups()
-            .iter()
-            .any(|it| it.consumers > 0)
-            .then_some("has a program on the WebSocket API, which sees the shards' numbers"),
+        Some(consumers) if consumers.groups().iter().any(|it| it.consumers > 0) => {
+            Some("has a program on the WebSocket API, which sees the shards' numbers")
+        }
+        // Last, because a change of the intents alone ignores it.
+        Some(_) => is_fixed.then_some(FIXED_TOTAL),
     }
 }

@@ -39,6 +39,7 @@ impl State {
                 self.skip_events(shard, epoch, session, &events)
             }
             ReshardCommand::Replace { from, to } => self.replace(from, to),
+            ReshardCommand::Narrow { from, removed } => self.narrow(from, removed),
         };
         applied.map_or(Outcome::Stale, |()| Outcome::Applied)
     }
@@ -213,6 +214,16 @@ impl State {
         let set = resharding.next_set();
         (resharding.live, resharding.last, resharding.aborted) = (set, set, None);
         resharding.remember(from);
+        Some(())
+    }
+
+    fn narrow(&mut self, from: ClusterConfig, removed: u64) -> Option<()> {
+        (self.cluster_config == Some(from)).then_some(())?;
+        if self.resharding.pending().is_some() {
+            self.close_side("Discord has withdrawn an intent".to_owned());
+        }
+        self.cluster_config = Some(ClusterConfig { intents: from.intents & !removed, ..from });
+        self.resharding.remember(from);
         Some(())
     }
 

@@ -47,6 +47,14 @@ pub enum ReshardCommand {
         /// The configuration of the new shards.
         to: ClusterConfig,
     },
+    /// Removes intents from later identifies. The sessions stay, and still bring their events. Not read below data
+    /// format 11.
+    Narrow {
+        /// The configuration that Discord has refused.
+        from: ClusterConfig,
+        /// The intents to remove.
+        removed: u64,
+    },
 }
 
 /// The operator's settings for a resharding.

@@ -136,6 +136,14 @@ impl State {
         })
     }
 
+    /// The intents that a live session may have. One that has outlasted [`ReshardCommand::Narrow`] has more than the
+    /// cluster.
+    pub(crate) fn session_intents(&self) -> u64 {
+        let Some(live) = self.cluster_config else { return u64::MAX };
+        let earlier = self.resharding.former.iter().rev().take_while(|it| it.total == live.total);
+        earlier.fold(live.intents, |all, it| all | it.intents)
+    }
+
     /// A shard of either set.
     #[must_use]
     pub fn shard(&self, id: ShardId) -> Option<&Shard> {

@@ -161,6 +161,21 @@ fn after_4010_more_or_fewer_shards_replace_the_old_ones_once_all_members_agree()
 }
 
 #[test]
+fn narrowing_the_intents_keeps_every_session_and_remembers_what_they_bring() {
+    let narrow = || ReshardCommand::Narrow { from: cluster_config(2), removed: 1 };
+    let mut log = Log::with_side_set();
+    log.ok(Command::RaiseFormat(Format::NARROWED_INTENTS));
+    assert_eq!(encode_command(&Command::Resharding(narrow())), [1, 32, 10, 42, 2, 1, 1]);
+    let before = log.state.shards().clone();
+
+    assert_eq!([(); 2].map(|()| log.reshard(narrow())), [Outcome::Applied, Outcome::Stale]);
+
+    assert!(log.state.shards().iter().eq(before.iter()) && log.state.resharding().side.is_none());
+    assert_eq!(log.state.cluster_config().map(|it| it.intents), Some(0));
+    assert_eq!(log.state.session_intents(), 1);
+}
+
+#[test]
 fn a_switch_is_stale_after_anything_has_ended_its_pause() {
     let ends: [fn(&mut Log); 5] = [
         |log| log.ok(Command::Resharding(ReshardCommand::CancelPause(LogIndex(log.index)))),

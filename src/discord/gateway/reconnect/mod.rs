@@ -4,7 +4,7 @@
 //! attempt goes to the main URL, the one after it to the session's URL again, and so on.
 //!
 //! A new session starts only if Discord itself says that the old one is gone: op 9 with `d: false`, the close codes
-//! 4003, 4007 and 4009, or a second 1000 or 1001 in a row. Failed connects alone never cost a session.
+//! 4003, 4007 and 4009, 4014 for a RESUME, or a second 1000 or 1001 in a row. Failed connects alone never cost a session.
 
 #[cfg(test)]
 mod tests;
@@ -211,7 +211,10 @@ impl ReconnectPolicy {
         if let Cause::Closed(Some(code)) = ended.cause
             && let Some(fatal) = FatalClose::from_code(code)
         {
-            return Next { lost: None, step: ReconnectStep::Halt(fatal) };
+            // A session keeps its intents. If its RESUME is refused for them, only a new one can have fewer.
+            let is_lost = code == 4014 && has_session && ended.ready_for.is_none();
+            let lost = is_lost.then_some(LostReason::Closed(code));
+            return Next { lost, step: ReconnectStep::Halt(fatal) };
         }
         self.count_identify(ended);
         let lost = if has_session { self.loss(ended) } else { None };

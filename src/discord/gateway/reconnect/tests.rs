@@ -39,6 +39,16 @@ fn every_close_code_leads_where_discords_table_says() {
 }
 
 #[test]
+fn a_session_whose_resume_is_refused_for_its_intents_is_lost() {
+    let refused = ended(Cause::Closed(Some(4014)), RESUME, None);
+
+    let next = ReconnectPolicy::new(Backoff::default()).after(&refused, true, Instant::now(), 0.5);
+
+    assert_eq!(next.lost, Some(LostReason::Closed(4014)));
+    assert!(matches!(next.step, ReconnectStep::Halt(_)));
+}
+
+#[test]
 fn every_other_end_keeps_the_session_but_op_9_false() {
     let kept = [
         Cause::NotConnected,

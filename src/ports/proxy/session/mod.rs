@@ -184,7 +184,8 @@ impl<'a, 'c> BotSession<'a, 'c> {
         gateway.supervised.begin(bot_shard, &connection.socket.answers);
         let own_shards = bot_shard.shards(shards);
         let library = Library::of(&claim.process.library);
-        let intents = IntentFilter::new(claim.process.intents, gateway.intents());
+        let intents =
+            IntentFilter::new(claim.process.intents, gateway.relay.state().session_intents());
         let (sender, inbox) = mpsc::unbounded_channel();
         let commands = CommandQueues::new(gateway.relay.clone(), shards);
         let mut check_interval = interval(CHECK_EVERY);

@@ -70,7 +70,7 @@ impl AutoResharder {
     async fn act(&mut self, state: &State, shortage: Shortage, leads: bool) -> Result<(), String> {
         // 1. No program may notice the change, not even one that has connected since it began.
         let pending = state.resharding().pending().map(|(side, _)| side.set);
-        if let Some(objection) = self.resharder.objection(state).await {
+        if let Some(objection) = self.resharder.objection(state, true).await {
             if let Some(set) = pending.filter(|set| Some(*set) == self.begun) {
                 // After a failure, the next look tries again.
                 let _ = self.resharder.propose(ReshardCommand::Close(set, objection.clone())).await;
@@ -91,11 +91,12 @@ impl AutoResharder {
         };
 
         // 2. Ask as an operator would.
-        let total = next_total(state).ok_or(if state.has_refused_total() {
+        let reason = if state.has_refused_total() {
             "Discord refuses a number of shards that fits its own recommendation"
         } else {
             "the bot has far more shards than Discord recommends"
-        })?;
+        };
+        let total = next_total(state).ok_or(reason)?;
         let request = ReshardRequest {
             total: Some(total),
             timeout_ms: Some(connect_ms(state, total.get()) + COMPARED_WITHIN_MS),

@@ -5,6 +5,7 @@ mod automatic;
 mod growth;
 mod plan;
 
+use crate::app::node::intents::quiet_intents;
 use crate::base::model::{ShardSet, ShardStatus, UnixMillis};
 use crate::consensus::state::{
     ClusterConfig, Command, Outcome, Shard, State,
@@ -28,8 +29,10 @@ impl Resharder {
         let unknown =
             || RequestError::Unavailable("the number of shards is not known yet".to_owned());
         let from = state.cluster_config().ok_or_else(unknown)?;
-        let (total, intents) =
-            (request.total.unwrap_or(from.total), request.intents.unwrap_or(from.intents));
+        let total = request.total.unwrap_or(from.total);
+        let adds_quiet = self.learns_intents && total != from.total;
+        let kept = from.intents | if adds_quiet { quiet_intents(&state) } else { 0 };
+        let intents = request.intents.unwrap_or(kept);
         let to = ClusterConfig { total, intents, ..from };
         let nodes = self.facts(&state).await;
         let state = self.state();
@@ -49,7 +52,7 @@ impl Resharder {
         Ok(ReshardPlan { set: Some(self.state().resharding().last.0), ..plan })
     }
 
-    /// Begins a resharding that keeps the total and the intents, so that each shard identifies anew.
+    /// Begins a resharding that keeps the total and the bot's intents, so that each shard identifies anew.
     pub(in crate::app::node) async fn renew_sessions(
         &self,
         from: ClusterConfig,
@@ -59,8 +62,8 @@ impl Resharder {
         let nodes = self.facts(&self.state()).await;
         plan::plan(&self.state(), more, &nodes).map_err(RequestError::Conflict)?;
         let options = ReshardRequest::default().options().map_err(RequestError::Malformed)?;
-        self.propose(ReshardCommand::Begin { from, to: from, options, at: UnixMillis::now() })
-            .await?;
+        let to = ClusterConfig { intents: from.intents | quiet_intents(&self.state()), ..from };
+        self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() }).await?;
         Ok(self.state().resharding().last)
     }
 
