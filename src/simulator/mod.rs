@@ -216,6 +216,31 @@ impl Simulator {
         guilds::happen(&self.core, guild, Happening::Event(kind))
     }
 
+    /// Lets the user with this id use a command, and returns the interaction's id. `data` is Discord's, such as
+    /// `{"id":"1","type":1,"name":"ping"}`. With a `message`, the user uses one of its components instead.
+    ///
+    /// As at Discord, only the first callback counts, only within 3 s, and no other call works before it.
+    ///
+    /// # Errors
+    ///
+    /// [`HappenError`] if the bot is not in the guild, or if the guild has an outage.
+    pub fn interact(
+        &self,
+        guild: GuildId,
+        user: u64,
+        data: &Value,
+        message: Option<&Value>,
+    ) -> Result<u64, HappenError> {
+        rest::interact(&self.core, (guild, user), data, message)
+    }
+
+    /// What the user of an interaction from [`Self::interact`] sees now: the messages that were sent for it, in their
+    /// order. Others see those without the flag 64. `None` if the application did not respond.
+    #[must_use]
+    pub fn seen(&self, interaction: u64) -> Option<Vec<Value>> {
+        rest::seen(&self.core, interaction)
+    }
+
     /// Lets a user forward a message in a guild. Users never do that by themselves, because Eris can't read it.
     ///
     /// # Errors

@@ -19,6 +19,12 @@ pub(super) const EPHEMERAL: u64 = 1 << 6;
 /// The `flags` bit of a message whose content follows later.
 pub(in crate::simulator) const LOADING: u64 = 1 << 7;
 
+/// The `flags` bit of a message that consists of components alone.
+const COMPONENTS_V2: u64 = 1 << 15;
+
+/// The `flags` that an edit can set: that one, and the bit that hides embeds.
+const EDITABLE: u64 = COMPONENTS_V2 | (1 << 2);
+
 /// The type of a message that replies to another one.
 const REPLY: u8 = 19;
 
@@ -74,6 +80,17 @@ pub(super) fn fill(message: &mut Value, sent: &Sent) -> Result<(), Refusal> {
 
 /// Applies an edit. A field that is left out stays the same, and `null` empties it.
 pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result<(), Refusal> {
+    let has_content =
+        json.get("content").unwrap_or_else(|| &message["content"]).as_str() > Some("");
+    if has_content && flags(json) & COMPONENTS_V2 != 0 {
+        let text = "The 'content' field cannot be used with components V2.";
+        return Err(invalid(
+            "content",
+            "MESSAGE_CANNOT_USE_LEGACY_FIELDS_WITH_COMPONENTS_V2",
+            text,
+        )
+        .into());
+    }
     if let Some(content) = json.get("content").map(|it| it.as_str().unwrap_or_default()) {
         if content.chars().count() > CONTENT_CHARS_MAX {
             let text = "Must be 2000 or fewer in length.";
@@ -98,7 +115,7 @@ pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result
         message["attachments"] = (1..).zip(files).map(file).collect();
     }
     let (old, new) = (flags(message), json["flags"].as_u64());
-    message["flags"] = (new.unwrap_or(old) & !(LOADING | EPHEMERAL) | old & EPHEMERAL).into();
+    message["flags"] = ((new.unwrap_or(old) & EDITABLE) | (old & !(LOADING | EDITABLE))).into();
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use super::{
     compose::{EPHEMERAL, LOADING, flags, number_components},
     messages::{self, unknown_message},
     no_content, ok, unknown,
+    uses::answered_twice,
 };
 use crate::base::model::GuildId;
 use crate::simulator::{
@@ -59,12 +60,15 @@ async fn callback(
     let Some(kind) = json["type"].as_u64() else {
         return Err(error(StatusCode::BAD_REQUEST, 50_035, "Invalid Form Body").into());
     };
+    lock(&core.rest.uses).acknowledge(&token)?;
     if core.chat.set_acknowledged(&token, true) {
-        let text = "Interaction has already been acknowledged.";
-        return Err(error(StatusCode::BAD_REQUEST, 40_060, text).into());
+        return Err(answered_twice().into());
     }
-    let message = act(&core, &token, kind, Sent { json: json["data"].take(), files })
-        .inspect_err(|_| _ = core.chat.set_acknowledged(&token, false))?;
+    let message =
+        act(&core, &token, kind, Sent { json: json["data"].take(), files }).inspect_err(|_| {
+            core.chat.set_acknowledged(&token, false);
+            lock(&core.rest.uses).reopen(&token);
+        })?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let truth = InteractionTruth { at_ms: core.now_ms(), id: id.clone(), kind, body: text };
     lock(&core.log).answered(truth);
@@ -78,12 +82,12 @@ async fn callback(
 /// Carries out the first answer to an interaction. Returns its message, or `null`.
 fn act(core: &SimulatorCore, token: &str, kind: u64, mut sent: Sent) -> Result<Value, Refusal> {
     let turn = core.chat.turn(token);
-    let shown = match (kind, turn.as_ref().and_then(|turn| turn.source)) {
+    let shown = match (kind, source(core, token)) {
         (answer::MESSAGE, _) => {
             return messages::send(core, place(token), &sent, Some(token), true);
         }
         (answer::UPDATE, Some(source)) => return messages::edit(core, source, &sent, Some(token)),
-        (answer::UPDATE_LATER, _) if turn.is_some() => EntryKind::Deferred,
+        (answer::UPDATE_LATER, source) if turn.is_some() || source.is_some() => EntryKind::Deferred,
         // The message of an invented button is not kept, so a new one stands in for it.
         (answer::MESSAGE_LATER | answer::UPDATE_LATER | answer::UPDATE, _) => {
             sent.json = json!({ "flags": flags(&sent.json) | LOADING });
@@ -101,6 +105,14 @@ fn act(core: &SimulatorCore, token: &str, kind: u64, mut sent: Sent) -> Result<V
         core.chat.answer(shown, sent.json, Some(token));
     }
     Ok(Value::Null)
+}
+
+/// The message whose component was used.
+fn source(core: &SimulatorCore, token: &str) -> Option<u64> {
+    core.chat
+        .turn(token)
+        .and_then(|turn| turn.source)
+        .or_else(|| lock(&core.rest.uses).source(token))
 }
 
 /// The answer to a callback ("Interaction Callback Response Object").
@@ -137,6 +149,7 @@ async fn follow_up(
     Path((_, token)): Path<(String, String)>,
     sent: Sent,
 ) -> Answer {
+    lock(&core.rest.uses).check_webhook(&token)?;
     let is_loading =
         |id: &u64| lock(&core.rest.messages).find(*id).is_some_and(|it| flags(&it) & LOADING != 0);
     // The first follow-up takes the place of a deferred answer.
@@ -148,9 +161,10 @@ async fn follow_up(
 
 /// The id of a message. `@original` is the first answer, or else the message whose component was used.
 fn named(core: &SimulatorCore, token: &str, name: &str) -> Result<u64, Refusal> {
+    lock(&core.rest.uses).check_webhook(token)?;
     let original = lock(&core.rest.messages).original(token);
     let id = match name {
-        "@original" => original.or_else(|| core.chat.turn(token)?.source),
+        "@original" => original.or_else(|| source(core, token)),
         _ => name.parse().ok(),
     };
     Ok(id.ok_or_else(unknown_message)?)

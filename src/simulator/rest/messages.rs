@@ -129,6 +129,13 @@ pub(super) fn send(
     if let Some(turn) = token.and_then(|token| core.chat.turn(token)) {
         turn.mark(&mut message);
     }
+    if let Some(token) = token {
+        lock(&core.rest.uses).mark(token, &mut message);
+    }
+    // A follow-up has only the metadata.
+    if let Some(fields) = message.as_object_mut().filter(|_| !is_original) {
+        fields.remove("interaction");
+    }
     lock(&core.rest.messages).keep(&message, place, token.filter(|_| is_original));
     if place.is_in_chat() {
         let mut shown = message.clone();

@@ -18,6 +18,7 @@ mod interactions;
 mod limits;
 mod messages;
 mod moderation;
+mod uses;
 
 use std::{
     collections::BTreeMap,
@@ -54,12 +55,14 @@ pub use limits::RestLimits;
 #[cfg(test)]
 pub(crate) use limits::{RestAttempt, RestRules};
 pub(super) use messages::announce;
+pub(super) use uses::{interact, seen};
 
 /// The state of the REST API.
 #[derive(Debug, Default)]
 pub(super) struct RestMemory {
     pub(super) gate: Mutex<gate::RestGate>,
     pub(super) messages: Mutex<messages::Messages>,
+    uses: Mutex<uses::Uses>,
     ids_made: AtomicU64,
     pub(super) commands: Mutex<commands::Commands>,
     /// The guilds of channels that were requested before. Finding a channel's guild means searching all guilds.

@@ -55,7 +55,7 @@ pub(super) use lookup::{
 pub use members::MembersQuery;
 pub(super) use payload::{
     GuildView,
-    interaction::{place_of_token, token_of},
+    interaction::{id_of_token, is_altered_token, place_of_token, token_of},
     option_type,
 };
 pub(super) use profile::GuildScale;

@@ -95,9 +95,11 @@ fn common(json: &mut Json, scene: &mut Scene<'_>, (channel, guild): (u64, u64)) 
 pub(in crate::simulator) fn token_of(id: u64, (channel, guild): (u64, u64), look: u64) -> String {
     let [a, b, c, d, e] = [23, 31, 41, 47, 59].map(|bits| look.rotate_left(bits));
     format!(
-        "aW50ZXJhY3Rpb246{id}{channel:016x}{guild:016x}{look:016x}{a:016x}{b:016x}{c:016x}{d:016x}{e:016x}"
+        "{TOKEN_START}{id}{channel:016x}{guild:016x}{look:016x}{a:016x}{b:016x}{c:016x}{d:016x}{e:016x}"
     )
 }
+
+const TOKEN_START: &str = "aW50ZXJhY3Rpb246";
 
 /// How many hexadecimal digits a number has in a token.
 const TOKEN_NUMBER: usize = 16;
@@ -105,6 +107,17 @@ const TOKEN_NUMBER: usize = 16;
 /// How many numbers are at the end of a token: the channel, the guild, and others that only make it as long as
 /// Discord's.
 const TOKEN_NUMBERS: usize = 8;
+
+/// The id of the interaction with this token.
+pub(in crate::simulator) fn id_of_token(token: &str) -> Option<u64> {
+    let end = token.len().checked_sub(TOKEN_NUMBERS * TOKEN_NUMBER)?;
+    token.get(..end)?.strip_prefix(TOKEN_START)?.parse().ok()
+}
+
+/// Whether something stands before one of the simulator's tokens.
+pub(in crate::simulator) fn is_altered_token(token: &str) -> bool {
+    token.find(TOKEN_START).is_some_and(|at| at > 0)
+}
 
 /// The channel and the guild of the interaction with this token. The guild is 0 in a direct message channel.
 pub(in crate::simulator) fn place_of_token(token: &str) -> Option<(u64, u64)> {
