@@ -127,6 +127,11 @@ impl<'a> CopyPlan<'a> {
             let is_better = if works { self.is_untried(to, copy) } else { to != copy.node };
             is_better && (node.takes_shards() || !from.takes_orphans())
         })?;
+        // A shard that moves after the bot has stopped would lose the commands that it holds.
+        let has_shards = self.state.all_owned_by(copy.node).next().is_some();
+        if works && has_shards && self.stops_first(copy) && self.state.nodes()[&to].takes_shards() {
+            return None;
+        }
         let reason = if works { StartReason::Drain } else { StartReason::Missing };
         Some(self.replace((id, copy), to, reason))
     }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::{progress::ENDS_MAX, *};
-use crate::consensus::state::Command;
+use crate::base::model::{ApplicationId, ShardId, ShardTotal};
 use crate::consensus::state::claims::{ClaimChange, ClaimCommand};
 use crate::consensus::state::copies::{CopyCommand, CopyReport, HostFindings, tests::Hosts};
+use crate::consensus::state::{ClusterConfig, Command, ShardMove, ShardReport};
 
 struct Rig {
     hosts: Hosts,
@@ -223,6 +224,23 @@ fn with_stop_first_a_successor_waits_for_the_end_of_the_drained_copy() {
 
     assert!(rig.plan().is_empty());
     assert_eq!(rig.settle(), [2]);
+}
+
+#[test]
+fn with_stop_first_a_drained_copy_ends_only_after_its_node_has_handed_off_its_shards() {
+    let mut rig = Rig::new(0, true);
+    let (shard, total) = (ShardId(0), ShardTotal::ONE);
+    let config = ClusterConfig { application: ApplicationId(1), total, intents: 0 };
+    rig.hosts.apply(Command::FixClusterConfig(config));
+    rig.hosts.apply(Command::Assign(vec![ShardMove { shard, from: None, to: NodeId(1) }]));
+    let from = rig.hosts.0.shards()[&shard].epoch();
+    rig.drain(1, true);
+    assert_eq!(rig.plan(), [1]);
+
+    rig.hosts.apply(Command::HandOff(vec![ShardMove { shard, from, to: NodeId(2) }]));
+    rig.hosts.apply(Command::Release(vec![ShardReport::new(shard, from.unwrap())]));
+
+    assert!(rig.plan().is_empty());
 }
 
 #[test]
