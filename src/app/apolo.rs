@@ -255,6 +255,7 @@ impl Apolo {
     /// The node's options, with this bot or with the closures.
     fn options(self, bot: Option<Arc<dyn DynBot>>) -> Result<Options, NodeError> {
         let Self { config, bot: closures, handlers, workers, rest_proxy } = self;
+        config.check_holding(false)?;
         let bot = bot.unwrap_or_else(|| Arc::new(closures));
         let listener = rest_proxy.map(tokio::net::TcpListener::from_std).transpose();
         let discord_listener = listener.map_err(NodeError::Socket)?;

@@ -7,6 +7,7 @@
 //! | `agent/deliver` | passes each event to the guild copy, the backlog and the handlers; finds the checkpoint |
 //! | `bot` | the interface for bots in Rust |
 //! | `backlog` | a shard's events that wait for processes on the cluster's gateway |
+//! | `held` | commands that wait while the bot is away, and the translation of their late answers |
 //! | `standby` | copies of guilds on other nodes; `agent/survey` opens a second session if there is none |
 //! | `lookup` | answers queries about any guild at any node |
 //! | `identify` | the identify rate limiter of the whole cluster |
@@ -19,6 +20,7 @@ pub(crate) mod backlog;
 pub mod bot;
 #[doc(hidden)]
 pub mod control;
+pub(crate) mod held;
 #[doc(hidden)]
 pub mod identify;
 mod leader_leases;

@@ -44,7 +44,8 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     ("lookup", "model codec state gateway guilds ipc"),
     ("bot", "model state gateway guilds ipc lookup kv jobs lease"),
     ("standby", "model vital codec state guilds transport"),
-    ("backlog", "model state gateway guilds bot"),
+    ("held", "model config gateway"),
+    ("backlog", "model state gateway guilds bot held"),
     ("leader_leases", "model state placement raft lease"),
     (
         "control",
@@ -70,13 +71,13 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     (
         "proxy",
         "model vital config state gateway guilds bot agent listener groups lease backlog relay \
-         rest_limit paths ipc lookup codec transport",
+         rest_limit paths ipc lookup held codec transport",
     ),
     (
         "node",
         "data_dir model vital config telemetry state placement store raft ipc lookup kubernetes \
          kv jobs gateway identify guilds bot control agent api http consumer listener proxy \
-         groups backlog reshard relay rest_limit backup paths cluster lease promises transport \
+         groups backlog held reshard relay rest_limit backup paths cluster lease promises transport \
          invite simulator timeline",
     ),
     (
@@ -106,6 +107,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("quinn", &["transport"]),
     ("quinn_proto", &["transport"]),
     ("hickory_resolver", &["cluster"]),
+    ("multer", &["held"]),
     ("croner", &["jobs"]),
     // Outside of `transport`, only for servers that stand in for Discord.
     ("rcgen", &["transport", "simulator", "gateway"]),

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use super::output::{table, thousands};
 use crate::ports::api::{
-    BotShardRow, CopiesView, CopyRow, GatewayView, ProcessView, WaitReason, WaitingProcess,
+    BotShardRow, CopiesView, CopyRow, GatewayView, HeldView, ProcessView, WaitReason,
+    WaitingProcess,
 };
 
 /// The most rows in each table, so that the status fits on a screen. `--json` has all of them.
@@ -22,6 +23,16 @@ pub(super) fn summary(gateway: &GatewayView) -> String {
         thousands(total.into()),
         thousands(gateway.backlog.events),
         thousands(gateway.backlog.dropped),
+    )
+}
+
+/// How many commands wait for the bot, and what has become of earlier ones.
+pub(super) fn line_of_held(held: HeldView) -> String {
+    let HeldView { waiting, answered, unanswered, expired, refused, failed } = held;
+    let [waiting, answered, unanswered, expired, refused, failed] =
+        [waiting, answered, unanswered, expired, refused, failed].map(thousands);
+    format!(
+        "held commands: {waiting} wait, {answered} answered, {unanswered} unanswered, {expired} expired, {refused} refused, {failed} failed\n"
     )
 }
 

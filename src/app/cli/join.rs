@@ -56,6 +56,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         flags = flags.or("peers", peer.join(","));
     }
     let mut config = configure(flags)?;
+    // `apolo dev` starts the bot beside the nodes that end with it.
+    config.check_holding(bot.is_placed || end_with.is_some())?;
     if config.peers.is_empty() && config.discover.is_none() && config.expect > 1 {
         return Err(CommandFailure::usage("no other nodes are named: neither PEER nor --discover was given")
             .help("Name the nodes (`apolo join node-1 node-2 node-3 --expect 3`), or a DNS name that lists them (`--discover dns:apolo`)."));

@@ -70,6 +70,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         may_be_debugged: true,
         ..arguments.bot
     };
+    config.check_holding(!bot.command.is_empty())?;
     if !bot.command.is_empty() {
         config.adapt_to_bot(Path::new(".env"))?;
     }

@@ -104,6 +104,7 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     }
     if let Some(gateway) = gateway {
         let _ = writeln!(text, "{}", bot_shards::summary(gateway));
+        text.extend(gateway.held.map(bot_shards::line_of_held));
     }
     if let Some(copies) = gateway.and_then(|it| it.copies.as_ref()) {
         let _ = writeln!(text, "{}", bot_shards::summary_of_copies(copies));

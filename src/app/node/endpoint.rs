@@ -63,7 +63,7 @@ impl Endpoints {
         [gateway, per_node, rest_only]: [Option<OpenPort>; 3],
         config: &Config,
     ) -> Result<Self, NodeError> {
-        let rest = RestService::start(config);
+        let rest = RestService::start(config).holding_commands(config)?;
         let serve = |listener: OpenPort, kind| {
             let address = listener.address().now();
             let token = config.require_token()?.clone();

@@ -4,14 +4,15 @@ use std::sync::{Arc, OnceLock};
 
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::start::member::ClusterMember;
+use super::{NodeError, start::member::ClusterMember};
 use crate::base::config::{Config, RestLimit};
 use crate::base::vital::vital;
 use crate::discord::gateway::Interactions;
 use crate::ports::api::RestView;
 use crate::ports::paths::Paths;
-use crate::ports::proxy::{PortKind, RestPort, SupervisedConnections};
+use crate::ports::proxy::{PortKind, RestPort, SupervisedConnections, discord_sender};
 use crate::ports::rest_limit::{RestCluster, RestLimiter};
+use crate::shards::held::HeldCommands;
 
 /// The limiter with its task. It works from the start, because bots may send requests before the node is a member.
 #[derive(Debug)]
@@ -21,6 +22,8 @@ pub(super) struct RestService {
     pub(super) interactions: Interactions,
     /// Where they note that a bot waits for Discord.
     pub(super) supervised: SupervisedConnections,
+    /// Set under `--hold-commands`.
+    pub(super) held: Option<HeldCommands>,
     /// Set once the node is a member of its cluster.
     pub(super) paths: Arc<OnceLock<Paths>>,
     _task: AbortOnDropHandle<()>,
@@ -41,10 +44,21 @@ impl RestService {
         Self {
             own,
             paths: Arc::default(),
+            held: None,
             interactions: Interactions::default(),
             supervised: SupervisedConnections::default(),
             _task: AbortOnDropHandle::new(task),
         }
+    }
+
+    /// Lets the ports that are opened from now on answer held commands, if the settings ask for that.
+    pub(super) fn holding_commands(mut self, config: &Config) -> Result<Self, NodeError> {
+        let Some(within) = config.hold_commands else { return Ok(self) };
+        let (token, port) = (config.require_token()?.clone(), self.port(PortKind::RestOnly));
+        let discord = discord_sender(&config.discord_api, token, port)?;
+        let clock = self.interactions.clock().clone();
+        self.held = Some(HeldCommands::new(within, config.hold_notes.clone(), clock, discord));
+        Ok(self)
     }
 
     /// How a port of this kind forwards requests.
@@ -59,6 +73,7 @@ impl RestService {
             interactions: self.interactions.clone(),
             supervised: self.supervised.clone(),
             limiter: self.own.limiter.clone(),
+            held: self.held.clone(),
             needs_permits,
             paths: Arc::clone(&self.paths),
         }

@@ -19,6 +19,7 @@ mod file;
 mod flags;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod hold_notes;
 mod intents;
 mod load;
 mod presence;
@@ -33,6 +34,7 @@ mod value;
 pub(crate) use deploy_order::DeployOrder;
 pub use error::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Invalid};
 pub use flags::{ClientFlags, Flags, NodeFlags};
+pub(crate) use hold_notes::{HoldNotes, Note};
 pub use intents::{INTENTS, Intents, NamedIntent};
 pub(crate) use load::{BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE, host_name};
 pub use load::{Loaded, SECRETS, load};
@@ -75,6 +77,10 @@ pub struct Config {
     pub(crate) bot_moves: Option<bool>,
     /// How long a process of the bot may answer nothing before it counts as hung.
     pub(crate) hang_timeout: Option<Duration>,
+    /// How long a command may wait while the bot is away.
+    pub(crate) hold_commands: Option<Duration>,
+    /// What the users of such commands are told.
+    pub(crate) hold_notes: HoldNotes,
     /// Whether the node starts the bot itself. It can then tell the bot where its ports are.
     pub(crate) runs_bot: bool,
     /// How many bytes of events a shard keeps for processes that are slow or away.
@@ -189,6 +195,17 @@ impl Config {
         Ok(())
     }
 
+    /// Refuses `hold-commands` unless apolo starts the bot.
+    pub(crate) fn check_holding(&self, starts_bot: bool) -> Result<(), ConfigError> {
+        if self.hold_commands.is_none() || starts_bot {
+            return Ok(());
+        }
+        Err(ConfigError::Conflict(format!(
+            "hold-commands ({}) needs the bot's command after `--`, as in `apolo run --hold-commands 60s -- node bot.js`: a late answer works only if the bot sends it to the node that gave it the command",
+            self.origin("hold-commands")
+        )))
+    }
+
     /// The bot's token, for commands that need one.
     ///
     /// # Errors
@@ -213,6 +230,8 @@ impl Default for Config {
             deploy: DeployOrder::Auto,
             bot_moves: None,
             hang_timeout: None,
+            hold_commands: None,
+            hold_notes: HoldNotes::default(),
             runs_bot: false,
             backlog_size: 0,
             wait_for: Vec::new(),

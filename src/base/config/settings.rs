@@ -4,7 +4,7 @@ use url::Url;
 
 use crate::base::model::ShardTotal;
 
-use super::{Config, DeployOrder, Intents, Invalid, Presence, RestLimit, value};
+use super::{Config, DeployOrder, HoldNotes, Intents, Invalid, Presence, RestLimit, value};
 
 /// A setting: its names, its help, its default, and how its value is read and shown.
 #[derive(Debug)]
@@ -182,6 +182,31 @@ pub const SETTINGS: &[Setting] = &[
             value::or_none(text, span).map(|span| config.hang_timeout = span)
         },
         show: |config| config.hang_timeout.map(value::shown_span),
+    },
+    Setting {
+        key: "hold-commands",
+        env: &["APOLO_HOLD_COMMANDS"],
+        placeholder: "TIME",
+        help: "Let slash commands and buttons wait this long while a bot that apolo starts is away; dev uses 60s",
+        expected: "none, or a time such as 60s, from 5s to 5min",
+        default: None,
+        scope: Scope::Node,
+        set: |config, text| {
+            let span = |text: &str| value::span(text, 5_000..=300_000);
+            value::or_none(text, span).map(|span| config.hold_commands = span)
+        },
+        show: |config| config.hold_commands.map(value::shown_span),
+    },
+    Setting {
+        key: "hold-notes",
+        env: &["APOLO_HOLD_NOTES"],
+        placeholder: "TEXTS",
+        help: "Other texts for the users of held commands, such as 'waiting=Back by {time}|done=Fertig.'",
+        expected: "NAME=TEXT, with | between several; the names are waiting, busy, expired, unanswered, retry, thinking and done",
+        default: None,
+        scope: Scope::Node,
+        set: |config, text| HoldNotes::parse(text).map(|notes| config.hold_notes = notes),
+        show: |config| config.hold_notes.shown(),
     },
     Setting {
         key: "backlog-size",

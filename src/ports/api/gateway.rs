@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::CopiesView;
+use super::{CopiesView, HeldView};
 
 /// A bot shard whose oldest event has waited this long is behind. A failover or a deploy takes less.
 const BEHIND_FROM: Duration = Duration::from_secs(60);
@@ -42,6 +42,9 @@ pub struct GatewayView {
     /// The copies of the bot that the nodes run. `None` unless a node has the bot's command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies: Option<CopiesView>,
+    /// The commands that came while the bot was away. `None` without `--hold-commands`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held: Option<HeldView>,
 }
 
 /// The events that wait for the bot. In a survey, this is the sum over the nodes that have answered. Otherwise it is

@@ -11,6 +11,7 @@
 mod commands;
 mod copies;
 mod gateway;
+mod held;
 mod job_errors;
 mod jobs;
 mod kv;
@@ -33,6 +34,7 @@ pub(crate) use gateway::tests::gateway as sample_gateway;
 pub use gateway::{
     BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
 };
+pub use held::HeldView;
 pub(crate) use jobs::bytes_of;
 pub use jobs::{
     JobAdded, JobEvent, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged,

@@ -10,6 +10,7 @@ use crate::base::model::{Format, ShardTotal, Token};
 use crate::consensus::lease::OwnLease;
 use crate::discord::gateway::Interactions;
 use crate::ports::relay::Relay;
+use crate::shards::held::HeldCommands;
 use crate::shards::lookup::GuildLookup;
 
 /// The parts of the node that the cluster's gateway uses once the node is a member of a cluster.
@@ -19,12 +20,16 @@ pub(crate) struct GatewayPort {
     pub(crate) lookup: GuildLookup,
     pub(crate) messages: super::BotMessages,
     pub(crate) interactions: Interactions,
+    /// Set under `--hold-commands`.
+    pub(crate) held: Option<HeldCommands>,
     pub(crate) ending: super::EndingSessions,
     pub(crate) supervised: super::SupervisedConnections,
     /// Events are sent only while the node has a lease, because its claims may move without one.
     pub(crate) lease: OwnLease,
     /// The bot's token. Bots use the same one here as at Discord.
     pub(crate) token: Token,
+    /// Whether this node starts the bot.
+    pub(crate) runs_bot: bool,
     /// Whether new processes wait instead of taking over.
     pub(crate) has_spares: bool,
     /// The presence for a bot that sets none.

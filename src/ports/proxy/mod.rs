@@ -44,7 +44,7 @@ pub(crate) use {
     last_refusal::LastRefusal,
     own_api::BotMessages,
     per_node::Hub,
-    rest::{PortKind, RestPort, discord_reader, serve_rest_detours},
+    rest::{PortKind, RestPort, discord_reader, discord_sender, serve_rest_detours},
     session::ending::{EndingSessions, HeldEvents},
     supervised::{ClaimBar, SupervisedConnections},
 };

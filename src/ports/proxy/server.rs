@@ -86,6 +86,7 @@ struct EndpointState {
 
 /// The service that handles the gateway connections of a port.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a port has only one")]
 enum Behind {
     Cluster(GatewayPort),
     Node(Arc<Hub>),

@@ -21,6 +21,8 @@ pub(crate) enum ToOwner {
     Assist,
     /// Asks for the next chunk of members.
     Next,
+    /// The process is ending or gone, and has not got these interactions. Needs format 11.
+    GiveBack(Vec<Checkpoint>),
 }
 
 /// What a channel is for.
@@ -99,6 +101,24 @@ mod tests {
 
         assert_eq!(recorded(&ToOwner::Open(ShardId(4), request)), "0100040503010109\n");
         assert_eq!(recorded(&ToEntry::Moves), "0106\n");
+    }
+
+    #[test]
+    fn the_messages_about_held_commands_have_the_bytes_that_other_versions_read() {
+        let position = Checkpoint { session: SessionNumber(2), sequence: Sequence(9) };
+        let event = WaitingEvent {
+            position,
+            name: EventName::new("READY"),
+            guild: None,
+            raw: Arc::new("{}".to_owned()),
+            is_early: true,
+            is_repeated: false,
+            waited_ms: 6,
+        };
+
+        assert_eq!(recorded(&ToOwner::GiveBack(vec![position])), "0106010209\n");
+        let held = ToEntry::Delivery(Delivery::Held(event));
+        assert_eq!(recorded(&held), "010007020905524541445900027b7d010006\n");
     }
 
     #[test]

@@ -144,6 +144,7 @@ impl Owner {
                 }
                 ToOwner::Start => subscription.start(),
                 ToOwner::Acknowledge(acknowledgement) => subscription.acknowledge(&acknowledgement),
+                ToOwner::GiveBack(events) => subscription.give_back(&events),
                 ToOwner::Release { has_crashed } => {
                     subscription.release(has_crashed);
                     replies.send(ToEntry::Done);

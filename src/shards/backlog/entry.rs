@@ -36,6 +36,8 @@ pub(super) struct Entry {
     pub(super) kind: EntryKind,
     pub(super) stage: Stage,
     pub(super) is_repeated: bool,
+    /// Cleared for an interaction that a process may have got, even if it waits again.
+    pub(super) may_be_held: bool,
     pub(super) at: Instant,
     /// `None` once no process needs it.
     pub(super) raw: Option<Arc<String>>,

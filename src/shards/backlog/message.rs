@@ -62,6 +62,8 @@ pub(crate) enum Delivery {
     BeginsAfter(Checkpoint),
     /// The shard goes on after all, which ends a [`Delivery::Hurry`].
     GoesOn,
+    /// A held command, with its marked token. It takes no part of the window. Needs format 11.
+    Held(WaitingEvent),
 }
 
 /// An event on its way to a process.

@@ -21,6 +21,7 @@
 mod entry;
 mod feed;
 mod former;
+mod held;
 mod message;
 mod opening;
 mod queue;
@@ -45,7 +46,7 @@ pub(crate) use {
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
@@ -58,8 +59,14 @@ use tokio::{
 };
 
 use crate::base::log::warn;
-use crate::base::model::{BotShard, Checkpoint, Epoch, ShardId, ShardTotal, Unpoisoned as _};
-use crate::consensus::state::{Shard, State, claims::BacklogNote};
+use crate::base::model::{
+    BotShard, Checkpoint, Epoch, Format, ShardId, ShardTotal, Unpoisoned as _,
+};
+use crate::consensus::state::{
+    Shard, State,
+    claims::{BacklogNote, ClaimStatus},
+};
+use crate::shards::held::HeldCommands;
 use shard::{Run, ShardBacklog};
 
 /// Once a node's backlogs have this many times the size of one, each may have only its share of that amount. So together
@@ -83,6 +90,7 @@ struct BacklogsState {
     states: watch::Receiver<Arc<State>>,
     is_serving: AtomicBool,
     forbids_repeats: AtomicBool,
+    held: OnceLock<HeldCommands>,
     shards: Mutex<BTreeMap<ShardId, Arc<SharedBacklog>>>,
     shard_count: AtomicUsize,
     bytes: AtomicUsize,
@@ -126,6 +134,7 @@ impl Backlogs {
             states,
             is_serving: AtomicBool::new(false),
             forbids_repeats: AtomicBool::new(false),
+            held: OnceLock::new(),
             shards: Mutex::default(),
             shard_count: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -142,6 +151,15 @@ impl Backlogs {
     /// Lets no process get an event that another one may have read. Call it before the first shard starts.
     pub(crate) fn forbid_repeats(&self) {
         self.0.forbids_repeats.store(true, SeqCst);
+    }
+
+    /// Lets commands wait while their process is away.
+    pub(crate) fn hold_commands(&self, held: HeldCommands) {
+        let _ = self.0.held.set(held);
+    }
+
+    pub(crate) fn held(&self) -> Option<&HeldCommands> {
+        self.0.held.get()
     }
 
     pub(crate) fn is_serving(&self) -> bool {
@@ -204,6 +222,10 @@ impl Backlogs {
         let (shards, now) = (self.shards().clone(), Instant::now());
         let state = Arc::clone(&self.0.states.borrow());
         let newest = newest_claim(&state);
+        let held = self.held().filter(|_| state.format() >= Format::HELD_COMMANDS);
+        let is_connected = |bot_shard: BotShard| {
+            state.claims().of(bot_shard).is_some_and(|it| it.status == ClaimStatus::Connected)
+        };
         for (shard, shared) in &shards {
             let mut backlog = shared.lock();
             self.collect_dropped(&mut backlog);
@@ -216,9 +238,15 @@ impl Backlogs {
                 if backlog.bytes() > 0 {
                     shared.changed.notify_one();
                 }
+                if let Some(held) = held {
+                    backlog.hold_commands(held, is_connected, now);
+                }
             }
         }
         self.log_dropped(now);
+        if let Some(held) = held {
+            held.log(now);
+        }
     }
 
     /// The note for the next owner of each running shard. Call [`Backlogs::noted`] for each note that is committed.

@@ -119,6 +119,7 @@ impl EventQueue {
             let was_sent = entry.stage == Stage::Sent;
             if was_sent {
                 (entry.stage, entry.is_repeated) = (Stage::Waiting, entry.is_repeated || is_new);
+                entry.may_be_held = false;
             }
             let is_for_another = match entry.kind {
                 // A second answer is an error.

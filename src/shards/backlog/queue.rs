@@ -63,6 +63,8 @@ pub(super) struct EventQueue {
     pub(super) is_paused: bool,
     /// When the process last made progress, or had nothing to do.
     pub(super) heard: Instant,
+    /// When a process last got its events. This is known only under `--hold-commands`.
+    pub(super) served_at: Instant,
     pub(super) suspects: Suspects,
     /// Set under `--repeats off`.
     pub(super) without_repeats: Option<EarlierDelivery>,
@@ -103,6 +105,7 @@ impl EventQueue {
             is_noted: false,
             is_paused: false,
             heard: now,
+            served_at: now,
             suspects: Suspects::default(),
             without_repeats: None,
             dropped: Vec::new(),

@@ -84,6 +84,7 @@ impl EventQueue {
             self.discard(at, DropReason::Repeat);
         } else {
             self.entries[at].stage = Stage::Waiting;
+            self.entries[at].may_be_held = false;
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId
 use crate::consensus::state::claims::{BacklogNote, ClaimStatus, Claims};
 use crate::discord::guilds::{Availability, availability, named_by_ready};
 use crate::shards::bot::Event;
+use crate::shards::held::WaitingCommands;
 
 /// How many events the checkpoint waits for. Discord repeats only about 3,500, and a failover takes its share of them.
 /// A checkpoint further back would cost the session, so older events wait in memory alone.
@@ -63,18 +64,20 @@ pub(super) enum Run {
 
 #[derive(Debug)]
 pub(super) struct ShardBacklog {
-    shard: ShardId,
+    pub(super) shard: ShardId,
     /// The cluster's number of shards.
-    shards: ShardTotal,
+    pub(super) shards: ShardTotal,
     pub(super) epoch: Epoch,
     /// Whether the backlog gets the shard's events. Until then its queues are empty.
     pub(super) is_serving: bool,
     pub(super) run: Run,
-    total: ShardTotal,
+    pub(super) total: ShardTotal,
     /// The latest claim that is known. Only a later one can change the total.
     newest_claim: Epoch,
     pub(super) queues: BTreeMap<u32, EventQueue>,
     pub(super) former: Vec<FormerProcess>,
+    /// Set under `--hold-commands`, while the shard runs.
+    pub(super) commands: Option<WaitingCommands>,
     /// How far bot shards of former totals have handled events that Discord has yet to repeat here.
     handled_before: Vec<(BotShard, Checkpoint)>,
     /// The event before the first one that this backlog has got.
@@ -112,6 +115,7 @@ impl ShardBacklog {
             newest_claim: Epoch::default(),
             queues: queues(total, shard, shards, now),
             former: Vec::new(),
+            commands: None,
             handled_before: Vec::new(),
             start,
             taken: start,
@@ -188,9 +192,23 @@ impl ShardBacklog {
         if self.handled_before.iter().any(|(bot_shard, _)| has_it(*bot_shard)) {
             return;
         }
-        let (stage, raw) = (Stage::Waiting, Some(raw));
+        if kind == EntryKind::Interaction && self.refuses(&raw, at, now) {
+            return;
+        }
+        let (stage, may_be_held, raw) = (Stage::Waiting, true, Some(raw));
         self.route(
-            Entry { position, previous, name, guild, kind, stage, is_repeated, at, raw },
+            Entry {
+                position,
+                previous,
+                name,
+                guild,
+                kind,
+                stage,
+                is_repeated,
+                may_be_held,
+                at,
+                raw,
+            },
             now,
         );
         self.lend(now);
@@ -208,6 +226,7 @@ impl ShardBacklog {
         acknowledgement: &Acknowledgement,
         now: Instant,
     ) {
+        self.commands.iter_mut().for_each(|it| it.handled(&acknowledgement.singles));
         if let Some(former) = self.former.iter_mut().find(|it| it.reader.id == id) {
             former.acknowledge(acknowledgement, &mut self.queues, now);
             former.lend(&mut self.queues, now);
@@ -419,12 +438,13 @@ impl ShardBacklog {
         let far =
             far.copied().filter(|_| self.run == Run::Running).unwrap_or_default().max(checkpoint);
         let far = Checkpoint { sequence: far, ..self.taken };
-        let mut behind = Vec::new();
+        let (mut behind, held) = (Vec::new(), self.held_for());
         for queue in self.queues.values_mut() {
             let unwritten = queue.after(queue.written);
-            if unwritten < queue.after(far) || queue.is_claimed && queue.gap.is_some() {
+            let held = held.iter().filter(|it| **it == queue.bot_shard).count();
+            if held > 0 || unwritten < queue.after(far) || queue.is_claimed && queue.gap.is_some() {
                 let lost = queue.entries.range(unwritten..queue.after(counted).max(unwritten));
-                let lost = lost.filter(|entry| entry.is_open()).count();
+                let lost = lost.filter(|entry| entry.is_open()).count() + held;
                 behind.push((queue.bot_shard, u32::try_from(lost).unwrap_or(u32::MAX)));
             } else {
                 queue.is_noted = false;
@@ -473,7 +493,7 @@ impl ShardBacklog {
 
     /// Asks the processes to acknowledge at once, because the shard stops.
     pub(super) fn stop(&mut self) {
-        self.run = Run::Stopping;
+        (self.run, self.commands) = (Run::Stopping, None);
         self.tell_readers(&Delivery::Hurry);
     }
 
@@ -526,6 +546,7 @@ impl ShardBacklog {
 
     /// The shard has stopped. Ends all subscriptions.
     pub(super) fn end(&mut self, now: Instant) {
+        self.commands = None;
         if self.run != Run::Freed {
             self.run = Run::Stopped;
         }

@@ -9,7 +9,7 @@ use super::{
     queue::EventQueue,
     send::{Reader, ReaderId, Sink},
 };
-use crate::base::model::{BotShard, ShardId};
+use crate::base::model::{BotShard, Checkpoint, ShardId};
 
 /// A place in a shard's backlog. When it is dropped, nothing is known about the events that were sent last.
 #[derive(Debug)]
@@ -23,7 +23,13 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// The process has its guilds, and gets events from now on.
     pub(crate) fn start(&self) {
+        self.shared.lock().refuse_waiting(Instant::now());
         self.change(|queue, now| queue.start(self.id, now));
+    }
+
+    /// The process gets no more events, and has not got these interactions.
+    pub(crate) fn give_back(&self, events: &[Checkpoint]) {
+        self.shared.lock().give_back((self.bot_shard, self.id), events);
     }
 
     pub(crate) fn acknowledge(&self, acknowledgement: &Acknowledgement) {

@@ -35,7 +35,7 @@ use super::{
     run::consumers,
 };
 use crate::app::node::{Node, NodeError, Options, shutdown_requested};
-use crate::base::config::{Config, Intents, NodeFlags, Origin};
+use crate::base::config::{Config, Environment, Intents, NodeFlags, Origin, load};
 use crate::base::model::{ShardTotal, Token};
 use crate::base::telemetry;
 use crate::ports::consumer::PATH;
@@ -122,6 +122,16 @@ impl Arguments {
         BypassGuard::around(command, &self.token()).map(Some)
     }
 
+    /// Lets commands wait for the user's bot, unless a setting says otherwise.
+    fn hold_commands(&mut self) -> Result<(), CommandFailure> {
+        let config = load(&self.flags.clone().sources(Environment::of_process())?)?.config;
+        config.check_holding(!self.command.is_empty())?;
+        if !self.command.is_empty() && config.origin("hold-commands") == Origin::Default {
+            self.flags = self.flags.clone().or("hold-commands", "60s");
+        }
+        Ok(())
+    }
+
     /// The terminal, unless the user's bot writes to it. A table would overwrite its output.
     fn screen(&self) -> Option<Term> {
         Some(Term::stderr()).filter(|screen| screen.is_term() && self.command.is_empty())
@@ -195,11 +205,12 @@ struct DevRun {
     seen: watch::Receiver<PolledNodes>,
 }
 
-pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
+pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> {
     let total =
         ShardTotal::new(arguments.shards).map_err(|e| CommandFailure::usage(e.to_string()))?;
     check_guilds(&arguments)?;
     check_flags(&arguments.flags, arguments.nodes)?;
+    arguments.hold_commands()?;
     let simulator = start_simulator(&arguments, total).await?;
     let mut panel = Panel::open(&simulator, &arguments);
     if arguments.nodes > 1 {

@@ -11,10 +11,12 @@ use crate::consensus::state::claims::{
     BotProcess, Claim, ClaimRequest, ClaimStatus, Claims, Waiter,
 };
 use crate::ports::api::{
-    BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
+    BacklogView, BotShardRow, BotShardStatus, GatewayView, HeldView, ProcessView, WaitReason,
+    WaitingProcess,
 };
 use crate::ports::proxy::LastRefusal;
 use crate::shards::backlog::Backlogs;
+use crate::shards::held::HoldOutcome;
 
 /// This node's part of the cluster's gateway.
 #[derive(Clone, Debug)]
@@ -33,6 +35,8 @@ pub(super) struct NodeBacklogs {
     pub(super) is_serving: bool,
     /// By the number of the bot shard. Those without waiting or dropped events are left out.
     pub(in crate::app::node) parts: BTreeMap<u32, BacklogView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) held: Option<HeldView>,
 }
 
 impl OwnGateway {
@@ -88,7 +92,15 @@ impl OwnGateway {
             (bot_shard.total == total && part != BacklogView::default())
                 .then_some((bot_shard.index, part))
         });
-        NodeBacklogs { is_serving: backlogs.is_serving(), parts: parts.collect() }
+        let held = backlogs.held().map(|held| HeldView {
+            waiting: held.waiting(),
+            answered: held.total(HoldOutcome::Answered),
+            unanswered: held.total(HoldOutcome::Unanswered),
+            expired: held.total(HoldOutcome::Expired),
+            refused: held.total(HoldOutcome::Refused),
+            failed: held.total(HoldOutcome::Failed),
+        });
+        NodeBacklogs { is_serving: backlogs.is_serving(), parts: parts.collect(), held }
     }
 }
 
@@ -98,6 +110,9 @@ impl NodeBacklogs {
         if !self.is_serving && !claims.is_empty() {
             view.bypassed_by.push(name.to_owned());
             view.bypassed_by.sort_unstable();
+        }
+        if let Some(held) = self.held {
+            view.held.get_or_insert_default().include(held);
         }
         for (index, part) in &self.parts {
             if let Some(row) = view.bot_shards.get_mut(*index as usize) {

@@ -421,7 +421,7 @@ mod tests {
             dropped: most,
         };
         let parts = (0..crate::base::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
-        let answer = StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts });
+        let answer = StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts, held: None });
 
         let bytes = serde_json::to_vec(&answer).unwrap();
 

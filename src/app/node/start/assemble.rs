@@ -418,8 +418,10 @@ impl Parts {
             interactions: self.endpoints.rest.interactions.clone(),
             lease: member.lease.clone(),
             token: self.token.clone(),
+            held: self.endpoints.rest.held.clone(),
             ending: self.endpoints.ending.clone(),
             supervised: self.endpoints.supervised.clone(),
+            runs_bot: self.config.runs_bot,
             has_spares: self.config.spares,
             presence: presence.clone(),
             machine: host_name(),
@@ -458,6 +460,9 @@ impl Parts {
         });
         if !self.config.repeats {
             relay.backlogs().forbid_repeats();
+        }
+        if let Some(held) = self.endpoints.rest.held.clone() {
+            relay.backlogs().hold_commands(held);
         }
         tokio::spawn(vital("the relay", relay.clone().run()));
         Some(relay)

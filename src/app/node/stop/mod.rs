@@ -156,6 +156,9 @@ impl Node {
             self.member.lease.end();
         }
         self.endpoints.last_call.make().await;
+        if let Some(held) = &self.endpoints.rest.held {
+            held.finish().await;
+        }
         // 2. Finish the messages of other shards, and disconnect the bots.
         let closed = join(self.services.ipc.close(), self.services.queries.close());
         if timeout(MESSAGES_WITHIN, closed).await.is_err() {

@@ -1,10 +1,11 @@
-// The first tile: the share of commands that were answered in time, and where their time went.
+// The first tiles: the share of commands that were answered in time, where their time went, and the held ones.
 
 import { NONE, milliseconds, number, write } from './words.js';
 
 const at = (id) => document.getElementById(id);
 
-export function renderCommands({ commands }) {
+export function renderCommands({ commands, gateway }) {
+  renderHeld(gateway?.held);
   const [figure, under] = share(commands);
   write(at('commands'), figure);
   write(at('commands-under'), under);
@@ -15,6 +16,14 @@ export function renderCommands({ commands }) {
     write(row.cells[1], milliseconds(times?.medianMs));
     write(row.cells[2], milliseconds(times?.p95Ms));
   }
+}
+
+function renderHeld(held) {
+  at('held-tile').hidden = !held;
+  if (!held) return;
+  const outcomes = ['answered', 'unanswered', 'expired', 'refused', 'failed'].filter((it) => held[it] > 0);
+  write(at('held'), number(held.waiting));
+  write(at('held-under'), outcomes.map((it) => `${number(held[it])} ${it}`).join(', ') || 'none has been held yet');
 }
 
 function share(commands) {

@@ -138,7 +138,7 @@ impl<'a> GatewayConnection<'a> {
                         .await?;
                     break;
                 }
-                if BotSession::new(self, &ticket, claim, resumed_at).run().await?
+                if Box::pin(BotSession::new(self, &ticket, claim, resumed_at).run()).await?
                     == SessionEnd::Invalid
                 {
                     break;

@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http_body_util::{Either, Empty};
+use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use thiserror::Error;
 use tokio::{
@@ -28,7 +28,7 @@ use crate::base::model::Unpoisoned as _;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The body of a bot's request, or of the node's own.
-pub(super) type RequestBody = Either<Incoming, Empty<Bytes>>;
+pub(super) type RequestBody = Either<Incoming, Full<Bytes>>;
 
 /// Why a body ended early.
 #[derive(Debug, Error)]

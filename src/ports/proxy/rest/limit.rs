@@ -24,6 +24,7 @@ use crate::ports::proxy::SupervisedConnections;
 use crate::ports::rest_limit::{
     Caller, Refusal, RefusalReason, RestLimiter, RestRequest, UNKNOWN_WEBHOOK, WaitUnit,
 };
+use crate::shards::held::HeldCommands;
 
 /// How many bytes of a waiting request are read. Only after the end of a body is it noticed that the client has gone.
 const READ_AHEAD_MAX: usize = 64 * 1024;
@@ -54,6 +55,8 @@ pub(crate) struct RestPort {
     pub(crate) kind: PortKind,
     pub(crate) interactions: Interactions,
     pub(crate) supervised: SupervisedConnections,
+    /// Set under `--hold-commands`.
+    pub(crate) held: Option<HeldCommands>,
     pub(crate) limiter: RestLimiter,
     /// Without permits, requests are only counted.
     pub(crate) needs_permits: bool,

@@ -3,6 +3,7 @@
 mod body;
 mod detour;
 mod forward;
+mod held;
 mod limit;
 mod route;
 #[cfg(test)]
@@ -14,7 +15,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
-use http_body_util::{BodyExt as _, Either, Empty, Limited};
+use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::body::Incoming;
 use reqwest::Body;
 use serde_json::{Value, json};
@@ -29,6 +30,7 @@ use super::{LastRefusal, connection::admission::OTHER_TOKEN};
 use crate::base::log::warn;
 use crate::base::model::Token;
 use crate::discord::gateway::{InteractionStage, RefusedUrl};
+use crate::shards::held::is_marked;
 use crate::shards::lookup::DiscordReader;
 use forward::Forward;
 use route::{Route, answered_interaction};
@@ -36,6 +38,7 @@ use route::{Route, answered_interaction};
 #[cfg(any(test, fuzzing))]
 pub(crate) use detour::fuzz_detour;
 pub(crate) use detour::serve_rest_detours;
+pub(crate) use held::discord_sender;
 pub(crate) use limit::{PortKind, RestPort};
 
 /// How long a request for the gateway's URL waits until the node is a member of a cluster. Bot and node often start
@@ -139,7 +142,11 @@ impl Rest {
             Route::Discord if self.is_another_bot(headers) => self.unauthorized(),
             Route::Discord => {
                 let _waiting = self.port.supervised.request();
-                let answer = self.forward(request).await;
+                let answer = if is_marked(request.uri().path()) {
+                    Box::pin(self.answer_held(request)).await
+                } else {
+                    self.forward(request).await
+                };
                 if let Some(pause) = limit::retry_after(&answer) {
                     self.port.supervised.will_retry(pause);
                 }
@@ -308,7 +315,7 @@ async fn read(rest: Arc<Rest>, path: String) -> Result<(StatusCode, Bytes), Stri
     let mut token = token.expect("a token is printable");
     token.set_sensitive(true);
     let request = Request::get(format!("/api/v10/{path}")).header(header::AUTHORIZATION, token);
-    let request = request.body(Either::Right(Empty::new())).map_err(|it| it.to_string())?;
+    let request = request.body(Either::Right(Full::default())).map_err(|it| it.to_string())?;
     let (head, body) = rest.send(request).await.map_err(|it| it.to_string())?.into_parts();
     let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
     Ok((head.status, body.map_err(|it| it.to_string())?.to_bytes()))

@@ -16,6 +16,7 @@
 //! 4. `release` tells the owners what the process has, and lets the claim move.
 //!
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
+//! `held` writes the commands that have waited for the process.
 //! `subscribe` also follows a resharding, and `ending` prepares for the end of a supervised process.
 
 mod calls;
@@ -24,6 +25,7 @@ pub(super) mod ending;
 mod feed;
 #[cfg(test)]
 mod fixtures;
+mod held;
 mod intents;
 mod interactions;
 pub(super) mod journal;
@@ -62,6 +64,7 @@ use crate::ports::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leav
 use crate::shards::backlog::Needs;
 use calls::{Calls, is_voice_command};
 use commands::{CommandQueues, MemberAnswers, ShownPresence};
+use held::SessionCommands;
 use intents::IntentFilter;
 use interactions::InteractionFilter;
 use knowledge::ProcessKnowledge;
@@ -156,6 +159,7 @@ pub(super) struct BotSession<'a, 'c> {
     needs_acknowledgement: bool,
     loads: Loads,
     interactions: InteractionFilter,
+    held: SessionCommands,
     knowledge: ProcessKnowledge,
     progress: ReadProgress,
 
@@ -210,6 +214,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             needs_acknowledgement: false,
             loads: Loads::default(),
             interactions: InteractionFilter::new(now, claim.follows_loss),
+            held: SessionCommands::default(),
             knowledge: ProcessKnowledge::new(library, intents, Calls::new(&claim)),
             progress: ReadProgress::after(resumed_at.unwrap_or_default(), now),
             old_calls: OldCallServers::default(),
@@ -263,6 +268,10 @@ impl<'a, 'c> BotSession<'a, 'c> {
                     self.write_own("VOICE_SERVER_UPDATE", &server);
                     Ok(())
                 }
+                () = self.held.queue.place_freed(), if !self.held.queue.is_empty() => {
+                    self.finish_held();
+                    Ok(())
+                }
                 true = self.reports.next(), if !self.reports.is_empty() => Ok(()),
             };
             // 2. Write what may be written.
@@ -295,6 +304,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             return Ok(());
         }
         self.advance_phase()?;
+        self.write_held();
         self.write_waiting();
         // This notices at once if the process had no guilds to read.
         self.advance_phase()?;
@@ -366,6 +376,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         self.progress.set_waiting(!self.has_all_guilds());
         self.acknowledge_news();
         self.follow_ending();
+        self.follow_held(now);
         if self.phase == Phase::Assisting {
             return Ok(());
         }

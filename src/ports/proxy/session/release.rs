@@ -37,6 +37,9 @@ impl BotSession<'_, '_> {
         mut self,
         interruption: Interruption,
     ) -> Result<SessionEnd, BotDisconnect> {
+        if !self.held.queue.is_empty() {
+            self.give_back();
+        }
         match interruption {
             Interruption::Takeover => self.hand_over().await,
             Interruption::Resume(sequence) => {
@@ -124,6 +127,7 @@ impl BotSession<'_, '_> {
                 Some(message) = self.inbox.recv() => self.take(message).is_err(),
                 _ = self.check_interval.tick() => {
                     self.follow_owners(&self.gateway.relay.state());
+                    self.give_back();
                     self.acknowledge_news();
                     false
                 }

@@ -95,6 +95,7 @@ impl BotSession<'_, '_> {
                 self.loads.forget(shard);
             }
             OwnerNews::Listed(shard, listing) => self.listed(shard, listing),
+            OwnerNews::Held(shard, event) => self.take_held(shard, event),
             OwnerNews::NeedsAcknowledgement => self.settle_read(),
             OwnerNews::Moves(shard) => {
                 let (relay, key) = (&self.gateway.relay, self.set.key(shard));

@@ -11,6 +11,7 @@ use super::{
 use crate::ports::relay::CommandTarget;
 use crate::shards::backlog::DropReason;
 use crate::shards::bot::Event;
+use crate::shards::held::with_interaction;
 
 impl BotSession<'_, '_> {
     /// Writes as much as the process has room for: interactions first, then guilds, then the other events.
@@ -86,8 +87,10 @@ impl BotSession<'_, '_> {
         let payload = Event::undecoded(event.name.clone(), event.raw.clone());
         let (name, data) = (payload.name(), payload.data().unwrap_or("null"));
         if name == "INTERACTION_CREATE"
-            && self.interactions.is_unanswerable(&event, data, now, &self.gateway.interactions)
+            && (self.interactions.is_unanswerable(&event, data, now, &self.gateway.interactions)
+                || self.may_have_been_held(&event, data, now))
         {
+            self.held.missed += 1;
             let backlogs = self.gateway.relay.backlogs();
             backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Interaction, 1);
             return self.progress.pass_over(written);
@@ -95,9 +98,12 @@ impl BotSession<'_, '_> {
         let PreparedEvent { before, data, after } =
             self.knowledge.event(shard, self.shards, &event, data, now);
         self.apply(before);
-        let Some(data) = data else { return self.progress.pass_over(written) };
+        let Some(mut data) = data else { return self.progress.pass_over(written) };
         if name == "INTERACTION_CREATE" {
             self.gateway.interactions.written(&data);
+            if let Some(mended) = self.gateway.held.as_ref().and_then(|_| with_interaction(&data)) {
+                data = mended.into();
+            }
         }
         let transmit = self.progress.event(written, name, &data, now);
         self.write(transmit);

@@ -1,5 +1,6 @@
 //! Tests of one shard's backlog, with a clock of their own.
 
+mod held;
 mod repeats;
 mod totals;
 

@@ -23,12 +23,14 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Passes each connection on to a node, preferably to a ready one. `gateways` is in the order of the nodes.
+///
+/// It keeps to one node while that is ready, because only the node that has given the bot a held command takes its answer.
 pub(super) async fn balance(
     listener: TcpListener,
     gateways: Vec<SocketAddr>,
     seen: watch::Receiver<PolledNodes>,
 ) {
-    let mut connections = JoinSet::new();
+    let (mut connections, mut chosen) = (JoinSet::new(), None);
     loop {
         let Ok((bot, _)) = listener.accept().await else {
             sleep(ACCEPT_AGAIN_AFTER).await;
@@ -38,7 +40,8 @@ pub(super) async fn balance(
         if connections.len() < CONNECTIONS_MAX {
             let ready = seen.borrow().ready.clone();
             let mut order: Vec<_> = gateways.iter().copied().enumerate().collect();
-            order.sort_by_key(|(nth, _)| !ready.contains(nth));
+            order.sort_by_key(|(nth, _)| (!ready.contains(nth), Some(*nth) != chosen));
+            chosen = order.first().map(|(nth, _)| *nth);
             connections.spawn(forward(bot, order));
         }
     }

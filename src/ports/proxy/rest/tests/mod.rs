@@ -43,6 +43,7 @@ async fn endpoint(discord: &str) -> Endpoint {
     let port = RestPort {
         kind: PortKind::Gateway,
         interactions: Default::default(),
+        held: None,
         supervised: Default::default(),
         limiter: RestLimiter::new(None),
         needs_permits: true,
@@ -410,6 +411,7 @@ impl Queue {
         let port = RestPort {
             kind: PortKind::Gateway,
             interactions: Default::default(),
+            held: None,
             supervised: Default::default(),
             limiter: limiter.clone(),
             needs_permits: true,

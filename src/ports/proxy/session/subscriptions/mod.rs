@@ -69,6 +69,8 @@ pub(super) enum OwnerNews {
     Outdated(ShardId),
     /// Pass this on to [`Subscriptions::listed`].
     Listed(ShardId, Listing),
+    /// A command that has waited for a process.
+    Held(ShardId, WaitingEvent),
     NeedsAcknowledgement,
     /// Call [`Subscriptions::reopen`].
     Moves(ShardId),
@@ -212,6 +214,7 @@ impl Subscriptions {
                 let queue = if event.is_early { &mut self.early_events } else { &mut self.events };
                 queue.push_back(ShardEvent { shard, event });
             }
+            ToEntry::Delivery(Delivery::Held(event)) => return Some(OwnerNews::Held(shard, event)),
             ToEntry::Delivery(Delivery::Hurry) => {
                 feed.needs_acknowledgement = true;
                 return Some(OwnerNews::NeedsAcknowledgement);
@@ -363,6 +366,31 @@ impl Subscriptions {
     /// The process has got no events besides the handled ones.
     pub(super) fn rewind_to_handled(&mut self) {
         self.feeds.values_mut().for_each(|feed| feed.written = feed.handled);
+    }
+
+    /// Gives the owners these held commands back, and the interactions that are not written. Returns whether there were
+    /// any. Such an owner sends no more events on its channel.
+    pub(super) fn give_back(&mut self, held: Vec<WrittenEvent>) -> bool {
+        let mut unwritten: BTreeMap<ShardId, Vec<Checkpoint>> = BTreeMap::new();
+        held.into_iter().for_each(|it| unwritten.entry(it.shard).or_default().push(it.position));
+        for queue in [&mut self.events, &mut self.early_events] {
+            queue.retain(|ShardEvent { shard, event }| {
+                let is_interaction = event.name.as_str() == "INTERACTION_CREATE";
+                if is_interaction {
+                    unwritten.entry(*shard).or_default().push(event.position);
+                }
+                !is_interaction
+            });
+        }
+        let has_any = !unwritten.is_empty();
+        for (shard, events) in unwritten {
+            // Before its answer, an owner takes any message for the end of the subscription.
+            let feed = self.feeds.get(&shard).filter(|it| !matches!(it.stage, FeedStage::Asked));
+            if let Some(feed) = feed {
+                feed.send(ToOwner::GiveBack(events));
+            }
+        }
+        has_any
     }
 
     /// Sends the last acknowledgement and `last` to the owners that lack them. Returns whether all have confirmed them.

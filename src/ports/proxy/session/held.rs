@@ -1,0 +1,125 @@
+//! Writes held commands to a process that has settled, and gives interactions back when it can't get them.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{BotSession, Phase, progress::WrittenEvent};
+use crate::base::log::warn;
+use crate::base::model::{Format, ShardId};
+use crate::discord::gateway::EventName;
+use crate::shards::backlog::{DropReason, WaitingEvent};
+use crate::shards::bot::Event;
+use crate::shards::held::{CommandQueue, HELD_AFTER, with_interaction};
+
+/// How long a process has all its guilds before it gets held commands. Bots open their database when they are ready.
+const SETTLES_FOR: Duration = Duration::from_secs(3);
+
+/// A session's part in holding commands.
+#[derive(Debug, Default)]
+pub(super) struct SessionCommands {
+    pub(super) queue: CommandQueue<WrittenEvent>,
+    /// Since when the process has all its guilds.
+    loaded_at: Option<Instant>,
+    /// How many interactions were too old for the process, until it has settled.
+    pub(super) missed: u64,
+    has_settled: bool,
+    /// Whether an owner was told that the process gets no more events.
+    has_given_back: bool,
+}
+
+impl BotSession<'_, '_> {
+    /// Takes a held command from its owner.
+    pub(super) fn take_held(&mut self, shard: ShardId, event: WaitingEvent) {
+        let written = WrittenEvent { shard, position: event.position, is_early: true };
+        if self.gateway.held.is_some() {
+            let waited = Duration::from_millis(event.waited_ms.into());
+            return self.held.queue.push(written, event.raw, waited, Instant::now());
+        }
+        // Only the owner has the setting, so this node could not translate the answer.
+        let backlogs = self.gateway.relay.backlogs();
+        backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Interaction, 1);
+        self.subscriptions.handle(vec![written]);
+    }
+
+    /// Follows the process's start and end. Call it periodically.
+    pub(super) fn follow_held(&mut self, now: Instant) {
+        if self.is_ending {
+            self.give_back();
+        } else if std::mem::take(&mut self.held.has_given_back) {
+            // The process goes on after all, so it subscribes again.
+            self.claim.process.bot_shard.shards(self.shards).for_each(|shard| self.detach(shard));
+        }
+        self.held.loaded_at = self.has_all_guilds().then(|| self.held.loaded_at.unwrap_or(now));
+        if !self.held.has_settled && self.is_settled(now) {
+            self.held.has_settled = true;
+            if self.held.missed > 0 && self.gateway.runs_bot && self.gateway.held.is_none() {
+                warn!(
+                    commands = self.held.missed,
+                    "commands failed while the bot was starting; with `--hold-commands 60s`, they would wait for it"
+                );
+            }
+        }
+        self.finish_held();
+    }
+
+    /// Tells the owners of the held commands that are done with.
+    pub(super) fn finish_held(&mut self) {
+        let Some(held) = self.gateway.held.as_ref().filter(|_| !self.held.queue.is_empty()) else {
+            return;
+        };
+        self.subscriptions.handle(self.held.queue.take_finished(held, Instant::now()));
+        self.acknowledge_news();
+    }
+
+    /// Writes as many held commands as the process may have.
+    pub(super) fn write_held(&mut self) {
+        let gateway = self.gateway;
+        let Some(held) = gateway.held.as_ref().filter(|_| !self.held.queue.is_empty()) else {
+            return;
+        };
+        let now = Instant::now();
+        while self.is_settled(now)
+            && self.progress.has_room()
+            && let Some(raw) = self.held.queue.write_next(held, now)
+        {
+            let event = Event::undecoded(EventName::new("INTERACTION_CREATE"), raw);
+            let data = event.data().unwrap_or("null");
+            let mended = with_interaction(data);
+            // It stays out of the journal, because it must never come again.
+            self.write_own(event.name(), mended.as_deref().unwrap_or(data));
+        }
+    }
+
+    /// Gives the owners all interactions that are not written, so that they can hold them for the next process.
+    pub(super) fn give_back(&mut self) {
+        if self.gateway.held.is_none()
+            || self.phase == Phase::Assisting
+            || self.gateway.relay.state().format() < Format::HELD_COMMANDS
+        {
+            return;
+        }
+        let (written, unwritten) = self.held.queue.close();
+        self.subscriptions.handle(written);
+        self.held.has_given_back |= self.subscriptions.give_back(unwritten);
+    }
+
+    /// Whether a lost owner may have acknowledged this interaction, or even have passed it on as a held one.
+    pub(super) fn may_have_been_held(
+        &self,
+        event: &WaitingEvent,
+        data: &str,
+        now: Instant,
+    ) -> bool {
+        let (interactions, waited) =
+            (&self.gateway.interactions, Duration::from_millis(event.waited_ms.into()));
+        self.gateway.held.is_some()
+            && event.is_repeated
+            && interactions.age(data, waited, now) + interactions.clock().error() >= HELD_AFTER
+    }
+
+    fn is_settled(&self, now: Instant) -> bool {
+        let has_waited = self.held.loaded_at.is_some_and(|at| now >= at + SETTLES_FOR);
+        has_waited && self.phase == Phase::Live && !self.is_ending
+    }
+}

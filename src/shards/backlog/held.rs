@@ -1,0 +1,135 @@
+//! Passes the interactions that no process can get to [`WaitingCommands`], and sends them to the next process.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::{
+    Delivery, WaitingEvent,
+    entry::{Entry, EntryKind, Stage},
+    queue::EventQueue,
+    send::ReaderId,
+    shard::{Run, ShardBacklog},
+};
+use crate::base::model::{BotShard, Checkpoint, GuildId};
+use crate::discord::gateway::EventName;
+use crate::shards::held::{HELD_BEFORE, HeldCommands, Offer, WaitingCommand, WaitingCommands};
+
+impl ShardBacklog {
+    /// Holds the interactions that are due, and sends the held ones. Call it several times a second.
+    pub(super) fn hold_commands(
+        &mut self,
+        held: &HeldCommands,
+        is_connected: impl Fn(BotShard) -> bool,
+        now: Instant,
+    ) {
+        if self.run != Run::Running {
+            return;
+        }
+        let (total, place) = (self.total, (self.shard, self.shards));
+        let index_of = |guild: Option<GuildId>| BotShard::of_event(total, guild, place).index;
+        let is_served = |queue: &EventQueue| {
+            queue.reader.as_ref().is_some_and(|it| it.is_started) && is_connected(queue.bot_shard)
+        };
+        let commands = self.commands.get_or_insert_with(|| WaitingCommands::new(held.clone(), now));
+        for queue in self.queues.values_mut() {
+            if is_served(queue) {
+                queue.served_at = now;
+            } else if now < queue.served_at + commands.within() {
+                // Those after the first young one are not read.
+                let mut is_due = true;
+                // After a pause of this node, some are too old by now. They must still be counted.
+                queue.offer(commands.followed_at(), |command| {
+                    let offer = if is_due { commands.hold(command, now) } else { None };
+                    is_due = offer.is_some();
+                    offer
+                });
+            }
+        }
+        let queues = &self.queues;
+        let claim_of = |guild| {
+            let queue = &queues[&index_of(guild)];
+            (queue.last_claim, is_served(queue))
+        };
+        for WaitingCommand { position, guild, raw, at } in commands.follow(claim_of, now) {
+            let Some(reader) = &queues[&index_of(guild)].reader else { continue };
+            (reader.sink)(Delivery::Held(WaitingEvent {
+                position,
+                name: EventName::new("INTERACTION_CREATE"),
+                guild,
+                raw,
+                is_early: true,
+                is_repeated: false,
+                waited_ms: u32::try_from((now - at).as_millis()).unwrap_or(u32::MAX),
+            }));
+        }
+    }
+
+    /// Whether an arriving interaction gets a notice, because its user has a held one.
+    pub(super) fn refuses(&self, raw: &str, at: Instant, now: Instant) -> bool {
+        self.commands.as_ref().is_some_and(|it| it.refuse_repeat(raw, at, now) == Offer::Taken)
+    }
+
+    /// The same for the interactions that wait for a process which is about to get events.
+    pub(super) fn refuse_waiting(&mut self, now: Instant) {
+        let Some(commands) = self.commands.as_ref().filter(|it| !it.is_empty()) else { return };
+        for queue in self.queues.values_mut() {
+            queue.offer(now, |it| {
+                Some(commands.refuse_repeat(&it.raw, it.at, now)).filter(|it| *it == Offer::Taken)
+            });
+        }
+    }
+
+    /// The entry node has not written these interactions. Its process is ending or gone, so it gets no more events.
+    pub(super) fn give_back(
+        &mut self,
+        (bot_shard, id): (BotShard, ReaderId),
+        events: &[Checkpoint],
+    ) {
+        let Some(queue) = self.queue(bot_shard) else { return };
+        let Some(reader) = queue.reader.as_mut().filter(|it| it.id == id) else { return };
+        reader.is_started = false;
+        for position in events {
+            let at = queue.entries.binary_search_by_key(position, |it| it.position);
+            if let Some(at) = at.ok().filter(|at| queue.entries[*at].stage == Stage::Sent) {
+                queue.entries[at].stage = Stage::Waiting;
+            }
+        }
+        let claim = queue.last_claim;
+        if let Some(commands) = &mut self.commands {
+            events.iter().for_each(|position| commands.take_back(*position, claim));
+        }
+    }
+
+    /// The bot shard of each held command. A move of the shard would lose them.
+    pub(super) fn held_for(&self) -> Vec<BotShard> {
+        let guilds = self.commands.iter().flat_map(WaitingCommands::guilds);
+        guilds
+            .map(|guild| BotShard::of_event(self.total, guild, (self.shard, self.shards)))
+            .collect()
+    }
+}
+
+impl EventQueue {
+    /// Offers each interaction that no process has had, and that was young enough at `since`. After `None`, it is offered
+    /// again the next time.
+    fn offer(&mut self, since: Instant, mut take: impl FnMut(WaitingCommand) -> Option<Offer>) {
+        let from = self.entries.partition_point(|it| since >= it.at + HELD_BEFORE);
+        for index in from..self.entries.len() {
+            let entry = &mut self.entries[index];
+            let Entry { position, guild, at, kind, stage, .. } = *entry;
+            let is_unsent = (kind, stage) == (EntryKind::Interaction, Stage::Waiting);
+            let raw = entry.raw.as_ref().filter(|_| is_unsent && entry.may_be_held).map(Arc::clone);
+            match raw.and_then(|raw| take(WaitingCommand { position, guild, raw, at })) {
+                Some(Offer::Taken) => {
+                    // So the next owner skips it.
+                    entry.stage = Stage::Sent;
+                    self.close(index);
+                }
+                Some(Offer::Declined) => entry.may_be_held = false,
+                None => {}
+            }
+        }
+        self.pop_closed();
+    }
+}

@@ -1,0 +1,257 @@
+//! Answers a bot's requests that have a marked token, with the record of their command.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use reqwest::Body;
+use serde_json::{Value, json};
+use tokio::{sync::Mutex, time::sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    HeldCommands, HoldOutcome,
+    body::{self, Upload},
+    interaction::{HeldInteraction, note_of},
+    notes::webhook,
+    translate::{ApiError, BotCall, MessageName, Record, UNKNOWN_WEBHOOK},
+};
+use crate::base::config::Note;
+use crate::base::model::Unpoisoned as _;
+
+/// After this time without an answer, the note says that the command may have run.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long a token works.
+const TOKEN_LIFE: Duration = Duration::from_mins(15);
+
+/// The most records of a node. Each has about a kilobyte. Without its record, a command's token stops working.
+const RECORDS_MAX: usize = 8_192;
+
+/// The largest request. Discord's limit for a message with its files is 25 MiB.
+const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// A request that may be larger than this waits for its turn before it is read.
+const SMALL_BYTES_MAX: usize = 64 * 1024;
+
+const TOO_LARGE: ApiError =
+    ApiError(StatusCode::PAYLOAD_TOO_LARGE, 40_005, "Request entity too large");
+const MALFORMED: ApiError =
+    ApiError(StatusCode::BAD_REQUEST, 50_109, "The request body contains invalid JSON.");
+
+pub(super) struct SharedRecord {
+    marked_token: String,
+    /// Cancelled when a callback arrives.
+    called_back: CancellationToken,
+    /// Locked for a whole request, so that a token has one at a time.
+    progress: Mutex<AnswerProgress>,
+}
+
+struct AnswerProgress {
+    record: Record,
+    /// Whether a callback has failed in a way that leaves open what Discord has done.
+    is_in_doubt: bool,
+    is_counted: bool,
+}
+
+/// A request of the bot.
+struct BotRequest {
+    call: BotCall,
+    json: Value,
+    files: Vec<Upload>,
+    /// Whether a callback has asked for a body in its answer.
+    with_response: bool,
+}
+
+impl HeldCommands {
+    /// Answers a request whose path has a marked token. `segments` is that path below the API's root. A node that holds
+    /// no commands has no record, and forwards nothing either.
+    pub(crate) async fn answer(
+        held: Option<&Self>,
+        head: &Parts,
+        segments: &[&str],
+        body: Body,
+    ) -> Response<Bytes> {
+        let Some(held) = held else { return refusal(UNKNOWN_WEBHOOK) };
+        held.try_answer(head, segments, body).await.unwrap_or_else(refusal)
+    }
+
+    /// Begins the record of a command that is written now. The result is cancelled when its callback arrives.
+    pub(super) fn begin_record(&self, held: HeldInteraction) -> CancellationToken {
+        let (note, marked_token, called_back) =
+            (held.note, held.marked_token(), CancellationToken::new());
+        let progress =
+            AnswerProgress { record: Record::new(held), is_in_doubt: false, is_counted: false };
+        let progress = Mutex::new(progress);
+        let shared = SharedRecord { marked_token, called_back: called_back.clone(), progress };
+        let mut records = self.0.records.lock().unpoisoned();
+        if records.len() >= RECORDS_MAX {
+            records.pop_first();
+        }
+        records.insert(note, Arc::new(shared));
+        let this = self.clone();
+        tokio::spawn(async move {
+            sleep(ANSWER_WITHIN).await;
+            this.report_silence(this.record(note)?).await;
+            sleep(TOKEN_LIFE).await;
+            this.0.records.lock().unpoisoned().remove(&note).map(drop)
+        });
+        called_back
+    }
+
+    fn record(&self, note: u64) -> Option<Arc<SharedRecord>> {
+        self.0.records.lock().unpoisoned().get(&note).cloned()
+    }
+
+    async fn report_silence(&self, shared: Arc<SharedRecord>) {
+        let mut progress = shared.progress.lock().await;
+        if std::mem::replace(&mut progress.is_counted, true) {
+            return;
+        }
+        self.count(HoldOutcome::Unanswered);
+        // In doubt, the note may be the answer by now.
+        if !progress.is_in_doubt {
+            let held = &progress.record.held;
+            self.edit(&held.interaction, held.note, Note::Unanswered).await;
+        }
+    }
+
+    async fn try_answer(
+        &self,
+        head: &Parts,
+        segments: &[&str],
+        body: Body,
+    ) -> Result<Response<Bytes>, ApiError> {
+        // 1. Find the record.
+        let (token, call) = call_of(&head.method, segments).ok_or(UNKNOWN_WEBHOOK)?;
+        let shared = note_of(token).and_then(|note| self.record(note));
+        let shared = shared.filter(|it| it.marked_token == token).ok_or(UNKNOWN_WEBHOOK)?;
+        if call == BotCall::Callback {
+            shared.called_back.cancel();
+        }
+        // 2. Read the body.
+        let text =
+            |name| head.headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
+        let (length, content_type) = (text("content-length"), text("content-type"));
+        let is_small = length.parse().is_ok_and(|bytes: usize| bytes <= SMALL_BYTES_MAX)
+            || !head.headers.contains_key(header::TRANSFER_ENCODING) && length.is_empty();
+        let uploads = Arc::clone(&self.0.uploads);
+        let turn = if is_small { None } else { uploads.acquire_owned().await.ok() };
+        let bytes = Limited::new(body, BODY_BYTES_MAX).collect().await;
+        let bytes =
+            bytes.map_err(|it| if it.is::<LengthLimitError>() { TOO_LARGE } else { MALFORMED })?;
+        let (json, files) = body::read(content_type, bytes.to_bytes()).await.ok_or(MALFORMED)?;
+        let query = head.uri.query().unwrap_or_default().to_ascii_lowercase();
+        let with_response =
+            query.split('&').any(|it| matches!(it, "with_response=true" | "with_response=1"));
+        // 3. Translate in a task, so that the record follows Discord even if the client leaves.
+        let (this, request) = (self.clone(), BotRequest { call, json, files, with_response });
+        let task = self.0.tasks.spawn(async move {
+            let (_turn, mut progress) = (turn, shared.progress.lock().await);
+            this.carry_out(&mut progress, request).await
+        });
+        task.await.unwrap_or(Err(UNKNOWN_WEBHOOK))
+    }
+
+    async fn carry_out(
+        &self,
+        progress: &mut AnswerProgress,
+        BotRequest { call, json, files, with_response }: BotRequest,
+    ) -> Result<Response<Bytes>, ApiError> {
+        let (record, kind) = (&mut progress.record, json["type"].as_u64().unwrap_or_default());
+        let interaction = record.held.interaction.clone();
+        let send = |method: &Method, name: Option<MessageName>, json: &Value, files: &[Upload]| {
+            let path = match name {
+                None => format!("{}?wait=true", webhook(&interaction)),
+                Some(MessageName::Original) => {
+                    format!("{}/messages/@original", webhook(&interaction))
+                }
+                Some(MessageName::Id(id)) => format!("{}/messages/{id}", webhook(&interaction)),
+            };
+            (self.0.discord)(body::request(method.clone(), &path, json, files))
+        };
+        // 1. Send what the call becomes.
+        if let Some(id) = record.endangered_by(&call, &json) {
+            let reading = send(&Method::GET, Some(MessageName::Id(id)), &Value::Null, &[]);
+            let answer = reading.await;
+            record.inspect(id, &json_of(answer.body()));
+        }
+        let translation = record.translate(&call, json, &self.0.notes)?;
+        let files = if translation.has_files { files } else { Vec::new() };
+        let mut answer = Response::new(Bytes::new());
+        if let Some((method, name, json)) = &translation.request {
+            answer = send(method, *name, json, &files).await;
+        }
+        if call == BotCall::Callback {
+            remove_rate_limits(answer.headers_mut());
+            progress.is_in_doubt |= answer.status().is_server_error();
+        }
+        if !answer.status().is_success() {
+            return Ok(answer);
+        }
+        // 2. Tidy up, and answer as Discord would have.
+        let mut message = json_of(answer.body());
+        if let Some(left_over) = record.succeeded(&translation, &mut message) {
+            let (this, interaction) = (self.clone(), interaction.clone());
+            self.0.tasks.spawn(async move { this.edit(&interaction, left_over, Note::Done).await });
+        }
+        if record.is_answered() && !std::mem::replace(&mut progress.is_counted, true) {
+            self.count(HoldOutcome::Answered);
+        }
+        if call == BotCall::Callback {
+            message =
+                if with_response { record.callback_response(kind, message) } else { Value::Null };
+        }
+        let status = if message.is_null() { StatusCode::NO_CONTENT } else { StatusCode::OK };
+        Ok(reply(status, answer.into_parts().0.headers, &message))
+    }
+}
+
+/// The token of a request, and what it does.
+fn call_of<'a>(method: &Method, segments: &[&'a str]) -> Option<(&'a str, BotCall)> {
+    let is_post = *method == Method::POST;
+    let names_message = [Method::GET, Method::PATCH, Method::DELETE].contains(method);
+    match *segments {
+        ["interactions", _, token, "callback"] if is_post => Some((token, BotCall::Callback)),
+        ["webhooks", _, token] if is_post => Some((token, BotCall::FollowUp)),
+        ["webhooks", _, token, "messages", name] if names_message => {
+            let name = match name {
+                "@original" | "%40original" => MessageName::Original,
+                id => MessageName::Id(id.parse().ok()?),
+            };
+            Some((token, BotCall::Message(method.clone(), name)))
+        }
+        _ => None,
+    }
+}
+
+fn json_of(body: &Bytes) -> Value {
+    serde_json::from_slice(body).unwrap_or_default()
+}
+
+/// A library would apply a follow-up's limits to all callbacks.
+fn remove_rate_limits(headers: &mut HeaderMap) {
+    let names = headers.keys().filter(|it| it.as_str().starts_with("x-ratelimit-"));
+    for name in names.cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
+fn refusal(ApiError(status, code, message): ApiError) -> Response<Bytes> {
+    reply(status, HeaderMap::new(), &json!({ "message": message, "code": code }))
+}
+
+/// An answer with this body, or with none for `null`.
+fn reply(status: StatusCode, mut headers: HeaderMap, json: &Value) -> Response<Bytes> {
+    headers.remove(header::CONTENT_LENGTH);
+    headers.remove(header::CONTENT_TYPE);
+    let mut response = Response::new(Bytes::new());
+    if !json.is_null() {
+        // Some libraries compare the whole value.
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        *response.body_mut() = json.to_string().into();
+    }
+    (*response.status_mut(), *response.headers_mut()) = (status, headers);
+    response
+}
