@@ -13,6 +13,7 @@ mod dev;
 mod docs;
 mod examples;
 mod gateway;
+mod held;
 mod invite;
 mod launch;
 mod libraries;

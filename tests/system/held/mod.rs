@@ -1,0 +1,303 @@
+//! Commands that wait for real bots (`tests/libraries/held*`), judged by what their users finally see.
+
+mod machine;
+
+use std::{cell::Cell, env, fs, time::Duration};
+
+use apolo::{
+    GuildId,
+    api::HeldView,
+    simulator::{Options, RestLimits, Simulator},
+};
+use harness::{
+    DEADLINE, apolo,
+    discord::small_bot,
+    holds_within,
+    nodes::{Nodes, PATIENT, TOKEN},
+    said,
+};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::time::interval;
+
+use crate::libraries::bot::{Script, place};
+
+const COMMANDS: [&str; 11] = [
+    "public", "private", "later", "hidden", "fetch", "delete", "upload", "stash", "layout",
+    "counter", "form",
+];
+
+/// The text of a note whose answer is in another message.
+const DONE: &str = "Fertig.";
+
+/// A node with its bot.
+struct HeldBot {
+    nodes: Nodes,
+    folder: TempDir,
+    guilds: Vec<GuildId>,
+    /// The last user who has done something.
+    user: Cell<u64>,
+}
+
+/// One use of each command and of each button of the menu, each by a user of its own.
+struct Round {
+    commands: [u64; COMMANDS.len()],
+    menu: u64,
+    /// The buttons `update`, `whisper` and `buy`.
+    clicks: [u64; 3],
+    /// The user who has clicked `buy`.
+    buyer: u64,
+}
+
+impl HeldBot {
+    async fn start(script: &'static str, settings: &[&str]) -> Option<Self> {
+        Script(script).can_run().then_some(())?;
+        let options = Options { tiny_guilds: true, ..small_bot(2, 0.0) };
+        let (shards, folder) = (options.recommended_shards, TempDir::new().expect("a folder"));
+        let discord = Simulator::start(options).await.expect("it starts");
+        discord.set_rest_limits(Some(RestLimits::default()));
+        let program =
+            if script.ends_with(".py") { place(".venv/bin/python") } else { "node".into() };
+        let [program, script, slow] =
+            [program, place(script), folder.path().join("slow")].map(|it| it.display().to_string());
+        let command = [PATIENT, "--log-level=info", "--", program.as_str(), script.as_str()];
+        let path = env::var("PATH").expect("every shell sets it");
+        let variables =
+            [("PATH", path.as_str()), ("SLOW", slow.as_str()), ("BOTS_OWN_TOKEN", TOKEN)];
+        let nodes =
+            Nodes::launch_on(discord, shards, 1, &[settings, &command[..]].concat(), &variables);
+        let mut this = Self { nodes, folder, guilds: Vec::new(), user: Cell::new(1 << 40) };
+        this.until("the bot is ready", async || !this.reported("ready").is_empty()).await;
+        this.guilds = this.nodes.guilds();
+        Some(this)
+    }
+
+    async fn until(&self, what: &str, holds: impl AsyncFnMut() -> bool) {
+        assert!(holds_within(DEADLINE, holds).await, "not in time: {what}\n{}", self.nodes.log(0));
+    }
+
+    /// The rest of each line of the bot that begins with this word.
+    fn reported(&self, word: &str) -> Vec<String> {
+        let (log, start) = (self.nodes.log(0), format!("{word} "));
+        log.lines().filter_map(|it| it.strip_prefix(&start)).map(str::to_owned).collect()
+    }
+
+    /// Kills the bot, whose next starts take so many seconds.
+    async fn kill(&self, seconds: u32) {
+        fs::write(self.folder.path().join("slow"), seconds.to_string()).expect("a file");
+        let bot = self.reported("ready").pop().and_then(|it| Pid::from_raw(it.parse().ok()?));
+        kill_process(bot.expect("a process id"), Signal::KILL).expect("it runs");
+        let is_gone = async || {
+            self.nodes.view(0).await.and_then(|it| it.gateway).is_some_and(|it| it.connected == 0)
+        };
+        self.until("the node misses the bot", is_gone).await;
+    }
+
+    async fn held(&self) -> HeldView {
+        self.nodes.view(0).await.and_then(|it| it.gateway?.held).unwrap_or_default()
+    }
+
+    fn next_user(&self) -> u64 {
+        self.user.set(self.user.get() + 1);
+        self.user.get()
+    }
+
+    fn command(&self, name: &str, guild: GuildId) -> u64 {
+        command(&self.nodes.discord, guild, self.next_user(), name)
+    }
+
+    /// Clicks a button on the last message of an interaction in the first guild.
+    fn click(&self, user: u64, button: &str, on: u64) -> u64 {
+        let message = self.nodes.discord.seen(on).and_then(|mut it| it.pop()).expect("a message");
+        let data = json!({ "custom_id": button, "component_type": 2, "id": 2 });
+        self.nodes.discord.interact(self.guilds[0], user, &data, Some(&message)).expect("a guild")
+    }
+
+    fn begin_round(&self, menu: u64) -> Round {
+        let guilds = [self.guilds[0], self.guilds[self.guilds.len() - 1]];
+        let commands =
+            COMMANDS.map(|name| self.command(name, guilds[usize::from(name.len() == 6)]));
+        let clicks =
+            ["update", "whisper", "buy"].map(|button| self.click(self.next_user(), button, menu));
+        Round { commands, menu, clicks, buyer: self.user.get() }
+    }
+
+    async fn finishes(&self, ids: &[u64]) {
+        let are_finished = async || {
+            assert_eq!(self.reported("failed"), [""; 0], "{}", self.nodes.log(0));
+            let finished = self.reported("finished");
+            ids.iter().all(|id| finished.contains(&id.to_string()))
+        };
+        self.until("the handlers finish", are_finished).await;
+    }
+
+    /// What the users of a round see in the end, without the notes that only say that it is done.
+    async fn end_round(&self, round: &Round) -> Vec<String> {
+        let all = [&round.commands[..], &round.clicks[..]].concat();
+        self.finishes(&all).await;
+        let has_note = |id: &u64| self.seen(*id).contains("restarting");
+        let is_quiet = async || self.held().await.waiting == 0 && !all.iter().any(has_note);
+        self.until("no command waits", is_quiet).await;
+        // The collector or the view of the answer still works, for the user of the command.
+        let counter = round.commands[9];
+        let answer =
+            self.nodes.discord.seen(counter).and_then(|mut it| it.pop()).expect("an answer");
+        let user =
+            answer["interaction_metadata"]["user"]["id"].as_str().and_then(|it| it.parse().ok());
+        self.click(user.expect("an id"), "count", counter);
+        self.until("the counter counts", async || self.seen(counter).starts_with("public 1")).await;
+        assert!(self.seen(round.menu).starts_with(&format!("public updated {}", round.clicks[0])));
+        all.into_iter().map(|id| self.seen(id)).collect()
+    }
+
+    fn seen(&self, id: u64) -> String {
+        let Some(messages) = self.nodes.discord.seen(id) else { return "no response".to_owned() };
+        let shown = messages.iter().filter(|it| it["content"] != DONE).map(|message| {
+            let is_private = message["flags"].as_u64().expect("flags") & 64 != 0;
+            let count = |list: &str| message[list].as_array().map_or(0, Vec::len);
+            format!(
+                "{} {}, {} files, {} components",
+                if is_private { "private" } else { "public" },
+                message["content"].as_str().expect("a text"),
+                count("attachments"),
+                count("components"),
+            )
+        });
+        shown.collect::<Vec<_>>().join(" + ")
+    }
+}
+
+fn command(discord: &Simulator, guild: GuildId, user: u64, name: &str) -> u64 {
+    let data: Value = json!({ "id": "77", "type": 1, "name": name });
+    discord.interact(guild, user, &data, None).expect("the bot is in the guild")
+}
+
+async fn users_see_the_same_as_with_a_bot_that_stays_up(script: &'static str) {
+    let settings = ["--hold-commands=60s", "--hold-notes=done=Fertig.", "--deploy=stop-first"];
+    let Some(bot) = HeldBot::start(script, &settings).await else { return };
+    let menu = bot.command("menu", bot.guilds[0]);
+    bot.finishes(&[menu]).await;
+    let mut expected = bot.end_round(&bot.begin_round(menu)).await;
+    assert_eq!(
+        expected[2],
+        "public hello, 0 files, 0 components + private secret, 0 files, 0 components"
+    );
+    let requests = bot.nodes.discord.rest_records();
+    let callbacks = requests.iter().filter(|it| it.request.ends_with("/callback")).count();
+    assert!(callbacks <= 16, "apolo has sent a callback for a healthy bot: {requests:#?}");
+    assert_eq!(bot.held().await, HeldView::default());
+    "private The bot is back. Please try again., 0 files, 0 components"
+        .clone_into(&mut expected[10]);
+
+    bot.kill(8).await;
+    let round = bot.begin_round(menu);
+    let repeats = [(); 4].map(|()| bot.click(round.buyer, "buy", menu));
+    assert_eq!(bot.end_round(&round).await, expected, "{}", bot.nodes.log(0));
+    assert!(repeats.iter().all(|id| bot.seen(*id).starts_with("private Your earlier command")));
+
+    bot.nodes.signal(0, "HUP");
+    bot.until("the old process ends", async || !bot.reported("ending").is_empty()).await;
+    assert_eq!(bot.end_round(&bot.begin_round(menu)).await, expected, "{}", bot.nodes.log(0));
+
+    let began = bot.reported("began");
+    assert!(began.iter().all(|id| began.iter().filter(|it| *it == id).count() == 1), "{began:?}");
+    assert!(!repeats.iter().any(|id| began.contains(&id.to_string())));
+    let status = said(&bot.nodes.apolo(0, &["status"]));
+    assert!(
+        status.contains("0 wait, 28 answered, 0 unanswered, 0 expired, 4 refused, 0 failed"),
+        "{status}"
+    );
+    assert_eq!(bot.nodes.metric(r#"apolo_held_commands_total{outcome="answered"}"#).await, 28.0);
+    let in_time = bot.nodes.view(0).await.and_then(|it| it.commands).map_or(0, |it| it.in_time);
+    assert!(
+        in_time <= 18,
+        "only the first round, the menu and the counters were in time: {status}"
+    );
+    assert!(!bot.nodes.log(0).contains("aW50ZXJhY3Rpb246"), "a token is in the log");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_outlive_a_crash_and_a_deploy_of_discord_js() {
+    users_see_the_same_as_with_a_bot_that_stays_up("held.mjs").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_outlive_a_crash_and_a_deploy_of_discord_py() {
+    users_see_the_same_as_with_a_bot_that_stays_up("held_discordpy.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_outlive_a_crash_and_a_deploy_of_hikari() {
+    users_see_the_same_as_with_a_bot_that_stays_up("held_hikari.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_setting_commands_fail_and_the_log_names_it() {
+    let Some(bot) = HeldBot::start("held.mjs", &[]).await else { return };
+    bot.kill(4).await;
+
+    let failed = [(); 2].map(|()| bot.command("public", bot.guilds[0]));
+
+    let hint =
+        || bot.nodes.log(0).lines().find(|it| it.contains("--hold-commands")).map(str::to_owned);
+    bot.until("the hint", async || hint().is_some()).await;
+    assert!(hint().is_some_and(|it| it.contains("commands=2")), "{:?}", hint());
+    assert_eq!(failed.map(|id| bot.seen(id)), ["no response"; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stops_tells_users_that_their_commands_did_not_run() {
+    let Some(mut bot) = HeldBot::start("held.mjs", &["--hold-commands=60s"]).await else { return };
+    bot.kill(600).await;
+    let id = bot.command("public", bot.guilds[0]);
+    bot.until("the note", async || bot.seen(id).contains("If nothing happens by <t:")).await;
+
+    bot.nodes.signal(0, "TERM");
+
+    assert!(bot.nodes.ended(0).await.success());
+    assert!(bot.seen(id).contains("did not run"), "{}", bot.seen(id));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+#[expect(clippy::print_stderr, reason = "it measures, too")]
+async fn ten_thousand_commands_in_an_outage_take_bounded_memory_and_few_requests() {
+    let _alone = crate::LOAD.lock().await;
+    let Some(bot) = HeldBot::start("held.mjs", &["--hold-commands=5min"]).await else { return };
+    bot.kill(600).await;
+    let memory =
+        async || bot.nodes.metric("process_resident_memory_bytes").await / f64::from(1 << 20);
+    let (before, earlier) = (memory().await, bot.nodes.discord.rest_records().len());
+
+    let mut pace = interval(Duration::from_millis(5));
+    for guild in bot.guilds.iter().cycle().take(10_000) {
+        pace.tick().await;
+        bot.command("public", *guild);
+    }
+    bot.until("the room is full", async || bot.held().await.failed >= 8_900).await;
+
+    let (held, grown) = (bot.held().await, memory().await - before);
+    let requests = bot.nodes.discord.rest_records().split_off(earlier);
+    let refused = requests.iter().filter(|it| it.status >= 400).count();
+    eprintln!("{held:?}, {} requests, {refused} refused, {grown:.0} MiB more", requests.len());
+    assert_eq!(held.waiting, 1_024);
+    assert!(!requests.iter().any(|it| [401, 403, 429].contains(&it.status)));
+    assert!(requests.len() < 1_100);
+    assert!(grown < 16.0 + 2.0 * 32.0, "the held commands, and two backlogs");
+}
+
+#[test]
+fn the_setting_is_refused_where_apolo_does_not_start_the_bot() {
+    for words in [&["run"][..], &["join", "127.0.0.1:7400"], &["dev"]] {
+        let mut command = apolo();
+        command.args(words).arg("--hold-commands=60s").env("DISCORD_TOKEN", TOKEN);
+        // If it were not refused, it would reach no Discord.
+        command.env("DISCORD_API", format!("http://{}/api/v10", harness::free_address()));
+
+        let output = command.output().expect("it starts");
+
+        assert_eq!(output.status.code(), Some(64), "{}", said(&output));
+        assert!(said(&output).contains("hold-commands"), "{}", said(&output));
+    }
+}
