@@ -71,6 +71,13 @@ class Chat {
     }
   }
 
+  /** Checks that keys reach the input without a click. */
+  async takesKeys() {
+    await this.page.keyboard.type('hi');
+    assert.equal(await this.page.$eval('#input', (it) => it.value), 'hi');
+    for (let keys = 2; keys > 0; keys--) await this.page.keyboard.press('Backspace');
+  }
+
   /** Returns the bot's first answer to a message. */
   async ask(content) {
     const response = await fetch(new URL('say', this.url), { method: 'POST', body: JSON.stringify({ content, wait_ms: 60_000 }) });
@@ -103,7 +110,7 @@ function chatTest(name, words, act) {
       await chat.open(context, words);
       await act(chat);
       assert.deepEqual(chat.complaints, []);
-      assert.doesNotMatch(chat.said, /Traceback|Error|simulator lacks/);
+      assert.doesNotMatch(chat.said, /Traceback|Error|simulator lacks|could not decode/);
     } catch (error) {
       console.log(chat.said, chat.complaints, chat.page && await chat.texts('#transcript > *, #problem'));
       throw error;
@@ -121,8 +128,10 @@ async function order(chat, count) {
   await chat.press('Submit');
   await chat.sees(`Noted: ${count} dips`);
   await chat.page.waitForSelector('#modal:not([open])');
+  await chat.takesKeys();
   await chat.press('Confirm');
   await chat.sees(`Confirmed ${count}`);
+  await chat.takesKeys();
 }
 
 for (const [library, command] of Object.entries(BOTS)) {
@@ -148,6 +157,7 @@ chatTest('page: draws what the bot sends', ['--shards=1', '--', ...BOTS['discord
   await page.click('#slash');
   await chat.look('empty');
   await page.keyboard.press('Backspace');
+  await order(chat, 1);
 
   const markup = '<img src=x><script>1</script> [a](javascript:1)';
   await chat.type('/echo');

@@ -23,7 +23,7 @@ const HANDLERS = {
     const count = it.options.getInteger("count");
     const fields = Object.entries({ Pizza: `${count} × Margherita`, Total: `€${count * 9}`, For: `${it.user}` });
     const response = await it.reply({
-      embeds: [{ title: "Your order", color: 0xeaa53c, fields: fields.map(([name, value]) => ({ name, value, inline: true })) }],
+      embeds: [{ title: "Your order", color: 0xeaa53c, timestamp: new Date().toISOString(), fields: fields.map(([name, value]) => ({ name, value, inline: true })) }],
       components: [row({ type: 2, style: 3, custom_id: "confirm", label: "Confirm" }, { type: 2, style: 2, custom_id: "note", label: "Add a note" })],
     });
     const press = await response.awaitMessageComponent({ filter: ({ customId }) => customId === "confirm" }).catch(() => {});

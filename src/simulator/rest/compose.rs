@@ -1,6 +1,7 @@
 //! Makes message objects from what the bot sends. Pure.
 
 use axum::http::StatusCode;
+use jiff::{Timestamp, civil::DateTime, tz::Offset};
 use serde_json::{Value, json};
 
 use super::{Refusal, body::Sent, invalid};
@@ -91,6 +92,7 @@ pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result
         )
         .into());
     }
+    let embeds = objects(&json["embeds"]).map(embed).collect::<Result<Value, Refusal>>()?;
     if let Some(content) = json.get("content").map(|it| it.as_str().unwrap_or_default()) {
         if content.chars().count() > CONTENT_CHARS_MAX {
             let text = "Must be 2000 or fewer in length.";
@@ -98,13 +100,11 @@ pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result
         }
         message["content"] = content.into();
     }
-    for key in ["embeds", "components"] {
-        if let Some(list) = json.get(key) {
-            message[key] = elements(list).iter().filter(|it| it.is_object()).cloned().collect();
-        }
+    if json.get("embeds").is_some() {
+        message["embeds"] = embeds;
     }
-    for embed in message["embeds"].as_array_mut().into_iter().flatten() {
-        embed["type"] = "rich".into();
+    if let Some(list) = json.get("components") {
+        message["components"] = objects(list).collect();
     }
     number_components(message, &mut 0);
     if !files.is_empty() {
@@ -117,6 +117,31 @@ pub(super) fn change(message: &mut Value, Sent { json, files }: &Sent) -> Result
     let (old, new) = (flags(message), json["flags"].as_u64());
     message["flags"] = ((new.unwrap_or(old) & EDITABLE) | (old & !(LOADING | EDITABLE))).into();
     Ok(())
+}
+
+fn objects(list: &Value) -> impl Iterator<Item = Value> {
+    elements(list).iter().filter(|it| it.is_object()).cloned()
+}
+
+fn embed(mut embed: Value) -> Result<Value, Refusal> {
+    embed["type"] = "rich".into();
+    if let Some(time) = embed.get_mut("timestamp") {
+        *time = discords_time("timestamp", time)?;
+    }
+    Ok(embed)
+}
+
+/// Discord takes any time in ISO 8601, and sends it in one form. twilight reads no other. Without an offset, it is UTC.
+pub(super) fn discords_time(field: &str, given: &Value) -> Result<Value, Refusal> {
+    if given.is_null() {
+        return Ok(Value::Null);
+    }
+    let text = given.as_str().unwrap_or_default();
+    let in_utc = text.parse::<Timestamp>().map(|at| Offset::UTC.to_datetime(at));
+    let Ok(at) = in_utc.or_else(|_| text.parse::<DateTime>()) else {
+        return Err(invalid(field, "DATE_TIME_TYPE_PARSE", "Should be ISO8601.").into());
+    };
+    Ok(format!("{at:.6}+00:00").into())
 }
 
 /// A file's description. Its bytes are not kept.

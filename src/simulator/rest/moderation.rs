@@ -13,8 +13,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Answer, ChannelPlace, Core, Refusal, body::Sent, guilds, invalid, no_content, ok, part_with,
-    place, unknown, unknown_channel, unknown_guild,
+    Answer, ChannelPlace, Core, Refusal, body::Sent, compose::discords_time, guilds, invalid,
+    no_content, ok, part_with, place, unknown, unknown_channel, unknown_guild,
 };
 use crate::base::model::GuildId;
 use crate::simulator::{
@@ -166,10 +166,8 @@ fn merged(mut object: Value, given: &Value, fields: &str) -> Result<Value, Refus
     };
     for (key, value) in fields.split(' ').filter_map(|key| Some((key, given.get(key)?))) {
         object[key] = match (key, value) {
-            (
-                "topic" | "nick" | "unicode_emoji" | "communication_disabled_until",
-                Value::Null | Value::String(_),
-            )
+            ("communication_disabled_until", _) => discords_time(key, value)?,
+            ("topic" | "nick" | "unicode_emoji", Value::Null | Value::String(_))
             | ("name", Value::String(_))
             | ("parent_id", Value::Null)
             | ("nsfw" | "hoist" | "mentionable" | "mute" | "deaf", Value::Bool(_))

@@ -97,6 +97,26 @@ async fn say_waits_for_a_deferred_answer_that_comes_as_a_form() {
 }
 
 #[tokio::test]
+async fn the_time_of_an_embed_comes_back_in_discords_form() {
+    let (simulator, _client, guild) = connected().await;
+    let guild = simulator.guild(guild).unwrap();
+    let channel = guild["channels"].as_array().unwrap().iter().find(|it| it["type"] == 0).unwrap();
+    let request = format!("POST /channels/{}/messages", text(&channel["id"]));
+    let post = async |time: &str| {
+        call(&simulator, &request, json!({ "embeds": [{ "timestamp": time }] })).await
+    };
+
+    for time in
+        ["2024-03-01T12:30:00.250Z", "2024-03-01T14:30:00.25+02:00", "2024-03-01T12:30:00.25"]
+    {
+        let (_, message) = post(time).await;
+
+        assert_eq!(message["embeds"][0]["timestamp"], "2024-03-01T12:30:00.250000+00:00", "{time}");
+    }
+    assert_eq!(post("yesterday").await.1["code"], 50_035);
+}
+
+#[tokio::test]
 async fn say_refuses_what_discord_would_not_let_a_user_do() {
     let (simulator, _client, _) = connected().await;
     register(&simulator).await;

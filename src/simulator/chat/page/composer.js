@@ -160,3 +160,11 @@ byId("slash").onclick = () => write(chosen ? "" : "/");
 // The suggestions close with the focus, so these must not take it.
 picker.onmousedown = byId("send").onmousedown = (event) => event.preventDefault();
 form.addEventListener("focusout", () => offer([]));
+
+// As at Discord, typing needs no click into the input, whichever button has the focus.
+const focusInput = () => (form.querySelector("[data-option]") ?? input).focus();
+byId("modal").addEventListener("close", focusInput);
+document.addEventListener("keydown", ({ key, ctrlKey, metaKey, target }) => {
+  const isText = /^\S$/u.test(key) && !ctrlKey && !metaKey;
+  if (isText && !byId("modal").open && !target.matches("input, select, textarea")) focusInput();
+});
