@@ -231,10 +231,13 @@ impl RaftHandle {
         triggered.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
     }
 
-    /// Stops Raft. Everything that was acknowledged is already durable.
+    /// Stops Raft. Everything that was acknowledged is already durable. The stop goes on if the future is dropped.
     pub async fn shutdown(&self) {
+        // The first caller that waits for the end of openraft's core takes its handle. If that caller were dropped, each
+        // later call would panic. So this has a task of its own.
+        let raft = self.raft.clone();
         // This only reports a panic of the core, which `fatal` has reported already.
-        let _joined = self.raft.shutdown().await;
+        let _joined = tokio::spawn(async move { raft.shutdown().await }).await;
     }
 
     /// Whether this node's writes wait for room on its disk.

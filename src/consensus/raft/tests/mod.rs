@@ -380,3 +380,17 @@ async fn shutdown_ends_everything_and_gives_the_directory_free() {
     });
     reopened.await.expect("the directory is free in time");
 }
+
+#[tokio::test]
+async fn calls_fail_without_a_panic_after_a_shutdown_that_was_not_awaited() {
+    let top = tempfile::tempdir().unwrap();
+    let handle = start_on(top.path()).await;
+    form(&handle).await;
+
+    // As when the core's threads stall for longer than a stopping node waits.
+    assert!(futures_util::FutureExt::now_or_never(handle.shutdown()).is_none());
+    timeout(PATIENCE, handle.fatal()).await.expect("it stops in time");
+
+    assert!(!handle.turns().await);
+    assert!(handle.snapshot().await.is_err());
+}
