@@ -1,6 +1,6 @@
 //! Gives other nodes access to a copy: how far it reaches, its records, and each further change.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{Notify, mpsc, oneshot},
@@ -18,6 +18,9 @@ use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
 /// How long the checkpoint may wait for a standby that is behind. So a slow standby never stops a shard, and one that
 /// keeps up has everything that is committed.
 const WAITED_MAX: Duration = Duration::from_millis(500);
+
+/// How many bytes of a shard's changes may wait for its standby. With more, its copy starts again from the beginning.
+const UNSENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// How far a complete copy reaches.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -215,11 +218,22 @@ pub(super) struct Follower {
     waits_since: Option<Instant>,
     /// How far the checkpoint has been allowed to go.
     allowed: Sequence,
+    /// The sizes of the updates that may still be in the channel, and their sum.
+    sizes: VecDeque<usize>,
+    unsent_bytes: usize,
 }
 
 impl Follower {
     pub(super) const fn new(feed: Feed, position: Sequence) -> Self {
-        Self { feed, told: position, acknowledged: None, waits_since: None, allowed: position }
+        Self {
+            feed,
+            told: position,
+            acknowledged: None,
+            waits_since: None,
+            allowed: position,
+            sizes: VecDeque::new(),
+            unsent_bytes: 0,
+        }
     }
 
     /// Tells the follower that no more events will come.
@@ -231,13 +245,15 @@ impl Follower {
 
     /// Sends an event to the follower. Returns false if it is too far behind.
     pub(super) fn change(
-        &self,
+        &mut self,
         name: &'static str,
         sequence: Sequence,
         payload: &Arc<String>,
     ) -> bool {
-        let payload = Arc::clone(payload);
-        self.feed.changes.try_send(CopyUpdate::Change { name, sequence, payload }).is_ok()
+        self.send(
+            CopyUpdate::Change { name, sequence, payload: Arc::clone(payload) },
+            payload.len(),
+        )
     }
 
     /// Tells the follower how far the copy has come. Returns false if it is too far behind.
@@ -252,9 +268,18 @@ impl Follower {
         }
         self.told = position;
         self.waits_since.get_or_insert(now);
-        let told = self.feed.changes.try_send(CopyUpdate::Position { position, committed });
+        let is_told = self.send(CopyUpdate::Position { position, committed }, 0);
         self.feed.bell.notify_one();
-        told.is_ok()
+        is_told
+    }
+
+    fn send(&mut self, update: CopyUpdate, bytes: usize) -> bool {
+        let changes = &self.feed.changes;
+        let taken = self.sizes.len().saturating_sub(changes.max_capacity() - changes.capacity());
+        self.unsent_bytes -= self.sizes.drain(..taken).sum::<usize>();
+        self.unsent_bytes += bytes;
+        self.sizes.push_back(bytes);
+        self.unsent_bytes <= UNSENT_BYTES_MAX && changes.try_send(update).is_ok()
     }
 
     /// Whether the checkpoint waits for the follower. It does if the follower has all guilds, and has not been late for
@@ -315,5 +340,18 @@ mod tests {
         follower.acknowledged(now, Sequence(3));
 
         assert_eq!(follower.allows(now, Sequence(5)), Sequence(4));
+    }
+
+    #[test]
+    fn a_standby_is_given_up_when_too_many_bytes_wait_for_it() {
+        let (changes, mut inbox) = mpsc::channel(100);
+        let mut follower = Follower::new(Feed { changes, bell: Arc::default() }, Sequence(0));
+        let payload = Arc::new("x".repeat(UNSENT_BYTES_MAX / 16));
+        let mut send = || follower.change("GUILD_UPDATE", Sequence(1), &payload);
+        assert!((0..16).all(|_| send()));
+
+        inbox.try_recv().unwrap();
+
+        assert_eq!([send(), send()], [true, false]);
     }
 }

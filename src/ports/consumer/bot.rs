@@ -41,7 +41,7 @@ struct ConsumersState {
 #[derive(Debug)]
 pub(super) struct OutgoingFrame {
     pub(super) text: String,
-    /// Set for an answer, because a consumer may have many unread answers. It is released when the answer is written.
+    /// Set for an answer or a message, because a consumer may have many unread ones. It is released when it is written.
     pub(super) reserved_memory: Option<ReservedMemory>,
     /// Set for a guild, which is sent only if the consumer does not have it by then.
     pub(super) introduction: Option<Introduction>,

@@ -10,7 +10,11 @@ use futures_util::future::FutureExt as _;
 use serde_json::value::RawValue;
 use tokio::sync::{mpsc::error::TrySendError, oneshot};
 
-use super::{Consumers, bot::ConsumerLine, outgoing};
+use super::{
+    Consumers,
+    bot::{ConsumerLine, OutgoingFrame},
+    outgoing,
+};
 use crate::base::model::Unpoisoned as _;
 use crate::ports::groups::ConsumerId;
 use crate::services::ipc::{Answer, Call, Failure, Handlers, MessageId, Receiver};
@@ -160,7 +164,11 @@ impl Calls {
             let key = (call.id, call.receiver);
             self.known().pending.insert(key, PendingCall { consumer: id, told });
             let _waiting = WaitingCall { calls: self, key };
-            match line.outbox.try_send(outgoing::call(&call, data).into()) {
+            // The frame outlasts a message that is given up.
+            let reserved = self.consumers.reserve_memory(id, data.get().len());
+            let reserved_memory = Some(reserved.ok_or(Failure::Overloaded)?);
+            let frame = OutgoingFrame::from(outgoing::call(&call, data));
+            match line.outbox.try_send(OutgoingFrame { reserved_memory, ..frame }) {
                 Ok(()) => {}
                 Err(TrySendError::Full(_)) => return Err(Failure::Overloaded),
                 // The consumer is disconnecting.

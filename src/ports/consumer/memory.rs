@@ -1,4 +1,4 @@
-//! Limits the memory for requests that were not answered yet, and for answers that consumers have not read.
+//! Limits the memory for requests that were not answered yet, and for answers and messages that consumers have not read.
 
 use std::{
     collections::BTreeMap,

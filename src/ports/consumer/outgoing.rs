@@ -11,6 +11,9 @@ use crate::services::ipc::{Call, IpcError, MessageKind, Receiver};
 use crate::services::jobs::{JobId, JobRecord, JobSpec, RunToken, nonce};
 use crate::shards::bot::{Context, Notice};
 
+/// The longest text of an error. It has room for a handler's own.
+const PROBLEM_BYTES_MAX: usize = 8 * 1024;
+
 /// The version of the protocol. A change that would break existing consumers needs a new path instead.
 const PROTOCOL: u32 = 1;
 
@@ -87,7 +90,10 @@ struct StartedJob<'a> {
 
 impl RequestProblem {
     pub(super) fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), may_have_run: false }
+        // It may quote the request, and waits in a queue that counts only frames.
+        let mut message = message.into();
+        message.truncate(message.floor_char_boundary(PROBLEM_BYTES_MAX));
+        Self { code, message, may_have_run: false }
     }
 }
 

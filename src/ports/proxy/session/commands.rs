@@ -19,11 +19,12 @@ use crate::consensus::state::{
     State,
     claims::{Claim, ClaimOrigin, ClaimStatus},
 };
+use crate::discord::gateway::COMMAND_BYTES_MAX;
 use crate::discord::guilds::MemberRequest;
 use crate::ports::relay::{CommandTarget, Relay, count_dropped_command};
 
 /// The most commands that wait for one shard. Discord takes 120 a minute, and a new process may have to end the calls of
-/// an earlier one in each of a shard's 2,500 guilds.
+/// an earlier one in each of a shard's 2,500 guilds. They have at most 16 MiB.
 const WAITING_MAX: usize = 4_096;
 
 /// The most requests for members that wait for an answer. Further ones go to Discord.
@@ -75,6 +76,9 @@ impl CommandQueues {
             }
             CommandTarget::Shard(key) => key.number(),
         };
+        if frame.len() > COMMAND_BYTES_MAX {
+            return count_dropped_command(shard, "it has more than 4,096 bytes");
+        }
         let mut queues = self.queues.lock().unpoisoned();
         let both = queues.entry(shard).or_insert_with(|| CommandQueue::spawn(&self.relay));
         let is_request = matches!(target, CommandTarget::Guild(_));

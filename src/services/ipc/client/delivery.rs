@@ -2,12 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures_util::{
     future::{BoxFuture, FutureExt as _},
     stream::{FuturesUnordered, StreamExt as _},
 };
 use tokio::{
-    sync::{mpsc, watch},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
     time::{Instant, sleep_until, timeout_at},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -43,6 +44,8 @@ const NO_QUORUM_MAX: Duration = Duration::from_secs(5);
 /// How many outcomes may wait to be handled. Further ones wait in their streams.
 const OUTCOMES_MAX: usize = 256;
 
+const UNKEPT: &str = "its answer was dropped, because too many answers wait for other receivers";
+
 pub(super) struct Delivery {
     header: Header,
     local: Arc<Local>,
@@ -59,6 +62,8 @@ pub(super) struct Delivery {
     /// Cancelled when the node stops.
     closed: CancellationToken,
     without_quorum_since: Option<Instant>,
+    /// The room that its answers take up, if they wait for those of other receivers.
+    gathered: Option<OwnedSemaphorePermit>,
 }
 
 impl Delivery {
@@ -86,12 +91,19 @@ impl Delivery {
             attempts: FuturesUnordered::new(),
             closed,
             without_quorum_since: None,
+            gathered: None,
         }
     }
 
     /// Sends the message to no shard of another total.
     pub(super) const fn keep_to(mut self, total: Option<ShardTotal>) -> Self {
         self.progress.keep_to(total);
+        self
+    }
+
+    /// Keeps answers only while `room` has a permit for each of their bytes.
+    pub(super) fn gather_in(mut self, room: &Arc<Semaphore>) -> Self {
+        self.gathered = Arc::clone(room).try_acquire_many_owned(0).ok();
         self
     }
 
@@ -143,6 +155,10 @@ impl Delivery {
                     next_look = Instant::now();
                 }
                 Some((receiver, outcome)) = outcomes.recv() => {
+                    let outcome = match outcome {
+                        Outcome::Finished(Ok(answer)) => Outcome::Finished(self.keep(answer)),
+                        other => other,
+                    };
                     needs_retry |= self.progress.apply_attempt(&self.states.borrow(), receiver, outcome);
                 }
                 Some(()) = self.attempts.next() => {}
@@ -151,6 +167,18 @@ impl Delivery {
                 () = sleep_until(next_look), if needs_retry => {}
             }
         }
+    }
+
+    /// What is kept of an answer until all receivers have answered.
+    fn keep(&mut self, answer: Bytes) -> Result<Bytes, IpcError> {
+        if self.header.kind == MessageKind::Broadcast {
+            return Ok(Bytes::new());
+        }
+        if let Some(gathered) = &mut self.gathered {
+            let more = Arc::clone(gathered.semaphore()).try_acquire_many_owned(answer.len() as u32);
+            gathered.merge(more.map_err(|_| IpcError::HandlerFailed { message: UNKEPT.into() })?);
+        }
+        Ok(answer)
     }
 
     /// Starts all attempts that can be made now, with one request frame for each node.

@@ -59,6 +59,12 @@ const RECEIVERS_MAX: usize = 1_048_576;
 /// A broadcast counts as at least this many receivers, so that at most 1,024 broadcasts are in progress.
 const RECEIVERS_MIN: usize = 1_024;
 
+/// How many bytes the requests in progress may have, and also the broadcasts. A large message counts as several.
+const BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// How many bytes of answers may wait for the other receivers of their requests: those of 512 receivers at full size.
+const GATHERED_BYTES_MAX: usize = 512 * DATA_MAX;
+
 /// What an [`Ipc`] needs.
 pub struct Options {
     /// This node.
@@ -128,6 +134,7 @@ struct ClientState {
     transport: Mutex<Option<Transport>>,
     requests: Arc<Semaphore>,
     broadcasts: Arc<Semaphore>,
+    gathered: Arc<Semaphore>,
     slots: Arc<ReceiverSlots>,
     streams: SharedStreams,
     closed: CancellationToken,
@@ -163,6 +170,7 @@ impl Ipc {
             transport: Mutex::new(transport),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             broadcasts: Arc::new(Semaphore::new(RECEIVERS_MAX)),
+            gathered: Arc::new(Semaphore::new(GATHERED_BYTES_MAX)),
             slots: Arc::default(),
             streams: SharedStreams::on_this_runtime(plane.shared_protocol()),
             closed: CancellationToken::new(),
@@ -276,7 +284,8 @@ impl Ipc {
         location: Option<Location>,
         total: Option<ShardTotal>,
     ) -> Result<Bytes, IpcError> {
-        let _room = reserve(&self.shared.requests, 1)?;
+        let count = header.data.len().div_ceil(BYTES_MAX / REQUESTS_MAX).max(1);
+        let _room = reserve(&self.shared.requests, count)?;
         let first = match location {
             Some(location) => self.shared.first_attempt(header, receiver, location).await,
             None => None,
@@ -321,11 +330,9 @@ impl Ipc {
         data: &impl Serialize,
     ) -> Result<Answers<A>, IpcError> {
         let (receivers, total) = self.receivers(everyone)?;
-        let delivery = self
-            .delivery(self.header(MessageKind::Request, options, event, json(data))?)
-            .keep_to(total);
-        let _room =
-            reserve(&self.shared.broadcasts, receivers.len().clamp(RECEIVERS_MIN, RECEIVERS_MAX))?;
+        let header = self.header(MessageKind::Request, options, event, json(data))?;
+        let _room = self.reserve_broadcast(&header, &receivers)?;
+        let delivery = self.delivery(header).keep_to(total).gather_in(&self.shared.gathered);
         traffic::broadcast(receivers.len());
         let mut all = Answers { answers: BTreeMap::new(), failed: BTreeMap::new() };
         for (receiver, answer) in delivery.run(receivers).await {
@@ -343,7 +350,7 @@ impl Ipc {
     /// # Errors
     ///
     /// [`IpcError::TooLarge`]; [`IpcError::Overloaded`] if 1,024 broadcasts of this node are still in progress (fewer
-    /// for bots with more than 1,024 shards). Wait a moment, and try again.
+    /// for bots with more than 1,024 shards), or 64 MiB of them. Wait a moment, and try again.
     pub fn broadcast(&self, event: &str, data: &impl Serialize) -> Result<(), IpcError> {
         self.broadcast_to(Everyone::Shards, event, data)
     }
@@ -361,11 +368,9 @@ impl Ipc {
     ) -> Result<(), IpcError> {
         let (receivers, total) = self.receivers(everyone)?;
         let options = RequestOptions::default();
-        let delivery = self
-            .delivery(self.header(MessageKind::Broadcast, options, event, json(data))?)
-            .keep_to(total);
-        let room =
-            reserve(&self.shared.broadcasts, receivers.len().clamp(RECEIVERS_MIN, RECEIVERS_MAX))?;
+        let header = self.header(MessageKind::Broadcast, options, event, json(data))?;
+        let room = self.reserve_broadcast(&header, &receivers)?;
+        let delivery = self.delivery(header).keep_to(total);
         traffic::broadcast(receivers.len());
         let event = event.to_owned();
         tokio::spawn(async move {
@@ -410,6 +415,15 @@ impl Ipc {
     fn receivers(&self, everyone: Everyone) -> Result<(Receivers, Option<ShardTotal>), IpcError> {
         let (plane, state) = (self.shared.local.plane, self.shared.states.borrow());
         Ok((everyone.receivers(plane, &state)?, plane.total(&state)))
+    }
+
+    fn reserve_broadcast(
+        &self,
+        header: &Header,
+        receivers: &Receivers,
+    ) -> Result<OwnedSemaphorePermit, IpcError> {
+        let count = header.data.len().div_ceil(BYTES_MAX / RECEIVERS_MAX).max(receivers.len());
+        reserve(&self.shared.broadcasts, count.clamp(RECEIVERS_MIN, RECEIVERS_MAX))
     }
 
     fn header(

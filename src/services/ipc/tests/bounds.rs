@@ -1,5 +1,8 @@
 //! The bounds on senders, receivers and messages.
 
+use futures_util::{FutureExt, future::join_all};
+use serde_json::value::to_raw_value;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -146,4 +149,34 @@ async fn waiting_requests_do_not_hold_up_broadcasts() {
     world.ipc(1).broadcast("greet", &"hello").unwrap();
 
     until("all four shards hear it", || greeted.load(Ordering::SeqCst) == 4).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_messages_for_a_missing_shard_are_refused_at_64_mib() {
+    let mut world = World::of(2);
+    world.take(ShardId(2));
+    let (ipc, data) = (world.ipc(1), to_raw_value(&"x".repeat(DATA_MAX - 2)).unwrap());
+    let mut requests: Vec<_> =
+        (0..130).map(|_| Box::pin(ipc.request::<()>(shard(2), "large", &data))).collect();
+
+    let broadcasts = (0..130).map_while(|_| ipc.broadcast("large", &data).ok()).count();
+    let ended: Vec<_> = requests.iter_mut().filter_map(FutureExt::now_or_never).collect();
+
+    assert_eq!(broadcasts, 128);
+    assert_eq!(ended, [Err(IpcError::Overloaded), Err(IpcError::Overloaded)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn answers_that_wait_for_a_missing_shard_have_a_bound_in_bytes() {
+    let mut world = World::of(1);
+    world.take(ShardId(1));
+    let (ipc, answer) = (world.ipc(1), bytes::Bytes::from(vec![b'?'; DATA_MAX]));
+    ipc.handlers().route("large".to_owned(), false, move |_, _| {
+        std::future::ready(Ok(answer.clone())).boxed()
+    });
+
+    let all = join_all((0..520).map(|_| ipc.broadcast_request::<()>("large", &()))).await;
+
+    let errors = all.into_iter().flat_map(|it| it.unwrap().failed.into_values());
+    assert_eq!(errors.filter(|it| it.to_string().contains("was dropped")).count(), 520 - 512);
 }

@@ -17,7 +17,10 @@ use super::{Deliverer, unfinished::Acknowledging};
 use crate::base::log::{debug, error, warn};
 use crate::base::model::{Checkpoint, GuildId, Sequence};
 use crate::discord::gateway::{EventName, EventTypeFlags};
-use crate::shards::agent::deliver::{lanes::Lane, outcome::HandlerFailure};
+use crate::shards::agent::deliver::{
+    lanes::{Lane, LaneEntry},
+    outcome::HandlerFailure,
+};
 use crate::shards::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
 
 /// An event or a guild that a handler will be called for.
@@ -51,6 +54,15 @@ pub(super) struct FinishedHandler {
 
 /// The result of a handler: whether it failed, or that its event will be acknowledged later.
 pub(super) type HandlerEnd = Result<Option<HandlerFailure>, PendingOutcome>;
+
+impl LaneEntry for PendingEvent {
+    fn bytes(&self) -> usize {
+        match &self.work {
+            HandlerWork::Event { raw, .. } => raw.len(),
+            HandlerWork::Guild { .. } => 0,
+        }
+    }
+}
 
 impl HandlerWork {
     /// The lane in which the handler has to run. For an event, this searches its JSON for the guild.

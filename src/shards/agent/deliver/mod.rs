@@ -82,6 +82,9 @@ const RUNNING_MAX: usize = 256;
 /// the queue. The queue then fills up, and the connection falls behind. This bounds the memory for events.
 const WAITING_MAX: usize = 1_024;
 
+/// The same in bytes, because a chunk of members has half a megabyte. It is as much as the queue holds.
+const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
+
 /// How many notices may wait for a slow notice handler. If there are more, events wait too.
 const NOTICES_MAX: usize = 256;
 
@@ -349,6 +352,7 @@ impl Deliverer {
 
     fn has_room(&self) -> bool {
         self.lanes.waiting() < WAITING_MAX
+            && self.lanes.waiting_bytes() < WAITING_BYTES_MAX
             && self.running.len() < RUNNING_MAX
             // Even an endless window waits for handlers, which bounds the memory for their events.
             && (self.tracker.open() as u64) < AHEAD_WITH_BACKLOG_MAX
