@@ -47,6 +47,8 @@ impl Format {
     pub(crate) const LOOKUPS: Self = Self(10);
     /// The first format in which nodes hold commands for each other.
     pub(crate) const HELD_COMMANDS: Self = Self(11);
+    /// The first format in which a guild's node says that a user is not a member.
+    pub(crate) const KNOWN_NON_MEMBERS: Self = Self(11);
     /// The first format in which the nodes run copies of the bot.
     pub(crate) const COPIES: Self = Self(10);
     /// The first format in which the shards change by themselves, and a switch tolerates events without a pair.

@@ -90,7 +90,7 @@ pub use filler::GuildFiller;
 pub(crate) use joins::RecentJoins;
 pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot};
 pub use members::MemberList;
-pub(crate) use members::MemberRequest;
+pub(crate) use members::{KeptMember, MemberRequest};
 pub use reader::GuildReader;
 pub(crate) use reader::Revision;
 

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::deliver::progress::Progress;
 use super::tap::ShardTap;
-use crate::base::model::{Epoch, Sequence, ShardId, Unpoisoned as _};
+use crate::base::model::{Epoch, Sequence, ShardId, ShardStatus, Unpoisoned as _};
 use crate::discord::gateway::{Commands, ConnectionStatus, ReceivedSequence, ReplayRequests};
 use crate::discord::guilds::GuildReader;
 
@@ -95,6 +95,11 @@ impl ShardRegistry {
     #[must_use]
     pub fn guilds(&self, shard: ShardId) -> Option<GuildReader> {
         self.with_live(shard, |entry| entry.guilds.clone())
+    }
+
+    /// Whether a shard runs here, and has identified or resumed on its present connection.
+    pub(crate) fn is_connected(&self, shard: ShardId) -> bool {
+        self.with_live(shard, |entry| entry.status.borrow().shard) == Some(ShardStatus::Ready)
     }
 
     /// Restarts a shard that runs here: its handlers may finish, its connection is closed, and its session continues

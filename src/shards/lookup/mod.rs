@@ -2,16 +2,17 @@
 //!
 //! - A guild comes from the copy of the node that runs its shard. Nodes of a bot in Rust keep copies only if the bot has
 //!   [`on_guild`](crate::Apolo::on_guild). Lists of guilds come from the replicated state, and need no copy.
-//! - A query waits up to 10 s for a shard that moves. A guild that can't be reached is [`LookupError::Unavailable`], and
-//!   never [`LookupError::UnknownGuild`].
+//! - A query waits up to 10 s for a shard that moves, or that has no connection to Discord. Then the guild is
+//!   [`LookupError::Unavailable`], and never [`LookupError::UnknownGuild`].
 //! - Queries are paced, so that a flood of them leaves processor time for events.
 //!
 //! ```text
 //!  query ─▶ pace ─┬─▶ list: the committed guild counts
-//!                 └─▶ ipc ─▶ owner: the shard's copy ─▶ Discord, for a member that it lacks ─▶ permissions
+//!                 └─▶ ipc ─▶ owner: the shard's copy ─▶ fetch: Discord, for a member that it lacks ─▶ permissions
 //! ```
 
 mod error;
+mod fetch;
 mod list;
 mod owner;
 mod pace;
@@ -31,10 +32,9 @@ use futures_util::future::{BoxFuture, try_join};
 use http::StatusCode;
 use metrics::counter;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 use twilight_model::guild::{Guild, Member, Permissions};
 
@@ -49,7 +49,9 @@ use crate::discord::gateway::DiscordClock;
 use crate::discord::guilds::GuildReader;
 use crate::services::ipc::{self, Ipc, IpcError, Plane, RequestOptions, Residents, Target};
 use error::unavailable;
+use fetch::MemberFetches;
 use pace::Pace;
+use permissions::GuildRules;
 use wire::GuildQuery;
 
 /// How long a query waits for its shard, and then for Discord. A failover takes a few seconds.
@@ -87,7 +89,7 @@ struct LookupParts {
     ipc: Ipc,
     states: watch::Receiver<Arc<State>>,
     residents: Arc<dyn Residents>,
-    discord: Weak<DiscordReader>,
+    fetches: MemberFetches,
     pace: Pace,
     clock: DiscordClock,
 }
@@ -99,10 +101,11 @@ impl fmt::Debug for GuildLookup {
 }
 
 impl GuildLookup {
-    /// Also answers the queries of other nodes, from the `copies` of this node's shards.
+    /// Also answers the queries of other nodes, from the `copies` of this node's shards. Each comes with whether its
+    /// shard is connected to Discord.
     pub(crate) fn new(
         options: ipc::Options,
-        copies: impl Fn(ShardId) -> Option<GuildReader> + Send + Sync + 'static,
+        copies: impl Fn(ShardId) -> Option<(GuildReader, bool)> + Send + Sync + 'static,
         discord: Weak<DiscordReader>,
         clock: DiscordClock,
     ) -> Self {
@@ -111,7 +114,7 @@ impl GuildLookup {
             states: options.states.clone(),
             residents: Arc::clone(&options.residents),
             ipc: Ipc::on(Plane::Guilds, options),
-            discord,
+            fetches: MemberFetches::new(discord),
             pace: Pace::of_this_machine(),
             clock,
         }))
@@ -159,7 +162,8 @@ impl GuildLookup {
         counted(self.read_state(cost, |state| list::page(state, after, limit)).await)
     }
 
-    /// A member of a guild. If the guild copy does not have it, Discord is asked, within the cluster's rate limit.
+    /// A member of a guild. If the guild copy does not know, Discord is asked, after the bot's own requests. Its answer
+    /// is used for 2 s.
     ///
     /// # Errors
     ///
@@ -189,19 +193,16 @@ impl GuildLookup {
         user: u64,
         channel: Option<u64>,
     ) -> Result<Permissions, LookupError> {
-        let found = try_join(self.available_guild(guild), self.find_member(guild, user)).await;
-        counted(found.and_then(|(guild, member)| {
-            permissions::of(&typed(&guild)?, &typed(&member)?, channel, self.0.clock.now())
-        }))
+        counted(self.find_permissions(guild, user, channel).await)
     }
 
-    /// A guild as its copy has it, also during an outage.
+    /// A guild as its copy has it, also during an outage, or without a connection to Discord.
     pub(crate) async fn stored_guild(
         &self,
         guild: GuildId,
         within: Duration,
     ) -> Result<String, LookupError> {
-        self.ask_owner(GuildQuery { guild, member: None }, within).await
+        self.ask_for_guild(guild, true, within).await
     }
 
     /// Ends all queries.
@@ -210,7 +211,7 @@ impl GuildLookup {
     }
 
     async fn available_guild(&self, guild: GuildId) -> Result<String, LookupError> {
-        let json = self.stored_guild(guild, ANSWER_WITHIN).await?;
+        let json = self.ask_for_guild(guild, false, ANSWER_WITHIN).await?;
         if owner::has_outage(&json) {
             return Err(unavailable(owner::OUTAGE));
         }
@@ -218,27 +219,54 @@ impl GuildLookup {
     }
 
     async fn find_member(&self, guild: GuildId, user: u64) -> Result<String, LookupError> {
-        match self.ask_owner(GuildQuery { guild, member: Some(user) }, ANSWER_WITHIN).await {
-            Err(LookupError::UnknownMember) => {}
-            answer => return answer,
-        }
-        let discord =
-            self.0.discord.upgrade().ok_or_else(|| unavailable("the node has stopped"))?;
-        let asked = timeout(ANSWER_WITHIN, discord(format!("guilds/{guild}/members/{user}"))).await;
-        let answer = asked.map_err(|_| unavailable("Discord did not answer in time"))?;
-        let (status, body) = answer.map_err(LookupError::Unavailable)?;
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-        match (status, body["code"].as_u64()) {
-            (StatusCode::OK, _) if body.is_object() => Ok(body.to_string()),
-            (StatusCode::NOT_FOUND, Some(UNKNOWN_MEMBER | UNKNOWN_USER)) => {
-                Err(LookupError::UnknownMember)
-            }
-            (StatusCode::NOT_FOUND, Some(UNKNOWN_GUILD)) => Err(LookupError::UnknownGuild),
-            _ => Err(unavailable(format!("the request for the member at Discord got {status}"))),
+        match self.kept_member(guild, user).await? {
+            Some(member) => Ok(member),
+            None => self.0.fetches.member(guild, user).await,
         }
     }
 
-    async fn ask_owner(&self, query: GuildQuery, within: Duration) -> Result<String, LookupError> {
+    /// Asks Discord last, because the guild alone may decide the answer.
+    async fn find_permissions(
+        &self,
+        guild: GuildId,
+        user: u64,
+        channel: Option<u64>,
+    ) -> Result<Permissions, LookupError> {
+        let (rules, kept) =
+            try_join(self.available_guild(guild), self.kept_member(guild, user)).await?;
+        let rules: GuildRules = typed(&rules)?;
+        if let Some(all) = rules.of_owner(user, channel)? {
+            return Ok(all);
+        }
+        let member = match kept {
+            Some(member) => member,
+            None => self.0.fetches.member(guild, user).await?,
+        };
+        permissions::of(&rules, &typed(&member)?, channel, self.0.clock.now())
+    }
+
+    /// `None` if only Discord knows the member.
+    async fn kept_member(&self, guild: GuildId, user: u64) -> Result<Option<String>, LookupError> {
+        let query = GuildQuery { guild, member: Some(user), may_be_stale: false };
+        self.ask_owner(query, ANSWER_WITHIN).await
+    }
+
+    async fn ask_for_guild(
+        &self,
+        guild: GuildId,
+        may_be_stale: bool,
+        within: Duration,
+    ) -> Result<String, LookupError> {
+        let found =
+            self.ask_owner(GuildQuery { guild, member: None, may_be_stale }, within).await?;
+        found.ok_or_else(|| unavailable("the guild's node has answered another question"))
+    }
+
+    async fn ask_owner(
+        &self,
+        query: GuildQuery,
+        within: Duration,
+    ) -> Result<Option<String>, LookupError> {
         self.0.pace.wait(1).await?;
         let (deadline, target) = (Instant::now() + within, Target::Guild(query.guild));
         loop {
@@ -250,7 +278,7 @@ impl GuildLookup {
                     Err(IpcError::OwnerLost { .. }) => "the guild's shard is being replaced",
                     Err(IpcError::TimedOut { .. }) => {
                         return Err(unavailable(
-                            "the guild's shard does not run, or is still loading its guilds",
+                            "the guild's shard does not run, has no connection to Discord, or is still loading its guilds",
                         ));
                     }
                     Err(error) => return Err(unavailable(error.to_string())),

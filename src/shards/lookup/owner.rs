@@ -11,9 +11,9 @@ use super::{
     list,
     wire::{GuildQuery, OwnerAnswer},
 };
-use crate::base::model::{Sequence, ShardId};
+use crate::base::model::{Format, Sequence, ShardId};
 use crate::consensus::state::State;
-use crate::discord::guilds::{Availability, GuildReader, availability};
+use crate::discord::guilds::{Availability, GuildReader, KeptMember, availability};
 use crate::services::ipc::{self, Failure, Receiver};
 
 /// The name of a query as a message.
@@ -30,7 +30,7 @@ const READS_MAX: usize = 32;
 
 pub(super) fn serve(
     options: &ipc::Options,
-    copies: impl Fn(ShardId) -> Option<GuildReader> + Send + Sync + 'static,
+    copies: impl Fn(ShardId) -> Option<(GuildReader, bool)> + Send + Sync + 'static,
 ) {
     let shared = Arc::new((options.states.clone(), Semaphore::new(READS_MAX)));
     options.handlers.route(EVENT.to_owned(), true, move |call, data| {
@@ -40,9 +40,12 @@ pub(super) fn serve(
             let (states, reads) = &*shared;
             let query =
                 GuildQuery::decode(&data).map_err(|it| Failure::Undecodable(it.to_string()))?;
-            let _turn = reads.acquire().await;
+            // Without a connection, an administrator may have been demoted unnoticed.
+            let copy = copy.filter(|(_, is_connected)| *is_connected || query.may_be_stale);
             // After this failure, the sender tries again until its deadline.
-            let answer = answer(&copy.ok_or(Failure::Overloaded)?, states, query).await;
+            let (copy, _) = copy.ok_or(Failure::Overloaded)?;
+            let _turn = reads.acquire().await;
+            let answer = answer(&copy, states, query).await;
             answer.map(OwnerAnswer::encode).ok_or(Failure::Overloaded)
         }
         .boxed()
@@ -53,7 +56,7 @@ pub(super) fn serve(
 async fn answer(
     copy: &GuildReader,
     states: &watch::Receiver<Arc<State>>,
-    GuildQuery { guild, member }: GuildQuery,
+    GuildQuery { guild, member, .. }: GuildQuery,
 ) -> Option<OwnerAnswer> {
     let revision = copy.revision();
     // The guild copy keeps READY under the id 0.
@@ -76,8 +79,13 @@ async fn answer(
         return unavailable(OUTAGE);
     }
     let has_intent = state.cluster_config()?.intents & Intents::GUILD_MEMBERS.bits() != 0;
-    let member = copy.member((guild, &found), user, has_intent).await;
-    Some(member.map_or(OwnerAnswer::MemberNotKept, OwnerAnswer::Json))
+    Some(match copy.member((guild, &found), user, has_intent).await {
+        Some(KeptMember::Json(member)) => OwnerAnswer::Json(member),
+        Some(KeptMember::Absent) if state.format() >= Format::KNOWN_NON_MEMBERS => {
+            OwnerAnswer::NoMember
+        }
+        _ => OwnerAnswer::MemberNotKept,
+    })
 }
 
 pub(super) fn has_outage(guild: &str) -> bool {

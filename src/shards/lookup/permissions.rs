@@ -139,6 +139,18 @@ pub(super) fn of(
 }
 
 impl GuildRules {
+    /// The permissions of this user if that is the owner, whose roles do not matter.
+    pub(super) fn of_owner(
+        &self,
+        user: u64,
+        channel: Option<u64>,
+    ) -> Result<Option<Permissions>, LookupError> {
+        if channel.is_some_and(|id| self.channel(id).is_none()) {
+            return Err(LookupError::UnknownChannel);
+        }
+        Ok((self.owner_id.get() == user).then(|| self.all_permissions()))
+    }
+
     /// The channel whose overwrites count for this id, and whether the id is that of a thread in it.
     fn channel(&self, id: u64) -> Option<(&ChannelRules, bool)> {
         let thread = self.threads.iter().find(|thread| thread.id.get() == id);

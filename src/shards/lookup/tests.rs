@@ -1,9 +1,9 @@
 //! Tests with one node, whose state, guild copy and Discord the test controls.
 
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
-use futures_util::FutureExt as _;
-use serde_json::json;
+use futures_util::{FutureExt as _, future::join_all};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use twilight_model::{gateway::Intents, guild::Permissions as P};
 
@@ -25,6 +25,9 @@ const BRIEFLY: Duration = Duration::from_millis(100);
 struct OneShard {
     epoch: Epoch,
     has_lease: AtomicBool,
+    is_connected: AtomicBool,
+    /// How often Discord was asked.
+    requests: AtomicUsize,
 }
 
 impl Residents for OneShard {
@@ -56,7 +59,7 @@ fn counted_state(node: NodeId, intents: Intents) -> (State, Epoch) {
         intents: intents.bits(),
     };
     apply(&mut state, Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(1)) });
-    apply(&mut state, Command::RaiseFormat(Format::LOOKUPS));
+    apply(&mut state, Command::RaiseFormat(Format::KNOWN_NON_MEMBERS));
     apply(&mut state, Command::StartNode { node, name: "a".to_owned(), boot: BootEpoch(1) });
     apply(&mut state, Command::FixClusterConfig(config));
     apply(&mut state, Command::Assign(vec![ShardMove { shard, from: None, to: node }]));
@@ -78,9 +81,13 @@ impl World {
         let (state, epoch) = counted_state(me, intents);
         std::fs::create_dir(Guilds::folder_in(directory.path())).unwrap();
         let copy = Guilds::open(directory.path()).shard(ShardId(0), None, Sequence(0));
-        let (node, reader) = (Arc::new(OneShard { epoch, has_lease: true.into() }), copy.reader());
+        let (has_lease, is_connected, requests) = (true.into(), true.into(), AtomicUsize::new(0));
+        let node = Arc::new(OneShard { epoch, has_lease, is_connected, requests });
+        let (asked, shard, reader) = (Arc::clone(&node), Arc::clone(&node), copy.reader());
         let discord: Arc<DiscordReader> = Arc::new(Box::new(move |_| {
-            async move { Ok((status, Bytes::from(r#"{"nick":"discord"}"#))) }.boxed()
+            asked.requests.fetch_add(1, SeqCst);
+            let member = Bytes::from(r#"{"nick":"discord","user":{"id":"9"},"roles":[]}"#);
+            sleep(RETRY).map(move |()| Ok((status, member))).boxed()
         }));
         let options = ipc::Options {
             me,
@@ -90,12 +97,9 @@ impl World {
             states: watch::channel(Arc::new(state)).1,
             transport: None,
         };
-        let lookup = GuildLookup::new(
-            options,
-            move |_| Some(reader.clone()),
-            Arc::downgrade(&discord),
-            DiscordClock::default(),
-        );
+        let copies = move |_| Some((reader.clone(), shard.is_connected.load(SeqCst)));
+        let lookup =
+            GuildLookup::new(options, copies, Arc::downgrade(&discord), DiscordClock::default());
         let mut world = Self { lookup, copy, node, _kept: (discord, directory) };
         world.copy.begin_session(&SessionId("a".to_owned()));
         world.take("READY", 1, &json!({ "user": { "id": "1" }, "guilds": [{ "id": "5" }] }));
@@ -170,6 +174,77 @@ async fn a_member_comes_from_the_copy_only_if_discord_reports_its_changes() {
             assert!(member.contains(source), "{intents:?}, user {user}: {member}");
         }
     }
+}
+
+/// A guild of user 2, with the channels 10 to 59.
+fn with_channels(intents: Intents) -> World {
+    let mut world = World::new(intents, StatusCode::OK);
+    let channels = Vec::from_iter((10..60).map(|id| json!({ "id": id.to_string() })));
+    let roles = [json!({ "id": "5", "permissions": P::VIEW_CHANNEL })];
+    let guild = json!({ "id": "5", "owner_id": "2", "roles": roles, "channels": channels });
+    world.take("GUILD_CREATE", 2, &guild);
+    world
+}
+
+#[tokio::test]
+async fn permissions_in_50_channels_cost_one_request() {
+    let world = with_channels(Intents::GUILDS);
+    let World { lookup, node, .. } = &world;
+
+    let all = join_all((10..60).map(|channel| lookup.permissions(GUILD, 9, Some(channel)))).await;
+
+    assert_eq!(all, vec![Ok(P::VIEW_CHANNEL); 50]);
+    assert_eq!(node.requests.load(SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn discords_answer_is_used_briefly_and_few_members_are_waited_for() {
+    let world = with_channels(Intents::GUILDS);
+    let ask = |user: usize| world.lookup.0.fetches.member(GUILD, user as u64);
+    let requests = || world.node.requests.load(SeqCst);
+
+    let flood = join_all((0..fetch::WAITING_MAX + 5).map(ask)).await;
+
+    assert_eq!(flood.iter().filter(|it| it.is_err()).count(), 5);
+    assert!(ask(0).await.is_ok() && requests() == fetch::WAITING_MAX);
+    sleep(fetch::KEPT_FOR).await;
+    assert!(ask(0).await.is_ok() && requests() == fetch::WAITING_MAX + 1);
+}
+
+#[tokio::test]
+async fn discord_is_not_asked_about_the_owner_an_unknown_channel_or_a_complete_list() {
+    let mut world = with_channels(Intents::GUILD_MEMBERS);
+    let lookup = world.lookup.clone();
+    assert!(lookup.permissions(GUILD, 2, Some(10)).await.unwrap().contains(P::ADMINISTRATOR));
+    assert_eq!(lookup.permissions(GUILD, 9, Some(7)).await, Err(LookupError::UnknownChannel));
+
+    assert!(world.copy.reader().members_or_expect(GUILD, r#""n""#).await.is_none());
+    let members = [json!({ "user": { "id": "3" }, "roles": [] })];
+    let chunk = json!({ "guild_id": "5", "nonce": "n", "chunk_index": 0, "chunk_count": 1, "members": members });
+    world.take("GUILD_MEMBERS_CHUNK", 3, &chunk);
+
+    assert_eq!(lookup.permissions(GUILD, 3, None).await, Ok(P::VIEW_CHANNEL));
+    assert_eq!(lookup.member_json(GUILD, 9).await, Err(LookupError::UnknownMember));
+    assert_eq!(world.node.requests.load(SeqCst), 0);
+}
+
+#[tokio::test]
+async fn a_shard_without_a_connection_answers_only_the_operator() {
+    let world = with_channels(Intents::GUILDS);
+    let lookup = &world.lookup;
+
+    world.node.is_connected.store(false, SeqCst);
+
+    assert!(lookup.stored_guild(GUILD, ANSWER_WITHIN).await.is_ok());
+    tokio::time::pause();
+    assert_unavailable(&lookup.permissions(GUILD, 2, None).await);
+    assert_unavailable(&lookup.member_json(GUILD, 9).await);
+    assert_unavailable(&lookup.guild_json(GuildId(6)).await);
+    tokio::time::resume();
+    let (waited, ()) = tokio::join!(biased; lookup.guild_json(GUILD), async {
+        world.node.is_connected.store(true, SeqCst);
+    });
+    assert!(waited.is_ok());
 }
 
 const fn bit(number: u32) -> P {

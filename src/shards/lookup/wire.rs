@@ -19,6 +19,9 @@ const PLAIN_BYTES_MAX: usize = DATA_MAX / 2;
 pub(super) struct GuildQuery {
     pub(super) guild: GuildId,
     pub(super) member: Option<u64>,
+    /// Whether a shard without a connection may answer. It follows the query, where older nodes ignore it.
+    #[serde(skip)]
+    pub(super) may_be_stale: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,15 +32,22 @@ pub(super) enum OwnerAnswer {
     /// Only Discord knows whether the user is a member.
     MemberNotKept,
     Unavailable(String),
+    /// The copy has all members, and the user is none of them.
+    NoMember,
 }
 
 impl GuildQuery {
     pub(super) fn encode(&self) -> Vec<u8> {
-        codec::encode(VERSION, self)
+        let mut bytes = codec::encode(VERSION, self);
+        bytes.extend(self.may_be_stale.then_some(1_u8));
+        bytes
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        codec::decode(VERSION, bytes)
+        match codec::decode::<(Self, bool)>(VERSION, bytes) {
+            Ok((query, may_be_stale)) => Ok(Self { may_be_stale, ..query }),
+            Err(_) => codec::decode(VERSION, bytes),
+        }
     }
 }
 
@@ -51,12 +61,16 @@ impl OwnerAnswer {
     }
 }
 
-pub(super) fn read_answer(bytes: &[u8]) -> Result<String, LookupError> {
+/// `None` if only Discord knows.
+pub(super) fn read_answer(bytes: &[u8]) -> Result<Option<String>, LookupError> {
     match codec::decode(VERSION, bytes).map_err(|error| unavailable(error.to_string()))? {
-        OwnerAnswer::Json(json) => Ok(json),
-        OwnerAnswer::Packed(packed) => unpack(&packed).map_err(|it| unavailable(it.to_string())),
+        OwnerAnswer::Json(json) => Ok(Some(json)),
+        OwnerAnswer::Packed(packed) => {
+            unpack(&packed).map(Some).map_err(|it| unavailable(it.to_string()))
+        }
         OwnerAnswer::UnknownGuild => Err(LookupError::UnknownGuild),
-        OwnerAnswer::MemberNotKept => Err(LookupError::UnknownMember),
+        OwnerAnswer::MemberNotKept => Ok(None),
+        OwnerAnswer::NoMember => Err(LookupError::UnknownMember),
         OwnerAnswer::Unavailable(why) => Err(unavailable(why)),
     }
 }
@@ -73,18 +87,32 @@ mod tests {
 
     #[test]
     fn messages_of_version_1_are_still_read_and_written_the_same() {
-        let query = GuildQuery { guild: GuildId(300), member: Some(7) };
+        let query = GuildQuery { guild: GuildId(300), member: Some(7), may_be_stale: false };
         let answers = [
             OwnerAnswer::Json("{}".to_owned()),
             OwnerAnswer::Packed(Bytes::from_static(b"x")),
             OwnerAnswer::UnknownGuild,
             OwnerAnswer::MemberNotKept,
             OwnerAnswer::Unavailable("x".to_owned()),
+            OwnerAnswer::NoMember,
         ];
 
         let mut recorded = codec::recorded(VERSION, "query", &query);
         recorded.extend(answers.map(|answer| codec::recorded(VERSION, "answer", &answer)));
 
         assert_eq!(recorded, include_str!("../../../tests/data/ipc/lookup-v1.txt"));
+    }
+
+    #[test]
+    fn a_wish_for_a_stale_guild_travels_where_older_nodes_ignore_it() {
+        let query = GuildQuery { guild: GuildId(3), member: None, may_be_stale: true };
+
+        let bytes = query.encode();
+
+        assert_eq!(bytes, [1, 3, 0, 1]);
+        assert_eq!(
+            [4, 3].map(|end| GuildQuery::decode(&bytes[..end]).unwrap().may_be_stale),
+            [true, false]
+        );
     }
 }

@@ -8,6 +8,7 @@ use super::{assemble::Parts, member::ClusterMember};
 use crate::base::model::{Epoch, NodeId, ShardId};
 use crate::consensus::lease::OwnLease;
 use crate::consensus::state::State;
+use crate::ports::paths::{Paths, Reach};
 use crate::ports::proxy::{BotMessages, PortKind, discord_reader};
 use crate::services::ipc::{self, Handlers, Residents};
 use crate::shards::agent::ShardRegistry;
@@ -35,8 +36,13 @@ impl Queries {
             Arc::new(discord.expect("the node has accepted this URL earlier in its start"));
         let options = || ipc_options(member, registry, Handlers::default());
         let clock = parts.endpoints.rest.interactions.clock().clone();
-        let shards = registry.clone();
-        let copies = move |shard| shards.guilds(shard);
+        // Weak, because the paths keep the node's port open.
+        let (shards, paths) = (registry.clone(), Arc::downgrade(&parts.endpoints.rest.paths));
+        let copies = move |shard| {
+            let is_cut_off =
+                paths.upgrade().is_some_and(|it| it.get().is_some_and(has_lost_gateway));
+            Some((shards.guilds(shard)?, shards.is_connected(shard) && !is_cut_off))
+        };
         Self {
             lookup: GuildLookup::new(options(), copies, Arc::downgrade(&discord), clock),
             messages: BotMessages::new(options(), member.lease.clone()),
@@ -48,6 +54,12 @@ impl Queries {
     pub(in crate::app::node) async fn close(&self) {
         tokio::join!(self.lookup.close(), self.messages.close());
     }
+}
+
+/// A quiet shard notices dropped packets only at its next heartbeat. The probes notice them within seconds.
+fn has_lost_gateway(paths: &Paths) -> bool {
+    paths.gateway.check();
+    paths.gateway.reach() == Reach::Lost
 }
 
 /// The options for messages to this node's shards.

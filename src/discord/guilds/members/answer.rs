@@ -15,6 +15,14 @@ use crate::discord::guilds::{
 /// megabytes.
 const TOLD_BLOCKS_MAX: usize = 10;
 
+/// What a copy knows about a user in a guild.
+#[derive(Debug)]
+pub(crate) enum KeptMember {
+    Json(String),
+    /// The list of all members lacks the user.
+    Absent,
+}
+
 impl GuildReader {
     /// Like [`GuildReader::guild`]. `with_members` adds the members, if the node knows them and there are not too many.
     pub(crate) async fn guild_for_bot(
@@ -42,23 +50,24 @@ impl GuildReader {
         }
     }
 
-    /// A member of the guild that was just read as `guild`, if the copy has it. Discord reports changes of other members
+    /// A member of the guild that was just read as `guild`, if the copy knows. Discord reports changes of other members
     /// than the bot only with their intent, so without it their roles may be outdated.
     pub(crate) async fn member(
         &self,
         (id, guild): (GuildId, &str),
         user: u64,
         has_members_intent: bool,
-    ) -> Option<String> {
+    ) -> Option<KeptMember> {
         if !has_members_intent && user_of(&self.ready().await?) != Some(user) {
             return None;
         }
         let listed = field(guild, "members").and_then(elements).unwrap_or_default();
         if let Some(member) = listed.into_iter().find(|it| user_of(it) == Some(user)) {
-            return Some(member.to_owned());
+            return Some(KeptMember::Json(member.to_owned()));
         }
         let list = self.members(id, Sequence(u64::MAX)).await?;
-        spawn_blocking(move || list.read(list.block_of(user)).ok()?.remove(&user)).await.ok()?
+        let mut block = spawn_blocking(move || list.read(list.block_of(user))).await.ok()?.ok()?;
+        Some(block.remove(&user).map_or(KeptMember::Absent, KeptMember::Json))
     }
 
     /// Sends the data of each GUILD_MEMBERS_CHUNK that answers a request, after `wrap`. Returns `false` if the node does

@@ -32,6 +32,7 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use answer::KeptMember;
 pub use list::MemberList;
 pub(super) use lists::{MemberLists, MemberWork};
 pub(crate) use request::MemberRequest;
