@@ -26,6 +26,8 @@ pub(crate) struct RestCall {
     limiter: RestLimiter,
     route: RestRoute,
     stage: CallStage,
+    /// Whether it may only use what the bot leaves of the limits.
+    pub(crate) is_spare: bool,
     /// The request was not sent before this time.
     sent: Instant,
 }
@@ -42,7 +44,7 @@ enum CallStage {
 
 impl RestCall {
     pub(super) fn new(limiter: RestLimiter, route: RestRoute) -> Self {
-        Self { limiter, route, stage: CallStage::Unknown, sent: Instant::now() }
+        Self { limiter, route, stage: CallStage::Unknown, is_spare: false, sent: Instant::now() }
     }
 
     /// Waits until the request may be sent, which must then happen at once. Interactions don't wait.
@@ -70,8 +72,9 @@ impl RestCall {
         key: RequestKey,
         deadline: Instant,
     ) -> Result<(u64, Option<Instant>), Refusal> {
+        let waits_until = (!self.is_spare).then_some(deadline);
         let (number, decision) =
-            self.limiter.change(|permits, now| permits.ask(key, deadline, now));
+            self.limiter.change(|permits, now| permits.ask(key, waits_until, now));
         self.stage = CallStage::Asked(number);
         match timeout_at(deadline + VERDICT_LATE_MAX, decision).await {
             Ok(Ok(decision)) => Ok((number, decision?)),
@@ -87,7 +90,10 @@ impl RestCall {
 
     /// The node answers the request itself.
     pub(crate) fn refused(self, refusal: Refusal) {
-        self.limiter.stats().refused(&self.route.label, refusal.reason, Instant::now());
+        // A spare request asks many times, and its query is counted.
+        if !self.is_spare {
+            self.limiter.stats().refused(&self.route.label, refusal.reason, Instant::now());
+        }
     }
 
     /// Discord has answered. `body` is the beginning of the body, if the status is 404 or 429. `unit` is that of the

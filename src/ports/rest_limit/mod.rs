@@ -3,6 +3,7 @@
 //! The leader grants permits from memory, and each node sends its own requests. It promises:
 //!
 //! - A request gets a permit or a refusal within 5 s. Interactions need no permit.
+//! - A spare request, which is sent for a website, never waits, and leaves most of the global limit to the bot.
 //! - A limit whose reach is only guessed is tested with probes.
 //! - Without a leader, or with one of an older version, a node grants its own permits.
 //! - Neither bodies nor tokens travel between nodes, and nothing enters the Raft log.

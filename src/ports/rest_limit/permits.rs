@@ -9,7 +9,7 @@ use tokio::{
 };
 
 use super::{
-    limiter::{AddressBan, GlobalLimits, Limiter, Refusal, Ticket, Verdict},
+    limiter::{AddressBan, GlobalLimits, Limiter, Refusal, SPARE, Ticket, Verdict},
     outcome::{Outcome, in_millis, millis},
     route::RequestKey,
     wire::{FromLeader, ToLeader},
@@ -49,7 +49,8 @@ pub(super) struct Permits {
 struct WaitingRequest {
     key: RequestKey,
     asked: Instant,
-    deadline: Instant,
+    /// `None` for a spare request.
+    deadline: Option<Instant>,
     reply: oneshot::Sender<Decision>,
 }
 
@@ -95,11 +96,11 @@ impl Permits {
     pub(super) fn ask(
         &mut self,
         key: RequestKey,
-        deadline: Instant,
+        deadline: Option<Instant>,
         now: Instant,
     ) -> (u64, oneshot::Receiver<Decision>) {
         // One flooded channel must not cost the others their permits. So a request that can't wait is still asked for.
-        let deadline = if self.waiting.len() < WAITING_MAX { deadline } else { now };
+        let deadline = deadline.map(|at| if self.waiting.len() < WAITING_MAX { at } else { now });
         let (reply, decision) = oneshot::channel();
         self.last_number += 1;
         self.submit(self.last_number, WaitingRequest { key, asked: now, deadline, reply }, now);
@@ -236,7 +237,7 @@ impl Permits {
     }
 
     fn submit(&mut self, number: u64, request: WaitingRequest, now: Instant) {
-        let (key, patience) = (request.key, request.deadline - now);
+        let (key, patience) = (request.key, request.deadline.map_or(SPARE, |at| at - now));
         self.waiting.insert(number, WaitingRequest { asked: now, ..request });
         if self.leader.is_some() {
             self.tell_leader(ToLeader::Ask { number, key, patience_ms: in_millis(patience) });

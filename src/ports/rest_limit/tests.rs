@@ -73,6 +73,10 @@ impl Cluster {
 
     /// Posts to a path through a node. Also returns how long the request has waited.
     async fn post(&self, node: usize, path: &str) -> (Answer, Duration) {
+        self.send(node, path, false).await
+    }
+
+    async fn send(&self, node: usize, path: &str, is_spare: bool) -> (Answer, Duration) {
         let (segments, began) = (Vec::from_iter(path.split('/')), Instant::now());
         let mut call = self.nodes[node].call(
             UnixMillis::now(),
@@ -84,6 +88,7 @@ impl Cluster {
                 caller: Some(Caller::Bot),
             },
         );
+        call.is_spare = is_spare;
         if let Err(refusal) = call.wait_for_permit().await {
             call.refused(refusal);
             return (Err(refusal.reason), began.elapsed());
@@ -126,6 +131,30 @@ async fn three_nodes_keep_one_global_limit_and_one_bucket() {
 
     assert_eq!(count(&spread, Ok(200)), 200);
     assert_eq!((count(&flood, Ok(200)), count(&flood, Ok(429))), (5, 0), "{flood:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_spare_requests_neither_refuses_nor_delays_those_of_the_bot() {
+    // A burst, a steady load, and one near the limit.
+    for (global, sent, gap_ms) in
+        [(None, 40, 1), (Some(50), 40, 1), (None, 150, 30), (None, 200, 23)]
+    {
+        let cluster = Cluster::start(global, RestLimits::default(), 0).await;
+        let website = join_all((0..1_000_u32).map(async |nth| {
+            sleep(millis(nth * 10)).await;
+            cluster.send(nth as usize % 3, &format!("guilds/{nth}/members/1"), true).await
+        }));
+        let bot = async {
+            sleep(millis(2_500)).await;
+            cluster.load(&[0, 1, 2], sent, gap_ms).await
+        };
+
+        let (website, bot) = tokio::join!(website, bot);
+
+        assert!(bot.iter().all(|it| it.0 == Ok(200) && it.1 < millis(100)), "{gap_ms}: {bot:?}");
+        assert_eq!(count(&website, Ok(429)), 0);
+        assert!((50..=100).contains(&count(&website, Ok(200))), "{}", count(&website, Ok(200)));
+    }
 }
 
 #[tokio::test(start_paused = true)]

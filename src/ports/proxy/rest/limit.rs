@@ -38,6 +38,9 @@ const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long libraries wait at most before they repeat a request after a server error.
 const RETRIES_WITHIN: Duration = Duration::from_secs(10);
 
+/// The header with the reason of the node's own refusal.
+pub(super) const REFUSED: &str = "x-apolo-refused";
+
 /// The kinds of ports that forward REST requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum PortKind {
@@ -98,6 +101,7 @@ impl Rest {
                 caller,
             },
         );
+        call.is_spare = self.is_spare;
         // 2. Wait for a permit.
         let waited = tokio::select! {
             biased;
@@ -170,6 +174,6 @@ fn answer_to(Refusal { reason, retry_ms }: Refusal, unit: WaitUnit) -> Response<
     let headers = response.headers_mut();
     // discord.py and JDA take a 429 without this header for a ban.
     headers.insert(header::VIA, HeaderValue::from_static("1.1 apolo"));
-    headers.insert("x-apolo-refused", HeaderValue::from_static(reason.as_str()));
+    headers.insert(REFUSED, HeaderValue::from_static(reason.as_str()));
     response
 }

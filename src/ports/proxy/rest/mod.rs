@@ -5,17 +5,16 @@ mod detour;
 mod forward;
 mod held;
 mod limit;
+mod reader;
 mod route;
 #[cfg(test)]
 mod tests;
 mod way;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, time::Duration};
 
-use bytes::Bytes;
-use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::Authority};
-use http_body_util::{BodyExt as _, Either, Full, Limited};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use reqwest::Body;
 use serde_json::{Value, json};
@@ -31,7 +30,6 @@ use crate::base::log::warn;
 use crate::base::model::Token;
 use crate::discord::gateway::{InteractionStage, RefusedUrl};
 use crate::shards::held::is_marked;
-use crate::shards::lookup::DiscordReader;
 use forward::Forward;
 use route::{Route, answered_interaction};
 
@@ -40,6 +38,7 @@ pub(crate) use detour::fuzz_detour;
 pub(crate) use detour::serve_rest_detours;
 pub(crate) use held::discord_sender;
 pub(crate) use limit::{PortKind, RestPort};
+pub(crate) use reader::discord_reader;
 
 /// How long a request for the gateway's URL waits until the node is a member of a cluster. Bot and node often start
 /// together. discord.js gives up after 15 s.
@@ -89,6 +88,8 @@ pub(super) struct Rest {
     answered: broadcast::Sender<u64>,
     shards: Recommendation,
     pub(super) last_refusal: LastRefusal,
+    /// Whether its requests give way to those of the bot.
+    is_spare: bool,
 }
 
 impl Rest {
@@ -109,7 +110,17 @@ impl Rest {
         let shards = Recommendation(Box::new(|| 1));
         let last_refusal = LastRefusal::default();
         let forward = Forward::new(api)?;
-        Ok(Self { forward, port, stop, token, is_member, answered, shards, last_refusal })
+        Ok(Self {
+            forward,
+            port,
+            stop,
+            token,
+            is_member,
+            answered,
+            shards,
+            last_refusal,
+            is_spare: false,
+        })
     }
 
     /// Recommends this number of shards to bots, instead of one.
@@ -290,33 +301,4 @@ fn reply(status: StatusCode, body: &Value) -> Response<Body> {
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     response
-}
-
-/// The largest answer that is read. A member with all roles has some kilobytes.
-const ANSWER_BYTES_MAX: usize = 256 * 1024;
-
-/// Reads from the API at `api`.
-///
-/// # Errors
-///
-/// If the token must not be sent to `api`.
-pub(crate) fn discord_reader(
-    api: &Url,
-    token: Token,
-    port: RestPort,
-) -> Result<DiscordReader, RefusedUrl> {
-    let (_, is_member) = watch::channel(true);
-    let rest = Arc::new(Rest::new(api, token, is_member, port, CancellationToken::new())?);
-    Ok(Box::new(move |path| read(Arc::clone(&rest), path).boxed()))
-}
-
-async fn read(rest: Arc<Rest>, path: String) -> Result<(StatusCode, Bytes), String> {
-    let token = HeaderValue::try_from(format!("Bot {}", rest.token.expose()));
-    let mut token = token.expect("a token is printable");
-    token.set_sensitive(true);
-    let request = Request::get(format!("/api/v10/{path}")).header(header::AUTHORIZATION, token);
-    let request = request.body(Either::Right(Full::default())).map_err(|it| it.to_string())?;
-    let (head, body) = rest.send(request).await.map_err(|it| it.to_string())?.into_parts();
-    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-    Ok((head.status, body.map_err(|it| it.to_string())?.to_bytes()))
 }

@@ -12,6 +12,9 @@ pub(super) const WINDOW: Duration = Duration::from_millis(1_100);
 /// The limit that Discord gives to every bot.
 const LEARNED_MIN: u32 = 50;
 
+/// Spare requests may use one in this many permits.
+const SPARE_ONE_IN: u32 = 5;
+
 /// A learned limit grows after it has delayed requests within this time, and Discord has refused none.
 const GROWS_EVERY: Duration = Duration::from_secs(60);
 
@@ -34,6 +37,8 @@ pub(super) struct GlobalLimit {
     regained: u32,
     /// The times of recent grants, in order, without those that Discord has refused.
     grants: VecDeque<Instant>,
+    /// The times of the spare requests' grants within [`WINDOW`].
+    spare: VecDeque<Instant>,
     /// Spreads a high limit over the second. A burst would need as many new connections as it has requests.
     paced_until: Option<Instant>,
     paused_until: Instant,
@@ -61,6 +66,7 @@ impl GlobalLimit {
             learned: None,
             regained: 0,
             grants: VecDeque::new(),
+            spare: VecDeque::new(),
             paced_until: None,
             paused_until: now,
             overrun: None,
@@ -106,6 +112,22 @@ impl GlobalLimit {
             let rested = now.checked_sub(gap * (burst - 1));
             self.paced_until = self.paced_until.max(rested).map(|at| at + gap);
         }
+    }
+
+    /// Whether a spare request may be granted. Such requests keep to their share, and leave as much free below the limit.
+    /// Without a known limit, Discord's lowest is assumed, unless the bot exceeds it.
+    pub(super) fn has_spare_room(&mut self, now: Instant) -> bool {
+        let old = self.spare.partition_point(|at| *at + WINDOW <= now);
+        self.spare.drain(..old);
+        let limit = self.limit().unwrap_or(LEARNED_MIN);
+        let share = limit.div_ceil(SPARE_ONE_IN);
+        let is_nearly_full = ((limit - share).max(1)..=limit).contains(&self.second_before(now));
+        self.spare.len() < share as usize && !is_nearly_full
+    }
+
+    /// Counts a grant as that of a spare request.
+    pub(super) fn note_spare(&mut self, now: Instant) {
+        self.spare.push_back(now);
     }
 
     /// Takes back a grant whose request Discord has not counted.

@@ -50,6 +50,10 @@ use window::{BucketAnswer, Room};
 /// The longest wait for a permit. Libraries give up after 10 s, and some then send the request again.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// The patience of a spare request, which the node sends for a website. It gets a permit at once or not at all, so the
+/// bot never waits behind it. An older leader takes this for [`WAIT_MAX`].
+pub(super) const SPARE: Duration = Duration::from_millis(u32::MAX as u64);
+
 /// From this many invalid answers on, all permits together are one a second. That adds 600 at most, and Discord bans at 10,000.
 pub(super) const INVALID_THROTTLED: u64 = 8_000;
 
@@ -143,8 +147,13 @@ impl Limiter {
     ) {
         self.cancel(ticket, now);
         self.advance(now);
+        let is_spare = patience == SPARE;
+        if is_spare && !self.global(key.caller).has_spare_room(now) {
+            let refusal = Refusal::new(RefusalReason::Global, Duration::ZERO, ticket.number);
+            return self.verdicts.push((ticket, Verdict::Refused(refusal)));
+        }
         let is_full = self.requests.len() - self.in_flight >= WAITING_MAX;
-        let patience = if is_full { Duration::ZERO } else { patience.min(WAIT_MAX) };
+        let patience = if is_full || is_spare { Duration::ZERO } else { patience.min(WAIT_MAX) };
         // Earlier requests may still wait for the route's first answer, and must not be overtaken.
         let first = BucketKey::of_route(key);
         let bucket =
@@ -160,6 +169,9 @@ impl Limiter {
         {
             self.refuse(ticket, now);
             self.review(bucket, now);
+        }
+        if is_spare && self.requests.contains_key(&ticket) {
+            self.global(key.caller).note_spare(now);
         }
     }
 
