@@ -3,13 +3,14 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout_at},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::model::Unpoisoned as _;
@@ -21,6 +22,8 @@ pub(crate) struct ConnectionPlaces {
     taken: Arc<Mutex<TakenPlaces>>,
     /// Counts a connection that was closed to make room.
     evicted: fn(),
+    /// How long an idle connection keeps its place, because a request or an answer may be on its way.
+    grace: Duration,
 }
 
 /// The open connections, by age.
@@ -31,18 +34,26 @@ struct TakenPlaces {
 }
 
 /// Counts the requests of a connection that are in progress.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Busy(Arc<AtomicUsize>);
+#[derive(Clone, Debug)]
+pub(crate) struct Busy(Arc<Mutex<(usize, Instant)>>);
+
+impl Default for Busy {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new((0, Instant::now()))))
+    }
+}
 
 impl Busy {
     /// Marks a request as in progress until the returned value is dropped.
     pub(crate) fn begin(&self) -> Working {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.0.lock().unpoisoned().0 += 1;
         Working(self.clone())
     }
 
-    fn is_busy(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > 0
+    /// Since when no request is in progress.
+    fn idle_since(&self) -> Option<Instant> {
+        let (requests, since) = *self.0.lock().unpoisoned();
+        (requests == 0).then_some(since)
     }
 }
 
@@ -52,7 +63,8 @@ pub(crate) struct Working(Busy);
 
 impl Drop for Working {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+        let mut state = self.0.0.lock().unpoisoned();
+        *state = (state.0 - 1, Instant::now());
     }
 }
 
@@ -70,7 +82,22 @@ pub(crate) struct ConnectionPlace {
 impl ConnectionPlaces {
     /// Allows `count` connections. `evicted` is called for each one that is closed to make room.
     pub(crate) fn new(count: usize, evicted: fn()) -> Self {
-        Self { free: Arc::new(Semaphore::new(count)), taken: Arc::default(), evicted }
+        Self {
+            free: Arc::new(Semaphore::new(count)),
+            taken: Arc::default(),
+            evicted,
+            grace: Duration::ZERO,
+        }
+    }
+
+    /// Lets a new connection wait until another has been idle for this long.
+    pub(crate) fn with_grace(self, grace: Duration) -> Self {
+        Self { grace, ..self }
+    }
+
+    /// Whether fewer than this many places are free.
+    pub(crate) fn has_fewer_than(&self, count: usize) -> bool {
+        self.free.available_permits() < count
     }
 
     /// Takes a place. If there is none, closes another connection and waits until it has ended.
@@ -78,15 +105,28 @@ impl ConnectionPlaces {
         if let Some(place) = self.take_unless_busy().await {
             return place;
         }
-        self.evict(|_| true);
+        let since = lock(&self.taken).open.values().filter_map(|(_, it)| it.idle_since()).min();
+        if let Some(since) = since {
+            if let Ok(place) = timeout_at(since + self.grace, self.wait_for_place()).await {
+                return place;
+            }
+            if let Some(place) = self.take_unless_busy().await {
+                return place;
+            }
+        }
+        if !self.evict(|busy| busy.idle_since().is_some()) {
+            self.evict(|_| true);
+        }
         self.wait_for_place().await
     }
 
-    /// The same, but it closes no connection with a request in progress. `None` if all have one.
+    /// The same, but it closes no connection with a request in progress or within its grace. `None` if all are such.
     pub(crate) async fn take_unless_busy(&self) -> Option<ConnectionPlace> {
+        let now = Instant::now();
+        let may_go = |busy: &Busy| busy.idle_since().is_some_and(|it| now - it >= self.grace);
         match Arc::clone(&self.free).try_acquire_owned() {
             Ok(free) => Some(self.place(free)),
-            Err(_) if self.evict(|busy| !busy.is_busy()) => Some(self.wait_for_place().await),
+            Err(_) if self.evict(may_go) => Some(self.wait_for_place().await),
             Err(_) => None,
         }
     }
@@ -169,5 +209,22 @@ mod tests {
 
         assert!(places.take_unless_busy().await.is_none());
         assert!(!first.must_go.is_cancelled());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_has_time_for_its_request_before_it_gives_way() {
+        let (grace, began) = (Duration::from_secs(2), Instant::now());
+        let places = ConnectionPlaces::new(2, || {}).with_grace(grace);
+        let (first, second) = (places.take().await, places.take().await);
+        let mut third = Box::pin(places.take());
+        assert!(third.as_mut().now_or_never().is_none() && !first.must_go.is_cancelled());
+        let _working = first.busy.begin();
+
+        tokio::join!(third, async move {
+            second.must_go.cancelled().await;
+            drop(second);
+        });
+
+        assert!(began.elapsed() >= grace && !first.must_go.is_cancelled());
     }
 }

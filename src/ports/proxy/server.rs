@@ -8,14 +8,14 @@ use std::{
     time::Duration,
 };
 
-use http::{Request, Response, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use reqwest::Body;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    sync::watch,
+    sync::{Semaphore, watch},
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -41,9 +41,20 @@ use crate::discord::gateway::RefusedUrl;
 use crate::ports::listener::{
     Busy, ConnectionPlaces, OpenPort, accept_each, accept_upgrade, switch_to_websocket,
 };
+use crate::shards::lookup::count_refused_query;
 
 /// The maximum number of connections for HTTP requests. A new connection then replaces the oldest idle one.
 const CONNECTIONS_MAX: usize = 1_024;
+
+/// How many queries the cluster's gateway answers at once. It has as many further connections, so they take none from the
+/// bot. Further queries are refused.
+const QUERIES_MAX: usize = 1_024;
+
+/// How long a connection may be idle before it is replaced. A client that opens thousands sends its requests later.
+const IDLE_GRACE: Duration = Duration::from_secs(3);
+
+const TOO_MANY_QUERIES: &str =
+    "this node is answering 1,024 queries, which is the maximum; try again in a second";
 
 /// The maximum number of gateway connections: one for each bot shard, and one for its successor. A new connection then
 /// replaces the oldest one without an IDENTIFY, or is refused.
@@ -80,6 +91,8 @@ struct EndpointState {
     is_member: watch::Sender<bool>,
     rest: Rest,
     gateways: ConnectionPlaces,
+    places: ConnectionPlaces,
+    queries: Semaphore,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -123,6 +136,9 @@ impl Server {
             }
             _ => 1,
         };
+        let count = CONNECTIONS_MAX + if port.kind == PortKind::Gateway { QUERIES_MAX } else { 0 };
+        let places =
+            ConnectionPlaces::new(count, || traffic::refused("silent")).with_grace(IDLE_GRACE);
         let rest =
             Rest::new(api, token, is_member.subscribe(), port, stop.clone())?.recommending(shards);
         let gateways = ConnectionPlaces::new(GATEWAYS_MAX, || traffic::refused("silent"));
@@ -131,12 +147,13 @@ impl Server {
             is_member,
             rest,
             gateways,
+            places: places.clone(),
+            queries: Semaphore::new(QUERIES_MAX),
             stop: stopped,
             tasks: tasks.clone(),
         };
         let shared = Arc::new(shared);
         let (serving, stopped) = (Arc::clone(&shared), stop.clone());
-        let places = ConnectionPlaces::new(CONNECTIONS_MAX, || traffic::refused("silent"));
         // These connections watch `stop` themselves, so that they can finish their requests.
         let requests = TaskTracker::new();
         let (listener, connections) = (listener.into(), requests.clone());
@@ -322,14 +339,17 @@ impl EndpointState {
             let why = "send the bot's token, as `Authorization: Bot TOKEN`";
             return refuse(StatusCode::UNAUTHORIZED, why);
         }
-        let mut is_member = self.is_member.subscribe();
-        drop(timeout(MEMBER_WITHIN, is_member.wait_for(|is_member| *is_member)).await);
-        let Some(Behind::Cluster(gateway)) = self.behind.get() else {
+        if request.uri().path() != own_api::SOCKET_PATH {
+            let mut answer = self.answer_query(request).await;
+            // An idle connection would have to be cut, perhaps just as its next request is on the way.
+            if self.places.has_fewer_than(CONNECTIONS_MAX) {
+                answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            return answer;
+        }
+        let Some(gateway) = self.gateway().await else {
             return refuse(StatusCode::SERVICE_UNAVAILABLE, NOT_READY);
         };
-        if request.uri().path() != own_api::SOCKET_PATH {
-            return own_api::respond(&gateway.lookup, request.method(), request.uri()).await;
-        }
         let Some(accept) = accept_upgrade(&request) else {
             return refuse(StatusCode::UPGRADE_REQUIRED, "this path takes only WebSockets");
         };
@@ -347,6 +367,29 @@ impl EndpointState {
             drop(place);
         }));
         switch_to_websocket(&accept)
+    }
+
+    async fn answer_query(&self, request: Request<Incoming>) -> Response<Body> {
+        let Ok(_place) = self.queries.try_acquire() else {
+            count_refused_query();
+            let mut refused = refuse(StatusCode::SERVICE_UNAVAILABLE, TOO_MANY_QUERIES);
+            refused.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+            return refused;
+        };
+        let Some(gateway) = self.gateway().await else {
+            return refuse(StatusCode::SERVICE_UNAVAILABLE, NOT_READY);
+        };
+        own_api::respond(&gateway.lookup, request.method(), request.uri()).await
+    }
+
+    /// The cluster's gateway, if it opens in time.
+    async fn gateway(&self) -> Option<&GatewayPort> {
+        let mut is_member = self.is_member.subscribe();
+        drop(timeout(MEMBER_WITHIN, is_member.wait_for(|is_member| *is_member)).await);
+        match self.behind.get()? {
+            Behind::Cluster(gateway) => Some(gateway),
+            Behind::Node(_) => None,
+        }
     }
 
     async fn serve(&self, socket: frames::Socket, accepted: Accepted<'_>) {

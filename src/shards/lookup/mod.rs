@@ -336,3 +336,8 @@ fn counted<T>(answer: Result<T, LookupError>) -> Result<T, LookupError> {
     counter!("apolo_guild_queries_total", "outcome" => outcome).increment(1);
     answer
 }
+
+/// Counts a query for which its port had no room.
+pub(crate) fn count_refused_query() {
+    counter!("apolo_guild_queries_total", "outcome" => "unavailable").increment(1);
+}

@@ -8,16 +8,21 @@ use std::sync::{
 use apolo::{
     Apolo, GuildId, ShardId, ShardTotal,
     lookup::LookupError,
-    simulator::{RestLimits, Simulator},
+    simulator::{Fault, RestLimits, Simulator},
     twilight_model::guild::Permissions,
 };
+use futures_util::future::join_all;
 use harness::{
     discord::small_bot,
     embedded::config,
     nodes::{Nodes, PATIENT, TOKEN},
     until,
 };
-use tokio::time::{Duration, interval};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpStream,
+    time::{Duration, interval},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Asks a node for one guild after the other, and panics at any answer but 200.
@@ -101,6 +106,44 @@ async fn the_start_a_query_and_the_doctor_have_the_user_agent_that_discord_needs
     assert!(records.iter().any(|it| it.request == "GET /gateway"), "{records:?}");
     let unnamed = reqwest::get(format!("{}/gateway", nodes.discord.api_url())).await.unwrap();
     assert_eq!(unnamed.status(), 403);
+}
+
+/// Sends a query on a connection of its own, and returns the first line of the answer with the open connection.
+async fn status_line(nodes: &Nodes, path: &str) -> std::io::Result<(String, BufReader<TcpStream>)> {
+    let mut stream = BufReader::new(TcpStream::connect(nodes.gateway(0)).await?);
+    let request = format!(
+        "GET /apolo/v1/guilds/{path} HTTP/1.1\r\nhost: node\r\nauthorization: Bot {TOKEN}\r\n\r\n"
+    );
+    stream.write_all(request.as_bytes()).await?;
+    let mut line = String::new();
+    stream.read_line(&mut line).await?;
+    Ok((line, stream))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn thousands_of_queries_during_an_outage_of_the_gateway_each_get_503() {
+    let mut limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    limit.current = limit.maximum;
+    let _ = rustix::process::setrlimit(rustix::process::Resource::Nofile, limit);
+    let nodes = Nodes::start_with(small_bot(1, 0.0), 1, &[PATIENT]).await;
+    let guild = nodes.guilds()[0];
+    let owner = nodes.discord.guild(guild).unwrap()["owner_id"].as_str().unwrap().to_owned();
+    let path = format!("{guild}/members/{owner}/permissions");
+    let is_answered = async || status_line(&nodes, &path).await.unwrap().0.contains("200");
+    until("an answer", is_answered).await;
+    nodes.discord.inject(Fault::Down).unwrap();
+    until("the node has noticed", async || {
+        nodes.view(0).await.and_then(|it| it.health).is_some_and(|it| it.ready_shards == 0)
+    })
+    .await;
+
+    let answers = join_all((0..3_000).map(|_| status_line(&nodes, &path))).await;
+
+    let lines = answers.into_iter().map(|it| it.map_or_else(|it| it.to_string(), |it| it.0));
+    let others: Vec<_> = lines.filter(|it| !it.starts_with("HTTP/1.1 503")).collect();
+    assert!(others.is_empty(), "{} others, such as {:?}", others.len(), others[0]);
+    nodes.discord.clear_faults();
+    until("an answer", is_answered).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

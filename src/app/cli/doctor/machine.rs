@@ -30,7 +30,7 @@ const SYNC_MAX: Duration = Duration::from_millis(500);
 /// Enough for a day's log and its snapshots.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
-/// A node needs three for each shard, and one for each peer and for each of up to 1,024 HTTP connections.
+/// A node needs three for each shard, and one for each peer and for each of up to 2,048 HTTP connections.
 const DESCRIPTORS_MIN: u64 = 4_096;
 
 /// Checks whether the data directory can be written, how long a synced write takes, and how much space is free.
