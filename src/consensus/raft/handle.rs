@@ -28,7 +28,7 @@ use super::{
     log::Tail,
     machine::Machine,
     members::ClusterMembers,
-    network::{PeerNetwork, READ_INDEX_WITHIN},
+    network::{FOR_GOOD, PeerNetwork, READ_INDEX_WITHIN},
     propose::{FIND_LEADER_EVERY, PROPOSE_WITHIN, ProposalPlaces},
     types::Types,
 };
@@ -130,13 +130,15 @@ impl RaftHandle {
     }
 
     /// Waits until it is certain that this node was removed. A peer with an older membership than this node's may not
-    /// know this node yet, so its report is ignored.
+    /// know this node yet, so its report is ignored. So is any report to a newcomer, which may not have been admitted.
     pub async fn is_removed(&self) {
         let mut removed = self.removed();
         let members = self.members();
         let gone = removed.wait_for(|at| {
+            let counts = *at == Some(FOR_GOOD) || !self.is_newcomer();
             let members = members.borrow();
-            at.is_some_and(|at| Some(at) > members.index() || !members.contains(self.node))
+            counts
+                && at.is_some_and(|at| Some(at) > members.index() || !members.contains(self.node))
         });
         if gone.await.is_err() {
             std::future::pending::<()>().await;

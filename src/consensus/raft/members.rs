@@ -1,6 +1,6 @@
 //! The members of the cluster, and how they are changed. Each caller awaits its change before it asks for the next one.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use openraft::{
     ChangeMembers, EmptyNode, RaftMetrics,
@@ -10,7 +10,7 @@ use openraft::{
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{
     handle::RaftHandle,
@@ -20,6 +20,10 @@ use crate::base::model::{LogIndex, NodeId};
 
 /// How long a change may take. It needs two entries, and there may be elections in between.
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
+
+/// How often a node that is not a member yet asks to be admitted. The first attempt waits for this long too, because
+/// the first members of a cluster hear from its founder sooner.
+const ADMISSION_AFTER: Duration = Duration::from_millis(300);
 
 /// The members of the cluster.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -120,6 +124,30 @@ impl Electorate {
 }
 
 impl RaftHandle {
+    /// Asks to be admitted until that is certain. An entry in this node's log is not enough: if the next leader lacks it,
+    /// that leader never sends this node anything.
+    pub(crate) async fn seek_admission(&self, peers: impl Fn() -> Vec<NodeId>) {
+        let is_listed = || self.members.borrow().contains(self.node);
+        let mut was_listed = is_listed();
+        loop {
+            sleep(ADMISSION_AFTER).await;
+            was_listed |= is_listed();
+            if was_listed && !self.is_newcomer() {
+                return;
+            }
+            self.ask_admission(peers()).await;
+        }
+    }
+
+    /// Whether nothing that this node knows to be committed says that it is or was a member.
+    pub(super) fn is_newcomer(&self) -> bool {
+        let (metrics, state) = (self.raft.metrics(), Arc::clone(&self.states.borrow()));
+        let metrics = metrics.borrow_watched();
+        metrics.committed_membership_config.membership().get_node(&self.node).is_none()
+            && !state.nodes().contains_key(&self.node)
+            && !state.is_gone(self.node)
+    }
+
     /// Asks `peers` one after another to make this node a member. If a peer names the leader, the leader is asked too.
     /// Returns `true` as soon as one of them has agreed.
     pub async fn ask_admission(&self, peers: impl IntoIterator<Item = NodeId>) -> bool {

@@ -28,10 +28,6 @@ const RELEASE_WITHIN: Duration = Duration::from_secs(2);
 /// The wait between two attempts to be admitted, or to commit the node's start.
 pub(in crate::app::node) const RETRY: Duration = Duration::from_millis(100);
 
-/// How often a node that is not a member yet asks to be admitted. The first attempt waits for this long too, because
-/// the first members of a cluster hear from its founder sooner.
-const ADMISSION_AFTER: Duration = Duration::from_millis(300);
-
 /// A member of a cluster.
 #[derive(Debug)]
 pub(in crate::app::node) struct ClusterMember {
@@ -68,18 +64,19 @@ impl ClusterMember {
             let voters = promise.into_iter().flat_map(|promise| promise.members.into_keys());
             raft.form(voters.chain([self.me])).await?;
         }
-        // 2. Wait until this node is a member. Ask for it if necessary.
-        let mut members = raft.members();
-        let is_member = members.wait_for(|members| members.contains(self.me));
+        let starting = async {
+            // 2. Wait until this node is a member. Nodes that have promised to form a cluster become members as soon as
+            //    the founder has initialised it, and others ask for it.
+            drop(raft.members().wait_for(|members| members.contains(self.me)).await);
+            // 3. Commit the node's start, once there is a leader.
+            tokio::select! {
+                started = self.commit_start(&entry.config, cluster) => started,
+                () = say_no_leader(&entry.waiting, raft) => unreachable!("it goes on"),
+            }
+        };
         tokio::select! {
-            // Nodes that have promised to form a cluster become members as soon as the founder has initialised it.
-            known = is_member => drop(known),
-            () = self.ask_admission() => unreachable!("it asks until it is dropped"),
-        }
-        // 3. Commit the node's start, once there is a leader.
-        tokio::select! {
-            started = self.commit_start(&entry.config, cluster) => started?,
-            () = say_no_leader(&entry.waiting, raft) => unreachable!("it goes on"),
+            started = starting => started?,
+            () = self.ask_admission() => unreachable!("it goes on"),
         }
         // The node is a member, so an earlier attempt to leave no longer matters.
         self.withdraw_departure();
@@ -88,14 +85,12 @@ impl ClusterMember {
         Ok(())
     }
 
-    /// Asks to be admitted until the future is dropped.
+    /// Asks to be admitted, for as long as that is necessary. It never ends.
     async fn ask_admission(&self) {
-        loop {
-            sleep(ADMISSION_AFTER).await;
-            // Only connected members, because a request to one that is gone takes seconds to fail.
-            let connected: Vec<_> = self.transport.connected().iter().map(|it| it.node).collect();
-            self.raft.ask_admission(connected).await;
-        }
+        // Only connected members, because a request to one that is gone takes seconds to fail.
+        let connected = || self.transport.connected().iter().map(|it| it.node).collect();
+        self.raft.seek_admission(connected).await;
+        std::future::pending().await
     }
 
     /// Commits the node's start. Tries again until a leader accepts it.

@@ -63,7 +63,7 @@ pub(super) enum ForwardError {
 }
 
 /// Stands for the index of a membership if this node was removed for good.
-const FOR_GOOD: u64 = u64::MAX;
+pub(super) const FOR_GOOD: u64 = u64::MAX;
 
 /// Sends requests to all peers. Without a transport there are no peers.
 #[derive(Clone, Debug)]

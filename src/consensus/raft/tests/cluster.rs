@@ -357,6 +357,34 @@ async fn a_learner_that_was_removed_while_it_was_away_is_told_when_it_starts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_whose_admission_the_next_leader_lacks_asks_again() {
+    let mut cluster = Cluster::formed(4, 3).await;
+    let (first, joiner) = (cluster.leader().await, cluster.handle(4));
+    let (old, voters) = (first.id(), [1, 2, 3].map(NodeId));
+    for other in voters.into_iter().filter(|it| *it != old) {
+        cluster.network.partition(address(old), address(other));
+    }
+    tokio::spawn(async move { first.add_learner(NodeId(4)).await });
+    until("only the joiner has the entry", || joiner.members().borrow().contains(NodeId(4))).await;
+    cluster.kill(old).await;
+    let second = cluster.leader().await;
+    // A later membership without the joiner is no removal.
+    second.add_learner(NodeId(5)).await.unwrap();
+    until("it hears of that", || *joiner.removed().borrow() > joiner.members().borrow().index())
+        .await;
+    let connected = || voters.into_iter().filter(|it| *it != old).collect();
+
+    tokio::select! {
+        biased;
+        () = joiner.is_removed() => panic!("it takes itself for removed"),
+        asked = timeout(PATIENCE, joiner.seek_admission(connected)) => asked.expect("it is admitted"),
+    }
+
+    assert!(second.members().borrow().contains(NodeId(4)));
+    assert_eq!(joiner.propose(start_named(4, 1)).await, Ok(Outcome::Applied));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_proposal_from_a_removed_node_is_refused() {
     let cluster = Cluster::formed(3, 3).await;
     let leader = cluster.leader().await;
