@@ -14,6 +14,7 @@ mod churn;
 mod cluster;
 mod comeback;
 mod commits;
+mod cost;
 mod etcd;
 mod gateway;
 mod gateway_client;
@@ -126,6 +127,9 @@ enum Group {
     Gateway,
     /// Processor time, writes and memory of one node and of three, without events and with 20 a second.
     Quiet,
+    /// Processor time, writes and memory of the nodes of a discord.js bot with 10,000 guilds of real sizes (needs what
+    /// `.ci/run` installs in `tests/libraries`).
+    Cost,
     /// A leader's memory through 3,000 drains and 3,000 restarts of the bot.
     Churn,
     /// Latency, requests a second and memory of REST requests through a node, beside direct ones.
@@ -172,6 +176,7 @@ impl Group {
             Self::Libraries => libraries::measure(report, rounds),
             Self::Gateway => gateway::measure(report, rounds),
             Self::Quiet => quiet::measure(report, rounds),
+            Self::Cost => cost::measure(report, rounds),
             Self::Churn => churn::measure(report),
             Self::Rest => rest::measure(report, rounds),
             Self::Starts => starts::measure(report, rounds),
