@@ -20,11 +20,11 @@ use crate::{
     usage::{processor_time, written},
 };
 
-const SHARDS: u32 = 10;
-const GUILDS: u64 = 10_000;
+pub(crate) const SHARDS: u32 = 10;
+pub(crate) const GUILDS: u64 = 10_000;
 
 /// Guilds, voice states, messages and their content.
-const INTENTS: &str = "--intents=33409";
+pub(crate) const INTENTS: u64 = 33_409;
 
 /// Ten of each second's events are commands, which the bot answers through its node.
 const COMMAND_EVERY: Duration = Duration::from_millis(100);
@@ -86,7 +86,9 @@ async fn observe(
     let simulator = Simulator::start(options).await?;
     simulator.use_real_sizes();
     simulator.inject(Fault::Withhold { events: ["INTERACTION_CREATE".to_owned()].into() })?;
-    let cluster = Cluster::start(simulator, nodes, SHARDS as usize, &[INTENTS]).await?;
+    let cluster =
+        Cluster::start(simulator, nodes, SHARDS as usize, &[&format!("--intents={INTENTS}")])
+            .await?;
     let bot = start_bot(&cluster).await?;
     // The first copies for the standbys are no part of the cost.
     cluster.nodes.are_whole().await;

@@ -14,6 +14,7 @@ mod churn;
 mod cluster;
 mod comeback;
 mod commits;
+mod copy_writes;
 mod cost;
 mod etcd;
 mod gateway;
@@ -130,6 +131,8 @@ enum Group {
     /// Processor time, writes and memory of the nodes of a discord.js bot with 10,000 guilds of real sizes (needs what
     /// `.ci/run` installs in `tests/libraries`).
     Cost,
+    /// What the copies of those guilds write in the long run, with their folds and rewrites.
+    CopyWrites,
     /// A leader's memory through 3,000 drains and 3,000 restarts of the bot.
     Churn,
     /// Latency, requests a second and memory of REST requests through a node, beside direct ones.
@@ -177,6 +180,7 @@ impl Group {
             Self::Gateway => gateway::measure(report, rounds),
             Self::Quiet => quiet::measure(report, rounds),
             Self::Cost => cost::measure(report, rounds),
+            Self::CopyWrites => copy_writes::measure(report),
             Self::Churn => churn::measure(report),
             Self::Rest => rest::measure(report, rounds),
             Self::Starts => starts::measure(report, rounds),

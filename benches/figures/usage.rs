@@ -24,12 +24,12 @@ pub(crate) fn anonymous(process: &str) -> Result<f64, Failure> {
 
 /// How many bytes a process has sent to disks, in whole pages. The file system's journal is not included.
 pub(crate) fn written(process: &str) -> Result<f64, Failure> {
-    let io = fs::read_to_string(format!("/proc/{process}/io"))?;
-    Ok(io
-        .lines()
-        .find_map(|line| line.strip_prefix("write_bytes: "))
-        .ok_or("no such field")?
-        .parse()?)
+    io_counter(process, "write_bytes: ")
+}
+
+/// How many bytes this process has written, whether or not they have reached a disk.
+pub(crate) fn passed_to_kernel() -> Result<f64, Failure> {
+    io_counter("self", "wchar: ")
 }
 
 /// The most resident memory that a process has had, in bytes.
@@ -44,6 +44,11 @@ pub(crate) fn processor_time(process: &str) -> Result<Duration, Failure> {
     let (_, fields) = stat.rsplit_once(')').ok_or("no name")?;
     let times = fields.split_whitespace().skip(11).take(2).map(str::parse::<u32>);
     Ok(TICK * times.sum::<Result<u32, _>>()?)
+}
+
+fn io_counter(process: &str, field: &str) -> Result<f64, Failure> {
+    let io = fs::read_to_string(format!("/proc/{process}/io"))?;
+    Ok(io.lines().find_map(|line| line.strip_prefix(field)).ok_or("no such field")?.parse()?)
 }
 
 fn memory(process: &str, field: &str) -> Result<f64, Failure> {

@@ -258,7 +258,7 @@ impl SimulatorCore {
         if self.options.tiny_guilds {
             world.set_scale(GuildScale::Tiny);
         } else if self.has_real_sizes.load(Ordering::Relaxed) {
-            world.set_scale(GuildScale::Real);
+            world.use_real_sizes();
         }
         self.chat.prepare(&mut world);
         let part = Arc::new(WorldPart::new(id, total, world));

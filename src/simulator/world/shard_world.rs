@@ -68,6 +68,12 @@ impl ShardWorld {
         }
     }
 
+    /// Gives the guilds the sizes of [`Simulator::use_real_sizes`](crate::simulator::Simulator::use_real_sizes). Call this
+    /// before the first event.
+    pub fn use_real_sizes(&mut self) {
+        self.set_scale(GuildScale::Real);
+    }
+
     /// Sets the scale of all guilds, also of those that the bot joins later. Call this before the first event.
     pub(in crate::simulator) fn set_scale(&mut self, scale: GuildScale) {
         self.scale = scale;

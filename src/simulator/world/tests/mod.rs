@@ -36,7 +36,7 @@ fn json(event: &WorldEvent) -> Value {
 #[test]
 fn guilds_of_real_sizes_have_a_long_tail_and_can_be_decoded() {
     let mut world = world(1, 2_000);
-    world.set_scale(super::GuildScale::Real);
+    world.use_real_sizes();
 
     let sizes = (0..world.guild_count()).map(|nth| world.guild_create(nth).data.len() / 1_000);
     let mut sizes_kb: Vec<_> = sizes.collect();

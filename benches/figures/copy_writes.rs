@@ -1,0 +1,105 @@
+//! Measures what the copies of a large bot's guilds write in the long run.
+//!
+//! A node folds a guild and rewrites a file only every few hours, which a measurement of minutes misses. So this passes
+//! the events of many hours to the copies, without a node.
+
+use std::{fs, sync::Arc, time::Instant};
+
+use apolo::{
+    UnixMillis,
+    guilds::{GuildCopy, Guilds},
+    model::{Format, Sequence, SessionId, ShardId, ShardTotal},
+    simulator::world::{ShardWorld, WorldEvent, WorldOptions},
+};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::{
+    Failure,
+    cost::{GUILDS, INTENTS, SHARDS},
+    report::Report,
+    usage::passed_to_kernel,
+};
+
+/// After this many events, the files have been rewritten once. As many are measured.
+const EVENTS: u32 = 6_000_000;
+
+/// How many events a shard gets between two commits.
+const BATCH: u32 = 500;
+
+struct Shard {
+    world: ShardWorld,
+    copy: GuildCopy,
+    sequence: Sequence,
+}
+
+pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
+    eprintln!("the copies of {GUILDS} guilds, twice {EVENTS} events");
+    let folder = TempDir::new()?;
+    fs::write(folder.path().join("identity"), "")?;
+    let guilds = Guilds::open(folder.path());
+    guilds.note_format(Format::MAX);
+    let options = WorldOptions { seed: 1, guilds: GUILDS, total: ShardTotal::new(SHARDS)? };
+    let mut shards: Vec<_> =
+        options.total.shards().map(|id| Shard::new(&guilds, &options, id)).collect();
+    Runtime::new()?.block_on(async {
+        let reading = read(&shards).await?;
+        report.add("reading all guilds, when they are new", "s", None, vec![reading]);
+        pass_events(&mut shards).await;
+        let before = passed_to_kernel()?;
+        pass_events(&mut shards).await;
+        let per_event = (passed_to_kernel()? - before) / f64::from(EVENTS);
+        report.add("written for an event", "bytes", None, vec![per_event]);
+        let files = fs::read_dir(folder.path().join("guilds"))?;
+        let bytes: u64 = files.flatten().flat_map(|it| it.metadata()).map(|it| it.len()).sum();
+        report.add("size of the files", "MB", None, vec![bytes as f64 / 1e6]);
+        report.add("reading all guilds, afterwards", "s", None, vec![read(&shards).await?]);
+        Ok(())
+    })
+}
+
+async fn pass_events(shards: &mut [Shard]) {
+    for _ in 0..EVENTS / BATCH / SHARDS {
+        for shard in &mut *shards {
+            let now = UnixMillis::now();
+            for _ in 0..BATCH {
+                let event = shard.world.next_event_for(INTENTS, now);
+                shard.take(&event);
+            }
+            shard.copy.committed(shard.sequence);
+        }
+        shards[0].copy.flush().await;
+    }
+}
+
+/// The seconds for reading every guild, as a bot's start does.
+async fn read(shards: &[Shard]) -> Result<f64, Failure> {
+    shards[0].copy.flush().await;
+    let began = Instant::now();
+    for shard in shards {
+        let reader = shard.copy.reader();
+        for guild in shard.world.guild_ids() {
+            reader.guild(guild, shard.sequence.next()).await.ok_or("a guild is missing")?;
+        }
+    }
+    Ok(began.elapsed().as_secs_f64())
+}
+
+impl Shard {
+    fn new(guilds: &Guilds, options: &WorldOptions, id: ShardId) -> Self {
+        let (mut world, sequence) = (ShardWorld::new(options, id), Sequence(0));
+        world.use_real_sizes();
+        let mut shard = Self { world, copy: guilds.shard(id, None, sequence), sequence };
+        shard.copy.begin_session(&SessionId("session".to_owned()));
+        shard.take(&shard.world.ready("session", ""));
+        for nth in 0..shard.world.guild_count() {
+            shard.take(&shard.world.guild_create(nth));
+        }
+        shard
+    }
+
+    fn take(&mut self, event: &WorldEvent) {
+        self.sequence = self.sequence.next();
+        self.copy.take(event.name, self.sequence, &Arc::new(format!(r#"{{"d":{}}}"#, event.data)));
+    }
+}
