@@ -62,6 +62,8 @@ impl Format {
     /// The first format in which an intent can be removed without new sessions. Nodes that learn intents then also add
     /// quiet ones, and learn a new cluster's total.
     pub(crate) const NARROWED_INTENTS: Self = Self(11);
+    /// The first format in which the files of guilds have compressed changes (their version 2).
+    pub(crate) const PACKED_CHANGES: Self = Self(11);
 }
 
 impl Default for Format {

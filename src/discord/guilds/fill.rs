@@ -17,13 +17,14 @@ use super::{
         table::Change,
     },
     file::{
+        change::decode_change,
         index::IndexEntry,
         pack::pack,
         record::{READY, RecordHead, RecordKind},
     },
     lend::{GuildRecords, first_record},
     queue::Fill,
-    shard::{ShardCopy, decode_change, id},
+    shard::{ShardCopy, id},
 };
 use crate::base::model::{GuildId, Sequence};
 

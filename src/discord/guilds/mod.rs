@@ -41,9 +41,9 @@
 //! them in memory, and adds them when a guild is shown.
 //!
 //! A file is a sequence of records (`file/record`): whole guilds, and the events that have changed them since. Memory only
-//! has the positions of the records (`file/index`). Once the checkpoint has passed 16 changes of a guild, or 4 KiB, these
-//! are folded into a new whole guild. When a third of the file is obsolete, the file is rewritten. `file` has the
-//! format, and `change` the rules.
+//! has the positions of the records (`file/index`). Once the checkpoint has passed about as many bytes of changes as the
+//! guild has, these are folded into a new whole guild. When much of the file is obsolete, the file is rewritten. `file`
+//! has the format, and `change` the rules.
 
 mod availability;
 mod change;
@@ -95,7 +95,7 @@ pub use reader::GuildReader;
 pub(crate) use reader::Revision;
 
 use crate::base::log::warn;
-use crate::base::model::{Sequence, SessionId, ShardId, ShardSet};
+use crate::base::model::{Format, Sequence, SessionId, ShardId, ShardSet};
 use crate::base::vital::vital_thread;
 use queue::WorkQueue;
 use writer::{CopyWriter, FreeBytes};
@@ -175,6 +175,15 @@ impl Guilds {
     pub(crate) fn note_intents(&self, intents: u64) {
         if let Some(writer) = &self.writer {
             writer.queue.has_presences.store(intents & PRESENCES != 0, Ordering::Relaxed);
+        }
+    }
+
+    /// Notes the cluster's format, which decides how changes are written.
+    pub fn note_format(&self, format: Format) {
+        if let Some(writer) = self.writer.as_ref().filter(|_| format >= Format::PACKED_CHANGES)
+            && !writer.queue.packs_changes.swap(true, Ordering::Relaxed)
+        {
+            writer.queue.push(queue::CopyId::NONE, queue::CopyWork::PackChanges);
         }
     }
 

@@ -220,6 +220,7 @@ impl OpenCopy {
             | CopyWork::Unknown { .. }
             | CopyWork::Lend(..)
             | CopyWork::NoteSets(_)
+            | CopyWork::PackChanges
             | CopyWork::Members(_)
             | CopyWork::Close => {}
         }
@@ -371,12 +372,12 @@ impl OpenCopy {
     }
 
     /// Cleans up. Returns whether there are more guilds to fold. Only one file is rewritten at a time.
-    pub(super) fn tidy(&mut self, is_rewritten: &mut bool) -> io::Result<bool> {
+    pub(super) fn tidy(&mut self, is_rewritten: &mut bool, has_room: bool) -> io::Result<bool> {
         let members = self.members.as_mut();
         let is_behind = members.is_some_and(|members| members.tidy(is_rewritten));
         let Some(copy) = &mut self.copy else { return Ok(is_behind) };
         let is_behind = copy.fold_some()? || is_behind;
-        if !*is_rewritten && copy.is_obsolete() {
+        if !*is_rewritten && copy.is_obsolete(has_room) {
             *is_rewritten = true;
             copy.rewrite()?;
         }

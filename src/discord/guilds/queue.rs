@@ -131,6 +131,8 @@ pub(super) enum CopyWork {
     Lend(ShardId, StandbyRequest),
     /// Deletes the files of sets of shards that have been closed.
     NoteSets(OpenSets),
+    /// Compresses changes from now on, because all members can read them.
+    PackChanges,
     Flush(oneshot::Sender<()>),
     Guild {
         id: GuildId,
@@ -162,6 +164,8 @@ pub(super) struct WorkQueue {
     pub(super) behind_since: watch::Sender<Option<Instant>>,
     /// Whether the shards' sessions have the intent for presences.
     pub(super) has_presences: AtomicBool,
+    /// Whether the thread has been sent [`CopyWork::PackChanges`].
+    pub(super) packs_changes: AtomicBool,
     pub(super) steps: StepTimer,
 }
 

@@ -14,6 +14,7 @@ use super::{
     damage::FileKind,
     file::{
         RecordFile,
+        change::{decode_change, encode_change, pack_change},
         index::{Index, IndexEntry},
         pack::{pack, unpack},
         record::{READY, RecordHead, RecordKind, SessionRecord},
@@ -38,6 +39,8 @@ pub(super) struct ShardCopy {
     pub(super) file: RecordFile,
     /// Whether the file has to be replaced.
     pub(super) is_damaged: bool,
+    /// Whether new changes are compressed. Every node that may get the records must be able to read that.
+    pub(super) packs_changes: bool,
     pub(super) index: Index,
     pub(super) session: SessionRecord,
     /// All events up to this one were taken.
@@ -86,6 +89,7 @@ impl ShardCopy {
             shard,
             file,
             is_damaged: false,
+            packs_changes: false,
             index,
             session,
             position,
@@ -257,9 +261,9 @@ impl ShardCopy {
         if !self.takes_changes(guild) {
             return Ok(());
         }
-        let name = change.name().as_bytes();
-        let body = [&[name.len() as u8], name, data.as_bytes()];
-        self.add(RecordKind::Change, guild, sequence, is_last, &body)
+        let body = encode_change(change, data);
+        let body = if self.packs_changes { pack_change(&body)? } else { body };
+        self.add(RecordKind::Change, guild, sequence, is_last, &[&body])
     }
 
     fn add(
@@ -371,11 +375,17 @@ impl ShardCopy {
         Ok(read().inspect_err(|error| self.lose(guild, error)).ok())
     }
 
-    /// Whether a third of the file is obsolete, or it still has a guild that the bot left long ago.
-    pub(super) fn is_obsolete(&self) -> bool {
+    /// How much of the file is no longer needed, in bytes.
+    pub(super) const fn obsolete_bytes(&self) -> u64 {
+        self.bytes().saturating_sub(self.index.bytes())
+    }
+
+    /// Whether a third of the file is obsolete, or it still has a guild that the bot left long ago. A rewrite then writes
+    /// twice as much as it frees, so a node with room to spare waits for three quarters.
+    pub(super) fn is_obsolete(&self, has_room: bool) -> bool {
         let bytes = self.bytes();
-        let is_mostly_needed = self.index.bytes() >= bytes - bytes / 3;
-        bytes >= REWRITTEN_MIN && !is_mostly_needed
+        let obsolete_max = if has_room { bytes / 4 * 3 } else { bytes / 3 };
+        bytes >= REWRITTEN_MIN && self.obsolete_bytes() > obsolete_max
             || self.purge_at.is_some_and(|at| at <= Instant::now())
     }
 
@@ -424,11 +434,4 @@ pub(super) fn id(object: &str, name: &str) -> Option<GuildId> {
 
 fn snowflake(value: &str) -> Option<GuildId> {
     value.strip_prefix('"')?.strip_suffix('"')?.parse().ok().map(GuildId)
-}
-
-pub(super) fn decode_change(mut body: Vec<u8>) -> Option<(Change, String)> {
-    let length = usize::from(*body.first()?);
-    let data = body.split_off(body.len().min(1 + length));
-    let change = Change::new(str::from_utf8(&body[1..]).ok()?)?;
-    Some((change, String::from_utf8(data).ok()?))
 }

@@ -50,6 +50,7 @@ impl Agent {
         if let Some(guilds) = &self.options.guilds {
             // An operator may have changed the intents on another node.
             guilds.note_intents(config.intents);
+            guilds.note_format(state.format());
             if before != Some(open) {
                 guilds.note_sets(open);
             }

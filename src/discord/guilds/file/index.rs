@@ -9,6 +9,8 @@ use super::{
 use crate::base::model::{GuildId, Sequence};
 
 /// When the changes of a guild are folded into a new whole guild.
+///
+/// A fold writes the whole guild, so the limits of a large one grow with it. Then folds write no more than the changes do.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::discord::guilds) struct FoldLimits {
     /// At this many changes.
@@ -16,6 +18,10 @@ pub(in crate::discord::guilds) struct FoldLimits {
     /// At this many bytes of changes.
     pub(in crate::discord::guilds) bytes: u64,
 }
+
+/// A guild may have one change for this many bytes of its record. So reading its changes takes no longer than a bot
+/// needs for the guild.
+const BYTES_PER_CHANGE: u64 = 256;
 
 impl Default for FoldLimits {
     /// The limits for guilds.
@@ -134,8 +140,8 @@ impl<K: Copy + Ord> Index<K> {
                 history.changes += 1;
                 history.change_bytes =
                     history.change_bytes.saturating_add(entry.place.bytes() as u32);
-                is_ripe = history.changes as usize >= self.limits.changes
-                    || u64::from(history.change_bytes) >= self.limits.bytes;
+                let (changes, bytes) = (history.changes as usize, history.change_bytes.into());
+                is_ripe = self.limits.are_reached_by(history.entries[0], changes, bytes);
             }
             _ => {
                 is_ripe = entry.place.kind == RecordKind::Gone || !history.entries.is_empty();
@@ -265,8 +271,14 @@ fn last_whole(entries: &[IndexEntry]) -> Option<usize> {
 
 impl FoldLimits {
     fn are_reached(self, entries: &[IndexEntry]) -> bool {
-        let changes = entries.get(1..).unwrap_or_default();
-        let bytes: u64 = changes.iter().map(|change| change.place.bytes()).sum();
-        changes.len() >= self.changes || bytes >= self.bytes
+        let Some((whole, changes)) = entries.split_first() else { return false };
+        let bytes = changes.iter().map(|change| change.place.bytes()).sum();
+        self.are_reached_by(*whole, changes.len(), bytes)
+    }
+
+    fn are_reached_by(self, whole: IndexEntry, changes: usize, bytes: u64) -> bool {
+        let whole_bytes = whole.place.bytes();
+        changes >= self.changes.max((whole_bytes / BYTES_PER_CHANGE) as usize)
+            || bytes >= self.bytes.max(whole_bytes)
     }
 }

@@ -1,7 +1,9 @@
 //! The file of a shard's guilds. Records are appended, and read by their position.
 //!
-//! `record` is their format, `pack` compresses the guilds in them, and `index` knows where each guild's records are.
+//! `record` is their format, `pack` compresses the guilds in them, `change` encodes their changes, and `index` knows
+//! where each guild's records are.
 
+pub(super) mod change;
 pub(super) mod index;
 pub(super) mod pack;
 pub(super) mod record;
@@ -72,12 +74,12 @@ pub(super) struct RecordReader(Arc<File>);
 impl RecordReader {
     /// Reads the body of a record.
     pub(super) fn read(&self, place: RecordPlace) -> io::Result<Vec<u8>> {
-        let mut head = [0; HEAD];
-        let mut body = vec![0; place.body as usize];
-        self.0.read_exact_at(&mut head, place.at)?;
-        self.0.read_exact_at(&mut body, place.at + HEAD as u64)?;
-        record::decode(&head, &body).ok_or_else(damaged)?;
-        Ok(body)
+        let mut bytes = vec![0; HEAD + place.body as usize];
+        self.0.read_exact_at(&mut bytes, place.at)?;
+        let record = bytes.split_first_chunk().and_then(|(head, body)| record::decode(head, body));
+        record.ok_or_else(damaged)?;
+        bytes.drain(..HEAD);
+        Ok(bytes)
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::{cell::RefCell, io};
 
-use zstd_safe::{CCtx, DCtx};
+use zstd_safe::{CCtx, CDict, DCtx};
 
 use super::record::BODY_MAX;
 
-const LEVEL: i32 = 1;
+pub(super) const LEVEL: i32 = 1;
 
 thread_local! {
     /// Reused, because creating them costs more than compressing a guild.
@@ -15,22 +15,35 @@ thread_local! {
 }
 
 pub(crate) fn pack(text: &str) -> io::Result<Vec<u8>> {
-    let mut packed = Vec::with_capacity(zstd_safe::compress_bound(text.len()));
+    compress(text.as_bytes(), None)
+}
+
+pub(crate) fn unpack(packed: &[u8]) -> io::Result<String> {
+    String::from_utf8(decompress(packed, &[])?).map_err(|_| unreadable())
+}
+
+pub(super) fn compress(bytes: &[u8], dictionary: Option<&CDict<'_>>) -> io::Result<Vec<u8>> {
+    let mut packed = Vec::with_capacity(zstd_safe::compress_bound(bytes.len()));
     CONTEXTS
-        .with_borrow_mut(|(context, _)| context.compress(&mut packed, text.as_bytes(), LEVEL))
+        .with_borrow_mut(|(context, _)| match dictionary {
+            Some(dictionary) => context.compress_using_cdict(&mut packed, bytes, dictionary),
+            None => context.compress(&mut packed, bytes, LEVEL),
+        })
         .map_err(failed)?;
     Ok(packed)
 }
 
-pub(crate) fn unpack(packed: &[u8]) -> io::Result<String> {
+pub(super) fn decompress(packed: &[u8], dictionary: &[u8]) -> io::Result<Vec<u8>> {
     let length = zstd_safe::get_frame_content_size(packed).ok().flatten();
     let length = length.and_then(|length| usize::try_from(length).ok());
     let length = length.filter(|length| *length <= BODY_MAX).ok_or_else(unreadable)?;
-    let mut text = Vec::with_capacity(length);
+    let mut bytes = Vec::with_capacity(length);
     CONTEXTS
-        .with_borrow_mut(|(_, context)| context.decompress(&mut text, packed))
+        .with_borrow_mut(|(_, context)| {
+            context.decompress_using_dict(&mut bytes, packed, dictionary)
+        })
         .map_err(failed)?;
-    String::from_utf8(text).map_err(|_| unreadable())
+    Ok(bytes)
 }
 
 fn unreadable() -> io::Error {

@@ -24,7 +24,7 @@ pub(in crate::discord::guilds) enum RecordKind {
     Guild = 2,
     /// A whole guild, compressed, with all changes up to the record's sequence.
     Folded = 3,
-    /// The name and the `d` of an event that changes the guild.
+    /// The name and the `d` of an event that changes the guild: see `change`.
     Change = 4,
     /// The bot has left the guild.
     Gone = 5,

@@ -94,6 +94,8 @@ impl Shard {
     fn dispatch(&mut self, name: &'static str, data: &Value) {
         self.sequence += 1;
         self.taken = self.sequence;
+        // A file has both forms after an upgrade.
+        self.copy.packs_changes = !self.sequence.is_multiple_of(3);
         let payload = payload(name, self.sequence, data);
         self.copy.take(effect(name), Sequence(self.sequence), &payload).unwrap();
         self.sent.push((self.sequence, name, payload, self.model.clone()));
@@ -219,7 +221,7 @@ fn a_file_stays_small_however_often_its_guilds_change() {
         if change % 64 == 0 {
             shard.step(&Step::Commit(u8::MAX));
             shard.step(&Step::Tidy);
-            if shard.copy.is_obsolete() {
+            if shard.copy.is_obsolete(true) {
                 shard.step(&Step::Rewrite);
             }
         }

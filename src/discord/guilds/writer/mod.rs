@@ -42,6 +42,10 @@ pub(super) const FREE_MIN: u64 = 256 * 1024 * 1024;
 /// With this many free bytes, they resume. The gap prevents them from stopping and starting with every file.
 const FREE_AGAIN: u64 = FREE_MIN + 128 * 1024 * 1024;
 
+/// How many obsolete bytes a node's files may have together before they are rewritten early. Up to about 20,000 guilds,
+/// this saves half of all writes.
+const OBSOLETE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
 /// How often to check the disk while the copies are suspended.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
@@ -66,6 +70,9 @@ pub(super) struct CopyWriter {
     /// How far each copy reached when another node asked. A new owner then sends only the guilds that have changed since.
     promised: BTreeMap<ShardId, CopyPosition>,
     sets: OpenSets,
+    packs_changes: bool,
+    /// Whether the disk could take all obsolete bytes again, when it was last checked.
+    has_spare_room: bool,
     next_check: Instant,
     /// While the copies are suspended: when to check the disk again.
     given_up: Option<Instant>,
@@ -100,6 +107,8 @@ impl CopyWriter {
             lent: BTreeMap::new(),
             promised: BTreeMap::new(),
             sets: OpenSets::default(),
+            packs_changes: false,
+            has_spare_room: false,
             next_check: Instant::now() + CHECK_EVERY,
             given_up: None,
             member_bytes: 0,
@@ -172,6 +181,10 @@ impl CopyWriter {
             self.sets = sets;
             return;
         }
+        if matches!(work, CopyWork::PackChanges) {
+            self.packs_changes = true;
+            return;
+        }
         if matches!(work, CopyWork::Close) {
             self.close(id);
             return;
@@ -189,6 +202,7 @@ impl CopyWriter {
         }
         let is_given_up = self.given_up.is_some();
         let Some(kept) = self.copies.get_mut(&id) else { return };
+        kept.copy.iter_mut().for_each(|copy| copy.packs_changes = self.packs_changes);
         if let Err(error) = kept.work(work, is_given_up) {
             self.fail(id, &error);
         }
@@ -270,9 +284,12 @@ impl CopyWriter {
         for id in &ids {
             self.write(*id, OpenCopy::publish);
         }
+        let copies = self.copies.values().filter_map(|kept| kept.copy.as_ref());
+        let obsolete_bytes: u64 = copies.map(ShardCopy::obsolete_bytes).sum();
+        let has_room = self.has_spare_room && obsolete_bytes < OBSOLETE_BYTES_MAX;
         let (mut next, mut is_rewritten) = (self.cleanup.first(Instant::now(), &ids), false);
         while let Some(id) = next {
-            let has_more = self.write(id, |kept| kept.tidy(&mut is_rewritten));
+            let has_more = self.write(id, |kept| kept.tidy(&mut is_rewritten, has_room));
             next = self.cleanup.next(Instant::now(), has_more == Some(true));
         }
         let copies = self.copies.values().filter_map(|kept| kept.copy.as_ref());
@@ -343,6 +360,7 @@ impl CopyWriter {
         }
         // If the file system does not know, a write will fail later.
         let free = (self.free_bytes)(&self.folder).unwrap_or(u64::MAX);
+        self.has_spare_room = free >= FREE_AGAIN + OBSOLETE_BYTES_MAX;
         if self.given_up.is_none() {
             if free < FREE_MIN {
                 warn!(
