@@ -3,7 +3,10 @@
 use std::{borrow::Cow, io, ops::ControlFlow, sync::Arc};
 
 use futures_util::{SinkExt as _, stream::SplitSink};
-use tokio::sync::{Notify, mpsc};
+use tokio::{
+    sync::{Notify, mpsc},
+    task::yield_now,
+};
 use tokio_websockets::{CloseCode, Message, WebSocketStream};
 
 use super::{
@@ -118,6 +121,13 @@ impl ConnectionWriter {
                 self.omit -= 1;
             } else {
                 self.write_dispatch(dispatch).await?;
+            }
+            match dispatch.name {
+                // A client times its next IDENTIFY from READY.
+                "READY" => self.sink.flush().await.map_err(io::Error::other)?,
+                // tokio would let thousands of guilds pass before another connection's IDENTIFY is read.
+                "GUILD_CREATE" => yield_now().await,
+                _ => {}
             }
         }
         while let Ok(order) = orders.try_recv() {

@@ -35,6 +35,25 @@ async fn ready_is_followed_by_every_guild_and_then_by_events() {
 }
 
 #[tokio::test]
+async fn an_identify_is_answered_while_another_shard_still_gets_its_guilds() {
+    let simulator = start(|options| (options.guilds, options.tiny_guilds) = (1_000, true)).await;
+    let query = "v=10&compress=zstd-stream";
+    let mut first = Client::dial_with(&simulator.gateway_url(), query).await.unwrap();
+    let mut second = Client::connect(&simulator.gateway_url()).await;
+    first.json().await;
+
+    first.send(identify(0, 2)).await;
+    first.json().await;
+    second.send(identify(1, 2)).await;
+    second.json().await;
+
+    // The test and the simulator share one thread, so this depends on turns, and not on time.
+    let truth = simulator.truth();
+    let session = truth.sessions.iter().find(|it| it.shard == 0).unwrap();
+    assert!(session.sent < session.opening, "{session:?}");
+}
+
+#[tokio::test]
 async fn a_resume_replays_what_was_missed_and_then_says_resumed() {
     let simulator = start(|options| options.event_rate = 500.0).await;
     let (mut client, ready) = Client::ready(&simulator, 0, 1).await;
