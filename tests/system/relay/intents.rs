@@ -159,12 +159,18 @@ async fn a_bot_without_their_intent_gets_no_events_about_emojis_and_sees_them_af
     let old = Process::start(nodes.gateway(0), [0, 1]).await;
     let guild = nodes.guilds()[0];
     let emojis = || nodes.discord.guild(guild).expect("the bot is in it")["emojis"].clone();
-    let before = emojis();
-    while emojis() == before {
-        happen(&nodes.discord, guild, EventKind::GuildEmojisUpdate);
-    }
+    happen(&nodes.discord, guild, EventKind::GuildEmojisUpdate);
     repeated(&[&old], &[happen(&nodes.discord, guild, EventKind::MessageCreate)]).await;
     old.close().await;
+    // This change still waits when the next process begins.
+    let before = emojis();
+    while emojis() == before || emojis() == json!([]) {
+        happen(&nodes.discord, guild, EventKind::GuildEmojisUpdate);
+    }
+    happen(&nodes.discord, guild, EventKind::MessageCreate);
+    let is_taken =
+        async || nodes.metric(r#"apolo_events_total{type="MESSAGE_CREATE""#).await >= 2.0;
+    until("the node has the change", is_taken).await;
 
     let mut new = harness::bot::Connection::open(&harness::bot::url(nodes.gateway(0)))
         .await

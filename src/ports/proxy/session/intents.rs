@@ -1,8 +1,18 @@
 //! Gives a process only the events and the content that its own intents would bring, if the cluster has more. Pure.
 
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json, value::RawValue};
 
 use crate::discord::gateway::{Intents, intents_needed};
+
+/// The parts of a guild that only the events of one intent change.
+const PARTS: [(&str, Intents); 4] = [
+    ("emojis", Intents::GUILD_EMOJIS_AND_STICKERS),
+    ("stickers", Intents::GUILD_EMOJIS_AND_STICKERS),
+    ("soundboard_sounds", Intents::GUILD_EMOJIS_AND_STICKERS),
+    ("guild_scheduled_events", Intents::GUILD_SCHEDULED_EVENTS),
+];
 
 /// A process's intents.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +33,25 @@ impl IntentFilter {
     /// Whether the process gets guilds after its READY.
     pub(super) const fn gets_guilds(self) -> bool {
         !self.missing.contains(Intents::GUILDS)
+    }
+
+    /// The parts of a guild whose changes the cluster gets, and the process does not.
+    pub(super) fn unheard_parts(self) -> impl Iterator<Item = &'static str> {
+        PARTS.into_iter().filter(move |(_, it)| self.missing.contains(*it)).map(|(part, _)| part)
+    }
+
+    /// A guild with those parts as they are in its `newest` state, because the events that wait will not bring them.
+    /// `None` if they are the same.
+    pub(super) fn with_unheard_parts(self, guild: &str, newest: &str) -> Option<String> {
+        let mut guild: BTreeMap<&str, &RawValue> = serde_json::from_str(guild).ok()?;
+        let newest: BTreeMap<&str, &RawValue> = serde_json::from_str(newest).ok()?;
+        let mut is_changed = false;
+        for part in self.unheard_parts() {
+            if let Some((old, new)) = guild.get_mut(part).zip(newest.get(part)) {
+                is_changed |= std::mem::replace(old, *new).get() != new.get();
+            }
+        }
+        is_changed.then(|| serde_json::to_string(&guild).ok())?
     }
 
     /// Whether the process gets an event. `bot` is the id of its user.
@@ -97,6 +126,18 @@ mod tests {
 
     fn filter(own: Intents) -> IntentFilter {
         IntentFilter::new(own.bits(), Intents::all().bits())
+    }
+
+    #[test]
+    fn a_guild_has_the_newest_of_only_those_parts_that_no_event_will_bring() {
+        let guild = r#"{"emojis":[],"guild_scheduled_events":[],"roles":[]}"#;
+        let newest = r#"{"emojis":[1],"guild_scheduled_events":[2],"roles":[3]}"#;
+        let filter = filter(Intents::GUILDS | Intents::GUILD_SCHEDULED_EVENTS);
+
+        let shown = filter.with_unheard_parts(guild, newest).unwrap();
+
+        assert_eq!(shown, r#"{"emojis":[1],"guild_scheduled_events":[],"roles":[]}"#);
+        assert_eq!(filter.with_unheard_parts(newest, newest), None);
     }
 
     #[test]

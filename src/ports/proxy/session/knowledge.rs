@@ -62,6 +62,10 @@ impl ProcessKnowledge {
         self.intents.gets_guilds()
     }
 
+    pub(super) const fn intents(&self) -> IntentFilter {
+        self.intents
+    }
+
     pub(super) const fn set_intents(&mut self, intents: IntentFilter) {
         self.intents = intents;
     }

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, fmt, future::pending};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::Instant;
 
-use super::{BotSession, Interruption, Phase};
+use super::{BotSession, Interruption, Phase, intents::IntentFilter};
 use crate::base::log::{info, warn};
 use crate::base::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare};
 use crate::consensus::state::State;
@@ -32,6 +32,8 @@ struct Load {
     after: Checkpoint,
     is_whole: bool,
     unread: VecDeque<(GuildId, Sequence)>,
+    /// The sequence of the guilds that have no waiting change.
+    unchanged: Option<Sequence>,
     reading: Option<(Vec<GuildId>, Reading)>,
     read: VecDeque<(GuildId, Option<String>)>,
 }
@@ -60,7 +62,7 @@ impl Loads {
     }
 
     /// Asks for the next guilds, unless enough are waiting to be written.
-    fn ask(&mut self, relay: &Relay, set: ShardSet, with_members: bool) {
+    fn ask(&mut self, relay: &Relay, set: ShardSet, with_members: bool, intents: IntentFilter) {
         let Some(load) =
             self.load.as_mut().filter(|it| it.reading.is_none() && it.read.len() < BATCH)
         else {
@@ -73,10 +75,27 @@ impl Loads {
                 relay.clone(),
                 set.key(load.shard),
             );
-            load.reading = Some((
-                guilds,
-                async move { relay.guilds(shard, batch, with_members).await }.boxed(),
-            ));
+            let has_unheard = intents.unheard_parts().next().is_some();
+            let changed: Vec<usize> = (0..batch.len())
+                .filter(|nth| has_unheard && Some(batch[*nth].1) != load.unchanged)
+                .collect();
+            let again: Vec<_> =
+                changed.iter().map(|nth| (batch[*nth].0, Sequence(u64::MAX))).collect();
+            let reading = async move {
+                let mut read = relay.guilds(shard, batch, with_members).await?;
+                if !again.is_empty() {
+                    let newest = relay.guilds(shard, again, false).await?;
+                    for (nth, newest) in changed.into_iter().zip(newest) {
+                        if let (Some(Some(guild)), Some(newest)) = (read.get_mut(nth), newest)
+                            && let Some(mended) = intents.with_unheard_parts(guild, &newest)
+                        {
+                            *guild = mended;
+                        }
+                    }
+                }
+                Some(read)
+            };
+            load.reading = Some((guilds, reading.boxed()));
         }
     }
 }
@@ -167,6 +186,7 @@ impl BotSession<'_, '_> {
             &self.gateway.relay,
             self.set,
             self.knowledge.library().gets_members(self.claim.process.intents),
+            self.knowledge.intents(),
         );
         let Some(load) = &mut self.loads.load else { return self.begin_load() };
         if let Some((guild, data)) = load.read.pop_front() {
@@ -203,9 +223,20 @@ impl BotSession<'_, '_> {
             self.knowledge.keep_guilds(shard, self.shards, guilds.iter().map(|it| it.guild));
         self.apply(leaves);
         let unread = guilds.into_iter().filter(|_| self.knowledge.gets_guilds());
-        let unread = unread.filter_map(|it| Some((it.guild, it.before?))).collect();
-        self.loads.load =
-            Some(Load { shard, after, is_whole, unread, reading: None, read: VecDeque::new() });
+        let unread: VecDeque<_> = unread.filter_map(|it| Some((it.guild, it.before?))).collect();
+        // Each waiting change has a sequence of its own. The other guilds share the one after the last event.
+        let sequences = || unread.iter().map(|(_, before)| *before);
+        let unchanged =
+            sequences().max().filter(|last| sequences().filter(|it| it == last).count() > 1);
+        self.loads.load = Some(Load {
+            shard,
+            after,
+            is_whole,
+            unread,
+            unchanged,
+            reading: None,
+            read: VecDeque::new(),
+        });
         true
     }
 }
