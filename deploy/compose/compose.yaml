@@ -28,7 +28,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   # A node hands its shards over and ends in this time, and usually in a fraction of it.
-  stop_grace_period: 30s
+  stop_grace_period: 90s
   # Also after the machine's restart. A node that was killed or stopped by hand stays down.
   restart: unless-stopped
   logging: &logging

@@ -31,7 +31,7 @@ services:
     volumes: ["apolo:/var/lib/apolo"]
     # The dashboard.
     ports: ["127.0.0.1:3000:3000"]
-    stop_grace_period: 30s
+    stop_grace_period: 90s
 
   bot:
     <<: *container

@@ -17,6 +17,9 @@ def checks(directory: Path) -> Iterator[tuple[str, Iterator[str]]]:
     nodes = {name: it for name, it in services("compose.yaml").items() if name.startswith("node-")}
     yield "compose: the bot reaches every node", unreached(services("compose.app.yaml")["app"], nodes)
     yield "compose: the discord.js bot reaches its node", unreached_alone(services("discordjs/compose.yaml"))
+    others = [services("discordjs/compose.yaml")["apolo"], services("own-image/compose.yaml")["bot"]]
+    graces = (it.get("stop_grace_period") for it in [*nodes.values(), *others])
+    yield "compose: a node has 90 s to stop", (f"a node has {it}" for it in graces if it != "90s")
 
 
 def unreached_alone(services: Object) -> Iterator[str]:

@@ -1,0 +1,28 @@
+# One machine of three: your bot's own image with apolo in it. Use the same file on each, with .env and ca beside it.
+name: bot
+
+services:
+  bot:
+    build:
+      context: .
+      args:
+        BOT_IMAGE: ${BOT_IMAGE:-my-bot}
+        BOT_USER: ${BOT_USER:-1000:1000}
+    # On a single machine: [run, --, npm, start]
+    command: [join, node-1, node-2, node-3, --expect, "3", --ca-dir, /etc/apolo/ca, --, npm, start]
+    # The node has its machine's name and addresses, and the other nodes reach it on UDP 7400.
+    network_mode: host
+    env_file: .env
+    volumes: ["apolo:/var/lib/apolo", "./ca:/etc/apolo/ca:ro"]
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    # The bot serves until another machine is ready. Docker's default of 10 s would kill it before.
+    stop_grace_period: 90s
+    # Also after a reboot.
+    restart: unless-stopped
+    logging:
+      driver: json-file
+      options: { max-size: 10m, max-file: "3" }
+
+volumes:
+  apolo:
