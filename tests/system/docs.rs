@@ -60,7 +60,8 @@ async fn every_command_that_needs_one_node_works() {
     let data = directory.path().join("data");
     let _node = start(&data).await;
     let (mut failed, mut ran) = (Vec::new(), 0);
-    for page in pages() {
+    // `tutorial` runs that page.
+    for page in pages().into_iter().filter(|page| page.name != "docs/tutorial.md") {
         // Commands of one page may use files that earlier commands of that page have made.
         let place = directory.path().join(page.name.replace('/', "-"));
         fs::create_dir(&place).expect("a directory");

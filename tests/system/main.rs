@@ -27,3 +27,4 @@ mod simulator;
 mod store;
 mod supervised;
 mod transport;
+mod tutorial;

@@ -12,9 +12,10 @@ const OTHERS: &[(&[&str], &str)] = &[
     (&["npm", "pip", "node", "python"], "tests/system/examples.rs runs the examples"),
     (&["docker", "deploy/image/build", "deploy/image/test"], "deploy/image/test needs Docker"),
     (&["kubectl", "helm", "openssl", "base64", "sed"], "deploy/kubernetes/check reads them"),
-    (&["install", "systemd-sysusers", "systemctl", "chown"], "they change the machine"),
+    (&["install", "systemd-sysusers", "systemctl", "chown", "nano"], "they change the machine"),
     (&["deploy/tarball", "vector", "sudo"], "they need a release build, or Vector"),
     (&["deploy/packages", "deploy/packaging/test", "npx"], "`.ci/run` tests the packages"),
+    (&["mkdir", "mv", "kill", "first=$!"], "tests/system/tutorial.rs runs them"),
     (&["cd", "cat", "chmod", "export", "unset", "sleep", "curl"], "they are the shell's"),
 ];
 
