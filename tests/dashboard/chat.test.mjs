@@ -191,6 +191,23 @@ chatTest('page: draws what the bot sends', ['--shards=1', '--', ...BOTS['discord
 });
 
 for (const nodes of [1, 3]) {
+  const slow = ['sh', '-c', 'sleep 6; exec "$@"', 'sh', ...BOTS['discord.js']];
+  chatTest(`note: a command waits for the killed bot of ${nodes} nodes`, [`--nodes=${nodes}`, '--shards=1', '--', ...slow], async (chat) => {
+    await chat.page.locator('#kill-bot').click();
+    await chat.sees('the bot was killed', '.note');
+
+    await chat.type('/ord', '2');
+
+    await chat.sees('The bot is restarting');
+    await chat.look('note');
+    await chat.sees('2 × Margherita');
+    await chat.sees('Done.');
+    await chat.press('Confirm');
+    await chat.sees('Confirmed 2');
+  });
+}
+
+for (const nodes of [1, 3]) {
   chatTest(`page: only its own buttons kill and deploy the bot of ${nodes} nodes`, [`--nodes=${nodes}`, '--shards=1', '--', ...BOTS['discord.js']], async (chat) => {
     const pids = [await chat.ask('!pid')];
     const site = createServer((_, response) => response.end('another site')).listen(0, '127.0.0.1').unref();

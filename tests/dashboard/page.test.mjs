@@ -322,6 +322,17 @@ test('the first tile has the commands, and a bot without any process is critical
   assert.deepEqual(complaints, []);
 });
 
+test('a tile shows the commands that wait for the bot', { skip }, async () => {
+  const held = { waiting: 1_024, answered: 7, unanswered: 0, expired: 2, refused: 1, failed: 0 };
+  const gateway = { url: null, total: null, connected: 0, bypassedBy: [], backlog: {}, botShards: [], waiting: [], waitingCount: 0, held };
+
+  await open({}, { before: (node) => Object.assign(node.view, { gateway }) });
+
+  await settled('#held-under', '7 answered, 2 expired, 1 refused');
+  assert.equal(await textOf('#held'), '1,024');
+  assert.deepEqual(complaints, []);
+});
+
 test('REST requests are shown by route, and the cluster is not healthy near the ban', { skip }, async () => {
   const route = { route: 'PUT /guilds/:id/bans/:id', statuses: [{ status: 204, count: 20 }, { status: 403, count: 4_000 }],
     refused: 3, recentlyRefused: 0, recentlyInvalid: 4_000, permits: 4_020, waitUsSum: 8_040_000, waitUsMax: 90_000 };

@@ -57,6 +57,12 @@ fn discord_js_and_discord_py_answer_in_the_chat_before_and_after_a_killed_node()
 }
 
 #[test]
+#[ignore = "waits for four slow starts"]
+fn the_chat_shows_the_note_of_a_command_that_waits_for_the_killed_bot() {
+    chat("note", "npm", "tests/libraries");
+}
+
+#[test]
 #[ignore = "starts three runs, and waits for deploys"]
 fn the_chat_draws_everything_and_kills_and_deploys_the_bot() {
     chat("page", "npm", "tests/libraries");
