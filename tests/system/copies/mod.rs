@@ -35,8 +35,8 @@ async fn getting_started_leads_to_a_bot_that_survives_its_machine() {
     let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
     let page = fs::read_to_string(root().join("docs/getting-started.md")).unwrap();
     let lines: Vec<_> = shell::commands(&page).iter().map(|it| it.words.join(" ")).collect();
-    // The sixth command copies the CA.
-    let [run, status, create_ca, join, deploy] = &lines[..] else { panic!("{lines:?}") };
+    // The commands in between install the unit, which `deploy/bot-test` runs.
+    let [run, status, create_ca, join, deploy, .., logs] = &lines[..] else { panic!("{lines:?}") };
 
     machines.start(0, run);
     machines.places(0).await;
@@ -51,6 +51,7 @@ async fn getting_started_leads_to_a_bot_that_survives_its_machine() {
     assert_eq!(machines.places(1).await, [0]);
     assert!(machines.succeed(2, deploy).contains("1 of 1: replacing the bot on node-1"));
     assert_eq!((machines.reported(0, "ready ").len(), machines.bots(0).len()), (3, 1));
+    assert!(machines.succeed(1, logs).contains("] answered "));
     machines.suffer(&[(0, Trouble::Cut(0))]).await;
 
     machines.answers().await;
