@@ -26,6 +26,7 @@ use super::{
     status_publisher::ConnectionAlarm,
     stop::Stop,
 };
+use crate::base::log::info;
 use crate::base::model::ShardId;
 
 /// How many payloads are handled before other tasks get their turn. This takes some hundred microseconds.
@@ -434,6 +435,8 @@ impl<'a> GatewayConnection<'a> {
                 self.stage = ConnectionStage::Identifying { since: now };
             }
             Ok(_) => {
+                let shard = around.shard.number().0;
+                info!(shard, "an identify permit came too late, so the shard asks for another");
                 *waiting = Some(request.again(around.permits.as_ref(), around.shard));
             }
             // The node is stopping. twilight's sender is kept, because twilight asks again at once if it is dropped.

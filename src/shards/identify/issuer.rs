@@ -14,7 +14,7 @@ use crate::consensus::state::{Command, CommandRefusal, IdentifyPurpose, Outcome,
 use crate::discord::gateway::Permit;
 
 use super::{
-    limiter::{GRANTED_WITHIN, IdentifyRateLimiter, IdentifySteps, PERMIT_LIFETIME, WaitingShard},
+    limiter::{IdentifyRateLimiter, IdentifySteps, PERMIT_LIFETIME, WaitingShard},
     local::QueuedPermit,
 };
 
@@ -144,11 +144,10 @@ impl PermitIssuer {
 
     /// Gives out a permit whose grant is committed. If the shard no longer waits, the grant is spent anyway.
     fn hand_over(&mut self, asked: Instant, bucket: u32, shard: ShardId) {
-        let begins = Instant::now().min(asked + GRANTED_WITHIN);
-        self.limiter.granted(begins, bucket, shard);
+        self.limiter.granted(Instant::now(), bucket, shard);
         let (sent, was_sent) = oneshot::channel();
         let (answered, was_answered) = oneshot::channel();
-        let expires = begins + PERMIT_LIFETIME;
+        let expires = asked + PERMIT_LIFETIME;
         let permit = Permit { expires, sent: Some(sent), answered: Some(answered) };
         if let Some(at) = self.waiting.iter().position(|(waiting, _)| *waiting == shard) {
             let (_, reply) = self.waiting.swap_remove(at);
@@ -237,6 +236,18 @@ mod tests {
             assert!(!is_over(&Outcome::Refused(refusal.clone())), "{refusal}");
         }
         assert!(is_over(&Outcome::Stale) && is_over(&Outcome::Refused(CommandRefusal::Unknown)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_node_can_use_its_permit_two_seconds_after_a_quick_commit() {
+        let mut issuer = PermitIssuer::new(mpsc::channel(1).1, std::time::Duration::ZERO);
+        let (reply, permit) = oneshot::channel();
+        issuer.waiting.push((ShardId(0), reply));
+
+        issuer.hand_over(Instant::now(), 0, ShardId(0));
+        tokio::time::advance(std::time::Duration::from_secs(2)).await;
+
+        assert!(permit.await.unwrap().expires > Instant::now());
     }
 
     #[tokio::test(start_paused = true)]

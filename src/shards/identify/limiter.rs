@@ -12,12 +12,11 @@ use crate::base::hooks::{PlantedFault, is_planted};
 use crate::base::model::{Epoch, ShardId};
 use crate::consensus::state::{IdentifyLedger, IdentifyPurpose};
 
-/// How long a permit is valid.
-pub const PERMIT_LIFETIME: Duration = Duration::from_millis(500);
-
-/// How long after the proposal of its grant a permit may begin. With syncs of 500 ms, a commit takes 1 s, and may wait
-/// as long for the one before it. A later permit is shorter or void, because another node may lead by then.
-pub const GRANTED_WITHIN: Duration = Duration::from_millis(2_500);
+/// How long after the proposal of its grant a permit is valid. Later, another node may lead.
+///
+/// With syncs of 500 ms, a commit takes 1 s, and may wait as long for the one before it. The rest is for a node that
+/// is busy with other shards' guilds: a permit that expires costs an identify, and two turns of its bucket.
+pub const PERMIT_LIFETIME: Duration = Duration::from_secs(3);
 
 /// The time from the receipt of READY to the next IDENTIFY in the same bucket. Discord received the first IDENTIFY
 /// before it sent READY, so at least 5 seconds have passed for Discord, however long the messages took. The rest is for
@@ -29,8 +28,8 @@ pub const ANSWERED_PERIOD: Duration = Duration::from_millis(5_110);
 /// 0.23 s after it was sent, so a margin of 0.2 s was too short.
 pub const BUCKET_PERIOD: Duration = Duration::from_secs(7);
 
-/// How long a new leader keeps a bucket closed that its predecessor granted: [`GRANTED_WITHIN`], the lifetime of a
-/// permit, and then [`BUCKET_PERIOD`].
+/// How long a new leader keeps a bucket closed that its predecessor granted: [`PERMIT_LIFETIME`], and then
+/// [`BUCKET_PERIOD`].
 pub const TAKEOVER_WAIT: Duration = Duration::from_secs(10);
 
 /// A shard that waits for permission to identify.
@@ -107,7 +106,7 @@ impl IdentifyRateLimiter {
         IdentifySteps { grant: self.grants(now, &mut ahead), reopen }
     }
 
-    /// Records a grant. Its permit is valid for [`PERMIT_LIFETIME`] from `now`.
+    /// Records a grant. Its permit is valid for at most [`PERMIT_LIFETIME`] from `now`.
     pub fn granted(&mut self, now: Instant, bucket: u32, shard: ShardId) {
         self.waiting.remove(&shard);
         self.last_grant = Some(now);

@@ -27,7 +27,7 @@ use super::{
 /// included in the node's next request.
 const HOLD: Duration = Duration::from_millis(100);
 
-/// How often to check for new permits while a request is held: a twentieth of a permit's lifetime.
+/// How often to check for new permits while a request is held. Each turn of a bucket is up to this much longer.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// How many shards of one node can wait at the same time: as many as a bot can have.
