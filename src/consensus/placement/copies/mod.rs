@@ -169,6 +169,8 @@ impl<'a> CopyPlan<'a> {
         };
         match self.memory.verdict(id) {
             Verdict::Keep => false,
+            // The old copy is about to end, and the late one may be only slow.
+            Verdict::Late if !self.load.contains_key(&old.node) => false,
             Verdict::Fails if old.report.is_ready => true,
             Verdict::Late | Verdict::Fails => self.best_host(new.bot_shard, can_try).is_some(),
         }

@@ -282,6 +282,18 @@ fn a_late_copy_goes_on_while_the_other_hosts_try_and_stays_if_it_is_ready_first(
 }
 
 #[test]
+fn the_slow_successor_of_a_node_that_stops_goes_on_beside_a_third_copy() {
+    let mut rig = Rig::new(0, false);
+    let boot = rig.hosts.0.nodes()[&NodeId(1)].boot;
+    rig.hosts.apply(Command::StopNode { node: NodeId(1), boot });
+    assert_eq!(rig.wait(50), [1, 2]);
+
+    rig.hosts.lose(1);
+
+    assert_eq!(rig.wait(2), [2, 3]);
+}
+
+#[test]
 fn a_late_copy_is_given_up_after_a_quarter_of_an_hour() {
     let mut rig = Rig::new(0, false);
     rig.report(false);
