@@ -9,6 +9,9 @@ use super::{CopiesView, HeldView};
 /// A bot shard whose oldest event has waited this long is behind. A failover or a deploy takes less.
 const BEHIND_FROM: Duration = Duration::from_secs(60);
 
+/// A bot that has left its events waiting for this long while it loads is still down.
+const LOADS_LATE_FROM_MS: u64 = 10_000;
+
 /// The cluster's gateway, with the bot's processes. In `/api/v1/cluster` and in the status stream, each list has at
 /// most 64 rows, preferably those that need attention.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -155,6 +158,7 @@ impl GatewayView {
         self.unconnected() > 0
             || !self.bypassed_by.is_empty()
             || self.backlog.is_behind()
+            || self.bot_shards.iter().any(BotShardRow::loads_late)
             || self.copies.iter().flat_map(|it| &it.rows).any(|row| row.crash().is_some())
     }
 
@@ -172,6 +176,13 @@ impl GatewayView {
             self.waiting.sort_by_key(|waiter| waiter.reason == WaitReason::Spare);
             self.waiting.truncate(rows_max);
         }
+    }
+}
+
+impl BotShardRow {
+    /// Whether its process still lacks guilds, although events have long waited.
+    pub(super) fn loads_late(&self) -> bool {
+        self.status == BotShardStatus::Loading && self.backlog.oldest_ms >= Some(LOADS_LATE_FROM_MS)
     }
 }
 
@@ -256,6 +267,17 @@ pub(super) mod tests {
             bot_shards: (0..total).map(row).collect(),
             ..GatewayView::default()
         }
+    }
+
+    #[test]
+    fn a_bot_that_still_loads_after_an_outage_is_not_healthy() {
+        let mut view = gateway(1);
+        view.bot_shards[0].status = BotShardStatus::Loading;
+        assert!(!view.is_degraded());
+
+        view.bot_shards[0].backlog.oldest_ms = Some(LOADS_LATE_FROM_MS);
+
+        assert!(view.is_degraded());
     }
 
     #[test]

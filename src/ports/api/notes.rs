@@ -80,6 +80,8 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
     let behind = named(|row| row.status.is_connected() && row.backlog.is_behind()).map(|list| {
         format!("events of {list} have waited for over a minute: a process hangs or is too slow")
     });
+    let loading = named(BotShardRow::loads_late)
+        .map(|list| format!("events of {list} wait until the process has its guilds"));
     let dropped = named(|row| row.backlog.dropped > 0).map(|list| {
         format!(
             "{} events of {list} were dropped since the nodes started; their logs say why",
@@ -93,7 +95,7 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
     let intents = gateway.missing_intents.as_ref().map(|intents| {
         format!("the bot gets no events of {intents} before a resharding has added them; if none runs, the log says why")
     });
-    [refusal, intents, unconnected, bypassed, behind, dropped]
+    [refusal, intents, unconnected, bypassed, behind, loading, dropped]
         .into_iter()
         .flatten()
         .chain(copies)
