@@ -49,6 +49,8 @@ pub(in crate::ports::proxy) struct Journal<T> {
     /// All events up to this position are handled.
     handled: u64,
     heard: Instant,
+    /// When the first ping since the last answer was sent.
+    unanswered_since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -73,6 +75,7 @@ impl<T> Journal<T> {
             read: VecDeque::new(),
             handled: 0,
             heard: now,
+            unanswered_since: None,
         }
     }
 
@@ -143,6 +146,7 @@ impl<T> Journal<T> {
             return None;
         }
         (self.asked, self.asked_at) = (self.position, now);
+        self.unanswered_since.get_or_insert(now);
         Some(self.position.to_be_bytes())
     }
 
@@ -167,7 +171,7 @@ impl<T> Journal<T> {
     /// Handles the answer to a ping.
     pub(in crate::ports::proxy) fn pong(&mut self, payload: &[u8], now: Instant) {
         // Unsolicited pongs are allowed (RFC 6455, 5.5.3). They only show that the process is alive.
-        self.heard = now;
+        (self.heard, self.unanswered_since) = (now, None);
         while let Some((position, _)) = self.read.pop_front_if(|(_, at)| now >= *at + LIVES_FOR) {
             self.handled = position;
         }
@@ -254,6 +258,11 @@ impl<T> Journal<T> {
         self.open.is_empty()
     }
 
+    /// Whether the process may have hung or ended before it has handled its last events.
+    pub(super) fn is_stalled(&self, now: Instant) -> bool {
+        self.unanswered_since.is_some_and(|since| now >= since + LIVES_FOR)
+    }
+
     /// Whether the process has not answered for too long.
     pub(in crate::ports::proxy) fn is_silent(&self, now: Instant) -> bool {
         now >= self.heard + SILENCE_MAX
@@ -292,6 +301,21 @@ mod tests {
             let ping = self.journal.ping(now, false).expect("a ping is due");
             self.journal.pong(&ping, now);
         }
+    }
+
+    #[test]
+    fn a_process_is_stalled_while_a_ping_has_had_no_answer_for_a_second() {
+        let mut rig = Rig::new();
+        rig.send(1..=1);
+        rig.ping(100);
+
+        for millis in [1_100, 1_200] {
+            rig.journal.ping(rig.at(millis), false).expect("a ping is due");
+        }
+
+        assert_eq!([2_099, 2_100].map(|it| rig.journal.is_stalled(rig.at(it))), [false, true]);
+        rig.ping(3_000);
+        assert!(!rig.journal.is_stalled(rig.at(9_000)));
     }
 
     #[test]

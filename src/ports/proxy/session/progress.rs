@@ -120,12 +120,17 @@ impl ReadProgress {
         self.journal.handled()
     }
 
-    /// Removes and returns the matching events that the process has read.
+    /// Removes and returns the matching events that the process has read, unless it may hang with them.
     pub(super) fn remove_read_if(
         &mut self,
+        now: Instant,
         is_meant: impl Fn(&WrittenEvent) -> bool,
     ) -> Vec<WrittenEvent> {
-        self.journal.remove_read_if(is_meant)
+        if self.journal.is_stalled(now) {
+            Vec::new()
+        } else {
+            self.journal.remove_read_if(is_meant)
+        }
     }
 
     /// Removes and returns the matching events, read or not.

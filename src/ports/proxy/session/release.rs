@@ -94,7 +94,11 @@ impl BotSession<'_, '_> {
         {}
         let is_resumable =
             self.has_all_guilds() && (is_read || self.progress.journal().has_read_own());
-        self.count_read_as_handled();
+        if is_read {
+            self.count_read_as_handled();
+        } else {
+            self.settle_deliberate_end();
+        }
         let is_resumable = self.confirm(LastMessage::Release).await == 0 && is_resumable;
         self.commit(ClaimChange::Release { is_resumable }).await;
     }
@@ -207,7 +211,7 @@ impl BotSession<'_, '_> {
         let now = Instant::now();
         let has_unhandled = |shard| self.progress.journal().unhandled().any(|it| it.shard == shard);
         for shard in self.subscriptions.relieved(has_unhandled, now) {
-            let read = self.progress.remove_read_if(|it| it.shard == shard);
+            let read = self.progress.remove_read_if(now, |it| it.shard == shard);
             self.subscriptions.handle(read);
             // The process may never read the others, so the owner takes them back.
             self.progress.remove_if(|it| it.shard == shard);
@@ -235,7 +239,7 @@ impl BotSession<'_, '_> {
         if self.settle_deliberate_end() {
             return;
         }
-        let read = self.progress.remove_read_if(|_| true);
+        let read = self.progress.remove_read_if(Instant::now(), |_| true);
         self.subscriptions.handle(read);
     }
 

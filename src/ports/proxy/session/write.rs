@@ -48,7 +48,7 @@ impl BotSession<'_, '_> {
         let is_assisting = self.phase == Phase::Assisting;
         self.needs_acknowledgement = is_assisting || self.subscriptions.any_needs_acknowledgement();
         if self.needs_acknowledgement {
-            let read = self.progress.remove_read_if(|it| {
+            let read = self.progress.remove_read_if(Instant::now(), |it| {
                 is_assisting || self.subscriptions.needs_acknowledgement(it.shard)
             });
             self.subscriptions.handle(read);
