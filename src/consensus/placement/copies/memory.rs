@@ -14,6 +14,9 @@ use crate::consensus::state::{State, claims::ClaimStatus};
 /// How long a node that has just started may take to offer. A lost node is waited for about as long.
 const OFFERS_WITHIN: Duration = Duration::from_secs(2);
 
+/// A node that was lost for this long has closed its bot's connections. The state shows that within the same time.
+const DISCONNECTS_AFTER: Duration = Duration::from_secs(2);
+
 /// How long a host is avoided after a copy has failed there.
 const AVOIDED_FOR: Duration = Duration::from_mins(5);
 
@@ -26,6 +29,8 @@ pub struct HostMemory {
     now: Duration,
     /// Whether each member is a host, and since when that is so.
     members: BTreeMap<NodeId, (bool, Duration)>,
+    /// The hosts that have just returned from such a loss, and when.
+    returned: BTreeMap<NodeId, Duration>,
     /// When a copy of each bot shard was last seen to fail, or to be late, on each host.
     failed: BTreeMap<(NodeId, Option<BotShard>), Duration>,
     copies: BTreeMap<CopyId, CopyProgress>,
@@ -72,10 +77,17 @@ impl HostMemory {
     pub fn observe(&mut self, state: &State, members: impl Iterator<Item = NodeId>, now: Duration) {
         let seen = members.map(|id| {
             let is_host = state.is_host(id);
-            let same = self.members.get(&id).filter(|(was_host, _)| *was_host == is_host);
+            let before = self.members.get(&id);
+            if is_host
+                && matches!(before, Some(&(false, since)) if now >= since + DISCONNECTS_AFTER)
+            {
+                self.returned.insert(id, now);
+            }
+            let same = before.filter(|(was_host, _)| *was_host == is_host);
             (id, same.copied().unwrap_or((is_host, now)))
         });
         self.members = seen.collect();
+        self.returned.retain(|_, at| now < *at + DISCONNECTS_AFTER);
         let passed = now.saturating_sub(std::mem::replace(&mut self.now, now)).min(GAP_MAX);
         self.observe_copies(state, passed);
         // A restart may have mended the host.
@@ -132,6 +144,11 @@ impl HostMemory {
     /// Whether the node is no host, but may be about to offer.
     pub(super) fn is_awaited(&self, node: NodeId) -> bool {
         matches!(self.members.get(&node), Some(&(false, since)) if self.now < since + OFFERS_WITHIN)
+    }
+
+    /// Whether the state may still show the host's copies as they were before its loss.
+    pub(super) fn has_just_returned(&self, node: NodeId) -> bool {
+        self.returned.contains_key(&node)
     }
 
     pub(super) fn awaits_any(&self) -> bool {

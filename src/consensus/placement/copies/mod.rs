@@ -4,7 +4,7 @@
 //!
 //! - Each bot shard, or the whole bot, has a copy as long as there is a host. It has a second one only during a move.
 //! - A copy that gets events is stopped only when its successor is ready, unless its host stops first.
-//! - A lost node that returns before the successor has the claim keeps its copy.
+//! - A lost node that returns before the successor has the claim keeps its copy, once that is connected.
 //! - A bot that does not work on one host is tried on the others in turn, without end.
 //! - A copy that is only late goes on while another host tries, unless its host stops first.
 //! - A copy on a host with `--bot-moves never` moves only when that is drained or removed. This goes before the rest.
@@ -155,7 +155,10 @@ impl<'a> CopyPlan<'a> {
             let holds_up_deploy = self.state.copies().deploying() == Some(old_id);
             if old.report.is_ready { Some(new_id) } else { holds_up_deploy.then_some(old_id) }
         } else if self.has_claim(old) {
-            (new.reason == StartReason::Loss).then_some(new_id)
+            // The old copy may have ended or hung while its node was lost.
+            let is_back = old.report.is_ready && !self.memory.has_just_returned(old.node);
+            let is_connected = self.claims_of(old).any(|it| it == ClaimStatus::Connected);
+            (new.reason == StartReason::Loss && is_back && is_connected).then_some(new_id)
         } else {
             Some(old_id)
         }
@@ -242,7 +245,11 @@ impl<'a> CopyPlan<'a> {
     }
 
     fn has_claim(&self, copy: &BotCopy) -> bool {
-        let mut there = self.state.claims().held().filter(|claim| claim.node == copy.node);
-        there.any(|it| it.status != ClaimStatus::Lost && copy.overlaps(Some(it.process.bot_shard)))
+        self.claims_of(copy).any(|it| it != ClaimStatus::Lost)
+    }
+
+    fn claims_of(&self, copy: &BotCopy) -> impl Iterator<Item = ClaimStatus> {
+        let there = self.state.claims().held().filter(|claim| claim.node == copy.node);
+        there.filter(|it| copy.overlaps(Some(it.process.bot_shard))).map(|it| it.status)
     }
 }

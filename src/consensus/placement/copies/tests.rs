@@ -205,6 +205,24 @@ fn a_node_that_returns_before_the_successor_has_the_claim_keeps_its_copy() {
 }
 
 #[test]
+fn a_successor_goes_on_until_the_copy_of_a_node_that_was_long_lost_is_connected_again() {
+    for (is_connected, expected) in [(true, vec![1]), (false, vec![1, 2])] {
+        let mut rig = Rig::new(0, false);
+        rig.hosts.lose(1);
+        rig.wait(20);
+
+        rig.bring_back(1);
+        assert_eq!(rig.plan(), [1, 2]);
+        if !is_connected {
+            let ticket = rig.hosts.0.claims().held().next().unwrap().ticket;
+            rig.hosts.apply(Command::Claims(ClaimCommand::Change(ticket, ClaimChange::Broken)));
+        }
+
+        assert_eq!(rig.wait(3), expected);
+    }
+}
+
+#[test]
 fn a_drained_copy_runs_until_its_successor_is_ready() {
     let mut rig = Rig::new(0, false);
 
