@@ -36,17 +36,22 @@ const { Guilds, GuildMessages, MessageContent } = GatewayIntentBits;
 const client = new Client({ intents: [Guilds, GuildMessages, MessageContent] });
 client.on(Events.ClientReady, () => console.log(`ready ${process.pid}`));
 if (existsSync("fragile")) client.on(Events.ClientReady, () => takeTime("fragile").then(() => client.noSuchFunction()));
+// apolo counts an event as handled a second after it was read, even if it waits in the library or in its handler.
+const open = new Set();
+client.on(Events.Raw, ({ t: type, d: message }) => {
+  if (type !== "MESSAGE_CREATE" || message.author.id === client.user?.id) return;
+  open.add(message.id);
+  setTimeout(() => open.delete(message.id) && console.log(`waiting ${message.id}`), 800);
+});
 client.on(Events.MessageCreate, (message) => {
   if (message.author.id === client.user.id) return;
   if (existsSync("pays")) console.log(`paid ${message.id}`);
-  // apolo counts an event as handled after a second, even if its handler still waits.
-  const waits = setTimeout(() => console.log(`waiting ${message.id}`), 800);
   message.channel
     .send("pong")
     .then(
       () => console.log(`answered ${message.id}`),
       (error) => console.log(`failed ${message.id}: ${error}`),
     )
-    .finally(() => clearTimeout(waits));
+    .finally(() => open.delete(message.id));
 });
 await client.login(process.env.BOTS_OWN_TOKEN);

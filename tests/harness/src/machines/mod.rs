@@ -223,7 +223,10 @@ impl Machines {
     /// The ids of the bot's processes on a machine that have got ready, and still run.
     pub fn bots(&self, nth: usize) -> Vec<String> {
         let runs = |pid: &String| fs::read_link(format!("/proc/{pid}/exe")).is_ok();
-        self.reported(nth, "ready ").into_iter().filter(runs).collect()
+        let mut bots: Vec<_> = self.reported(nth, "ready ").into_iter().filter(runs).collect();
+        // discord.py says so again after each IDENTIFY.
+        bots.dedup();
+        bots
     }
 
     pub async fn copies(&self, nth: usize) -> Option<CopiesView> {

@@ -109,7 +109,9 @@ impl Plan {
             _ => self.start,
         };
         let of_step = |(_, step): &(u64, Step)| match step {
-            Step::Hang if round.may_hang_unconnected() => self.hang_timeout.max(STARTS_WITHIN) + ENDS_WITHIN,
+            Step::Hang if round.may_hang_unconnected() => {
+                self.hang_timeout.max(STARTS_WITHIN) + ENDS_WITHIN
+            }
             Step::Hang => self.hang_timeout + ENDS_WITHIN,
             Step::Deploy(_) => start + ENDS_WITHIN,
             _ => 0,

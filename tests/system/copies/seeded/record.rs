@@ -54,8 +54,8 @@ struct MachineOutput {
     file: BufReader<File>,
     /// The beginning of a line that is not complete yet.
     line: Vec<u8>,
-    /// The last process that got ready, and when.
-    ready: Option<(String, Instant)>,
+    /// The processes that got ready, and when. After a failed deploy, the last one is not the one that runs.
+    ready: Vec<(String, Instant)>,
     /// When the newest message was written that this machine has answered.
     has_answered: Option<Instant>,
 }
@@ -65,7 +65,7 @@ impl Record {
         let output = |nth| MachineOutput {
             file: BufReader::new(File::open(machines.nodes.file(nth, "log")).expect("a log")),
             line: Vec::new(),
-            ready: None,
+            ready: Vec::new(),
             has_answered: None,
         };
         let now = Instant::now();
@@ -137,7 +137,7 @@ impl Record {
                 self.unfinished.extend(rest.split(':').next().map(str::to_owned));
             }
             Some(("ready", process)) => {
-                output.ready = Some((process.to_owned(), now));
+                output.ready.push((process.to_owned(), now));
                 self.note(format_args!("{}: {line}", name(nth)));
             }
             _ if TOLD.iter().any(|it| line.contains(it)) => {
@@ -152,13 +152,13 @@ impl Record {
     /// that was written after `since`.
     pub(super) fn is_steady(&self, span: Duration, since: Instant) -> bool {
         self.outputs.iter().any(|output| {
-            let Some(((process, ready), message)) = output.ready.as_ref().zip(output.has_answered)
-            else {
+            let Some(((_, ready), message)) = output.ready.last().zip(output.has_answered) else {
                 return false;
             };
+            let runs = |process: &str| fs::read_link(format!("/proc/{process}/exe")).is_ok();
             message > since.max(*ready + span)
                 && message.elapsed() < Duration::from_secs(2)
-                && fs::read_link(format!("/proc/{process}/exe")).is_ok()
+                && output.ready.iter().any(|(process, _)| runs(process))
         })
     }
 
