@@ -141,6 +141,8 @@ impl Trial {
         let shard = ShardId(self.random.random_range(0..nodes::total().get()));
         let owner = self.nodes.owner(shard).await;
         let bot = owner % self.bots.running().count();
+        let reader = shard.0 as usize % SCRIPTS.len();
+        let has_resumed = matches!(self.setup, Setup::Gateway(_)) && self.outlived[reader] > 0;
         match self.random.random_range(0..20) {
             // After three crashes in a row with the same events in progress, the node would blame these events and skip
             // them.
@@ -149,6 +151,8 @@ impl Trial {
             11..14 => Trouble::KillNode(owner, Returns::Later),
             14..16 => Trouble::Drain(owner),
             16 => Trouble::RestartAll,
+            // A known limit: after its own RESUME, discord.py keeps the channels that are deleted during an outage.
+            _ if has_resumed && SCRIPTS[reader].is_python() => Trouble::KillBot(reader),
             _ => Trouble::DropSession(shard),
         }
     }
@@ -242,7 +246,10 @@ impl Trial {
     fn prepare_for_end(&mut self, nth: usize) {
         match &mut self.setup {
             Setup::PerNode(_) => self.outlived[nth] += 1,
-            Setup::Gateway(gateway) => gateway.avoid(&self.nodes, nth),
+            Setup::Gateway(gateway) => {
+                self.outlived = self.outlived.map(|it| it + u32::from(nth == gateway.entry));
+                gateway.avoid(&self.nodes, nth);
+            }
         }
     }
 
