@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 ///
 /// Format 5 includes everything up to the restore of a backup. Format 6 adds the format itself, and
 /// [`Command::RaiseFormat`]. Format 7 adds the job queue, format 8 the claims of the bot's processes, format 9
-/// resharding, format 10 leases from the voters, and format 11 what hosts know about the bot.
+/// resharding, format 10 leases from the voters, and format 11 what hosts know about the bot, its output, and held
+/// commands.
 ///
 /// [`Command::RaiseFormat`]: crate::state::Command::RaiseFormat
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Tests with nodes that are lost, and that return.
 
 use super::*;
+use crate::consensus::state::copies::{CopyCommand, HostFindings};
 
 #[test]
 fn a_lost_node_owns_nothing_and_takes_nothing() {
@@ -202,4 +203,19 @@ fn a_state_written_by_version_10_is_still_read_and_written_the_same() {
 
     assert_eq!(written, include_str!("../../../../tests/data/state/state-v10.txt").trim());
     assert_eq!(decode_state(&encode_state(&log.state)), Ok(log.state));
+}
+
+#[test]
+fn a_state_written_by_version_11_is_still_read_and_written_the_same() {
+    let mut log = Log::formed(1);
+    log.ok(Command::RaiseFormat(Format(11)));
+    log.ok(Command::BeginLoss(log.life(NODE)));
+    let findings = HostFindings { keeps_copies: true, ..HostFindings::default() };
+    log.ok(Command::Copies(CopyCommand::Describe(NODE, log.life(NODE).boot, findings)));
+
+    let bytes = encode_state(&log.state);
+
+    let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(written, include_str!("../../../../tests/data/state/state-v11.txt").trim());
+    assert_eq!(decode_state(&bytes), Ok(log.state));
 }
