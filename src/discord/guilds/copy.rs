@@ -155,7 +155,7 @@ impl GuildCopy {
     }
 
     /// Returns how far the copy is written. Every event of the current session up to here has been passed to the
-    /// kernel, so it survives the end of this process. This lags behind [`GuildCopy::take`] by about 50 ms. While the disk
+    /// kernel, so it survives the end of this process. This lags behind [`GuildCopy::take`] by 50 to 250 ms. While the disk
     /// stalls, [`GuildCopy::changed`] lets it go on without the disk, so that events do not wait.
     ///
     /// Returns `None` if the node keeps no copies or has suspended them. The checkpoint then need not wait.

@@ -178,6 +178,13 @@ impl Guilds {
         }
     }
 
+    /// Notes whether checkpoints follow their events only after a second. The copies are then written less often.
+    pub(crate) fn note_late_checkpoints(&self, are_late: bool) {
+        if let Some(writer) = &self.writer {
+            writer.queue.has_late_checkpoints.store(are_late, Ordering::Relaxed);
+        }
+    }
+
     /// Notes the cluster's format, which decides how changes are written.
     pub fn note_format(&self, format: Format) {
         if let Some(writer) = self.writer.as_ref().filter(|_| format >= Format::PACKED_CHANGES)

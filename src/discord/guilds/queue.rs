@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Condvar, Mutex, MutexGuard, atomic::AtomicBool},
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -24,6 +27,13 @@ use crate::base::model::{GuildId, Sequence, SessionId, ShardId, Unpoisoned as _}
 /// How long events are collected before they are written together. Checkpoints wait for this, and are reported four
 /// times a second.
 pub(super) const GATHERED_FOR: Duration = Duration::from_millis(50);
+
+/// The same while the bot is on the cluster's gateway, where an event counts as handled only after a second. That leaves
+/// time for this twice: for the write, and for the standby's answer. Each round wakes threads on two nodes.
+const GATHERED_CALMLY_FOR: Duration = Duration::from_millis(250);
+
+/// After any work besides events, such as a handoff's last write, the following steps get the short time for this long.
+const HURRIED_FOR: Duration = Duration::from_secs(2);
 
 /// With more than this many bytes, the thread starts at once.
 const GATHERED_MAX: usize = 1024 * 1024;
@@ -166,6 +176,8 @@ pub(super) struct WorkQueue {
     pub(super) has_presences: AtomicBool,
     /// Whether the thread has been sent [`CopyWork::PackChanges`].
     pub(super) packs_changes: AtomicBool,
+    /// Whether checkpoints follow their events only after a second.
+    pub(super) has_late_checkpoints: AtomicBool,
     pub(super) steps: StepTimer,
 }
 
@@ -179,6 +191,8 @@ struct QueuedWork {
     /// The same for [`CopyWork::Note`] and [`CopyWork::Unknown`].
     noted_bytes: usize,
     is_urgent: bool,
+    /// When the last work came that was no [routine](CopyWork::is_routine), unless that is long ago.
+    hurried_at: Option<Instant>,
     is_closed: bool,
     copies: u64,
 }
@@ -228,6 +242,19 @@ impl fmt::Debug for WorkQueue {
 }
 
 impl CopyWork {
+    /// Whether it only follows the events of a running shard.
+    const fn is_routine(&self) -> bool {
+        matches!(
+            self,
+            Self::Take { .. }
+                | Self::Note { .. }
+                | Self::Unknown { .. }
+                | Self::Pass(_)
+                | Self::Commit(_)
+                | Self::Lend(_, StandbyRequest::Acknowledged(_))
+        )
+    }
+
     /// Whether a caller waits for the result.
     const fn is_urgent(&self) -> bool {
         matches!(
@@ -298,7 +325,11 @@ impl WorkQueue {
         if waiting.bytes > BEHIND_BYTES && self.behind_since.borrow().is_none() {
             self.behind_since.send_replace(Some(Instant::now()));
         }
+        let ends_calm = !work.is_routine()
+            && waiting.hurried_at.replace(Instant::now()).is_none()
+            && self.has_late_checkpoints.load(Relaxed);
         let is_urgent = work.is_urgent()
+            || ends_calm
             || waiting.bytes > GATHERED_MAX
             || waiting.work.len() >= GATHERED_ITEMS_MAX;
         let rings = waiting.work.is_empty() || is_urgent && !waiting.is_urgent;
@@ -335,7 +366,8 @@ impl WorkQueue {
         if !patience.is_zero() {
             waiting = self.wait(waiting, patience, |waiting| waiting.work.is_empty());
             if !waiting.work.is_empty() {
-                waiting = self.wait(waiting, GATHERED_FOR, |waiting| !waiting.is_urgent);
+                let time = self.gathering_time(&mut waiting, Instant::now());
+                waiting = self.wait(waiting, time, |waiting| !waiting.is_urgent);
             }
         }
         if waiting.is_closed && waiting.work.is_empty() {
@@ -347,6 +379,12 @@ impl WorkQueue {
         waiting.is_urgent = false;
         (waiting.bytes, waiting.noted_bytes) = (0, 0);
         Some(std::mem::take(&mut waiting.work))
+    }
+
+    fn gathering_time(&self, waiting: &mut QueuedWork, now: Instant) -> Duration {
+        waiting.hurried_at.take_if(|at| now >= *at + HURRIED_FOR);
+        let is_calm = waiting.hurried_at.is_none() && self.has_late_checkpoints.load(Relaxed);
+        if is_calm { GATHERED_CALMLY_FOR } else { GATHERED_FOR }
     }
 
     fn wait<'q>(
@@ -408,6 +446,24 @@ mod tests {
         assert!(!queue.lock().is_urgent);
         add();
         assert!(queue.lock().is_urgent);
+    }
+
+    #[test]
+    fn events_are_gathered_longer_only_while_checkpoints_are_late_and_nothing_else_happens() {
+        let queue = WorkQueue::default();
+        let time_after = |pause| queue.gathering_time(&mut queue.lock(), Instant::now() + pause);
+        assert_eq!(time_after(Duration::ZERO), GATHERED_FOR);
+
+        queue.has_late_checkpoints.store(true, Relaxed);
+        queue.pass(CopyId::NONE, Sequence(1));
+        assert_eq!(time_after(Duration::ZERO), GATHERED_CALMLY_FOR);
+
+        queue.push(CopyId::NONE, CopyWork::Close);
+        assert!(queue.lock().is_urgent, "it must not wait behind the events");
+        assert_eq!(
+            [Duration::ZERO, HURRIED_FOR].map(time_after),
+            [GATHERED_FOR, GATHERED_CALMLY_FOR]
+        );
     }
 
     #[test]

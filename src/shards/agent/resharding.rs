@@ -51,6 +51,8 @@ impl Agent {
             // An operator may have changed the intents on another node.
             guilds.note_intents(config.intents);
             guilds.note_format(state.format());
+            let is_on_gateway = state.claims().total().is_some();
+            guilds.note_late_checkpoints(is_on_gateway && resharding.side.is_none());
             if before != Some(open) {
                 guilds.note_sets(open);
             }
