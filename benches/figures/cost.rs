@@ -35,6 +35,9 @@ const READY_WITHIN: Duration = Duration::from_secs(300);
 /// How long the work of a start or of a new rate may go on.
 const SETTLES_FOR: Duration = Duration::from_secs(10);
 
+/// A new cluster still moves copies of guilds a minute after its start.
+const BALANCES_WITHIN: Duration = Duration::from_secs(70);
+
 /// How long a round lasts. The kernel writes back changed files this often.
 const ROUND: Duration = Duration::from_secs(30);
 
@@ -90,7 +93,10 @@ async fn observe(
         Cluster::start(simulator, nodes, SHARDS as usize, &[&format!("--intents={INTENTS}")])
             .await?;
     let bot = start_bot(&cluster).await?;
-    // The first copies for the standbys are no part of the cost.
+    // The first moves of shards, and the copies for their standbys, are no part of the cost.
+    if nodes > 1 {
+        sleep(BALANCES_WITHIN).await;
+    }
     cluster.nodes.are_whole().await;
     let process = bot.id().ok_or("the bot has ended")?.to_string();
     let guilds: Vec<_> =
