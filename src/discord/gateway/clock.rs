@@ -1,4 +1,4 @@
-//! Tells Discord's time, whatever this machine's clock says.
+//! Tells Discord's time, even if this machine's clock is wrong.
 //!
 //! An interaction's id and an answer's `Date` each name a time that has passed at Discord. The clock runs on from the
 //! latest of these, so it may be behind, but is not ahead. Nothing looks older than it is.

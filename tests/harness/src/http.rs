@@ -33,7 +33,7 @@ pub async fn post(node: SocketAddr, path: &str) -> Option<bool> {
     Some(send(Method::POST, node, path, CHANGE_WITHIN).await?.0)
 }
 
-/// The JSON that a node answers with, whatever the status.
+/// The JSON that a node answers with, also if the status is an error.
 pub async fn read_json<T: DeserializeOwned>(node: SocketAddr, path: &str) -> Option<T> {
     serde_json::from_str(&get(node, path).await?.1).ok()
 }

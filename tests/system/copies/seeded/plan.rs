@@ -78,7 +78,7 @@ pub(super) enum Step {
     Mend(Role),
 }
 
-/// `SplitMix64`, so that a seed keeps its plan whatever the version of `rand`.
+/// `SplitMix64`, so that an update of `rand` changes the plan of no seed.
 struct Dice(u64);
 
 impl Plan {
