@@ -104,8 +104,21 @@ impl<T> Journal<T> {
         self.has_read(self.own_position)
     }
 
-    fn last_read(&self) -> u64 {
+    /// The position up to which the process has read.
+    pub(super) fn last_read(&self) -> u64 {
         self.read.back().map_or(self.handled, |(position, _)| *position)
+    }
+
+    /// Whether an event after the first position, and up to the second, is not handled yet.
+    pub(super) fn has_open(&self, after: u64, up_to: u64) -> bool {
+        let first = self.open.partition_point(|entry| entry.position <= after);
+        self.open.get(first).is_some_and(|entry| entry.position <= up_to)
+    }
+
+    /// Goes on to a position that no payload and no earlier ping has.
+    pub(super) const fn skip_position(&mut self) -> u64 {
+        self.position += 1;
+        self.position
     }
 
     /// The sequence number for the next payload.
@@ -198,8 +211,12 @@ impl<T> Journal<T> {
         &mut self,
         is_urgent: impl Fn(&T) -> bool,
     ) -> Vec<T> {
-        let read = self.last_read();
-        self.take_out(|entry| entry.position <= read && is_urgent(&entry.event))
+        self.remove_up_to_if(self.last_read(), is_urgent)
+    }
+
+    /// Removes and returns the matching events up to this position.
+    pub(super) fn remove_up_to_if(&mut self, last: u64, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
+        self.take_out(|entry| entry.position <= last && is_meant(&entry.event))
     }
 
     /// Removes and returns the events for which `is_meant` returns true, because the process has shown that it has

@@ -22,6 +22,19 @@ pub(super) struct ReadProgress {
     read_bytes: u64,
     pings: VecDeque<UnansweredPing>,
     read_at: Instant,
+    /// The process has answered a ping that was sent after it had read up to this position.
+    outlived: u64,
+    /// Such a ping that is on its way.
+    probe: Option<Probe>,
+}
+
+/// A ping that shows whether the process hangs on what it has read. Libraries answer a ping before they run the handlers
+/// of the events that came with it.
+#[derive(Clone, Copy, Debug)]
+struct Probe {
+    position: u64,
+    /// How far the process had read when it was sent.
+    read: u64,
 }
 
 /// An event in the journal.
@@ -51,7 +64,8 @@ impl ReadProgress {
     pub(super) fn after(sequence: u64, now: Instant) -> Self {
         // A number so high that it could overflow is not one of this gateway.
         let journal = Journal::after(sequence.min(u64::MAX / 2), now);
-        Self { journal, written_bytes: 0, read_bytes: 0, pings: VecDeque::new(), read_at: now }
+        let (pings, read_at) = (VecDeque::new(), now);
+        Self { journal, written_bytes: 0, read_bytes: 0, pings, read_at, outlived: 0, probe: None }
     }
 
     pub(super) const fn journal(&self) -> &Journal<WrittenEvent> {
@@ -110,6 +124,23 @@ impl ReadProgress {
         Some(ping)
     }
 
+    /// A ping, if the process has read events and has not yet shown that it goes on after them.
+    pub(super) fn probe(&mut self, now: Instant) -> Option<[u8; 8]> {
+        let read = self.journal.last_read();
+        if self.probe.is_some() || !self.journal.has_open(self.outlived, read) {
+            return None;
+        }
+        // The answer must differ from those to earlier pings.
+        self.probe = Some(Probe { position: self.journal.skip_position(), read });
+        self.ping(true, now)
+    }
+
+    /// Whether the process has read everything, and has gone on after it.
+    pub(super) fn has_outlived_all(&self) -> bool {
+        let position = self.journal.position();
+        self.journal.has_read(position) && !self.journal.has_open(self.outlived, position)
+    }
+
     /// Takes the answer to a ping. Returns the events that count as handled now.
     pub(super) fn pong(&mut self, payload: &[u8], now: Instant) -> Vec<WrittenEvent> {
         self.read_at = now;
@@ -117,7 +148,18 @@ impl ReadProgress {
         while let Some(ping) = self.pings.pop_front_if(|it| self.journal.has_read(it.position)) {
             self.read_bytes = ping.written_bytes;
         }
+        if let Some(probe) = self.probe.take_if(|it| self.journal.has_read(it.position)) {
+            self.outlived = probe.read;
+        }
         self.journal.handled()
+    }
+
+    /// Removes and returns the matching events after which the process has answered a [probe](Self::probe).
+    pub(super) fn remove_outlived_if(
+        &mut self,
+        is_meant: impl Fn(&WrittenEvent) -> bool,
+    ) -> Vec<WrittenEvent> {
+        self.journal.remove_up_to_if(self.outlived, is_meant)
     }
 
     /// Removes and returns the matching events that the process has read, unless it may hang with them.
@@ -208,6 +250,31 @@ mod tests {
         let ping = progress.ping(true, now).unwrap();
         assert_eq!(progress.pong(&ping, now), []);
         assert_eq!(progress.pong(&ping, now + Duration::from_secs(1)), [written(1), written(2)]);
+    }
+
+    #[test]
+    fn a_process_that_hangs_right_after_it_has_read_an_event_has_not_outlived_it() {
+        let now = Instant::now();
+        let mut progress = ReadProgress::after(0, now);
+        let pings = [1, 2].map(|sequence| {
+            drop(progress.event(written(sequence), "TYPING_START", "{}", now));
+            progress.ping(true, now).unwrap()
+        });
+        assert_eq!(progress.probe(now), None, "nothing is read yet");
+        progress.pong(&pings[0], now);
+        let probe = progress.probe(now).unwrap();
+
+        // This answer may have left the process together with the first one.
+        progress.pong(&pings[1], now);
+        assert_eq!(progress.remove_outlived_if(|_| true), []);
+        progress.pong(&probe, now);
+
+        assert_eq!(progress.remove_outlived_if(|_| true), [written(1)]);
+        assert!(!progress.has_outlived_all());
+        let probe = progress.probe(now).unwrap();
+        progress.pong(&probe, now);
+        assert!(progress.has_outlived_all());
+        assert_eq!(progress.probe(now), None);
     }
 
     #[test]

@@ -189,8 +189,8 @@ impl BotSession<'_, '_> {
         self.commit(ClaimChange::HandOver).await;
         self.needs_acknowledgement = true;
         let assisted = self.deliver().await;
-        self.settle_deliberate_end();
-        self.settle_read();
+        self.count_read_as_handled();
+        self.acknowledge_news();
         match assisted {
             Interruption::Disconnected(end) => Err(end),
             _ => Ok(SessionEnd::Displaced),
@@ -221,11 +221,12 @@ impl BotSession<'_, '_> {
         self.subscriptions.has_channels()
     }
 
-    /// Waits until the process has read all that was written. [`BotDisconnect::Stopping`] means that it is too slow.
+    /// Waits until the process has read all that was written, and has gone on. [`BotDisconnect::Stopping`] means that it is too slow.
     async fn last_ping(&mut self) -> Result<(), BotDisconnect> {
         self.ping(true);
         let read = async {
-            while !self.progress.journal().has_read(self.progress.journal().position()) {
+            while !self.progress.has_outlived_all() {
+                self.probe();
                 let message = self.connection.socket.receive().await?;
                 self.take_from_bot(message);
             }

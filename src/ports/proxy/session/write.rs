@@ -37,22 +37,30 @@ impl BotSession<'_, '_> {
         }
     }
 
+    /// Asks whether the process goes on after the events that it has read.
+    pub(super) fn probe(&mut self) {
+        if let Some(ping) = self.progress.probe(Instant::now()) {
+            self.connection.socket.ping(ping);
+        }
+    }
+
     /// Takes the answer to a ping.
     pub(super) fn pong(&mut self, payload: &[u8]) {
         self.subscriptions.handle(self.progress.pong(payload, Instant::now()));
         self.settle_read();
     }
 
-    /// Acknowledges the events that the process has read, to owners that can't wait until it has survived them.
+    /// Acknowledges the events that the process has read without hanging, to owners that can't wait for a second.
     pub(super) fn settle_read(&mut self) {
         let is_assisting = self.phase == Phase::Assisting;
         self.needs_acknowledgement = is_assisting || self.subscriptions.any_needs_acknowledgement();
         if self.needs_acknowledgement {
-            let read = self.progress.remove_read_if(Instant::now(), |it| {
+            let read = self.progress.remove_outlived_if(|it| {
                 is_assisting || self.subscriptions.needs_acknowledgement(it.shard)
             });
             self.subscriptions.handle(read);
             self.acknowledge_news();
+            self.probe();
         }
     }
 
