@@ -85,6 +85,10 @@ const WAITING_MAX: usize = 1_024;
 /// The same in bytes, because a chunk of members has half a megabyte. It is as much as the queue holds.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
 
+/// How many bytes of events the bot may have without having finished or acknowledged them. A process beside the node
+/// acknowledges after about a second, in which no library reads this much.
+const UNFINISHED_BYTES_MAX: usize = 64 * 1024 * 1024;
+
 /// How many notices may wait for a slow notice handler. If there are more, events wait too.
 const NOTICES_MAX: usize = 256;
 
@@ -354,6 +358,7 @@ impl Deliverer {
         self.lanes.waiting() < WAITING_MAX
             && self.lanes.waiting_bytes() < WAITING_BYTES_MAX
             && self.running.len() < RUNNING_MAX
+            && self.unfinished.bytes() < UNFINISHED_BYTES_MAX
             // Even an endless window waits for handlers, which bounds the memory for their events.
             && (self.tracker.open() as u64) < AHEAD_WITH_BACKLOG_MAX
             && self.window.has_room(self.window_size())

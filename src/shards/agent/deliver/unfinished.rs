@@ -14,19 +14,30 @@ use futures_util::{future::FutureExt as _, stream::StreamExt as _};
 use super::{
     Deliverer, FenceClosed, HandlerWork, PendingEvent,
     handlers::{HandlerEnd, ended},
+    lanes::LaneEntry as _,
 };
 use crate::base::model::Sequence;
 use crate::shards::bot::PendingOutcome;
 
 /// The events that have left their lanes and are not handled yet, by generation and sequence. No RESUME brings them again.
 #[derive(Default)]
-pub(super) struct UnfinishedEvents(BTreeMap<(u64, Sequence), PendingEvent>);
+pub(super) struct UnfinishedEvents {
+    events: BTreeMap<(u64, Sequence), PendingEvent>,
+    bytes: usize,
+}
 
 impl UnfinishedEvents {
+    /// The size of their payloads.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Keeps an event that the bot has not got. Guilds are left out, because all are introduced again.
     pub(super) fn keep(&mut self, pending: PendingEvent) {
         if matches!(pending.work, HandlerWork::Event { .. }) {
-            self.0.insert((pending.generation, pending.position.sequence), pending);
+            self.bytes += pending.bytes();
+            let key = (pending.generation, pending.position.sequence);
+            self.bytes -= self.events.insert(key, pending).map_or(0, |it| it.bytes());
         }
     }
 
@@ -37,7 +48,7 @@ impl UnfinishedEvents {
     }
 
     pub(super) fn finish(&mut self, generation: u64, sequence: Sequence) {
-        self.0.remove(&(generation, sequence));
+        self.bytes -= self.events.remove(&(generation, sequence)).map_or(0, |it| it.bytes());
     }
 }
 
@@ -83,7 +94,8 @@ impl Deliverer {
             self.shared = Arc::clone(&self.contexts.borrow_and_update());
 
             self.introductions.restart();
-            mem::take(&mut self.unfinished.0).into_values().for_each(|it| self.start_in_turn(it));
+            let unfinished = mem::take(&mut self.unfinished).events;
+            unfinished.into_values().for_each(|it| self.start_in_turn(it));
             self.publish_progress();
         }
         Ok(())

@@ -313,6 +313,29 @@ async fn a_guilds_events_are_handled_in_order_and_others_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_events_that_the_bot_has_not_finished_make_the_next_one_wait() {
+    let (told, mut got) = mpsc::unbounded_channel();
+    let rig = Rig::new(|bot| {
+        bot.on_event(move |_, _| {
+            let (finish, finished) = tokio::sync::oneshot::channel::<()>();
+            let _ = told.send(finish);
+            async move { drop(finished.await) }
+        })
+    });
+    let (text, mut running) = (" ".repeat(UNFINISHED_BYTES_MAX / 8), Vec::new());
+    for guild in 1..=8 {
+        rig.raw(10 + guild, "LARGE", format!(r#"{{"d":{{"guild_id":"{guild}"}}}}{text}"#));
+        running.push(timeout(DEADLINE, got.recv()).await.unwrap());
+    }
+
+    rig.event(19, 9);
+
+    assert!(timeout(DEADLINE, got.recv()).await.is_err());
+    running.pop();
+    assert!(timeout(DEADLINE, got.recv()).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_panic_or_an_error_costs_its_event_and_nothing_else() {
     let rig = Rig::new(|bot| {
         bot.on_event(|context, _| async move {
