@@ -85,6 +85,12 @@ pub(crate) fn dropped_log_lines() -> u64 {
     QUEUE.get().map_or(0, LogQueue::dropped)
 }
 
+/// Counts a line of the bot's output that could not be written, like a line of the node's own.
+#[cfg(feature = "cli")]
+pub(crate) fn count_dropped_line() {
+    QUEUE.get().into_iter().for_each(LogQueue::count_dropped);
+}
+
 /// Writes text to the log as it is.
 #[cfg(feature = "cli")]
 pub(crate) fn log_plainly(text: &str) {

@@ -77,6 +77,11 @@ impl LogQueue {
         self.queued().dropped
     }
 
+    #[cfg(feature = "cli")]
+    pub(super) fn count_dropped(&self) {
+        self.queued().count_dropped();
+    }
+
     pub(super) fn push(&self, source: Option<LineSource>, line: &[u8]) {
         let mut queued = self.queued();
         if queued.bytes >= QUEUED_BYTES_MAX {

@@ -31,7 +31,7 @@ use tokio::{process::Command, time::Instant};
 use super::lines::LineSplitter;
 use crate::app::node::{BotOutput, ProcessOutput};
 use crate::base::model::{UnixMillis, Unpoisoned as _};
-use crate::base::telemetry::write_line;
+use crate::base::telemetry::{count_dropped_line, write_line};
 
 /// As much as a pipe holds, so that a read ends where a write has ended.
 const READ_BYTES: usize = 64 * 1024;
@@ -140,7 +140,9 @@ impl OutputChannel {
                 (buffer[..count].split_inclusive(|byte| *byte == b'\n'), UnixMillis::now());
             parts.clone().filter_map(|it| lines.take(it)).for_each(|line| kept.push(line, now));
             // Line by line, because a pipe mixes long writes with those of others. A closed output must not end the bot.
-            parts.for_each(|it| drop(write_line(&self.destination, it)));
+            parts.for_each(|it| {
+                write_line(&self.destination, it).unwrap_or_else(|_| count_dropped_line())
+            });
         }
         if let Some(line) = lines.finish() {
             kept.push(line, UnixMillis::now());
