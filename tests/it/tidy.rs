@@ -83,7 +83,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     (
         "fuzz",
         "model config state store backup transport cluster lease promises raft invite ipc \
-         lookup gateway identify guilds jobs bot control standby consumer reshard relay \
+         lookup gateway identify guilds held jobs bot control standby consumer reshard relay \
          rest_limit proxy paths node simulator",
     ),
     ("apolo", "model config telemetry ipc jobs gateway bot node"),

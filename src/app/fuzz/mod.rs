@@ -16,8 +16,8 @@ use crate::{
     app::node, base::config, consensus::invite, consensus::lease, consensus::raft,
     consensus::state, consensus::store, consensus::transport, discord::gateway, discord::guilds,
     ports::consumer, ports::paths, ports::proxy, ports::relay, ports::rest_limit, services::backup,
-    services::ipc, services::jobs, shards::bot, shards::control, shards::identify, shards::reshard,
-    shards::standby,
+    services::ipc, services::jobs, shards::bot, shards::control, shards::held, shards::identify,
+    shards::reshard, shards::standby,
 };
 
 /// Some related parsers, and valid inputs for them.
@@ -89,9 +89,9 @@ pub const PEERS: Target = Target {
     seeds: seeds::messages,
 };
 
-/// What bots send to the WebSocket API and to the gateway.
+/// What bots send to the WebSocket API and to the gateway, and their answers to held commands.
 pub const REQUESTS: Target = Target {
-    run: |bytes| as_text(bytes, &[consumer::fuzz, proxy::fuzz::payload]),
+    run: |bytes| as_text(bytes, &[consumer::fuzz, proxy::fuzz::payload, held::fuzz::text]),
     seeds: seeds::requests,
 };
 

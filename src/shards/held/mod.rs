@@ -22,6 +22,8 @@
 
 mod answer;
 mod body;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod interaction;
 mod notes;
 mod queue;
