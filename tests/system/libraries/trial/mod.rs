@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, io::Write as _, sync::Arc};
 use apolo::{
     GuildId, ShardId,
     model::shard_for_guild,
-    simulator::{Fault, When},
+    simulator::{Fault, Rule, When},
 };
 use harness::{
     DEADLINE,
@@ -85,6 +85,9 @@ struct Trial {
     interrupted: Vec<ShardId>,
     /// hikari keeps no member counts. The others count a join twice if a crash of their entry node repeats it.
     has_exact_counts: bool,
+    /// Whether a shard may have moved, which leaves its members behind. Discord then gets a new process's request for
+    /// them, and refuses one within 30 s of the last, as it would without apolo.
+    may_lack_members: bool,
     /// How many identifies were unavoidable.
     identifies: u64,
     /// How many messages have reached a bot.
@@ -124,6 +127,7 @@ impl Trial {
             outlived: [0; NODES],
             before: Default::default(),
             interrupted: Vec::new(),
+            may_lack_members: false,
             messages: 0,
             repeats: 0,
         };
@@ -161,6 +165,7 @@ impl Trial {
     async fn survives(&mut self, trouble: Trouble) {
         say(&format!("{trouble:?}"));
         self.last = if let Trouble::KillBot(nth) = trouble { Some(nth) } else { None };
+        self.may_lack_members |= self.last.is_none();
         self.interrupted = match (trouble, &self.setup) {
             (Trouble::KillBot(nth) | Trouble::KillNode(nth, _), Setup::PerNode(_)) => {
                 nodes::shards(&self.nodes).await.swap_remove(nth)
@@ -335,7 +340,10 @@ impl Trial {
             });
             before.extend(happened);
         }
-        let truth = self.nodes.discord.truth();
+        let mut truth = self.nodes.discord.truth();
+        if self.may_lack_members {
+            truth.broken.remove(&Rule::RequestMembers);
+        }
         assert!(truth.broken.is_empty(), "{:?}", truth.broken);
         let identifies = (truth.identifies_accepted, truth.identifies_refused);
         assert_eq!(identifies, (self.identifies, 0), "identifies were wasted");
