@@ -5,6 +5,7 @@
 // - `slow`: its start takes so many more seconds.
 // - `fragile`: it crashes so many seconds after it is ready.
 // - `tidy`: it cleans up for so many seconds after SIGTERM.
+// - `thinks`: it needs so many seconds for each answer.
 // - `pays`: it takes each message for a `!pay`, and pays before it answers.
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -43,9 +44,10 @@ client.on(Events.Raw, ({ t: type, d: message }) => {
   open.add(message.id);
   setTimeout(() => open.delete(message.id) && console.log(`waiting ${message.id}`), 800);
 });
-client.on(Events.MessageCreate, (message) => {
+client.on(Events.MessageCreate, async (message) => {
   if (message.author.id === client.user.id) return;
   if (existsSync("pays")) console.log(`paid ${message.id}`);
+  if (existsSync("thinks")) await takeTime("thinks");
   message.channel
     .send("pong")
     .then(

@@ -2,6 +2,8 @@
 
 use std::process::Stdio;
 
+use harness::machines::PendingTroubles;
+
 use super::*;
 
 /// Gives the bot on a machine a habit of `tests/libraries/answers.mjs`.
@@ -178,6 +180,24 @@ async fn a_new_deploy_replaces_one_that_hangs_after_the_old_process_has_ended() 
 #[ignore = "long"]
 async fn a_new_deploy_replaces_one_that_hangs_beside_the_old_process() {
     a_new_deploy_replaces_one_that_hangs("start-first").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_new_process_that_a_move_displaces_during_its_trial_finishes_its_handlers() {
+    let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
+    let at = machines.places(0).await[0];
+    (0..3).for_each(|nth| give(&machines, nth, "thinks", "0.6"));
+    let mut pending = PendingTroubles::default();
+    machines.cause(Trouble::Deploy(at), &mut pending);
+    until("the new process is ready", async || machines.reported(at, "ready ").len() == 2).await;
+
+    machines.nodes.drain(at).await;
+
+    until("both have ended", async || machines.bots(at).is_empty()).await;
+    assert!(machines.nodes.log(at).contains("has disconnected soon after it got ready"));
+    machines.answers().await;
+    machines.assert_nothing_lost().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,15 +12,14 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::Inspector;
-use super::supervise::{BotSignals, BotState, CopyOptions, SupervisedBot, Supervisor};
+use super::supervise::{
+    BotSignals, BotState, CopyOptions, FINISHES_FOR, SupervisedBot, Supervisor,
+};
 use crate::app::cli::CommandFailure;
 use crate::app::node::CopyHost;
 use crate::base::log::{info, warn};
 use crate::base::model::{BotShard, ShardTotal};
 use crate::consensus::state::copies::{Copies, CopyCommand, CopyId, CopyReport};
-
-/// How long a copy that has moved may finish its handlers. Its timers run meanwhile, so this is short.
-const FINISHES_FOR: Duration = Duration::from_secs(2);
 
 /// How often to warn while the cluster does not accept this node as a host.
 const WARN_EVERY: Duration = Duration::from_secs(30);

@@ -29,12 +29,17 @@ pub(crate) struct HeldEvents {
 impl EndingSessions {
     /// Gives these sessions no more events, and waits until they have handled those that they have.
     pub(crate) async fn hold(&self, sessions: Vec<SessionId>) -> HeldEvents {
-        self.0.send_modify(|all| all.extend(sessions.iter().map(|it| (it.clone(), false))));
-        let held = HeldEvents { all: self.clone(), own: sessions };
+        let held = self.hold_at_once(sessions);
         let mut all = self.0.subscribe();
         let handled = all.wait_for(|all| held.own.iter().all(|it| all.get(it) != Some(&false)));
         drop(timeout(HANDLED_WITHIN, handled).await);
         held
+    }
+
+    /// The same without the wait.
+    pub(crate) fn hold_at_once(&self, sessions: Vec<SessionId>) -> HeldEvents {
+        self.0.send_modify(|all| all.extend(sessions.iter().map(|it| (it.clone(), false))));
+        HeldEvents { all: self.clone(), own: sessions }
     }
 }
 

@@ -143,7 +143,7 @@ impl Supervision {
     async fn fall_back(&mut self) {
         let (Some(old), Some(new)) = (&mut self.running, &mut self.other) else { return };
         let taken = new.claims.sessions();
-        new.end(Signal::TERM).await;
+        new.discard().await;
         self.other = None;
         let is_back = |it: &ProcessClaims| {
             it.is_ready() && !it.sessions().iter().any(|session| taken.contains(session))

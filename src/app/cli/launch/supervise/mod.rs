@@ -20,6 +20,7 @@ mod tree;
 pub(in crate::app::cli) use handle::{BotEnd, BotState, SupervisedBot};
 pub(in crate::app::cli) use life::HangRule;
 pub(in crate::app::cli) use output::flush_bot_output;
+pub(in crate::app::cli) use process::FINISHES_FOR;
 pub(in crate::app::cli) use signals::{BotSignals, TerminalWatch, caught, is_under_nohup};
 
 use std::{future::pending, sync::Arc};

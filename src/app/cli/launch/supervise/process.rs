@@ -1,6 +1,6 @@
 //! Watches one process of the bot, and ends it if it hangs.
 
-use std::{fmt, io, process::ExitStatus, sync::Arc};
+use std::{fmt, io, process::ExitStatus, sync::Arc, time::Duration};
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -13,6 +13,9 @@ use super::{
 };
 use crate::app::node::ClaimBar;
 use crate::base::log::warn;
+
+/// How long a process that another one has displaced may finish its handlers. Its timers run meanwhile, so this is short.
+pub(in crate::app::cli) const FINISHES_FOR: Duration = Duration::from_secs(2);
 
 /// A process of the bot.
 #[derive(Debug)]
@@ -68,6 +71,17 @@ impl StartedProcess {
         self.bar = self.claims.bar();
         let _held = self.claims.hold_events().await;
         self.end(signal).await;
+    }
+
+    /// Ends a process that has failed its trial. If another one has displaced it, it first finishes the events that it
+    /// was lent, because they count as handled already.
+    pub(super) async fn discard(&mut self) {
+        self.bar = self.claims.bar();
+        let held = self.claims.hold_lent_events();
+        if held.is_some() {
+            sleep(FINISHES_FOR).await;
+        }
+        self.end(Signal::TERM).await;
     }
 
     /// Ends a process that has no events to finish, or can't finish them.

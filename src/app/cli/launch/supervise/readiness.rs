@@ -96,6 +96,16 @@ impl ProcessClaims {
         Some(self.node.as_ref()?.ending.hold(sessions).await)
     }
 
+    /// Lends the process no more events. `None` if no other process has displaced it.
+    pub(super) fn hold_lent_events(&self) -> Option<HeldEvents> {
+        let claims = self.all();
+        let own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
+        let displaced = own.filter(|it| it.request == ClaimRequest::Fallback);
+        let sessions: Vec<_> = displaced.map(|it| it.process.session.clone()).collect();
+        let node = self.node.as_ref().filter(|_| !sessions.is_empty())?;
+        Some(node.ending.hold_at_once(sessions))
+    }
+
     fn all(&self) -> Arc<Claims> {
         self.node.as_ref().map(OwnBotLink::claims).unwrap_or_default()
     }
