@@ -1,9 +1,9 @@
 //! Gives other nodes access to a copy: how far it reaches, its records, and each further change.
 
-use std::{collections::VecDeque, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{Notify, mpsc, oneshot},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     time::Instant,
 };
 
@@ -19,8 +19,13 @@ use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
 /// keeps up has everything that is committed.
 const WAITED_MAX: Duration = Duration::from_millis(500);
 
-/// How many bytes of a shard's changes may wait for its standby. With more, its copy starts again from the beginning.
+/// How many bytes of changes may wait for one standby, of all shards together. A copy whose change does not fit starts
+/// again, from its file.
 const UNSENT_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The part of this that whole guilds leave free. A new session brings some 35 MB of them at once, which must not cost the
+/// other shards their copies.
+const RESERVED_BYTES: usize = UNSENT_BYTES_MAX / 4;
 
 /// How far a complete copy reaches.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -54,7 +59,7 @@ pub struct GuildRecords {
 }
 
 /// Something that happened in a copy that another node follows.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub enum CopyUpdate {
     /// An event that may change a guild.
     Change {
@@ -64,6 +69,8 @@ pub enum CopyUpdate {
         sequence: Sequence,
         /// The whole payload.
         payload: Arc<String>,
+        /// Its part of the standby's room, which is free again when this is dropped.
+        room: OwnedSemaphorePermit,
     },
     /// All events up to `position` have been taken.
     Position {
@@ -81,6 +88,27 @@ pub struct Feed {
     pub changes: mpsc::Sender<CopyUpdate>,
     /// Notified when the channel has something new.
     pub bell: Arc<Notify>,
+    /// The room of the standby that the changes are for.
+    pub room: StandbyRoom,
+}
+
+/// Limits the bytes of the changes that wait for one standby. Clones share the limit.
+#[derive(Clone, Debug)]
+pub struct StandbyRoom(Arc<Semaphore>);
+
+impl Default for StandbyRoom {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(UNSENT_BYTES_MAX)))
+    }
+}
+
+impl StandbyRoom {
+    fn take(&self, name: &str, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        if name == "GUILD_CREATE" && self.0.available_permits() < RESERVED_BYTES + bytes {
+            return None;
+        }
+        Arc::clone(&self.0).try_acquire_many_owned(bytes.try_into().ok()?).ok()
+    }
 }
 
 /// A request about a copy, from or on behalf of another node.
@@ -218,42 +246,30 @@ pub(super) struct Follower {
     waits_since: Option<Instant>,
     /// How far the checkpoint has been allowed to go.
     allowed: Sequence,
-    /// The sizes of the updates that may still be in the channel, and their sum.
-    sizes: VecDeque<usize>,
-    unsent_bytes: usize,
 }
 
 impl Follower {
     pub(super) const fn new(feed: Feed, position: Sequence) -> Self {
-        Self {
-            feed,
-            told: position,
-            acknowledged: None,
-            waits_since: None,
-            allowed: position,
-            sizes: VecDeque::new(),
-            unsent_bytes: 0,
-        }
+        Self { feed, told: position, acknowledged: None, waits_since: None, allowed: position }
     }
 
     /// Tells the follower that no more events will come.
     pub(super) fn end(self) {
-        let Feed { changes, bell } = self.feed;
+        let Feed { changes, bell, .. } = self.feed;
         drop(changes);
         bell.notify_one();
     }
 
     /// Sends an event to the follower. Returns false if it is too far behind.
     pub(super) fn change(
-        &mut self,
+        &self,
         name: &'static str,
         sequence: Sequence,
         payload: &Arc<String>,
     ) -> bool {
-        self.send(
-            CopyUpdate::Change { name, sequence, payload: Arc::clone(payload) },
-            payload.len(),
-        )
+        let Some(room) = self.feed.room.take(name, payload.len()) else { return false };
+        let payload = Arc::clone(payload);
+        self.feed.changes.try_send(CopyUpdate::Change { name, sequence, payload, room }).is_ok()
     }
 
     /// Tells the follower how far the copy has come. Returns false if it is too far behind.
@@ -268,18 +284,9 @@ impl Follower {
         }
         self.told = position;
         self.waits_since.get_or_insert(now);
-        let is_told = self.send(CopyUpdate::Position { position, committed }, 0);
+        let told = self.feed.changes.try_send(CopyUpdate::Position { position, committed });
         self.feed.bell.notify_one();
-        is_told
-    }
-
-    fn send(&mut self, update: CopyUpdate, bytes: usize) -> bool {
-        let changes = &self.feed.changes;
-        let taken = self.sizes.len().saturating_sub(changes.max_capacity() - changes.capacity());
-        self.unsent_bytes -= self.sizes.drain(..taken).sum::<usize>();
-        self.unsent_bytes += bytes;
-        self.sizes.push_back(bytes);
-        self.unsent_bytes <= UNSENT_BYTES_MAX && changes.try_send(update).is_ok()
+        told.is_ok()
     }
 
     /// Whether the checkpoint waits for the follower. It does if the follower has all guilds, and has not been late for
@@ -311,11 +318,19 @@ impl Follower {
 mod tests {
     use super::*;
 
+    fn follower(
+        places: usize,
+        room: &StandbyRoom,
+        position: u64,
+    ) -> (Follower, mpsc::Receiver<CopyUpdate>) {
+        let (changes, inbox) = mpsc::channel(places);
+        let feed = Feed { changes, bell: Arc::default(), room: room.clone() };
+        (Follower::new(feed, Sequence(position)), inbox)
+    }
+
     #[test]
     fn the_checkpoint_waits_for_a_standby_that_keeps_up_and_for_no_other() {
-        let (changes, _inbox) = mpsc::channel(1);
-        let feed = Feed { changes, bell: Arc::default() };
-        let mut follower = Follower::new(feed, Sequence(5));
+        let (mut follower, _inbox) = follower(1, &StandbyRoom::default(), 5);
         let now = Instant::now();
 
         assert_eq!(follower.allows(now, Sequence(6)), Sequence(6), "it still gets the guilds");
@@ -331,8 +346,7 @@ mod tests {
 
     #[test]
     fn the_first_answer_of_a_standby_takes_back_nothing_that_was_allowed() {
-        let (changes, _inbox) = mpsc::channel(1);
-        let mut follower = Follower::new(Feed { changes, bell: Arc::default() }, Sequence(3));
+        let (mut follower, _inbox) = follower(1, &StandbyRoom::default(), 3);
         let now = Instant::now();
         assert!(follower.send_position(now, Sequence(4), Sequence(0)));
         assert_eq!(follower.allows(now, Sequence(4)), Sequence(4));
@@ -343,15 +357,17 @@ mod tests {
     }
 
     #[test]
-    fn a_standby_is_given_up_when_too_many_bytes_wait_for_it() {
-        let (changes, mut inbox) = mpsc::channel(100);
-        let mut follower = Follower::new(Feed { changes, bell: Arc::default() }, Sequence(0));
+    fn the_shards_of_a_standby_share_its_room_and_whole_guilds_leave_some_for_changes() {
+        let room = StandbyRoom::default();
+        let [(new, mut inbox), (old, _inbox)] = [(); 2].map(|()| follower(100, &room, 0));
         let payload = Arc::new("x".repeat(UNSENT_BYTES_MAX / 16));
-        let mut send = || follower.change("GUILD_UPDATE", Sequence(1), &payload);
-        assert!((0..16).all(|_| send()));
+        let sent = |to: &Follower, name| {
+            (0..100).take_while(|_| to.change(name, Sequence(1), &payload)).count()
+        };
 
+        assert_eq!(sent(&new, "GUILD_CREATE"), 12);
+        assert_eq!(sent(&old, "GUILD_UPDATE"), 4);
         inbox.try_recv().unwrap();
-
-        assert_eq!([send(), send()], [true, false]);
+        assert_eq!(sent(&old, "GUILD_UPDATE"), 1);
     }
 }

@@ -88,7 +88,7 @@ pub use copy::GuildCopy;
 pub(crate) use file::pack::{pack, unpack};
 pub use filler::GuildFiller;
 pub(crate) use joins::RecentJoins;
-pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot};
+pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot, StandbyRoom};
 pub use members::MemberList;
 pub(crate) use members::{KeptMember, MemberRequest};
 pub use reader::GuildReader;

@@ -297,7 +297,7 @@ impl OpenCopy {
     /// Passes an event on to the follower. Stops following if the follower can't keep up or the session has ended. The
     /// other node then has to start again.
     fn pass_on(&mut self, work: &CopyWork) {
-        let Some(follower) = &mut self.follower else { return };
+        let Some(follower) = &self.follower else { return };
         let follows = match work {
             CopyWork::Take { effect, sequence, payload } => match effect.name() {
                 Some(name) if *sequence > self.taken => follower.change(name, *sequence, payload),

@@ -28,7 +28,7 @@ use crate::base::model::{NodeId, ShardId};
 use crate::consensus::transport::{
     Protocol, StreamError, StreamRefused, Transport, TransportError,
 };
-use crate::discord::guilds::{CopyUpdate, Feed, Guilds};
+use crate::discord::guilds::{CopyUpdate, Feed, Guilds, StandbyRoom};
 
 /// How long the standby may take to answer.
 const WITHIN: Duration = Duration::from_secs(10);
@@ -90,6 +90,7 @@ struct StandbyStream {
     /// The last wait of each shard whose copy the standby has refused since it last had it.
     refused_for: BTreeMap<ShardId, Duration>,
     bell: Arc<Notify>,
+    room: StandbyRoom,
     /// When the next guilds may be sent.
     paced: Instant,
     spoke: Instant,
@@ -130,6 +131,7 @@ impl CopySender {
             later: BTreeMap::new(),
             refused_for: BTreeMap::new(),
             bell: Arc::default(),
+            room: StandbyRoom::default(),
             paced: now,
             spoke: now,
         };
@@ -202,7 +204,11 @@ impl CopySender {
         for shard in new {
             let have = reaches.remove(&shard).map(Into::into);
             let (sender, changes) = mpsc::channel(CHANGES_MAX);
-            let feed = Feed { changes: sender, bell: Arc::clone(&standby.bell) };
+            let feed = Feed {
+                changes: sender,
+                bell: Arc::clone(&standby.bell),
+                room: standby.room.clone(),
+            };
             match self.guilds.snapshot(shard, have, Some(feed)).await {
                 Some(snapshot) => {
                     let sending = Some(Sending::new(shard, snapshot));
@@ -291,7 +297,7 @@ impl StandbyStream {
                 Ok(CopyUpdate::Change { payload, .. }) if payload.len() > PART_MAX => {
                     is_lost = true
                 }
-                Ok(CopyUpdate::Change { name, sequence, payload }) => {
+                Ok(CopyUpdate::Change { name, sequence, payload, .. }) => {
                     let (name, payload) = (name.to_owned(), payload.as_str().to_owned());
                     frame.add(Item::Change { shard, name, sequence, payload });
                 }
