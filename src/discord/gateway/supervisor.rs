@@ -183,7 +183,7 @@ impl Supervisor {
                 () = stop.fenced() => return Exit::Stopped,
                 () = stop.drained() => return Exit::Stopped,
                 () = sleep_until(until) => {}
-                () = self.core.turn.comes(), if self.reconnect.may_hurry(attempt) => self.reconnect.hurry(),
+                () = self.core.turn.comes(self.reconnect.delayed_from()), if self.reconnect.may_hurry(attempt) => self.reconnect.hurry(),
             }
         }
     }

@@ -7,7 +7,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{Mutex, watch},
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 
 /// The time between two turns. It is also the least time between two calls to all waiting shards, in case Discord
@@ -32,11 +32,13 @@ pub(super) struct OwnTurn {
     turns: Option<ReconnectTurns>,
     /// The attempts since the last HELLO, including the current one.
     attempts: u32,
+    /// Whether the last HELLO ended a series of failures.
+    follows_outage: bool,
 }
 
 impl OwnTurn {
     pub(super) const fn new(turns: Option<ReconnectTurns>) -> Self {
-        Self { turns, attempts: 0 }
+        Self { turns, attempts: 0, follows_outage: false }
     }
 
     pub(super) const fn count_attempt(&mut self) {
@@ -45,7 +47,8 @@ impl OwnTurn {
 
     /// Notes a HELLO. If it ends a series of failures, the waiting shards are called.
     pub(super) fn greeted(&mut self) {
-        if std::mem::take(&mut self.attempts) > 1
+        self.follows_outage = std::mem::take(&mut self.attempts) > 1;
+        if self.follows_outage
             && let Some(turns) = &self.turns
         {
             turns.called.send_if_modified(|called| {
@@ -58,11 +61,15 @@ impl OwnTurn {
         }
     }
 
-    /// Completes when the shard may end its back-off early. It never may after a connection that got a HELLO.
-    pub(super) async fn comes(&self) {
-        let Some(turns) = self.turns.as_ref().filter(|_| self.attempts > 0) else {
-            return pending().await;
-        };
+    /// Completes when the shard may end its wait early. After a connection that got a HELLO, it keeps its back-off. If
+    /// outages have used up its attempts for the minute, it takes turns from the back-off's end, which is `delayed_from`.
+    pub(super) async fn comes(&self, delayed_from: Option<Instant>) {
+        let Some(turns) = &self.turns else { return pending().await };
+        match delayed_from {
+            _ if self.attempts > 0 => {}
+            Some(at) if self.follows_outage => sleep_until(at).await,
+            _ => return pending().await,
+        }
         let mut called = turns.called.subscribe();
         let turn = async {
             let _next = turns.next.lock().await;
@@ -90,7 +97,7 @@ mod tests {
             let (mut own, mut refused) = (OwnTurn::new(Some(turns.clone())), 0);
             own.count_attempt();
             loop {
-                own.comes().await;
+                own.comes(None).await;
                 own.count_attempt();
                 if Instant::now() >= back {
                     own.greeted();
@@ -112,6 +119,20 @@ mod tests {
         own.count_attempt();
         own.greeted();
 
-        assert!(timeout(Duration::from_secs(600), own.comes()).await.is_err());
+        assert!(timeout(Duration::from_secs(600), own.comes(Some(Instant::now()))).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_whose_attempts_were_used_up_by_outages_takes_a_turn_after_its_back_off() {
+        let mut own = OwnTurn::new(Some(ReconnectTurns::default()));
+        own.count_attempt();
+        own.count_attempt();
+        own.greeted();
+        assert!(timeout(Duration::from_secs(600), own.comes(None)).await.is_err());
+        let ends = Instant::now() + Duration::from_secs(1);
+
+        timeout(Duration::from_secs(600), own.comes(Some(ends))).await.unwrap();
+
+        assert_eq!(Instant::now(), ends + TURN_EVERY);
     }
 }

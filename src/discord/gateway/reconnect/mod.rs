@@ -137,6 +137,8 @@ pub(super) struct ReconnectPolicy {
     short: u32,
     /// When the latest attempts started, except for those that the node asked for.
     attempts: VecDeque<Instant>,
+    /// When the next attempt would start, if [`ATTEMPTS_MAX`] did not delay it.
+    delayed_from: Option<Instant>,
     closed_normally: bool,
     /// Consecutive identifies whose sessions did not last.
     identifies: u32,
@@ -169,6 +171,7 @@ impl ReconnectPolicy {
             failures: 0,
             short: 0,
             attempts: VecDeque::new(),
+            delayed_from: None,
             closed_normally: false,
             identifies: 0,
             identified: None,
@@ -193,6 +196,11 @@ impl ReconnectPolicy {
     /// Whether this attempt may start before its time. The wait after identifies whose sessions did not last is kept.
     pub(super) fn may_hurry(&self, attempt: ConnectionAttempt) -> bool {
         attempt != ConnectionAttempt::Identify || self.next_identify(0.0).is_none()
+    }
+
+    /// When the back-off ends, if the planned attempt comes later only because of the limit for a minute.
+    pub(super) const fn delayed_from(&self) -> Option<Instant> {
+        self.delayed_from
     }
 
     /// The planned attempt starts early. It counts towards the limit of the node's turns, and not towards the shard's.
@@ -224,6 +232,7 @@ impl ReconnectPolicy {
         let identify = self.next_identify(random).filter(|_| !resumes);
         let wanted = identify.map_or(soonest, |at| at.max(soonest));
         let at = if ended.cause == Cause::Own { wanted } else { self.space(wanted) };
+        self.delayed_from = (at > wanted).then_some(wanted);
         let step = if resumes {
             ReconnectStep::Try { at, attempt: ConnectionAttempt::Resume(url_after(ended)) }
         } else if wanted > now + self.backoff.cap {
