@@ -8,7 +8,7 @@ use std::{
 use harness::bot::{Connection, Session, identify};
 use serde_json::{Value, json};
 use tokio::{
-    sync::oneshot,
+    sync::{oneshot, watch},
     task::JoinHandle,
     time::{sleep, timeout},
 };
@@ -46,18 +46,26 @@ impl Client {
         let mut connection = Connection::open(url).await?;
         let session =
             Session::new(identify("a.benchmark.token", INTENTS, &json!({ "shard": shard })));
-        let ((close, closes), (loaded, has_loaded)) = (oneshot::channel(), oneshot::channel());
+        let ((close, closes), (awaited, mut missing)) = (oneshot::channel(), watch::channel(None));
         let arrivals = arrivals.clone();
         let task = tokio::spawn(async move {
             tokio::select! {
-                read = read(&mut connection, session, loaded, arrivals, pause) => read?,
+                read = read(&mut connection, session, awaited, arrivals, pause) => read?,
                 _ = closes => {}
             }
             Ok(connection.close().await?)
         });
-        match timeout(PATIENCE, has_loaded).await.map_err(|_| "the guilds have not come")? {
-            Ok(()) => Ok(Self { close, task }),
-            Err(_) => Err(task.await?.err().unwrap_or_else(|| "the client has ended".into())),
+        let has_all =
+            timeout(PATIENCE, missing.wait_for(|it| *it == Some(0))).await.map(|it| it.is_ok());
+        match has_all {
+            Err(_) => Err(match *missing.borrow() {
+                Some(count) => {
+                    format!("{count} guilds of bot shard {shard:?} have not come").into()
+                }
+                None => format!("bot shard {shard:?} has got no READY").into(),
+            }),
+            Ok(true) => Ok(Self { close, task }),
+            Ok(false) => Err(task.await?.err().unwrap_or_else(|| "the client has ended".into())),
         }
     }
 
@@ -67,15 +75,15 @@ impl Client {
     }
 }
 
-/// Reads until the connection fails.
+/// Reads until the connection fails. `awaited` counts the guilds that READY has named, and that have not come yet.
 async fn read(
     connection: &mut Connection,
     mut session: Session,
-    loaded: oneshot::Sender<()>,
+    awaited: watch::Sender<Option<usize>>,
     arrivals: Arrivals,
     pause: Duration,
 ) -> Result<(), Failure> {
-    let (mut inflater, mut awaited, mut loaded) = (DCtx::create(), 0, Some(loaded));
+    let mut inflater = DCtx::create();
     loop {
         let frame = connection.frame().await?;
         let payload: Value = match frame.as_text() {
@@ -87,13 +95,17 @@ async fn read(
         };
         match payload["t"].as_str() {
             None => _ = session.follow(connection, &payload.to_string()).await?,
-            Some("READY") => awaited = payload["d"]["guilds"].as_array().map_or(0, Vec::len),
-            Some("GUILD_CREATE" | "GUILD_DELETE") if awaited > 1 => awaited -= 1,
-            Some("GUILD_CREATE" | "GUILD_DELETE") => _ = loaded.take().map(|it| it.send(())),
+            Some("READY") => _ = awaited.send(payload["d"]["guilds"].as_array().map(Vec::len)),
+            Some("GUILD_CREATE" | "GUILD_DELETE") => {
+                awaited.send_if_modified(|left| {
+                    *left = left.map(|it| it.saturating_sub(1));
+                    *left == Some(0)
+                });
+            }
             Some("MESSAGE_CREATE") => arrivals.lock().push(Instant::now()),
             _ => {}
         }
-        if loaded.is_none() && !pause.is_zero() {
+        if !pause.is_zero() && *awaited.borrow() == Some(0) {
             sleep(pause).await;
         }
     }

@@ -66,8 +66,9 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
         let follower = cluster.gather().await?;
         let leader = cluster.leader().await.ok_or("no leader")?;
         until(&cluster, follower, "apolo_rest_alone", |alone| alone == 0.0).await?;
-        limit(&cluster, u32::MAX);
+        // With limits, the simulator reads each body whole, and refuses one of this size.
         upload(report, &cluster, follower).await?;
+        limit(&cluster, u32::MAX);
         let routes = [
             ("direct", cluster.simulator.addr()),
             ("without permits", cluster.nodes.addresses[follower].per_node),
