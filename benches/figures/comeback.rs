@@ -227,7 +227,7 @@ impl Row {
     }
 }
 
-fn find_node() -> Result<PathBuf, Failure> {
+pub(crate) fn find_node() -> Result<PathBuf, Failure> {
     let folders = env::var_os("PATH").unwrap_or_default();
     let found = env::split_paths(&folders).map(|it| it.join("node")).find(|it| it.is_file());
     found.ok_or_else(|| "Node.js is not installed".into())

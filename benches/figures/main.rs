@@ -44,6 +44,7 @@ mod starts;
 mod throughput;
 mod transcoder;
 mod usage;
+mod users;
 mod volume;
 
 use std::{fs, path::PathBuf, process::ExitCode};
@@ -152,6 +153,9 @@ enum Group {
     /// From a crash or a lost machine until a sharded discord.py or discord.js bot serves all its guilds again (needs what
     /// `.ci/run` installs in `tests/libraries`).
     Comeback,
+    /// What the users of that discord.js bot feel in a deploy, a crash and four other troubles, beside the bot alone (needs
+    /// the same).
+    Users,
     /// Latency and rate of commits with 1, 64 and 256 writers, three nodes beside three etcds (needs `etcd` 3.4).
     Commits,
     /// From `kill -9` of the leader to the first committed write, profiles lan and fast, beside etcd (needs `etcd` 3.4).
@@ -189,6 +193,7 @@ impl Group {
             Self::GuildEvents => throughput::with_copy(report, rounds),
             Self::MillionGuilds => million::measure(report, options.guilds),
             Self::Comeback => comeback::measure(report, rounds),
+            Self::Users => users::measure(report, rounds),
             Self::Commits => commits::measure(report, rounds),
             Self::LeaderKill => leader_kill::measure(report, rounds),
             Self::Resume => resume::measure(report, rounds),

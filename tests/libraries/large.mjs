@@ -1,4 +1,4 @@
-// A discord.js bot with the usual intents and caches that answers each command, for the benchmark `large-bot`.
+// A discord.js bot with the usual intents and caches that answers each command, for the benchmark `cost`.
 import { Client, Events, GatewayIntentBits } from "discord.js";
 
 const { Guilds, GuildMessages, GuildVoiceStates, MessageContent } = GatewayIntentBits;
