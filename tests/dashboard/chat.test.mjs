@@ -88,7 +88,7 @@ class Chat {
   settle() {
     const nodes = [...this.said.matchAll(/^node-\d +(http:\S+)/gm)].map(([, url]) => `${url}/api/v1/shards`);
     const isSettled = async (url) => (await (await fetch(url)).json()).some((it) => it.here && it.checkpoint >= it.sequence);
-    return this.until(async () => (await Promise.all(nodes.map(isSettled))).includes(true));
+    return this.until(async () => (await Promise.all(nodes.map((url) => isSettled(url).catch(() => false)))).includes(true));
   }
 
   /** Checks that the page fits both widths. */
@@ -145,6 +145,8 @@ for (const [library, command] of Object.entries(BOTS)) {
     await chat.sees('was killed', '.note');
     // A message waits for the failover. A command would expire after three seconds.
     assert.equal(await chat.ask('!ping'), 'Pong!');
+    // A node that has seen no command yet can't tell one of the next second from a repeated one, and drops it.
+    await chat.settle();
     await order(chat, 3);
     await chat.sees('connected again', '.note');
     assert.match((await chat.texts('.from-bot .timing')).at(-1), /^in [\d.]+ m?s$/);
