@@ -58,7 +58,7 @@ impl Agent {
             stop: stop.clone(),
             shared,
             contexts: lapses.contexts.subscribe(),
-            progress: Arc::new(Mutex::new(Progress::at(held.checkpoint(), live_counts.totals()))),
+            progress: Arc::new(Mutex::new(Progress::at_start(held, live_counts.totals()))),
             uncommitted: Arc::default(),
             status: handles.status,
             received: handles.received,

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use crate::base::model::{Checkpoint, Sequence, SessionNumber, Unpoisoned as _};
+use crate::consensus::state::Shard;
 
 use super::outcome::OutcomeTotals;
 use crate::shards::agent::report::live_guild_counts::ShardGuildTotals;
@@ -29,10 +30,12 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The progress of a shard that starts at a checkpoint.
-    pub(in crate::shards::agent) fn at(checkpoint: Checkpoint, totals: ShardGuildTotals) -> Self {
-        let Checkpoint { session, sequence: handled } = checkpoint;
-        Self { session, handled, totals, ..Self::default() }
+    /// The progress of a shard that starts here. If its last owner has not stopped in an orderly way, that one may have
+    /// delivered any event, until the deliverer says more. It may be stopped before it does.
+    pub(in crate::shards::agent) fn at_start(shard: &Shard, totals: ShardGuildTotals) -> Self {
+        let Checkpoint { session, sequence: handled } = shard.checkpoint();
+        let inherited = Sequence(if shard.health().last_check.is_some() { u64::MAX } else { 0 });
+        Self { session, handled, inherited, totals, ..Self::default() }
     }
 
     /// The highest sequence that the bot may have got from any owner.

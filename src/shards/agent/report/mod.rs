@@ -216,4 +216,20 @@ mod tests {
 
         assert_eq!(due_now(&seen), None);
     }
+
+    #[test]
+    fn an_owner_that_stops_before_its_first_event_passes_on_whether_the_last_one_has_crashed() {
+        let mut state = state();
+        let crashed = state.shards()[&SHARD].clone();
+        let orderly = stopped(SHARD, &seen(0).progress, &crashed).unwrap();
+        state.apply(LogIndex(7), Command::Report(vec![orderly]));
+
+        let may_repeat = [&crashed, &state.shards()[&SHARD]].map(|shard| {
+            let progress = Progress::at_start(shard, ShardGuildTotals::default());
+            let report = final_report(&ObservedShard { progress, ..seen(0) }, shard, NOW);
+            report.health.unwrap().last_check.is_some()
+        });
+
+        assert_eq!(may_repeat, [true, false]);
+    }
 }
