@@ -145,8 +145,6 @@ for (const [library, command] of Object.entries(BOTS)) {
     await chat.sees('was killed', '.note');
     // A message waits for the failover. A command would expire after three seconds.
     assert.equal(await chat.ask('!ping'), 'Pong!');
-    // A node that has seen no command yet can't tell one of the next second from a repeated one, and drops it.
-    await chat.settle();
     await order(chat, 3);
     await chat.sees('connected again', '.note');
     assert.match((await chat.texts('.from-bot .timing')).at(-1), /^in [\d.]+ m?s$/);

@@ -50,6 +50,11 @@ impl DiscordClock {
         if self.reading().is_some_and(|it| it.is_exact) { Duration::ZERO } else { DATE_STEP }
     }
 
+    /// Whether the thing with this id was certainly made within the last `time`.
+    pub(crate) fn is_younger_than(&self, id: u64, time: Duration, now: Instant) -> bool {
+        self.age(id, now) + self.error() < time
+    }
+
     /// Discord's time. Until Discord has shown it, this is the machine's.
     pub(crate) fn now(&self) -> UnixMillis {
         self.reading().map_or_else(UnixMillis::now, |it| it.time_at(Instant::now()))

@@ -82,6 +82,7 @@ impl Agent {
             uncommitted: Arc::clone(&running.uncommitted),
             guilds,
             role,
+            interactions: self.options.gateway.interactions.clone(),
         };
         running.follow_resharding(state, shard);
         self.options.registry.put(shard, registered(&running, handles.control));

@@ -159,7 +159,7 @@ impl WaitingCommands {
 
     fn read(&self, raw: &str, now: Instant) -> Option<Interaction> {
         let (clock, own) = (&self.held.0.clock, now.saturating_duration_since(self.since));
-        Interaction::read(raw).filter(|it| clock.age(it.id, now) + clock.error() < own)
+        Interaction::read(raw).filter(|it| clock.is_younger_than(it.id, own, now))
     }
 
     fn has_user(&self, user: u64) -> bool {

@@ -65,6 +65,12 @@ impl Interactions {
         self.clock().age(id, now)
     }
 
+    /// Whether Discord has certainly made the interaction in this payload within the last `time`.
+    pub(crate) fn is_younger_than(&self, payload: &str, time: Duration, now: Instant) -> bool {
+        id_of(super::payload::data(payload))
+            .is_some_and(|id| self.clock().is_younger_than(id, time, now))
+    }
+
     /// The node's clock for Discord's time.
     pub(crate) fn clock(&self) -> &DiscordClock {
         &self.0.clock

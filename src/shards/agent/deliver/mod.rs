@@ -56,7 +56,9 @@ use crate::base::log::debug;
 use crate::base::model::{Checkpoint, Format, Sequence, Session, SessionNumber};
 use crate::consensus::state::resharding::CallChanges;
 use crate::consensus::state::{State, claims::BacklogNote};
-use crate::discord::gateway::{Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem};
+use crate::discord::gateway::{
+    Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem, Interactions,
+};
 use crate::discord::guilds::GuildCopy;
 use crate::shards::backlog::BacklogFeed;
 use crate::shards::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
@@ -145,6 +147,9 @@ pub(crate) struct Deliverer {
     points: PointRequests,
     backlog: BacklogLink,
     role: ShardRole,
+    interactions: Interactions,
+    /// No earlier owner has delivered an event that was made after this time.
+    began: Instant,
 }
 
 /// Delivery has ended because the node lost the shard.
@@ -175,6 +180,8 @@ pub(crate) struct DeliveryStart {
     pub(crate) backlog: Option<BacklogFeed>,
     /// The shard's part in a resharding.
     pub(crate) role: ShardRole,
+    /// Tells the age of an interaction.
+    pub(crate) interactions: Interactions,
 }
 
 impl Deliverer {
@@ -223,6 +230,8 @@ impl Deliverer {
             points,
             backlog: BacklogLink::new(backlog),
             role,
+            interactions: start.interactions,
+            began: Instant::now(),
             shared,
             contexts,
         }
@@ -430,10 +439,21 @@ impl Deliverer {
         }
         let redelivered = self.window.is_redelivery(sequence);
         let position = EventPosition { session: self.window.session(), sequence, redelivered };
-        self.backlog.push(position, &name, &raw);
+        let redelivered = redelivered && !self.is_new_interaction(name.as_str(), &raw, sequence);
+        self.backlog.push(EventPosition { redelivered, ..position }, &name, &raw);
         let work = HandlerWork::Event { name, raw };
         let pending = PendingEvent { work, position, generation: self.tracker.generation() };
         self.start_in_turn(pending);
+    }
+
+    /// Whether this is an interaction that no earlier owner can have delivered. An entry node drops a marked one unless it
+    /// can tell that itself, and it knows Discord's time less exactly than the node at which interactions arrive.
+    ///
+    /// The end of the replay alone does not prove it, because a replay may contain an earlier RESUMED.
+    fn is_new_interaction(&self, name: &str, payload: &str, sequence: Sequence) -> bool {
+        name == "INTERACTION_CREATE"
+            && self.window.follows_replay(sequence)
+            && self.interactions.is_younger_than(payload, self.began.elapsed(), Instant::now())
     }
 
     fn publish_progress(&mut self) {

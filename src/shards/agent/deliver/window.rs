@@ -246,6 +246,11 @@ impl DeliveryWindow {
             && !is_planted(PlantedFault::UnmarkedRedelivery)
     }
 
+    /// Whether this event has come after the first replay.
+    pub(super) fn follows_replay(&self, sequence: Sequence) -> bool {
+        self.replayed.is_some_and(|last| sequence > last)
+    }
+
     /// The highest sequence that an earlier owner may have passed to the bot.
     pub(super) fn inherited(&self) -> Sequence {
         let most = if self.open_replay.is_some() { Sequence(u64::MAX) } else { self.inherited };

@@ -26,6 +26,7 @@ async fn committed_by_the_end(state: State, how: Ends) -> Vec<String> {
     let start = DeliveryStart {
         backlog: None,
         role: Default::default(),
+        interactions: Interactions::default(),
         bot: Arc::new(ClosureBot::default()),
         contexts: watch::channel(shared(states, &fence, &stop)).1,
         log: Arc::clone(&log) as Arc<dyn SessionLog>,

@@ -42,6 +42,7 @@ impl LeasedShard {
         let start = DeliveryStart {
             backlog,
             role: Default::default(),
+            interactions: Interactions::default(),
             bot: Arc::new(bot),
             contexts: contexts.subscribe(),
             log: Arc::new(FakeLog::default()),

@@ -3,6 +3,7 @@
 mod begun;
 mod cost;
 mod fake_log;
+mod interactions;
 mod known;
 mod lapses;
 mod leaving;
@@ -181,6 +182,7 @@ impl Rig {
         let start = DeliveryStart {
             backlog: None,
             role: Default::default(),
+            interactions: Interactions::default(),
             bot: wrap(bot),
             contexts: watch::channel(shared).1,
             log: Arc::clone(&log) as Arc<dyn SessionLog>,
