@@ -245,6 +245,7 @@ impl Supervisor {
         Some(LostConnection {
             cause: self.count_refusal(end.cause, lived.ready_for.is_some()),
             attempt: *attempt,
+            was_greeted: self.core.turn.was_greeted(),
             ready_for: lived.ready_for,
             identified: lived.identified,
         })

@@ -45,6 +45,11 @@ impl OwnTurn {
         self.attempts = self.attempts.saturating_add(1);
     }
 
+    /// Whether the last attempt got a HELLO.
+    pub(super) const fn was_greeted(&self) -> bool {
+        self.attempts == 0
+    }
+
     /// Notes a HELLO. If it ends a series of failures, the waiting shards are called.
     pub(super) fn greeted(&mut self) {
         self.follows_outage = std::mem::take(&mut self.attempts) > 1;

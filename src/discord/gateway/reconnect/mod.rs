@@ -25,7 +25,7 @@ use super::port::{FatalClose, LostReason};
 /// - After one that became ready but did not last, it is `fast` too for the first few in a row, because Discord may ask
 ///   for several reconnects. Then it grows, up to a sixth of `cap`.
 /// - After one that did not become ready, it grows from `base` up to `cap`. Only the first wait is `fast`, and only if
-///   the connection was opened.
+///   the connection was opened. If it got a HELLO, only other such connections count, and not the outage before it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Backoff {
     /// The wait after a healthy connection: a random time between the two. It is random because Discord sends op 7 to
@@ -102,6 +102,8 @@ pub(super) enum Cause {
 pub(super) struct LostConnection {
     pub(super) cause: Cause,
     pub(super) attempt: ConnectionAttempt,
+    /// Whether HELLO came.
+    pub(super) was_greeted: bool,
     /// How long events flowed, from READY or RESUMED on. `None` if neither came.
     pub(super) ready_for: Option<Duration>,
     /// When IDENTIFY was sent, if it was.
@@ -133,6 +135,8 @@ pub(super) struct ReconnectPolicy {
     backoff: Backoff,
     /// Consecutive connections that did not become ready.
     failures: u32,
+    /// Those of them that got a HELLO.
+    greeted_failures: u32,
     /// Connections that became ready but did not last, since the last healthy one.
     short: u32,
     /// When the latest attempts started, except for those that the node asked for.
@@ -169,6 +173,7 @@ impl ReconnectPolicy {
         Self {
             backoff,
             failures: 0,
+            greeted_failures: 0,
             short: 0,
             attempts: VecDeque::new(),
             delayed_from: None,
@@ -277,7 +282,7 @@ impl ReconnectPolicy {
             self.short = 0;
         }
         let (failures, cap) = if ended.ready_for.is_some() {
-            self.failures = 0;
+            (self.failures, self.greeted_failures) = (0, 0);
             if ended.cause == Cause::Own {
                 return between((base / 2, base), random);
             }
@@ -285,7 +290,9 @@ impl ReconnectPolicy {
             (self.short.saturating_sub(SHORT_FORGIVEN), cap / SHORT_CAP_DIVISOR)
         } else {
             self.failures = self.failures.saturating_add(1);
-            (self.failures - 1, cap)
+            self.greeted_failures = self.greeted_failures.saturating_add(ended.was_greeted.into());
+            // Turns do not shorten the wait after a HELLO, so it must not have grown during an outage.
+            (if ended.was_greeted { self.greeted_failures } else { self.failures } - 1, cap)
         };
         let wait = if failures == 0 && ended.cause != Cause::NotConnected {
             between(fast, random)

@@ -9,7 +9,7 @@ const MAIN: ConnectionAttempt = ConnectionAttempt::Resume(ResumeUrl::Main);
 
 fn ended(cause: Cause, attempt: ConnectionAttempt, ready_for: Option<u64>) -> LostConnection {
     let ready_for = ready_for.map(Duration::from_secs);
-    LostConnection { cause, attempt, ready_for, identified: None }
+    LostConnection { cause, attempt, was_greeted: ready_for.is_some(), ready_for, identified: None }
 }
 
 /// The attempt that follows the first connection if it ended for this reason, and whether the session is lost.
@@ -97,6 +97,38 @@ fn failed_connects_alone_never_lead_to_an_identify() {
             attempt = next;
         }
     }
+}
+
+/// The wait after each of these connections, none of which becomes ready.
+fn waits(ends: &[(Cause, bool)]) -> Vec<Duration> {
+    let (mut policy, mut now) = (ReconnectPolicy::new(Backoff::default()), Instant::now());
+    let wait = |&(cause, was_greeted): &(Cause, bool)| {
+        let end = LostConnection { was_greeted, ..ended(cause, RESUME, None) };
+        let ReconnectStep::Try { at, .. } = policy.after(&end, true, now, 1.0).step else {
+            panic!("{end:?}")
+        };
+        at - std::mem::replace(&mut now, at)
+    };
+    ends.iter().map(wait).collect()
+}
+
+#[test]
+fn an_outage_does_not_lengthen_the_wait_after_a_connection_that_got_a_hello() {
+    for cause in [Cause::Closed(None), Cause::InvalidSession { resumable: false }] {
+        let mut ends = vec![(Cause::NotConnected, false); 10];
+        ends.push((cause, true));
+
+        let after_outage = waits(&ends);
+
+        assert_eq!(after_outage[9..], [Backoff::default().cap, waits(&[(cause, true)])[0]]);
+    }
+}
+
+#[test]
+fn the_wait_grows_if_one_url_is_down_and_the_other_closes_after_its_hello() {
+    let ends = [(Cause::NotConnected, false), (Cause::Closed(None), true)].repeat(10);
+
+    assert_eq!(waits(&ends)[18..], [Backoff::default().cap; 2]);
 }
 
 /// 448 shards lose Discord at once, and can reach it again an hour later.
@@ -268,7 +300,8 @@ proptest! {
             has_session |= ready_for.is_some();
             now += ready_for.unwrap_or_default();
             let identified = (attempt == ConnectionAttempt::Identify).then_some(now);
-            let end = LostConnection { cause, attempt, ready_for, identified };
+            let was_greeted = cause != Cause::NotConnected;
+ let end = LostConnection { cause, attempt, was_greeted, ready_for, identified };
             let next = policy.after(&end, has_session, now, random);
             let (at, tried) = match next.step {
                 ReconnectStep::Try { at, attempt } => (at, attempt),
