@@ -11,7 +11,7 @@ const AS_DIRECT_BUT_FOR: usize = 2;
 pub(super) const SLOW_FAILOVER_SECONDS: u64 = 6;
 
 /// That failover, a refused RESUME, and the identify, for which a new leader waits 6 s.
-const SLOW_NEW_SESSION_SECONDS: u64 = 16;
+pub(super) const SLOW_NEW_SESSION_SECONDS: u64 = 16;
 
 /// One kind of loss in one run.
 #[derive(Clone, Copy, Debug)]

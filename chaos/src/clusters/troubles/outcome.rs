@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Trouble,
     cause::Observed,
-    limits::{Loss, SLOW_FAILOVER_SECONDS, losses},
+    limits::{Loss, SLOW_FAILOVER_SECONDS, SLOW_NEW_SESSION_SECONDS, losses},
     tally::Tally,
 };
 
@@ -47,6 +47,10 @@ impl Outcome {
         let (bot, took) = (&self.bot, self.observed.took);
         let (name, value, limit_ms) = match self.trouble {
             T::SlowSyncsForm => ("formed in", took, None),
+            // The shard has lost its session. `losses` decides whether it may.
+            T::SlowSyncsKill if bot.identifies > 0 => {
+                ("silent for", bot.silence, Some(SLOW_NEW_SESSION_SECONDS * 1_000))
+            }
             T::SlowSyncsKill | T::FollowerLink | T::LeaderLink => (
                 "longest wait",
                 bot.delays[2].max(bot.silence),
@@ -153,18 +157,21 @@ mod tests {
 
     use super::*;
 
-    /// The verdict on 420 commands.
-    fn verdict(
+    fn verdict(trouble: Trouble, rate: u64, losses: [usize; 3]) -> String {
+        outcome(trouble, rate, losses).verdict()
+    }
+
+    /// The outcome of 420 commands.
+    fn outcome(
         trouble: Trouble,
         rate: u64,
         [lost_messages, late, identifies]: [usize; 3],
-    ) -> String {
+    ) -> Outcome {
         let direct = Tally { commands: 420, reached: 420, answered: 420, ..Tally::default() };
         let bot = Tally { answered: 420 - late, lost_messages, identifies, ..direct };
         let (observed, warnings, named_after, exits) = Default::default();
         let lasts = trouble.lasts(None);
         Outcome { trouble, rate, warnings, lasts, bot, direct, observed, named_after, exits }
-            .verdict()
     }
 
     #[test]
@@ -192,5 +199,17 @@ mod tests {
             verdict(avoidable, 2_000, [9_357, 56, 1]),
             "MISSED: lost messages 9357 (at most 0), identifies 1 (at most 0)"
         );
+    }
+
+    #[test]
+    fn a_slow_failover_may_take_the_time_of_a_new_session_only_if_it_outlasts_the_replay() {
+        let is_missed = |rate, identifies, seconds| {
+            let mut outcome = outcome(Trouble::SlowSyncsKill, rate, [0, 0, identifies]);
+            outcome.bot.silence = Duration::from_secs(seconds);
+            !outcome.misses().is_empty()
+        };
+
+        assert!(!is_missed(2_000, 1, 15));
+        assert!(is_missed(2_000, 1, 17) && is_missed(2_000, 0, 7) && is_missed(50, 1, 15));
     }
 }
