@@ -1,6 +1,7 @@
 //! Upgrades a cluster from an earlier version of apolo, node by node, on its own data and under load.
 //!
-//! One node goes back to the earlier version once before the new format is written, and once after that.
+//! The cluster begins in the newest data format of the earlier version, as those of its users do. One node goes back
+//! to that version once before the new format is written, and once after that.
 
 use std::{fmt, path::PathBuf, time::Duration};
 
@@ -33,8 +34,9 @@ pub struct UpgradeReport {
     pub account: Account,
     /// The times from the close of a shard's connection until the shard resumed.
     pub gaps: Spans,
-    /// The time from when the last node was replaced until the data format was raised.
-    pub raised_after: Duration,
+    /// The earlier data format, and the time from when the last node was replaced until it was raised. `None` if both
+    /// versions have the same one.
+    pub raised: Option<(Format, Duration)>,
     /// What the earlier version did with data in the new format, if this was tested.
     pub return_after: Option<LateReturn>,
     nodes: usize,
@@ -62,7 +64,7 @@ impl UpgradeReport {
         };
         self.account.holds()
             && self.account.audit.twice == 0
-            && self.raised_after >= SOAKED
+            && self.raised.is_none_or(|(_, after)| after >= SOAKED)
             && self.return_after.as_ref().is_none_or(is_right)
     }
 }
@@ -78,27 +80,27 @@ pub async fn upgrade(
 ) -> Result<UpgradeReport, ClusterError> {
     let mut cluster = Cluster::prepare(options).await?;
     for nth in 0..options.nodes {
-        run_earlier(&mut cluster, nth, &earlier, Format::MIN)?;
+        run_earlier(&mut cluster, nth, &earlier)?;
     }
     cluster.up(options.nodes).await?;
+    let old = match earlier {
+        Earlier::Program(_) => read_by(&cluster, 0).await.ok_or_else(|| {
+            cluster.late("the earlier apolo says which format it reads", LOAD, "none".into())
+        })?,
+        Earlier::Bounded => Format::MIN,
+    };
+    wait_for_format(&cluster, old).await?;
     let mut began = Instant::now();
     for nth in 0..options.nodes {
         began = Instant::now();
-        replace(&mut cluster, nth, None).await?;
+        replace(&mut cluster, nth, old, None).await?;
         if nth == 0 {
-            replace(&mut cluster, nth, Some(&earlier)).await?;
-            replace(&mut cluster, nth, None).await?;
+            replace(&mut cluster, nth, old, Some(&earlier)).await?;
+            replace(&mut cluster, nth, old, None).await?;
         }
     }
-    let raised = async {
-        while format(&cluster, 0).await != Some(Format::MAX) {
-            sleep(LOAD).await;
-        }
-    };
-    if timeout(WELL_WITHIN, raised).await.is_err() {
-        return Err(cluster.late("the new format", WELL_WITHIN, "the old one".into()));
-    }
-    let raised_after = began.elapsed();
+    wait_for_format(&cluster, Format::MAX).await?;
+    let raised = (old < Format::MAX).then(|| (old, began.elapsed()));
     let return_after = match earlier {
         Earlier::Program(_) => Some(go_back(&mut cluster, &earlier).await?),
         Earlier::Bounded => None,
@@ -106,20 +108,25 @@ pub async fn upgrade(
     sleep(LOAD).await;
     let gaps = gaps(&cluster.simulator.truth());
     let account = cluster.account().await;
-    Ok(UpgradeReport { account, gaps, raised_after, return_after, nodes: options.nodes })
+    Ok(UpgradeReport { account, gaps, raised, return_after, nodes: options.nodes })
 }
 
-fn run_earlier(
-    cluster: &mut Cluster,
-    nth: usize,
-    earlier: &Earlier,
-    format_max: Format,
-) -> std::io::Result<()> {
-    let newest = cluster.nodes.program.clone();
-    if let Earlier::Program(program) = earlier {
-        cluster.nodes.program.clone_from(program);
-    }
-    let started = cluster.run_reading(nth, format_max);
+async fn wait_for_format(cluster: &Cluster, wanted: Format) -> Result<(), ClusterError> {
+    let raised = async {
+        while format(cluster, 0).await != Some(wanted) {
+            sleep(LOAD).await;
+        }
+    };
+    let late = |_| cluster.late(&format!("format {wanted}"), WELL_WITHIN, "another one".into());
+    timeout(WELL_WITHIN, raised).await.map_err(late)
+}
+
+fn run_earlier(cluster: &mut Cluster, nth: usize, earlier: &Earlier) -> std::io::Result<()> {
+    let Earlier::Program(program) = earlier else {
+        return cluster.run_reading(nth, Some(Format::MIN));
+    };
+    let newest = std::mem::replace(&mut cluster.nodes.program, program.clone());
+    let started = cluster.run(nth);
     cluster.nodes.program = newest;
     started
 }
@@ -128,18 +135,19 @@ fn run_earlier(
 async fn replace(
     cluster: &mut Cluster,
     nth: usize,
+    old: Format,
     back: Option<&Earlier>,
 ) -> Result<(), ClusterError> {
     sleep(LOAD).await;
     for other in cluster.nodes.running().collect::<Vec<_>>() {
         // An earlier version may not know about data formats.
-        if format(cluster, other).await.is_some_and(|format| format != Format::MIN) {
+        if format(cluster, other).await.is_some_and(|format| format != old) {
             return Err(cluster.late("an old format while one node is old", LOAD, "a new".into()));
         }
     }
     cluster.stop(nth).await?;
     if let Some(earlier) = back {
-        run_earlier(cluster, nth, earlier, Format::MIN)?;
+        run_earlier(cluster, nth, earlier)?;
     } else {
         cluster.run(nth)?;
     }
@@ -151,12 +159,11 @@ async fn replace(
 /// reads the data and runs its shards, or ends with an error.
 async fn go_back(cluster: &mut Cluster, earlier: &Earlier) -> Result<LateReturn, ClusterError> {
     cluster.stop(0).await?;
-    // So that it says what it reads.
-    run_earlier(cluster, 0, earlier, Format::MAX)?;
+    run_earlier(cluster, 0, earlier)?;
     let ended = timeout(WELL_WITHIN, async {
         loop {
             let status = cluster.nodes.take_exit(0);
-            if status.is_some() || reads_newest(cluster, 0).await {
+            if status.is_some() || read_by(cluster, 0).await == Some(Format::MAX) {
                 return status;
             }
             sleep(LOAD).await;
@@ -190,12 +197,11 @@ async fn go_back(cluster: &mut Cluster, earlier: &Earlier) -> Result<LateReturn,
     Ok(outcome)
 }
 
-/// Whether a node has told another one that it reads the newest format.
-async fn reads_newest(cluster: &Cluster, nth: usize) -> bool {
-    let Some(other) = cluster.nodes.running().find(|other| *other != nth) else { return false };
-    let Some(view) = cluster.nodes.view(other).await else { return false };
-    let row = view.nodes.into_iter().find(|row| row.name == harness::nodes::name(nth));
-    row.and_then(|row| row.said).is_some_and(|said| said.format_max == Some(Format::MAX))
+/// The newest format that a node reads, as it has told another one.
+async fn read_by(cluster: &Cluster, nth: usize) -> Option<Format> {
+    let other = cluster.nodes.running().find(|other| *other != nth)?;
+    let rows = cluster.nodes.view(other).await?.nodes;
+    rows.into_iter().find(|row| row.name == harness::nodes::name(nth))?.said?.format_max
 }
 
 async fn format(cluster: &Cluster, nth: usize) -> Option<Format> {
@@ -205,11 +211,13 @@ async fn format(cluster: &Cluster, nth: usize) -> Option<Format> {
 impl fmt::Display for UpgradeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "nodes              {}, {} shards", self.nodes, self.account.shards)?;
-        writeln!(
-            f,
-            "new format         {:.1} s after the last one's turn",
-            self.raised_after.as_secs_f64()
-        )?;
+        if let Some((old, after)) = self.raised {
+            let (new, seconds) = (Format::MAX, after.as_secs_f64());
+            writeln!(
+                f,
+                "new format         from {old} to {new}, {seconds:.1} s after the last one's turn"
+            )?;
+        }
         match &self.return_after {
             Some(LateReturn::WentOn) => writeln!(f, "going back         it reads the new format")?,
             Some(LateReturn::Ended(said)) => writeln!(f, "going back         {said}")?,

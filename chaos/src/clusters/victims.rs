@@ -10,11 +10,11 @@ use crate::kills::{Life, Record, Records};
 impl Cluster {
     /// Starts a node that is not running.
     pub(crate) fn run(&mut self, nth: usize) -> io::Result<()> {
-        self.run_reading(nth, Format::MAX)
+        self.run_reading(nth, None)
     }
 
-    /// Starts a node that says that it reads no newer data format than this.
-    pub(super) fn run_reading(&mut self, nth: usize, format_max: Format) -> io::Result<()> {
+    /// Starts a node that says that it reads no newer data format than this, or than its program does.
+    pub(super) fn run_reading(&mut self, nth: usize, format_max: Option<Format>) -> io::Result<()> {
         let records = self.nodes.file(nth, &format!("{}.records", self.lives[nth].len()));
         let mut command = self.nodes.command(nth);
         command.args(["victim", "--records"]).arg(&records).arg("--storm").arg(self.storm_of(nth));
@@ -25,7 +25,7 @@ impl Cluster {
             // With this intent, the nodes also count members who join and leave.
             .env("DISCORD_INTENTS", "UNPRIVILEGED,GUILD_MEMBERS")
             .env("APOLO_VOTERS", self.nodes.count().min(5).to_string())
-            .env("APOLO_FORMAT_MAX", format_max.to_string());
+            .envs(format_max.map(|it| ("APOLO_FORMAT_MAX", it.to_string())));
         self.nodes.spawn(nth, command)?;
         self.lives[nth].push(records);
         Ok(())
