@@ -40,6 +40,22 @@ async fn a_log_that_has_no_reader_any_more_shows_in_the_status() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_line_of_the_bot_that_cannot_be_written_is_counted() {
+    let (bot, (_, unread), ports) =
+        (BotFolder::new().await, std::io::pipe().unwrap(), free_ports());
+    bot.write("bot.sh", "seq 3; exec cat");
+    let http = ports[0].1.parse().unwrap();
+
+    let _line = ShellLine::start(bot.command("$APOLO run -- sh bot.sh").envs(ports).stdout(unread));
+
+    until("three dropped lines", async || {
+        let metrics = harness::http::get(http, "/metrics").await.unwrap_or_default().1;
+        metrics.lines().any(|line| line == "apolo_log_lines_dropped_total 3")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_blocked_log_starts_serves_and_stops() {
     let (bot, (_unread, mut log)) = (BotFolder::new().await, UnixStream::pair().unwrap());
     log.set_nonblocking(true).unwrap();
