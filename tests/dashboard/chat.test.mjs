@@ -195,6 +195,8 @@ for (const nodes of [1, 3]) {
   chatTest(`note: a command waits for the killed bot of ${nodes} nodes`, [`--nodes=${nodes}`, '--shards=1', '--', ...slow], async (chat) => {
     await chat.page.locator('#kill-bot').click();
     await chat.sees('the bot was killed', '.note');
+    // The note comes with the signal. A command that is written to a process before it has ended is never held.
+    await chat.until(() => chat.said.includes('the bot has crashed'));
 
     await chat.type('/ord', '2');
 
