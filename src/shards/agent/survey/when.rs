@@ -16,8 +16,9 @@ pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(5);
 /// its session then has to wait for only a few of them.
 const AT_ONCE_MAX: usize = 4;
 
-/// The wait after a failed survey, which has cost an identify. It doubles with each further failure.
-const RETRY_MIN: Duration = Duration::from_secs(10 * 60);
+/// The wait after a failed survey, which has cost an identify. It is short, because the bot lacks the guilds meanwhile,
+/// and doubles with each further failure.
+const RETRY_MIN: Duration = Duration::from_secs(30);
 
 /// The longest wait. It limits a shard to four identifies a day.
 const RETRY_MAX: Duration = Duration::from_secs(6 * 60 * 60);
