@@ -68,6 +68,14 @@ impl GuildReader {
         self.guild(READY, Sequence(u64::MAX)).await
     }
 
+    /// Like [`Self::ready`], but empty if READY is among what the copy [lacks](Self::is_lacking). `None` if it is closed.
+    pub(crate) async fn ready_or_empty(&self) -> Option<String> {
+        let (id, before, has_presences) = (READY, Sequence(u64::MAX), false);
+        let ready =
+            self.ask(|answer| CopyWork::Guild { id, before, has_presences, answer }).await?;
+        ready.or_else(|| self.is_lacking().then(String::new))
+    }
+
     /// The guilds in the copy that the bot is in now, in ascending order.
     pub async fn ids(&self) -> Vec<GuildId> {
         self.ids_before(Sequence(u64::MAX)).await

@@ -69,7 +69,7 @@ pub(crate) enum ToEntry {
 /// The guilds that a shard has for a bot shard.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Listing {
-    /// The data of Discord's READY, without the guilds.
+    /// The data of Discord's READY, without the guilds. It is empty until a shard without any guild copy is surveyed.
     pub(crate) ready: String,
     pub(crate) guilds: Vec<ListedGuild>,
     /// The process needs no event up to this one.

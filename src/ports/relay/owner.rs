@@ -115,7 +115,7 @@ impl Owner {
             listed = reader.revision();
             let held = reader.ids_before(opening.taken.sequence.next()).await;
             // A guild copy that has been closed meanwhile has no guilds, which must not look like a list.
-            reader.ready().await?;
+            reader.ready_or_empty().await?;
             is_whole = listed.is_some() && listed == reader.revision();
             let guilds = opening.list(held, self.unavailable(shard, is_whole).into_iter());
             replies.send(ToEntry::Listed(Listing {
@@ -165,7 +165,7 @@ impl Owner {
         let (epoch, late) = (self.registry.epoch(shard)?, Instant::now() + WHOLE_WITHIN);
         while self.registry.epoch(shard) == Some(epoch) {
             if reader.is_whole() || Instant::now() >= late {
-                return reader.ready().await;
+                return reader.ready_or_empty().await;
             }
             sleep(WHOLE_EVERY).await;
         }
@@ -219,7 +219,7 @@ async fn read_guilds(
     let read = |(guild, before)| reader.guild_for_bot(guild, before, with_members);
     let guilds = join_all(guilds.into_iter().map(read)).await;
     // A guild copy that has been closed meanwhile has no guilds, which must not look like an outage.
-    reader.ready().await?;
+    reader.ready_or_empty().await?;
     replies.send(ToEntry::Guilds(guilds));
     Some(())
 }

@@ -76,6 +76,17 @@ async fn a_guild_is_there_as_soon_as_it_was_taken_and_is_written_by_itself() {
 }
 
 #[tokio::test]
+async fn a_shard_without_any_copy_has_an_empty_ready_until_its_copy_is_closed() {
+    let (data_dir, resumed) = (data_dir(), session("a"));
+    let copy = Guilds::open(data_dir.path()).shard(SHARD, Some(&resumed), Sequence(10));
+    let reader = copy.reader();
+
+    assert_eq!(reader.ready_or_empty().await.as_deref(), Some(""));
+    drop(copy);
+    assert_eq!(reader.ready_or_empty().await, None);
+}
+
+#[tokio::test]
 async fn the_guilds_outlive_the_node_and_only_its_user_may_read_them() {
     let data_dir = data_dir();
     let mut copy = Guilds::open(data_dir.path()).shard(SHARD, None, Sequence(0));

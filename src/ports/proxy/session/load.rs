@@ -103,7 +103,7 @@ impl Loads {
 impl BotSession<'_, '_> {
     /// Takes the id of the bot's user from the first listing.
     pub(super) fn learn_bot(&mut self, listing: &Listing) {
-        if !self.knowledge.knows_bot() {
+        if !self.knowledge.knows_bot() && !listing.ready.is_empty() {
             self.knowledge.set_bot(self.ready(listing).bot().unwrap_or_default());
         }
     }
@@ -134,7 +134,8 @@ impl BotSession<'_, '_> {
     /// Sends READY once all owners have listed their guilds. If some are late, the cluster's counts name theirs.
     fn send_ready(&mut self, is_late: bool) -> Result<(), Interruption> {
         let listings: Vec<_> = self.subscriptions.listings().collect();
-        let Some(first) = listings.iter().find_map(|(_, listing)| *listing) else { return Ok(()) };
+        let mut listed = listings.iter().filter_map(|(_, listing)| *listing);
+        let Some(first) = listed.find(|it| !it.ready.is_empty()) else { return Ok(()) };
         if !is_late && listings.iter().any(|(_, listing)| listing.is_none()) {
             return Ok(());
         }
