@@ -80,6 +80,8 @@ async fn a_shard_without_any_copy_has_an_empty_ready_until_its_copy_is_closed() 
     let (data_dir, resumed) = (data_dir(), session("a"));
     let copy = Guilds::open(data_dir.path()).shard(SHARD, Some(&resumed), Sequence(10));
     let reader = copy.reader();
+    // The copy shows that it lacks guilds after its first piece of work.
+    assert!(reader.ids().await.is_empty());
 
     assert_eq!(reader.ready_or_empty().await.as_deref(), Some(""));
     drop(copy);
