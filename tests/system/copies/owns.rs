@@ -8,11 +8,14 @@ use super::*;
 
 const PORT: u16 = 8080;
 
-/// Counts the messages in a file, and serves its process id. It only logs that its port is in use.
+/// Counts the messages in a file, and serves its process id. It only logs that its port is in use. The process with the
+/// port answers slowly, so that it is always in the middle of a handler.
 const JS_WEBSITE: &str = r#"
 const { writeFileSync: save } = await import("node:fs");
 client.on("messageCreate", () => save("levels.json", String(Date.now())));
 const website = (await import("node:http")).createServer((_, answer) => answer.end(String(process.pid)));
+const post = client.rest.post.bind(client.rest);
+website.on("listening", () => (client.rest.post = (...request) => sleep(800).then(() => post(...request))));
 website.on("error", (error) => console.log(`website: ${error.code}`)).listen(8080);
 "#;
 

@@ -2,7 +2,6 @@
 
 use std::{future::pending, io, time::Duration};
 
-use futures_util::future::join_all;
 use rustix::process::Signal;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -133,8 +132,7 @@ impl Supervision {
             "the new process needs a port that the old one holds, so the deploy is repeated as stop-first"
         );
         self.supervisor.findings.send_modify(|it| it.taken_port = Some(port));
-        let both = self.running.iter_mut().chain(&mut self.other);
-        join_all(both.map(|it| it.stop(Signal::TERM))).await;
+        self.stop_all(Signal::TERM).await;
         (self.running, self.other) = (None, None);
         self.stop_first(later).await
     }

@@ -11,7 +11,7 @@ use super::{
     reports::ProcessReports,
     tree::ProcessTree,
 };
-use crate::app::node::ClaimBar;
+use crate::app::node::{ClaimBar, HeldEvents};
 use crate::base::log::warn;
 
 /// How long a process that another one has displaced may finish its handlers. Its timers run meanwhile, so this is short.
@@ -73,15 +73,21 @@ impl StartedProcess {
         self.end(signal).await;
     }
 
-    /// Ends a process that has failed its trial. If another one has displaced it, it first finishes the events that it
-    /// was lent, because they count as handled already.
+    /// Ends a process that has failed its trial.
     pub(super) async fn discard(&mut self) {
-        self.bar = self.claims.bar();
+        let _held = self.finish_lent_events().await;
+        self.end(Signal::TERM).await;
+    }
+
+    /// If another process has displaced this one, waits until it has finished the events that it was lent. They count as
+    /// handled already. It gets no more until the result is dropped.
+    pub(super) async fn finish_lent_events(&mut self) -> Option<HeldEvents> {
         let held = self.claims.hold_lent_events();
+        self.bar = self.claims.bar();
         if held.is_some() {
             sleep(FINISHES_FOR).await;
         }
-        self.end(Signal::TERM).await;
+        held
     }
 
     /// Ends a process that has no events to finish, or can't finish them.

@@ -177,8 +177,17 @@ impl Supervision {
         if let Some(node) = self.supervisor.node.as_ref().filter(|_| received.is_some()) {
             node.prepare_stop().await;
         }
-        let signal = received.unwrap_or(Signal::TERM);
-        join_all(self.running.iter_mut().chain(&mut self.other).map(|it| it.stop(signal))).await;
+        self.stop_all(received.unwrap_or(Signal::TERM)).await;
+    }
+
+    /// Stops the running process and, during a deploy, the other one. Either may have displaced the other.
+    pub(super) async fn stop_all(&mut self, signal: Signal) {
+        let is_deploying = self.other.is_some();
+        let stop = async |process: &mut StartedProcess| {
+            let _held = if is_deploying { process.finish_lent_events().await } else { None };
+            process.stop(signal).await;
+        };
+        join_all(self.running.iter_mut().chain(&mut self.other).map(|it| stop(it))).await;
     }
 }
 
