@@ -7,7 +7,10 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 use super::BotSession;
 use crate::base::model::SessionId;
@@ -54,7 +57,7 @@ impl BotSession<'_, '_> {
     pub(super) fn follow_ending(&mut self) {
         let (ending, session) = (&self.gateway.ending.0, &self.claim.process.session);
         self.is_ending = ending.borrow().contains_key(session);
-        if self.is_ending && self.progress.journal().unhandled().next().is_none() {
+        if self.is_ending && self.progress.has_handled_all(Instant::now()) {
             ending.send_modify(|all| all.get_mut(session).into_iter().for_each(|it| *it = true));
         }
     }

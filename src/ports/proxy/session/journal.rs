@@ -11,7 +11,7 @@ use tokio::time::Instant;
 const PING_EVERY: Duration = Duration::from_millis(100);
 
 /// How long a process must stay alive after it has read an event. Most crashes happen sooner.
-const LIVES_FOR: Duration = Duration::from_secs(1);
+pub(super) const LIVES_FOR: Duration = Duration::from_secs(1);
 
 /// An event also counts as handled once the process has read this many more. Events stay in their backlog until they are
 /// handled, so without this a shard could carry only one backlog in [`LIVES_FOR`].

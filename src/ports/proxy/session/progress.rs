@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use tokio::time::Instant;
 
-use super::journal::Journal;
+use super::journal::{Journal, LIVES_FOR};
 use crate::base::model::{Checkpoint, ShardId};
 use crate::ports::proxy::connection::frames::{dispatch, resumed};
 
@@ -22,6 +22,8 @@ pub(super) struct ReadProgress {
     read_bytes: u64,
     pings: VecDeque<UnansweredPing>,
     read_at: Instant,
+    /// When the last event was written.
+    event_at: Option<Instant>,
     /// The process has answered a ping that was sent after it had read up to this position.
     outlived: u64,
     /// Such a ping that is on its way.
@@ -64,8 +66,16 @@ impl ReadProgress {
     pub(super) fn after(sequence: u64, now: Instant) -> Self {
         // A number so high that it could overflow is not one of this gateway.
         let journal = Journal::after(sequence.min(u64::MAX / 2), now);
-        let (pings, read_at) = (VecDeque::new(), now);
-        Self { journal, written_bytes: 0, read_bytes: 0, pings, read_at, outlived: 0, probe: None }
+        Self {
+            journal,
+            written_bytes: 0,
+            read_bytes: 0,
+            pings: VecDeque::new(),
+            read_at: now,
+            event_at: None,
+            outlived: 0,
+            probe: None,
+        }
     }
 
     pub(super) const fn journal(&self) -> &Journal<WrittenEvent> {
@@ -102,6 +112,7 @@ impl ReadProgress {
     ) -> Transmit {
         let payload = dispatch(name, self.journal.next_sequence(), data);
         self.journal.sent(event);
+        self.event_at = Some(now);
         self.transmit(payload, now)
     }
 
@@ -139,6 +150,12 @@ impl ReadProgress {
     pub(super) fn has_outlived_all(&self) -> bool {
         let position = self.journal.position();
         self.journal.has_read(position) && !self.journal.has_open(self.outlived, position)
+    }
+
+    /// Whether the process has had the time to handle all events, also those that were acknowledged early.
+    pub(super) fn has_handled_all(&self, now: Instant) -> bool {
+        self.journal.unhandled().next().is_none()
+            && self.event_at.is_none_or(|at| now >= at + LIVES_FOR)
     }
 
     /// Takes the answer to a ping. Returns the events that count as handled now.
@@ -275,6 +292,20 @@ mod tests {
         progress.pong(&probe, now);
         assert!(progress.has_outlived_all());
         assert_eq!(progress.probe(now), None);
+    }
+
+    #[test]
+    fn an_event_that_is_acknowledged_early_still_gets_its_second() {
+        let now = Instant::now();
+        let mut progress = ReadProgress::after(0, now);
+        assert!(progress.has_handled_all(now));
+        drop(progress.event(written(1), "TYPING_START", "{}", now));
+        let ping = progress.ping(true, now).unwrap();
+        progress.pong(&ping, now);
+
+        assert_eq!(progress.remove_read_if(now, |_| true), [written(1)]);
+
+        assert_eq!([now, now + LIVES_FOR].map(|at| progress.has_handled_all(at)), [false, true]);
     }
 
     #[test]
