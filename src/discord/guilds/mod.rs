@@ -86,6 +86,7 @@ pub(crate) use availability::{Availability, availability, named_by_ready};
 pub use change::table::changes_guilds;
 pub use copy::GuildCopy;
 pub(crate) use file::pack::{pack, unpack};
+pub(crate) use file::record::READY;
 pub use filler::GuildFiller;
 pub(crate) use joins::RecentJoins;
 pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot, StandbyRoom};

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::base::log::warn;
 use crate::base::model::{BotShard, GuildId, Sequence, ShardId, shard_for_guild};
+use crate::discord::guilds::READY;
 
 /// How long an owner may take to answer. It reads a few guilds from its disk at most.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -29,6 +30,9 @@ const COMMAND_EVERY: Duration = Duration::from_millis(100);
 /// How often an owner is asked for members before Discord is. A link also ends when a node renews its certificate, and
 /// Discord refuses a second request for a guild within 30 s.
 const MEMBERS_TRIES: usize = 3;
+
+/// The pause before the next shard is asked for its READY. No shard may have one for hours.
+const READY_EVERY: Duration = Duration::from_millis(250);
 
 /// Which shard takes a gateway command.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +57,22 @@ impl Relay {
         match answer(&mut inbox).await? {
             ToEntry::Guilds(guilds) => Some(guilds),
             _ => None,
+        }
+    }
+
+    /// Asks one shard after the other, until the guild copy of one has Discord's READY.
+    pub(crate) async fn any_ready(self) -> String {
+        let mut nth = 0;
+        loop {
+            let state = self.state();
+            nth = (nth + 1) % state.cluster_config().map_or(1, |config| config.total.get());
+            let key = state.resharding().live.key(ShardId(nth));
+            drop(state);
+            let read = self.guilds(key, vec![(READY, Sequence(u64::MAX))], false).await;
+            if let Some(ready) = read.and_then(|mut read| read.pop().flatten()) {
+                return ready;
+            }
+            sleep(READY_EVERY).await;
         }
     }
 

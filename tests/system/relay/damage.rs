@@ -6,7 +6,10 @@ use std::{
     path::Path,
 };
 
-use apolo::{ShardId, simulator::world::EventKind};
+use apolo::{
+    ShardId,
+    simulator::{Fault, world::EventKind},
+};
 use harness::{
     discord::happen,
     nodes::{Nodes, PATIENT},
@@ -82,6 +85,26 @@ async fn owner_and_standby_repair_each_others_files_without_an_identify() {
 
     nodes.is_known_to(&process, [0, 1]).await;
     assert_eq!(nodes.identifies_spent(), spent);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_process_whose_only_shard_has_no_copy_gets_its_events_while_surveys_fail() {
+    let mut nodes = Nodes::start(1, &[PATIENT]).await;
+    has_all_guilds(&nodes, Port::Gateway).await;
+    nodes.stop(0).await;
+    fs::remove_file(nodes.guild_file(0, ShardId(0))).expect("it exists");
+    nodes.discord.inject(Fault::NoReady).expect("it is valid");
+    nodes.run(0);
+    until("the shards", async || nodes.are_connected() && nodes.has_shards(0).await).await;
+    let guilds = nodes.discord.guild_ids(ShardId(0), nodes.shards);
+    let message = happen(&nodes.discord, guilds[0], EventKind::MessageCreate);
+
+    let process = start(&nodes, Port::Gateway, [0, nodes.shards.get()]).await;
+
+    process.until("the message", |got| got.messages.contains(&message)).await;
+    assert_eq!(process.got().named, guilds.into_iter().collect());
+    assert_eq!(process.count("GUILD_CREATE"), 0, "a survey has brought the guilds");
 }
 
 async fn suspension_ends(port: Port) {

@@ -33,7 +33,7 @@ pub(in crate::discord::guilds) enum RecordKind {
 }
 
 /// The id under which the `d` of READY is stored. No guild has this id.
-pub(in crate::discord::guilds) const READY: GuildId = GuildId(0);
+pub(crate) const READY: GuildId = GuildId(0);
 
 /// The fields of a record before its body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -1,8 +1,8 @@
 //! Sends a process its READY and its guilds. Later, it sends a shard's guilds anew if the process has missed changes.
 
-use std::{collections::VecDeque, fmt, future::pending};
+use std::{collections::VecDeque, fmt, future::pending, pin::Pin};
 
-use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::future::{BoxFuture, FutureExt as _, MaybeDone, maybe_done};
 use tokio::time::Instant;
 
 use super::{BotSession, Interruption, Phase, intents::IntentFilter};
@@ -23,6 +23,8 @@ type Reading = BoxFuture<'static, Option<Vec<Option<String>>>>;
 #[derive(Default)]
 pub(super) struct Loads {
     load: Option<Load>,
+    /// The READY of any shard, for a process whose own shards have no guild copy.
+    other_ready: Option<MaybeDone<BoxFuture<'static, String>>>,
 }
 
 /// The guilds of one shard on their way from its owner.
@@ -49,8 +51,12 @@ impl Loads {
         self.load.take_if(|load| load.shard == shard);
     }
 
-    /// Waits until guilds have been read. The error names a shard whose owner has not answered. Cancel safe.
+    /// Waits until guilds or a READY have been read. The error names a shard whose owner has not answered. Cancel safe.
     pub(super) async fn read(&mut self) -> Result<(), ShardId> {
+        if let Some(ready @ MaybeDone::Future(_)) = &mut self.other_ready {
+            ready.await;
+            return Ok(());
+        }
         let Some(Load { shard, reading: reading @ Some(_), read, .. }) = &mut self.load else {
             return pending().await;
         };
@@ -59,6 +65,12 @@ impl Loads {
         *reading = None;
         read.extend(guilds.into_iter().zip(data.ok_or(*shard)?));
         Ok(())
+    }
+
+    /// The READY of any shard, once it has been read. The first call asks for it.
+    fn other_ready(&mut self, relay: &Relay) -> Option<String> {
+        let ask = || maybe_done(relay.clone().any_ready().boxed());
+        Pin::new(self.other_ready.get_or_insert_with(ask)).output_mut().cloned()
     }
 
     /// Asks for the next guilds, unless enough are waiting to be written.
@@ -101,10 +113,10 @@ impl Loads {
 }
 
 impl BotSession<'_, '_> {
-    /// Takes the id of the bot's user from the first listing.
-    pub(super) fn learn_bot(&mut self, listing: &Listing) {
-        if !self.knowledge.knows_bot() && !listing.ready.is_empty() {
-            self.knowledge.set_bot(self.ready(listing).bot().unwrap_or_default());
+    /// Takes the id of the bot's user from the first READY of Discord's.
+    pub(super) fn learn_bot(&mut self, discords: &str) {
+        if !self.knowledge.knows_bot() && !discords.is_empty() {
+            self.knowledge.set_bot(self.ready(discords).bot().unwrap_or_default());
         }
     }
 
@@ -134,11 +146,15 @@ impl BotSession<'_, '_> {
     /// Sends READY once all owners have listed their guilds. If some are late, the cluster's counts name theirs.
     fn send_ready(&mut self, is_late: bool) -> Result<(), Interruption> {
         let listings: Vec<_> = self.subscriptions.listings().collect();
-        let mut listed = listings.iter().filter_map(|(_, listing)| *listing);
-        let Some(first) = listed.find(|it| !it.ready.is_empty()) else { return Ok(()) };
-        if !is_late && listings.iter().any(|(_, listing)| listing.is_none()) {
+        let listed = || listings.iter().filter_map(|(_, listing)| *listing);
+        if listed().count() < if is_late { 1 } else { listings.len() } {
             return Ok(());
         }
+        let own = listed().find(|it| !it.ready.is_empty()).map(|it| it.ready.clone());
+        let Some(discords) = own.or_else(|| self.loads.other_ready(&self.gateway.relay)) else {
+            return Ok(());
+        };
+        self.loads.other_ready = None;
         let (state, mut guilds) = (self.gateway.relay.state(), Vec::new());
         for (shard, listing) in &listings {
             match listing {
@@ -146,13 +162,14 @@ impl BotSession<'_, '_> {
                 None => guilds.extend(self.counted_guilds(*shard, &state)),
             }
         }
-        let Some(ready) = self.ready(first).naming(guilds.iter().copied()) else {
+        let Some(ready) = self.ready(&discords).naming(guilds.iter().copied()) else {
             warn!("Discord's READY can't be read, so no bot can be served");
             return Err(Interruption::Disconnected(BotDisconnect::Refused(
                 4000,
                 "the node has no READY",
             )));
         };
+        self.learn_bot(&discords);
         guilds.into_iter().for_each(|guild| self.knowledge.add_guild(guild, false));
         self.write_own("READY", &ready);
         // discord.js handles READY later than guilds that arrive with it, and then takes those for joins.
@@ -167,11 +184,11 @@ impl BotSession<'_, '_> {
         counted.map(|size| size.guild).filter(|guild| bot_shard.has(*guild)).collect()
     }
 
-    fn ready(&self, listing: &Listing) -> Ready {
+    fn ready(&self, discords: &str) -> Ready {
         let process = &self.claim.process;
         let (index, total) = (process.bot_shard.index, process.bot_shard.total);
         Ready {
-            discords: listing.ready.clone(),
+            discords: discords.to_owned(),
             session: process.session.0.clone(),
             url: self.connection.accepted.url.clone(),
             share: ShardShare::new(index, total, total).unwrap_or_default(),

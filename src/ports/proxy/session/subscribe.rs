@@ -113,7 +113,7 @@ impl BotSession<'_, '_> {
     }
 
     fn listed(&mut self, shard: ShardId, listing: Listing) {
-        self.learn_bot(&listing);
+        self.learn_bot(&listing.ready);
         let Some(known) = self.subscriptions.listed(shard, listing) else { return };
         known.iter().for_each(|it| self.knowledge.add_guild(it.guild, it.before.is_some()));
         if self.phase == Phase::Live {
