@@ -9,9 +9,10 @@ use harness::{
     said, until,
 };
 
-/// Its first process prints the token in two writes, and crashes. The second one floods.
+/// Its first process prints the token in one write and in two, and crashes. The second one floods.
 const BOT: &str = r#"PATH=/usr/bin:/bin; cd "$APOLO_DATA_DIR"
     if [ -e crashed ]; then seq 5000; until [ -e go ]; do sleep 0.1; done; echo later; exec sleep 90; fi
+    echo "whole $DISCORD_TOKEN"
     printf 'token %s' "${DISCORD_TOKEN%.*}"; sleep 0.1; echo ".${DISCORD_TOKEN##*.}"
     touch crashed; printf 'last words' >&2; exit 3"#;
 
@@ -37,10 +38,11 @@ async fn any_node_shows_the_output_before_a_crash_and_follows_the_next_process()
     let shown = shown();
     let texts: Vec<_> = shown.lines().map(|line| line.split_once("] ").unwrap().1).collect();
     assert_eq!(
-        (&texts[..3], texts.len()),
-        (&["token <redacted>", "last words", "4001"][..], 1_003)
+        (&texts[..4], texts.len()),
+        (&["whole <redacted>", "token <redacted>", "last words", "4001"][..], 1_004)
     );
-    assert!(nodes.log(host).contains(&format!("token {TOKEN}\n")));
+    // The node's own lines may come between two writes.
+    assert!(nodes.log(host).contains(&format!("whole {TOKEN}\n")));
     let mut remote = nodes.command(other);
     remote.args(["logs", "--endpoint", &format!("http://{}", nodes.addresses[other].http)]);
     assert!(said(&remote.output().unwrap()).contains("last words"));
