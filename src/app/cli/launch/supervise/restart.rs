@@ -187,7 +187,7 @@ impl Supervision {
             let _held = if is_deploying { process.finish_lent_events().await } else { None };
             process.stop(signal).await;
         };
-        join_all(self.running.iter_mut().chain(&mut self.other).map(|it| stop(it))).await;
+        join_all(self.running.iter_mut().chain(&mut self.other).map(stop)).await;
     }
 }
 
