@@ -127,20 +127,25 @@ impl BotSession<'_, '_> {
             Phase::Ready { position } if self.progress.journal().has_read(position) => {
                 self.phase = Phase::Loading
             }
-            Phase::Loaded { position } if self.progress.journal().has_read(position) => {
-                self.phase = Phase::Live;
-                self.subscriptions.start_loaded();
-                traffic::began("identified");
-                let (bot_shard, took_ms) =
-                    (self.claim.process.bot_shard, self.began.elapsed().as_millis());
-                info!(%bot_shard, library = self.claim.process.library, took_ms, "the bot has received its guilds");
-                for command in std::mem::take(&mut self.connection.commands) {
-                    self.command(command);
-                }
-            }
-            _ => {}
+            _ => self.go_live_if_loaded(),
         }
         Ok(())
+    }
+
+    /// Ends the start, if the process has read all its guilds.
+    pub(super) fn go_live_if_loaded(&mut self) {
+        let Phase::Loaded { position } = self.phase else { return };
+        if !self.progress.journal().has_read(position) {
+            return;
+        }
+        self.phase = Phase::Live;
+        self.subscriptions.start_loaded();
+        traffic::began("identified");
+        let (bot_shard, took_ms) = (self.claim.process.bot_shard, self.began.elapsed().as_millis());
+        info!(%bot_shard, library = self.claim.process.library, took_ms, "the bot has received its guilds");
+        for command in std::mem::take(&mut self.connection.commands) {
+            self.command(command);
+        }
     }
 
     /// Sends READY once all owners have listed their guilds. If some are late, the cluster's counts name theirs.

@@ -230,6 +230,8 @@ impl BotSession<'_, '_> {
                 let message = self.connection.socket.receive().await?;
                 self.take_from_bot(message);
             }
+            // The answer may be the first sign that the process has its guilds.
+            self.go_live_if_loaded();
             Ok(())
         };
         timeout(READS_WITHIN, read).await.unwrap_or(Err(BotDisconnect::Stopping))
