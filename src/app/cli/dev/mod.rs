@@ -46,7 +46,7 @@ use bot::DevBot;
 use panel::Panel;
 use poll::PolledNodes;
 use recorder::{RecordedCounts, Recorder};
-use verdict::{DeliveryVerdict, judge, of_live_shards};
+use verdict::{DeliveryVerdict, judge, of_live_shards, without_late_starts};
 
 /// The token of consumers, unless the user sets another one.
 const TOKEN: &str = "simulated";
@@ -423,15 +423,18 @@ fn bot_token(config: &Config) -> String {
 async fn finish(run: DevRun, mut panel: Panel, mut config: Config) -> Result<(), CommandFailure> {
     let ran = run.started.elapsed();
     run.simulator.set_event_rate(0.0);
-    let settled = Instant::now() + SETTLE_WITHIN;
+    let late = Instant::now() + SETTLE_WITHIN;
     let state = run.node.state();
     let total = state.cluster_config().map_or(0, |config| config.total.get());
     let seen =
         || (of_live_shards(run.simulator.truth(), total), run.bot.counts().with_skipped(&state));
-    let is_missing = |(truth, counts)| judge(&truth, &counts).missing > 0;
-    while Instant::now() < settled && is_missing(seen()) {
+    let settled = loop {
+        let (truth, counts) = seen();
+        if judge(&truth, &counts).missing == 0 || Instant::now() >= late {
+            break truth;
+        }
         sleep(SETTLE_EVERY).await;
-    }
+    };
     config.endpoint =
         format!("http://{}", reached(run.node.own_bot_link().http_addr())).parse().ok();
     let view = ApiClient::new(&config)?.view().await.ok();
@@ -441,6 +444,7 @@ async fn finish(run: DevRun, mut panel: Panel, mut config: Config) -> Result<(),
     run.node.shutdown().await;
     let drained = draining.elapsed();
     let (truth, counts) = seen();
+    let truth = without_late_starts(truth, &settled, &counts);
     let verdict = judge(&truth, &counts);
     run.simulator.stop().await;
     summarise(&truth, &counts, &verdict, ran, drained)?;

@@ -1,8 +1,10 @@
 //! Checks whether events were lost, by comparing what the simulator sent with what the bot got.
 
+use std::collections::BTreeSet;
+
 use super::recorder::{RecordedCounts, Sequences};
 use crate::base::model::ShardId;
-use crate::simulator::{SessionEnd, Truth};
+use crate::simulator::{SessionEnd, SessionTruth, Truth};
 
 /// The result of a run.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -27,17 +29,32 @@ impl DeliveryVerdict {
 /// Compares the events. If the bot never got a session's READY, all events of the session count as lost. The exception
 /// is a session that only fetched the guilds while another one continued.
 pub(super) fn judge(truth: &Truth, counts: &RecordedCounts) -> DeliveryVerdict {
-    let nothing = Sequences::default();
     let mut verdict =
         DeliveryVerdict { token_reset: truth.token_reset, ..DeliveryVerdict::default() };
     for session in truth.own_sessions() {
-        let number = counts.sessions.get(&session.id).copied().unwrap_or_default();
-        let got = counts.got.get(&(ShardId(session.shard), number)).unwrap_or(&nothing);
         verdict.sent += session.last;
-        verdict.missing += got.missing(&session.dispatched());
+        verdict.missing += missing(session, counts);
     }
     verdict.broken = broken(truth);
     verdict
+}
+
+fn missing(session: &SessionTruth, counts: &RecordedCounts) -> u64 {
+    let nothing = Sequences::default();
+    let number = counts.sessions.get(&session.id).copied().unwrap_or_default();
+    let got = counts.got.get(&(ShardId(session.shard), number)).unwrap_or(&nothing);
+    got.missing(&session.dispatched())
+}
+
+/// The record without the sessions that began after the run had `settled`, and that the node's stop has cut short.
+pub(super) fn without_late_starts(
+    mut truth: Truth,
+    settled: &Truth,
+    counts: &RecordedCounts,
+) -> Truth {
+    let earlier: BTreeSet<_> = settled.sessions.iter().map(|it| &it.id).collect();
+    truth.sessions.retain(|it| earlier.contains(&it.id) || missing(it, counts) == 0);
+    truth
 }
 
 /// The record without the sessions that a resharding has replaced, or that have not taken over yet. They have the same
@@ -56,7 +73,6 @@ pub(super) fn broken(truth: &Truth) -> Vec<(String, u64)> {
 mod tests {
     use super::*;
     use crate::base::model::SessionNumber;
-    use crate::simulator::SessionTruth;
 
     fn truth(last: u64) -> Truth {
         let session = SessionTruth { id: "a".into(), shard: 3, last, ..SessionTruth::default() };
@@ -95,5 +111,13 @@ mod tests {
         let verdict = judge(&truth(5), &RecordedCounts::default());
 
         assert_eq!((verdict.sent, verdict.missing), (5, 5));
+    }
+
+    #[test]
+    fn a_session_that_begins_while_the_node_stops_is_not_missing() {
+        let counts = RecordedCounts::default();
+        let lost = |settled| judge(&without_late_starts(truth(5), &settled, &counts), &counts);
+
+        assert_eq!([Truth::default(), truth(1)].map(|it| lost(it).missing), [0, 5]);
     }
 }
