@@ -65,10 +65,14 @@ pub struct Process {
 }
 
 impl Process {
-    /// Identifies, and waits for READY and all guilds.
+    /// Identifies, waits for READY and all guilds, and answers the ping after them. So it may hang from now on.
     pub async fn start(address: SocketAddr, shard: [u32; 2]) -> Self {
         let process = Self::identify(address, shard).await;
         process.ready().await;
+        let answers = process.count("op 11");
+        process.say(&json!({ "op": 1, "d": null }));
+        let is_answered = |got: &Got| got.count("op 11") > answers || got.closed.is_some();
+        process.until("the answer to a heartbeat", is_answered).await;
         process
     }
 
