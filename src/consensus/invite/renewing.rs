@@ -1,9 +1,9 @@
 //! Renews the certificate of a node without the CA's key, and keeps its list of trusted CAs up to date.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
 use rustls::pki_types::CertificateDer;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
@@ -20,6 +20,9 @@ const CHECK_EVERY: Duration = Duration::from_secs(30);
 
 /// How long a member may take to answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long a stop waits for a renewal that has begun. A disk that hangs must not keep the node from stopping.
+const FINISH_WITHIN: Duration = Duration::from_secs(5);
 
 /// Renews the certificate of a node that has received it from a member.
 #[derive(Debug)]
@@ -54,9 +57,10 @@ impl CertificateRenewer {
         let mut asked_last = None;
         let mut complained = None;
         while stop.run_until_cancelled(sleep(self.check_every)).await.is_some() {
-            let round = self.round(&mut asked_last);
-            match stop.run_until_cancelled(round).await {
-                None => return,
+            let mut round = pin!(self.round(&mut asked_last));
+            match stop.run_until_cancelled(round.as_mut()).await {
+                // A write can't be cancelled. It would change the data directory after the node has released it.
+                None => return drop(timeout(FINISH_WITHIN, round).await),
                 Some(Ok(())) => complained = None,
                 Some(Err(error)) => {
                     if complained.as_ref() != Some(&error) {

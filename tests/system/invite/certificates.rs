@@ -1,7 +1,7 @@
 //! Tests how nodes without the CA's key renew their certificates, and follow a rotation of the CA, while requests go
 //! on.
 
-use std::time::Duration;
+use std::{future::poll_fn, pin::pin, time::Duration};
 
 use apolo::{
     model::{NodeId, UnixMillis},
@@ -43,6 +43,36 @@ async fn a_member_renews_the_certificate_of_one_that_has_no_key() {
     let kept = StoredCertificate::load(directory.path()).expect("readable").expect("it is kept");
     assert_eq!(kept.credentials().expect("a certificate").validity(), credentials.validity());
     assert!(credentials.validity().1 > first.1);
+    two.stop().await;
+    one.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_waits_for_a_renewal_that_has_begun() {
+    let ca = ca();
+    let one = Member::start(&ca).await;
+    one.signs(&ca, HOUR);
+    one.raft.add_learner(NodeId(2)).await.expect("a learner");
+    let directory = tempfile::tempdir().expect("a directory");
+    let (two, credentials, renewing) =
+        guest(given(&ca, 2, Duration::from_secs(120)), directory.path());
+    let (first, stop) = (credentials.validity(), CancellationToken::new());
+    assert!(credentials.is_due(UnixMillis::now()));
+    introduce((&one.transport, 1), (&two, 2));
+    connected(&two, 1, |_| true).await;
+    let mut run = pin!(renewing.run(stop.clone()));
+
+    let stopped_once_it_has_asked = poll_fn(|context| {
+        if one.transport.counters().served() > 0 {
+            stop.cancel();
+        }
+        run.as_mut().poll(context)
+    });
+    within("it ends", stopped_once_it_has_asked).await;
+
+    let kept = StoredCertificate::load(directory.path()).expect("readable").expect("it is kept");
+    assert_eq!(kept.credentials().expect("a certificate").validity(), credentials.validity());
+    assert_ne!(credentials.validity(), first);
     two.stop().await;
     one.stop().await;
 }
