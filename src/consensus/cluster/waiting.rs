@@ -202,7 +202,7 @@ impl Display for Waiting {
             ),
             Self::OtherView { name } => write!(
                 f,
-                "{name} sees other nodes than this one; use the same --peers and --discover on all nodes"
+                "{name} sees other nodes than this one; if this lasts, use the same --peers and --discover on all nodes"
             ),
             Self::Founder { name } => write!(f, "all nodes agree; {name} forms the cluster"),
             Self::BeingFormed { cluster, name, founder } => write!(
