@@ -177,13 +177,17 @@ impl ApiClient {
 
     /// The answer of a probe (`health` or `ready`), with any HTTP status.
     pub(super) async fn probe<T: DeserializeOwned>(&self, path: &str) -> Result<T, CommandFailure> {
+        serde_json::from_slice(&self.page(path).await?).map_err(|_| {
+            CommandFailure::failed(format!("{} does not answer like an apolo node", self.whom))
+        })
+    }
+
+    /// The body of a page outside `/api/v1/`, with any HTTP status.
+    pub(super) async fn page(&self, path: &str) -> Result<Vec<u8>, CommandFailure> {
         let url = format!("{}/{path}", self.base.as_str().trim_end_matches('/'));
         let response = self.http.get(url).timeout(PROBE_TIME_MAX).send().await;
         let response = response.map_err(|error| self.unreached(&error))?;
-        let body = self.read(response, BODY_BYTES_MAX, |_| {}).await?;
-        serde_json::from_slice(&body).map_err(|_| {
-            CommandFailure::failed(format!("{} does not answer like an apolo node", self.whom))
-        })
+        self.read(response, BODY_BYTES_MAX, |_| {}).await
     }
 
     /// Sends JSON to a path below `/api/v1/`.

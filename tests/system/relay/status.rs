@@ -170,12 +170,7 @@ async fn a_bot_at_dev_outlives_its_entry_node_and_its_end_loses_no_event() {
     };
     until("the bot has its guilds", async || entry().await.is_some()).await;
     // As the README says: without a second copy of its guilds, a moved shard can't tell what the bot has missed.
-    for node in ["node-1", "node-2", "node-3"] {
-        let url = line(node).split_whitespace().nth(1).expect("its dashboard");
-        let metrics = async || reqwest::get(format!("{url}/metrics")).await.ok()?.text().await.ok();
-        let is_copied = |text: String| text.lines().any(|it| it == "apolo_guild_copies_alone 0");
-        until("the standbys' copies", async || metrics().await.is_some_and(is_copied)).await;
-    }
+    dev.says("every guild is on two nodes").await;
     let lost = entry().await.expect("it is connected");
     let victim = line(&lost).rsplit(' ').next();
 

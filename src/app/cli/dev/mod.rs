@@ -256,7 +256,7 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
     if panel.has_bot() {
         // By its socket, because the HTTP port gives way to a bot that wants it.
         let client = ApiClient::new(&Config { endpoint: None, ..config.clone() })?;
-        tokio::spawn(poll::poll(vec![client], sender));
+        tokio::spawn(poll::poll([client].into(), sender));
     }
     let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
     let (own_bot, guard) = arguments.bot(run.node.gateway_addr())?.unzip();

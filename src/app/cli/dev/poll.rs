@@ -1,11 +1,11 @@
 //! Regularly asks the nodes for their status.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval, timeout},
+    time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
 use crate::app::cli::client::ApiClient;
@@ -17,6 +17,9 @@ const ASK_EVERY: Duration = Duration::from_millis(400);
 
 /// How long a node may take to answer. A local node needs milliseconds, and one that hangs must not delay the table.
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
+
+/// How often the nodes are asked for their metrics, which cost more than their status.
+const METRICS_EVERY: Duration = Duration::from_secs(1);
 
 /// A bot that has left an event unread for this long counts as away. It may be stopped in a debugger.
 const BOT_HANGS_AFTER: Duration = Duration::from_secs(10);
@@ -41,7 +44,7 @@ pub(super) struct PolledNodes {
 }
 
 /// Asks the nodes until the receiver is dropped.
-pub(super) async fn poll(clients: Vec<ApiClient>, seen: watch::Sender<PolledNodes>) {
+pub(super) async fn poll(clients: Arc<[ApiClient]>, seen: watch::Sender<PolledNodes>) {
     let mut rounds = interval(ASK_EVERY);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
     while !seen.is_closed() {
@@ -63,6 +66,17 @@ pub(super) async fn poll(clients: Vec<ApiClient>, seen: watch::Sender<PolledNode
             note(&mut now.checkpoints, &views);
             now.view = merge(views);
         });
+    }
+}
+
+/// Completes when every node reports that another node has a copy of its guilds.
+pub(super) async fn until_guilds_are_copied(clients: Arc<[ApiClient]>) {
+    let is_copied = async |client: &ApiClient| {
+        let metrics = client.page("metrics").await.unwrap_or_default();
+        String::from_utf8_lossy(&metrics).lines().any(|it| it == "apolo_guild_copies_alone 0")
+    };
+    while join_all(clients.iter().map(is_copied)).await.contains(&false) {
+        sleep(METRICS_EVERY).await;
     }
 }
 

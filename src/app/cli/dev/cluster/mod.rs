@@ -14,9 +14,9 @@ mod finish;
 mod table;
 mod verdict;
 
-use std::{net::SocketAddr, path::Path, time::Duration};
+use std::{net::SocketAddr, path::Path, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -30,7 +30,7 @@ use super::{
     Arguments, TOKEN, bot_token, gateway, listen, logs,
     panel::{Panel, PanelNode},
     picture::DrawnLines,
-    poll::{PolledNodes, poll},
+    poll::{PolledNodes, poll, until_guilds_are_copied},
     reshard_command,
     verdict::of_live_shards,
 };
@@ -77,6 +77,7 @@ const OWN_SETTINGS: &[&str] = &["data-dir", "ca-dir", "gateway-addr"];
 struct ClusterRun {
     simulator: Simulator,
     children: Vec<Child>,
+    clients: Arc<[ApiClient]>,
     seen: watch::Receiver<PolledNodes>,
     /// On a busy machine, there are rounds in which no node answers in time.
     last_view: Option<StatusView>,
@@ -135,10 +136,12 @@ pub(super) async fn run(
         "Or change their number: {}",
         reshard_command(arguments, &root.join(&children[0].name))
     ))?;
-    tokio::spawn(poll(clients, sender));
+    let clients: Arc<[ApiClient]> = clients.into();
+    tokio::spawn(poll(Arc::clone(&clients), sender));
     let run = ClusterRun {
         simulator,
         children,
+        clients,
         seen,
         last_view: None,
         deaths: Deaths::default(),
@@ -339,9 +342,14 @@ impl ClusterRun {
         let every = if self.picture.is_term() { DRAW_EVERY } else { TELL_EVERY };
         let (mut next_draw, mut last) = (Instant::now(), None);
         let mut ticks = looks();
+        let mut copied = pin!(until_guilds_are_copied(Arc::clone(&self.clients)).fuse());
         while !stop.is_cancelled() && limit.is_none_or(|limit| Instant::now() < limit) {
             tokio::select! {
                 () = stop.cancelled() => break,
+                () = &mut copied => {
+                    self.picture.clear();
+                    say("copied     every guild is on two nodes, so a kill now costs no identify")?;
+                }
                 _ = ticks.tick() => {}
             }
             self.tend()?;
