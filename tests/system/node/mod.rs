@@ -26,11 +26,20 @@ use apolo::{
     Node, NodeError, ShardId, ShardTotal,
     bot::ClosureBot,
     node::Options,
-    simulator::{self, Fault, Simulator},
+    simulator::{self, Fault, Simulator, world::EventKind},
 };
-use harness::{DEADLINE, embedded::config, nodes::Nodes, said, until};
+use harness::{
+    DEADLINE,
+    discord::{happen, small_bot},
+    embedded::config,
+    nodes::Nodes,
+    said, until,
+};
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 
 async fn discord(shards: u32) -> Simulator {
     let options = simulator::Options {
@@ -117,6 +126,41 @@ async fn an_orderly_restart_resumes_every_shard_and_repeats_nothing() {
     assert_eq!((truth.identifies_accepted, truth.identifies_refused), (4, 0));
     assert_eq!((truth.resumes_accepted, truth.resumes_refused), (12, 0));
     assert!(truth.broken.is_empty(), "{:?}", truth.broken);
+}
+
+/// The report that a shard runs is sent again while the stop waits. It must not be committed after the stop's own report.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_that_waits_for_a_handler_just_after_the_start_marks_no_event_as_redelivered() {
+    let discord = Simulator::start(small_bot(1, 0.0)).await.expect("the simulator starts");
+    let directory = TempDir::new().expect("a directory");
+    let node = start(&discord, directory.path(), ClosureBot::default()).await.expect("it starts");
+    until("the shard is ready", async || ready(&node) == 1).await;
+    node.shutdown().await;
+    let guild = discord.guild_ids(ShardId(0), ShardTotal::ONE)[0];
+    let (marks, mut marked) = mpsc::unbounded_channel();
+    let bot = || {
+        let marks = marks.clone();
+        ClosureBot::default().on_event(move |context, event| {
+            let is_message = event.name() == "MESSAGE_CREATE";
+            let marks = marks.clone();
+            async move {
+                if is_message {
+                    marks.send(context.redelivered()).expect("the test runs");
+                    // Slow on purpose: longer than the time between two reports.
+                    sleep(Duration::from_millis(400)).await;
+                }
+            }
+        })
+    };
+
+    for round in 0..5 {
+        happen(&discord, guild, EventKind::MessageCreate);
+        let node = start(&discord, directory.path(), bot()).await.expect("it starts");
+        let is_marked = timeout(DEADLINE, marked.recv()).await.expect("the message comes");
+        node.shutdown().await;
+
+        assert_eq!(is_marked, Some(false), "in round {round}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

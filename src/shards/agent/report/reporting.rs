@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{guild_count_proposer, uncommitted_guild_counts};
 use crate::base::log::{debug, warn};
 use crate::base::model::{ShardStatus, UnixMillis, Unpoisoned as _};
-use crate::consensus::state::{Command, GuildCountReport, ShardReport, State};
+use crate::consensus::state::{Command, GuildCountReport, Shard, ShardReport, State};
 use crate::shards::agent::{Agent, AgentOptions, report_sender};
 
 /// How often to try to commit the last checkpoints before the process ends.
@@ -84,11 +84,19 @@ impl Agent {
         reports
     }
 
+    /// Replaces the reports that wait at the leader with empty ones. They say that the shards are running, and could be
+    /// committed after the report that they have stopped.
+    fn withdraw_reports(&self, state: &State) {
+        let empty = self.running.iter().map(|(shard, held)| ShardReport::new(*shard, held.epoch));
+        let is_owned =
+            |it: &ShardReport| state.shard(it.shard).and_then(Shard::epoch) == Some(it.epoch);
+        self.reports.send_replace(Arc::new(empty.filter(is_owned).collect()));
+        self.reports_published.notify_one();
+    }
+
     /// Tells the next owners which shards have stopped in an orderly way. If this fails, they mark some events as
     /// redelivered that are not.
     async fn tell_that_they_stopped(&self, state: &State) {
-        // The report sender must not send old reports any more. They would say that the shards are running.
-        self.reports.send_replace(Arc::default());
         let stopped = self.running.iter().filter_map(|(shard, held)| {
             let committed = state.shard(*shard).filter(|it| it.epoch() == Some(held.epoch))?;
             let progress = *held.progress.lock().unpoisoned();
@@ -106,6 +114,7 @@ impl Agent {
 
     /// Commits the final progress of the shards, which have all stopped.
     pub(in crate::shards::agent) async fn last_report(&mut self) {
+        self.withdraw_reports(&Arc::clone(&self.raft.states().borrow()));
         self.final_reports.finish().await;
         for _ in 0..LAST_REPORTS_MAX {
             let states = self.raft.states();
