@@ -113,7 +113,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("rcgen", &["transport", "simulator", "gateway"]),
     ("rustls_native_certs", &["gateway"]),
     ("x509_parser", &["transport"]),
-    ("socket2", &["transport"]),
+    ("socket2", &["transport", "listener"]),
     ("base64", &["transport", "listener", "simulator", "gateway"]),
     // Only benchmarks use these, for comparison.
     ("redis", &[]),

@@ -13,6 +13,7 @@ use std::{
 };
 
 use rustix::process::geteuid;
+use socket2::SockRef;
 use tokio::{
     io::AsyncWriteExt as _,
     net::{TcpListener, TcpStream, UnixListener, UnixStream},
@@ -30,6 +31,10 @@ const ELSEWHERE: RangeInclusive<u16> = 7430..=7620;
 
 /// How long a bot waits for a node to give way.
 const FREED_WITHIN: Duration = Duration::from_secs(5);
+
+/// How many connections may wait to be accepted, if the system allows that many. With the default of 128, a burst of
+/// queries makes the kernel drop other connections, which then wait for seconds or are reset.
+const WAITING_MAX: i32 = 4_096;
 
 /// A listening port.
 #[derive(Debug)]
@@ -109,6 +114,9 @@ impl OpenPort {
 
 impl From<TcpListener> for OpenPort {
     fn from(listener: TcpListener) -> Self {
+        if let Err(error) = SockRef::from(&listener).listen(WAITING_MAX) {
+            warn!(%error, "only a few connections can wait for this port");
+        }
         let address = listener.local_addr().unwrap_or_else(|_| (Ipv4Addr::UNSPECIFIED, 0).into());
         Self { listener, address: PortAddress(watch::Sender::new(address)), requests: None }
     }
@@ -131,4 +139,21 @@ fn listen_for_requests(port: u16) -> io::Result<UnixListener> {
 
 fn socket_of(port: u16) -> io::Result<unix::SocketAddr> {
     system::named_socket(&format!("apolo-{}-port-{port}", geteuid().as_raw()))
+}
+
+// Other systems allow only 128 waiting connections by default.
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn hundreds_of_connections_can_wait_for_a_busy_node() {
+        let port = OpenPort::from(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let address = port.address().now();
+
+        let connect = || std::net::TcpStream::connect_timeout(&address, Duration::from_secs(10));
+        let waiting = (0..500).take_while(|_| connect().is_ok()).count();
+
+        assert_eq!(waiting, 500);
+    }
 }

@@ -100,17 +100,19 @@ impl ConnectionPlaces {
         self.free.available_permits() < count
     }
 
-    /// Takes a place. If there is none, closes another connection and waits until it has ended.
+    /// Takes a place. If there is none, waits for one grace at most, closes another connection, and waits until that
+    /// has ended.
     pub(crate) async fn take(&self) -> ConnectionPlace {
-        if let Some(place) = self.take_unless_busy().await {
-            return place;
-        }
-        let since = lock(&self.taken).open.values().filter_map(|(_, it)| it.idle_since()).min();
-        if let Some(since) = since {
-            if let Ok(place) = timeout_at(since + self.grace, self.wait_for_place()).await {
+        let deadline = Instant::now() + self.grace;
+        loop {
+            if let Some(place) = self.take_unless_busy().await {
                 return place;
             }
-            if let Some(place) = self.take_unless_busy().await {
+            let since = lock(&self.taken).open.values().filter_map(|(_, it)| it.idle_since()).min();
+            let Some(due) = since.map(|it| it + self.grace).filter(|due| *due <= deadline) else {
+                break;
+            };
+            if let Ok(place) = timeout_at(due, self.wait_for_place()).await {
                 return place;
             }
         }
@@ -226,5 +228,24 @@ mod tests {
         });
 
         assert!(began.elapsed() >= grace && !first.must_go.is_cancelled());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_younger_connection_keeps_its_time_if_the_oldest_sends_its_request() {
+        let grace = Duration::from_secs(2);
+        let places = ConnectionPlaces::new(2, || {}).with_grace(grace);
+        let first = places.take().await;
+        tokio::time::advance(grace / 2).await;
+        let (second, opened) = (places.take().await, Instant::now());
+        let mut third = Box::pin(places.take());
+        assert!(third.as_mut().now_or_never().is_none());
+        let _working = first.busy.begin();
+
+        tokio::join!(third, async move {
+            second.must_go.cancelled().await;
+            drop(second);
+        });
+
+        assert_eq!(opened.elapsed(), grace);
     }
 }
