@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use harness::{
     anywhere,
-    transport::{CLUSTER, ask, ca, calm, connected, server, start, within},
+    transport::{CLUSTER, HOUR, ask, ca, calm, connected, server, start, within},
     until,
 };
 
@@ -152,6 +152,27 @@ async fn an_honest_certificate_is_taken_beside_all_these() {
     assert!(greeted.is_ok(), "{greeted:?}");
     assert_eq!(connected(&node, 2, |_| true).await.node, NodeId(2));
     node.stop().await;
+}
+
+/// The members of a new cluster change to its certificates at different moments.
+#[tokio::test]
+async fn a_dialler_waits_for_a_node_that_is_still_joining_and_counts_no_refusal() {
+    let ca = ca();
+    let joining = ca.credentials(&CertificateIdentity::joiner(NodeId(2)), HOUR);
+    let two = start(TransportOptions::quic(anywhere(), joining, BootEpoch(1)));
+    let [one, three] = [ca.node(1, 1), ca.node(3, 1)];
+
+    one.peer(NodeId(2), two.address());
+    three.peer(NodeId(4), two.address());
+    until("it has tried again", async || one.counters().dials() > 2).await;
+
+    assert!(one.connected().is_empty());
+    assert_eq!(one.counters().refusals(PeerRefusal::OtherNode), 0);
+    until("a wrong id is refused", async || three.counters().refusals(PeerRefusal::OtherNode) > 0)
+        .await;
+    for node in [one, two, three] {
+        node.stop().await;
+    }
 }
 
 #[tokio::test]

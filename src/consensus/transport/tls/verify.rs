@@ -19,7 +19,7 @@ use rustls::{
 use super::{
     CertificateIdentity, CertificateRole, Credentials, MEET, PeerRefusal,
     credentials::{at_any_date, provider},
-    inspect,
+    inspect, name_of,
 };
 use crate::consensus::transport::counters::TransportCounters;
 
@@ -33,7 +33,17 @@ pub(super) struct Verifier {
 impl Verifier {
     fn refuse(&self, refusal: PeerRefusal) -> Error {
         self.counters.refuse(refusal);
-        Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(refusal))))
+        invalid(refusal)
+    }
+
+    /// Whether this is the node that was dialled, but still with the certificate that it joins with. That is normal while
+    /// a cluster forms.
+    fn is_still_joining(&self, certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+        let cluster = self.credentials.identity().cluster;
+        inspect(certificate).is_ok_and(|found| {
+            found.identity.role == CertificateRole::Joiner
+                && name.to_str() == name_of(cluster, found.identity.node)
+        })
     }
 
     fn check_client(
@@ -71,6 +81,10 @@ impl Verifier {
         verify_server_name(&parsed, name).map_err(refusal)?;
         if name.to_str() == found.dns_name() { Ok(()) } else { Err(PeerRefusal::OtherNode) }
     }
+}
+
+fn invalid(refusal: PeerRefusal) -> Error {
+    Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(refusal))))
 }
 
 /// Whether to accept a peer at all. Which protocols it may then use is up to [`allowed`](crate::transport::allowed).
@@ -120,7 +134,12 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         self.check_server(end_entity, intermediates, server_name, now)
             .map(|()| ServerCertVerified::assertion())
-            .map_err(|refusal| self.refuse(refusal))
+            .map_err(|refusal| match refusal {
+                PeerRefusal::OtherNode if self.is_still_joining(end_entity, server_name) => {
+                    invalid(refusal)
+                }
+                _ => self.refuse(refusal),
+            })
     }
 
     signature_methods!();
