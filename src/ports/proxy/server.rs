@@ -12,6 +12,7 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use reqwest::Body;
+use serde_json::json;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -55,6 +56,8 @@ const IDLE_GRACE: Duration = Duration::from_secs(3);
 
 const TOO_MANY_QUERIES: &str =
     "this node is answering 1,024 queries, which is the maximum; try again in a second";
+
+const TOO_MANY_CONNECTIONS: &str = "this node has too many connections, and this one has sent no request for 3 s; try again in a second";
 
 /// The maximum number of gateway connections: one for each bot shard, and one for its successor. A new connection then
 /// replaces the oldest one without an IDENTIFY, or is refused.
@@ -250,8 +253,39 @@ impl SimulatedPort {
 async fn serve(stream: TcpStream, shared: Arc<EndpointState>, busy: Busy) {
     // Small frames are sent at once.
     let _ = stream.set_nodelay(true);
-    if let Ok(from) = stream.peer_addr() {
+    let Ok(from) = stream.peer_addr() else { return };
+    let mut silent = SilentConnection(Some(stream));
+    let spoken = shared.stop.run_until_cancelled(timeout(HEADER_TIME_MAX, silent.speaks())).await;
+    if let (Some(stream), None | Some(Ok(()))) = (silent.0.take(), spoken) {
         serve_requests(stream, from.ip(), shared, busy).await;
+    }
+}
+
+/// A connection before its first request. If it has to make room for another one, it gets a refusal, because a client that
+/// has opened thousands may just be about to send that request.
+struct SilentConnection(Option<TcpStream>);
+
+impl SilentConnection {
+    async fn speaks(&self) {
+        if let Some(stream) = &self.0 {
+            // After an error, the first read finds the connection closed.
+            let _ = stream.peek(&mut [0]).await;
+        }
+    }
+}
+
+impl Drop for SilentConnection {
+    fn drop(&mut self) {
+        let Some(stream) = &self.0 else { return };
+        let body =
+            json!({ "message": format!("503: {TOO_MANY_CONNECTIONS}"), "code": 0 }).to_string();
+        let refusal = format!(
+            "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\
+             retry-after: 1\r\nconnection: close\r\n\r\n{body}",
+            body.len()
+        );
+        // Nothing was sent before, so the socket has room for it.
+        let _ = stream.try_write(refusal.as_bytes());
     }
 }
 

@@ -73,7 +73,7 @@ async fn bytes_that_are_no_frames_and_half_frames_end_and_the_next_bot_is_served
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_that_say_nothing_keep_no_bot_out() {
+async fn connections_that_say_nothing_get_503_and_keep_no_bot_out() {
     // Well below the 30 s after which a silent connection times out.
     const SOON: Duration = Duration::from_secs(15);
     let discord = discord(1, 0.0).await;
@@ -87,5 +87,8 @@ async fn connections_that_say_nothing_keep_no_bot_out() {
     let mut bot = timeout(SOON, beside.connect()).await.expect("it gets in");
 
     bot.start().await;
-    drop(silent);
+    let mut refusal = String::new();
+    timeout(SOON, silent[0].read_to_string(&mut refusal)).await.expect("it ends").expect("a text");
+    assert!(refusal.starts_with("HTTP/1.1 503 "), "{refusal}");
+    assert!(refusal.contains("this node has too many connections"), "{refusal}");
 }
