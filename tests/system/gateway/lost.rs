@@ -8,7 +8,7 @@ use apolo::{
 use super::fleet::Fleet;
 
 async fn ends_sessions(fault: Fault, reason: LostReason) {
-    let fleet = Fleet::start(2).await;
+    let fleet = Fleet::start_patient(2).await;
 
     fleet.simulator.inject(fault).unwrap();
     fleet.until("the losses", |fleet| fleet.sum(|account| account.lost.len()) == 2).await;
@@ -52,7 +52,7 @@ async fn expired_sessions_identify_anew() {
 
 #[tokio::test]
 async fn a_storm_of_op_9_never_overspends_the_buckets() {
-    let fleet = Fleet::start(2).await;
+    let fleet = Fleet::start_patient(2).await;
     let refused = Fault::InvalidSession { resumable: false, when: When::Identify };
     fleet.simulator.inject(refused.times(2)).unwrap();
 
@@ -68,7 +68,7 @@ async fn a_storm_of_op_9_never_overspends_the_buckets() {
 async fn the_token_goes_to_no_other_host() {
     let listener = tokio::net::TcpListener::bind("127.0.0.2:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let fleet = Fleet::start(1).await;
+    let fleet = Fleet::start_patient(1).await;
     fleet.simulator.inject(Fault::ResumeUrl { url: format!("ws://127.0.0.2:{port}") }).unwrap();
     fleet.simulator.inject(Fault::Expire).unwrap();
     fleet.until("the new session", |fleet| fleet.truth().identifies_accepted == 2).await;

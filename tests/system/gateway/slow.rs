@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apolo::{
-    gateway::{ConnectionPhase, FeedLimits},
+    gateway::{Backoff, ConnectionPhase, FeedLimits, GatewayOptions, Timers},
     simulator::{Fault, Options as SimulatorOptions},
 };
 
@@ -16,7 +16,12 @@ async fn a_burst_is_caught_up_with_and_nothing_is_lost() {
     let pause = Duration::from_millis(1);
     // Large enough that the reader still has work while the shard waits to resume.
     let feed = FeedLimits { items: 256, ..SMALL_FEED };
-    let fleet = Fleet::launch(options, 1, None, |it| it.feed = feed, pause).await;
+    let adjust = |it: &mut GatewayOptions| {
+        it.feed = feed;
+        // The simulator prepares a long replay on the shard's own thread.
+        it.timers.resumed = Timers::default().resumed;
+    };
+    let fleet = Fleet::launch(options, 1, None, adjust, pause).await;
     fleet.all_connected().await;
 
     // The burst lasts until the shard has fallen behind: how long that takes depends on the machine.
@@ -37,9 +42,11 @@ async fn a_burst_is_caught_up_with_and_nothing_is_lost() {
 async fn a_reader_that_stays_behind_loses_its_sessions_and_identifies_ever_more_seldom() {
     let options = SimulatorOptions { buffer: Some(100), event_rate: 2_000.0, ..simulator() };
     let pause = Duration::from_millis(20);
-    let adjust = |it: &mut apolo::gateway::GatewayOptions| {
+    let adjust = |it: &mut GatewayOptions| {
         it.feed = SMALL_FEED;
         it.backoff.cap = Duration::from_millis(250);
+        // With the tests' shorter time, a session on a busy machine would count as one that has lasted.
+        it.backoff.healthy_after = Backoff::default().healthy_after;
     };
     let fleet = Fleet::launch(options, 1, None, adjust, pause).await;
 
