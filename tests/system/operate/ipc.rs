@@ -41,9 +41,10 @@ impl Runs {
         Arc::new(Self { shards, counts })
     }
 
-    fn is_finished(&self, broadcast: usize) -> bool {
+    /// The shards for which this broadcast has not run.
+    fn missing(&self, broadcast: usize) -> Vec<usize> {
         let counts = &self.counts[broadcast * self.shards..][..self.shards];
-        counts.iter().all(|times| times.load(Ordering::Relaxed) > 0)
+        (0..self.shards).filter(|shard| counts[*shard].load(Ordering::Relaxed) == 0).collect()
     }
 
     fn count(&self, broadcast: usize, receiver: Receiver) {
@@ -78,7 +79,14 @@ async fn tell(from: Vec<Ipc>, runs: Arc<Runs>) {
     let mut ticks = interval(BROADCAST_EVERY);
     for (broadcast, ipc) in (0..BROADCASTS).zip(from.iter().cycle()) {
         ticks.tick().await;
-        while broadcast.checked_sub(BEHIND_MAX).is_some_and(|it| !runs.is_finished(it)) {
+        let deadline = Instant::now() + DEADLINE;
+        while let Some(earlier) = broadcast.checked_sub(BEHIND_MAX)
+            && let missing @ [_, ..] = &runs.missing(earlier)[..]
+        {
+            assert!(
+                Instant::now() < deadline,
+                "broadcast {earlier} never ran for shards {missing:?}"
+            );
             ticks.tick().await;
         }
         ipc.broadcast("count", &broadcast).expect("few are under way");
