@@ -141,19 +141,21 @@ fn socket_of(port: u16) -> io::Result<unix::SocketAddr> {
     system::named_socket(&format!("apolo-{}-port-{port}", geteuid().as_raw()))
 }
 
-// Other systems allow only 128 waiting connections by default.
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
     #[tokio::test]
     async fn hundreds_of_connections_can_wait_for_a_busy_node() {
+        // Other systems than Linux allow only 128 by default.
+        let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn");
+        let count = allowed.map_or(128, |it| it.trim().parse::<usize>().unwrap().min(500));
         let port = OpenPort::from(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = port.address().now();
 
         let connect = || std::net::TcpStream::connect_timeout(&address, Duration::from_secs(10));
-        let waiting = (0..500).take_while(|_| connect().is_ok()).count();
+        let waiting = (0..count).take_while(|_| connect().is_ok()).count();
 
-        assert_eq!(waiting, 500);
+        assert_eq!(waiting, count);
     }
 }
