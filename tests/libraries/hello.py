@@ -55,7 +55,8 @@ class Bot(discord.AutoShardedClient):
 
     async def on_message(self, message: discord.Message) -> None:
         if message.author == self.user:
-            if message.content == "hello back":
+            # If the edit arrives together with the message, discord.py applies it before this handler runs.
+            if message.content in {"hello back", "hello again"}:
                 await self.done("heard itself")
             return
         if self.replied or message.guild is None:

@@ -1,13 +1,13 @@
 //! Tests small bots directly against the simulator, without a node.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use apolo::{
     ShardTotal,
     simulator::{Options, Simulator},
 };
 use harness::DEADLINE;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::{process::Command, time::timeout};
 
 use super::bot::{Script, place};
 
@@ -22,9 +22,9 @@ async fn says(mut bot: Command) -> String {
     let discord = Simulator::start(options).await.expect("the simulator starts");
     bot.env("DISCORD_API", discord.api_url()).env("DISCORD_TOKEN", "any").stderr(Stdio::null());
 
-    let ended = timeout(DEADLINE, spawn_blocking(move || bot.output())).await;
+    let ended = timeout(DEADLINE, bot.kill_on_drop(true).output()).await;
 
-    let output = ended.expect("it ends").expect("it was joined").expect("it starts");
+    let output = ended.expect("it ends").expect("it starts");
     let broken = discord.truth().broken;
     assert!(broken.is_empty(), "{broken:?}");
     String::from_utf8(output.stdout).expect("it writes text")
