@@ -7,10 +7,14 @@ const COMMIT_DIGITS: usize = 7;
 
 fn main() {
     println!("cargo::rustc-check-cfg=cfg(simulation)");
-    if has_hooks() {
+    let commit = if has_hooks() {
         println!("cargo::rustc-cfg=simulation");
-    }
-    let commit: String = commit().unwrap_or_default().trim().chars().take(COMMIT_DIGITS).collect();
+        // These builds are for tests. Otherwise, even a commit of docs would build the library again.
+        None
+    } else {
+        commit()
+    };
+    let commit: String = commit.unwrap_or_default().trim().chars().take(COMMIT_DIGITS).collect();
     // `cargo run` passes this on to the node, which takes names that begin with APOLO_ for settings.
     println!("cargo::rustc-env=COMMIT_OF_APOLO={commit}");
 }

@@ -67,7 +67,7 @@ pub use shards::{bot, lookup};
 
 // Hidden modules are public only for the tests, the benchmarks and `chaos`. They may change in any release.
 #[doc(hidden)]
-pub use app::kubernetes;
+pub use app::{kubernetes, supervisor};
 #[doc(hidden)]
 pub use base::{codec, hooks};
 #[doc(hidden)]

@@ -31,6 +31,8 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
+      # .ci/run would compile it.
+      - uses: taiki-e/install-action@nextest
       - run: .ci/run
       - name: Give what root has built back to the user who saves the cache
         run: sudo chown -R "$USER" ~/.cargo target

@@ -18,6 +18,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
+      - uses: taiki-e/install-action@nextest
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends nftables iproute2
       # Root may mount file systems and cut the network.
       - run: sudo --preserve-env env HOME="$HOME" PATH="$PATH" chaos/long-tests

@@ -1,6 +1,6 @@
 //! Real nodes with a simulated Discord in this process, and what the benchmarks read from them.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use apolo::{
     ShardTotal, UnixMillis,
@@ -12,12 +12,18 @@ use harness::{
     nodes::{Nodes, name},
 };
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    process::Command,
+    time::{Instant, sleep},
+};
 
 use crate::{
     Failure, mortal,
     usage::{peak, processor_time, resident},
 };
+
+/// The program of this build.
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_apolo");
 
 /// The usual number of nodes.
 pub(crate) const NODES: usize = 3;
@@ -39,6 +45,12 @@ const STAYS_FOR: Duration = Duration::from_secs(2);
 
 /// How often the metrics are read, which is work for a node with many shards.
 const GAUGE_EVERY: Duration = Duration::from_millis(250);
+
+/// How many events age a guild's copy: about an hour of a busy bot.
+pub(crate) const AGING_EVENTS: u32 = 120;
+
+/// Three nodes on two cores keep up with this rate, so their copies miss nothing.
+const AGING_PER_SECOND: u32 = 20_000;
 
 /// A running cluster. One node may be dead.
 pub(crate) struct Cluster {
@@ -62,8 +74,24 @@ impl Cluster {
         shards: usize,
         flags: &[&str],
     ) -> Result<Self, Failure> {
-        let (program, total) = (env!("CARGO_BIN_EXE_apolo"), ShardTotal::new(shards.try_into()?)?);
-        let mut nodes = Nodes::prepare(program.as_ref(), simulator, total, count)?;
+        Self::start_program(PROGRAM.as_ref(), simulator, count, shards, flags).await
+    }
+
+    /// The same with any build of apolo.
+    pub(crate) async fn start_program(
+        program: &Path,
+        simulator: Simulator,
+        count: usize,
+        shards: usize,
+        flags: &[&str],
+    ) -> Result<Self, Failure> {
+        let mut nodes =
+            Nodes::prepare(program, simulator, ShardTotal::new(shards.try_into()?)?, count)?;
+        if let Some(certificate) = nodes.discord.certificate() {
+            let file = nodes.file(0, "pem");
+            fs::write(&file, certificate)?;
+            nodes.set("SSL_CERT_FILE", file.display());
+        }
         nodes.wrapper = mortal::wrapper();
         nodes.settings = vec![format!("--total-shards={shards}"), "--log-format=json".to_owned()];
         nodes.settings.extend(flags.iter().map(|it| (*it).to_owned()));
@@ -156,6 +184,19 @@ impl Cluster {
         values.filter(|(found, _)| *found == name).find_map(|(_, value)| value.parse().ok())
     }
 
+    /// How many packets the nodes have sent to each other.
+    pub(crate) async fn packets(&self) -> Result<f64, Failure> {
+        let mut packets = 0.0;
+        for node in self.nodes.running() {
+            let metrics = self.nodes.get(node, "metrics").await.ok_or("no metrics")?;
+            for line in metrics.lines().filter(|it| it.starts_with("apolo_transport_sent_packets"))
+            {
+                packets += line.rsplit(' ').next().unwrap_or_default().parse::<f64>()?;
+            }
+        }
+        Ok(packets)
+    }
+
     /// Waits until a gauge is 0 on every node, and stays so. Returns since when.
     pub(crate) async fn until_zero(&self, gauge: &str) -> Result<Instant, Failure> {
         let deadline = Instant::now() + PATIENCE;
@@ -214,6 +255,25 @@ impl Line {
     pub(crate) fn says(&self, message: &str) -> bool {
         self.fields["message"].as_str().is_some_and(|said| said.starts_with(message))
     }
+}
+
+/// Runs a command of the program, such as `deploy`, at a node.
+pub(crate) async fn operate(nodes: &Nodes, node: usize, command: &str) -> Result<(), Failure> {
+    let output = Command::from(nodes.command(node)).arg(command).output().await?;
+    if !output.status.success() {
+        return Err(format!("`apolo {command}` has failed: {}", harness::said(&output)).into());
+    }
+    Ok(())
+}
+
+/// Ages the copies of the guilds, and then returns to the usual rate. The bot is stopped meanwhile, because it would keep a
+/// million messages.
+pub(crate) async fn age(nodes: &Nodes, guilds: u64, usual_per_second: f64) -> Result<(), Failure> {
+    operate(nodes, 0, "stop").await?;
+    nodes.discord.set_event_rate(AGING_PER_SECOND.into());
+    sleep(Duration::from_secs(guilds) * AGING_EVENTS / AGING_PER_SECOND).await;
+    nodes.discord.set_event_rate(usual_per_second);
+    operate(nodes, 0, "start").await
 }
 
 /// Whether all nodes are there and one of them leads.

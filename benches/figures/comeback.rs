@@ -22,13 +22,14 @@ use tokio::{
 
 use crate::{
     Failure,
-    cluster::{Cluster, NODES},
+    cluster::{Cluster, NODES, age},
+    copy_writes::add_aged,
     mortal,
     report::{Goal, Report},
     usage::processor_time,
 };
 
-/// How often each row is measured at most. A round of all rows takes about five minutes.
+/// How often each row is measured at most. A round of all rows takes about eight minutes.
 const ROUNDS_MAX: u32 = 3;
 
 const EVENTS_PER_SECOND: f64 = 100.0;
@@ -64,7 +65,7 @@ const ROWS: [Row; 4] = [
     CRASH,
     Row {
         name: "the machine of a ShardingManager is lost",
-        library: Library::DiscordJs,
+        library: Library::ShardingManager,
         loses_machine: true,
         ..CRASH
     },
@@ -85,6 +86,7 @@ struct Row {
 
 #[derive(Clone, Copy, Debug)]
 enum Library {
+    ShardingManager,
     DiscordJs,
     DiscordPy,
 }
@@ -99,13 +101,21 @@ struct Start {
     process: i32,
 }
 
+/// Nodes that run the bot.
+struct Hosted {
+    cluster: Cluster,
+    notes: NamedTempFile,
+}
+
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     let (runtime, rounds) = (Runtime::new()?, rounds.min(ROUNDS_MAX));
     for row in ROWS {
         eprintln!("{}: {} guilds, {rounds} rounds", row.name, row.guilds);
         let (mut through_apolo, mut alone) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
-            through_apolo.push(runtime.block_on(row.come_back())?);
+            let mut hosted = runtime.block_on(row.host(true))?;
+            through_apolo.push(runtime.block_on(row.come_back(&mut hosted))?);
+            drop(hosted);
             alone.push(runtime.block_on(row.start_alone())?);
         }
         let goal = row.goal_seconds.map(Goal::AtMost);
@@ -120,16 +130,42 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Two nodes take turns: one with new copies of the guilds, and one with aged ones.
+pub(crate) fn with_aged_guilds(report: &mut Report, rounds: u32) -> Result<(), Failure> {
+    let row = Row { name: "discord.js crashes", library: Library::DiscordJs, ..CRASH };
+    eprintln!("{}: {} guilds, {rounds} rounds", row.name, row.guilds);
+    Runtime::new()?.block_on(async {
+        let (mut aged, mut new) = (row.host(true).await?, row.host(false).await?);
+        let mut pairs = Vec::new();
+        for _ in 0..rounds {
+            let starts = [row.come_back(&mut new).await?, row.come_back(&mut aged).await?];
+            pairs.push(starts.map(|it| it.took.as_secs_f64()).into());
+        }
+        add_aged(report, row.name, 1.15, &pairs);
+        Ok(())
+    })
+}
+
 impl Row {
-    /// Lets the nodes start the bot, and kills it or its node.
-    async fn come_back(self) -> Result<Start, Failure> {
+    /// Lets the nodes start the bot.
+    async fn host(self, is_aged: bool) -> Result<Hosted, Failure> {
         let notes = NamedTempFile::new()?;
         let command = self.command(notes.path())?;
         let flags: Vec<&str> =
             ["--"].into_iter().chain(command.iter().map(String::as_str)).collect();
         let count = if self.loses_machine { NODES } else { 1 };
         let simulator = self.simulator().await?;
-        let mut cluster = Cluster::start(simulator, count, self.shards as usize, &flags).await?;
+        let cluster = Cluster::start(simulator, count, self.shards as usize, &flags).await?;
+        if is_aged {
+            self.served(&cluster.simulator, notes.path()).await?;
+            notes.as_file().set_len(0)?;
+            age(&cluster.nodes, self.guilds, EVENTS_PER_SECOND).await?;
+        }
+        Ok(Hosted { cluster, notes })
+    }
+
+    /// Kills the bot or its node.
+    async fn come_back(self, Hosted { cluster, notes }: &mut Hosted) -> Result<Start, Failure> {
         let first = self.served(&cluster.simulator, notes.path()).await;
         let first = first.map_err(|it| format!("{it}\n{}", cluster.nodes.last_lines()))?;
         if self.loses_machine {
@@ -185,7 +221,8 @@ impl Row {
     fn command(self, notes: &Path) -> Result<Vec<String>, Failure> {
         let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries");
         let (program, file, needs) = match self.library {
-            Library::DiscordJs => (find_node()?, "returns_discordjs.mjs", "node_modules"),
+            Library::ShardingManager => (find_node()?, "returns_discordjs.mjs", "node_modules"),
+            Library::DiscordJs => (find_node()?, "returns_one_process.mjs", "node_modules"),
             Library::DiscordPy => (place.join(".venv/bin/python"), "returns_discordpy.py", ".venv"),
         };
         if !place.join(needs).exists() {

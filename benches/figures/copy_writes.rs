@@ -16,8 +16,9 @@ use tokio::runtime::Runtime;
 
 use crate::{
     Failure,
+    cluster::AGING_EVENTS,
     cost::{GUILDS, INTENTS, SHARDS},
-    report::Report,
+    report::{Goal, Report},
     usage::passed_to_kernel,
 };
 
@@ -35,19 +36,11 @@ struct Shard {
 
 pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
     eprintln!("the copies of {GUILDS} guilds, twice {EVENTS} events");
-    let folder = TempDir::new()?;
-    fs::write(folder.path().join("identity"), "")?;
-    let guilds = Guilds::open(folder.path());
-    guilds.note_format(Format::MAX);
-    let options = WorldOptions { seed: 1, guilds: GUILDS, total: ShardTotal::new(SHARDS)? };
-    let mut shards: Vec<_> =
-        options.total.shards().map(|id| Shard::new(&guilds, &options, id)).collect();
+    let (folder, mut shards) = new_copies()?;
     Runtime::new()?.block_on(async {
-        let reading = read(&shards).await?;
-        report.add("reading all guilds, when they are new", "s", None, vec![reading]);
-        pass_events(&mut shards).await;
+        pass_events(&mut shards, EVENTS).await;
         let before = passed_to_kernel()?;
-        pass_events(&mut shards).await;
+        pass_events(&mut shards, EVENTS).await;
         let per_event = (passed_to_kernel()? - before) / f64::from(EVENTS);
         report.add("written for an event", "bytes", None, vec![per_event]);
         let files = fs::read_dir(folder.path().join("guilds"))?;
@@ -58,8 +51,42 @@ pub(crate) fn measure(report: &mut Report) -> Result<(), Failure> {
     })
 }
 
-async fn pass_events(shards: &mut [Shard]) {
-    for _ in 0..EVENTS / BATCH / SHARDS {
+/// Reads new and aged copies in turns.
+pub(crate) fn read_aged(report: &mut Report, rounds: u32) -> Result<(), Failure> {
+    eprintln!("reading {GUILDS} guilds after {AGING_EVENTS} events each, {rounds} rounds");
+    let ((_new_folder, new), (_aged_folder, mut aged)) = (new_copies()?, new_copies()?);
+    Runtime::new()?.block_on(async {
+        pass_events(&mut aged, AGING_EVENTS * u32::try_from(GUILDS)?).await;
+        let mut pairs = Vec::new();
+        for _ in 0..rounds {
+            pairs.push((read(&new).await?, read(&aged).await?));
+        }
+        add_aged(report, "reading all guilds", 4.0, &pairs);
+        Ok(())
+    })
+}
+
+/// Reports each round's seconds with new and with aged guilds, and their ratio.
+pub(crate) fn add_aged(report: &mut Report, name: &str, ratio_max: f64, pairs: &[(f64, f64)]) {
+    let (new, aged) = pairs.iter().copied().unzip();
+    report.add(format!("{name}, new"), "s", None, new);
+    report.add(format!("{name}, aged"), "s", None, aged);
+    let ratios = pairs.iter().map(|(new, aged)| aged / new).collect();
+    report.add(format!("{name}, aged to new"), "ratio", Some(Goal::AtMost(ratio_max)), ratios);
+}
+
+fn new_copies() -> Result<(TempDir, Vec<Shard>), Failure> {
+    let folder = TempDir::new()?;
+    fs::write(folder.path().join("identity"), "")?;
+    let guilds = Guilds::open(folder.path());
+    guilds.note_format(Format::MAX);
+    let options = WorldOptions { seed: 1, guilds: GUILDS, total: ShardTotal::new(SHARDS)? };
+    let shards = options.total.shards().map(|id| Shard::new(&guilds, &options, id)).collect();
+    Ok((folder, shards))
+}
+
+async fn pass_events(shards: &mut [Shard], events: u32) {
+    for _ in 0..events / BATCH / SHARDS {
         for shard in &mut *shards {
             let now = UnixMillis::now();
             for _ in 0..BATCH {

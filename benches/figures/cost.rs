@@ -1,10 +1,12 @@
 //! Measures what the nodes of a large discord.js bot cost at ordinary rates of events, beside the bot itself.
+//!
+//! The shards speak TLS, so they use the loopback bridge as they do with Discord.
 
 use std::{fs, path::Path, time::Duration};
 
 use apolo::{
     GuildId, ShardTotal,
-    simulator::{Fault, Options, Simulator, world::EventKind},
+    simulator::{EdgeOptions, Fault, Options, RestLimits, Simulator, world::EventKind},
 };
 use tokio::{
     process::Child,
@@ -14,7 +16,7 @@ use tokio::{
 
 use crate::{
     Failure,
-    cluster::Cluster,
+    cluster::{Cluster, PROGRAM},
     mortal,
     report::{Goal, Report},
     usage::{processor_time, written},
@@ -32,83 +34,175 @@ const COMMAND_EVERY: Duration = Duration::from_millis(100);
 /// How long the bot may take to load its guilds.
 const READY_WITHIN: Duration = Duration::from_secs(300);
 
-/// How long the work of a start or of a new rate may go on.
-const SETTLES_FOR: Duration = Duration::from_secs(10);
+/// How long the work of the last rate may go on.
+const SETTLES_FOR: Duration = Duration::from_secs(4);
 
 /// A new cluster still moves copies of guilds a minute after its start.
 const BALANCES_WITHIN: Duration = Duration::from_secs(70);
 
-/// How long a round lasts. The kernel writes back changed files this often.
-const ROUND: Duration = Duration::from_secs(30);
+/// How long a round lasts. An idle node uses about 20 ticks of the kernel's clock in it.
+const ROUND: Duration = Duration::from_secs(20);
 
-/// A rate of events, and the goals for it.
-struct Load {
-    per_second: u32,
-    /// The processor time of all nodes, to the bot's.
-    ratio_max: f64,
-    /// What each node writes.
-    daily_gb_max: f64,
-}
-
-const ONE_NODE: [Load; 2] = [
-    Load { per_second: 290, ratio_max: 0.28, daily_gb_max: 2.0 },
-    Load { per_second: 1_650, ratio_max: 0.30, daily_gb_max: 10.0 },
-];
-const THREE_NODES: [Load; 1] = [Load { per_second: 130, ratio_max: 1.0, daily_gb_max: 2.0 }];
+/// The numbers of nodes, each with its rates of events.
+const LOADS: [(usize, [u32; 2]); 2] = [(1, [290, 1_650]), (3, [0, 130])];
 
 /// The goal for a single node's memory.
 const RESIDENT_MB_MAX: f64 = 116.0;
 
-/// What has been used so far.
+/// A build's nodes, and their bot.
+struct Contender {
+    cluster: Cluster,
+    bot: Child,
+}
+
+/// What has been used so far, or in a second of a round.
 struct Usage {
-    nodes: Duration,
-    bot: Duration,
-    written: Vec<f64>,
+    node_seconds: f64,
+    bot_seconds: f64,
+    written_bytes: f64,
+    packets: f64,
 }
 
-pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
-    eprintln!("the nodes of a discord.js bot with {GUILDS} guilds, {rounds} rounds");
-    let runtime = Runtime::new()?;
-    runtime.block_on(observe(report, 1, &ONE_NODE, rounds))?;
-    runtime.block_on(observe(report, 3, &THREE_NODES, rounds))
-}
-
-async fn observe(
+/// With `beside`, that program and this build take turns.
+pub(crate) fn measure(
     report: &mut Report,
-    nodes: usize,
-    loads: &[Load],
+    rounds: u32,
+    beside: Option<&Path>,
+) -> Result<(), Failure> {
+    eprintln!("the nodes of a discord.js bot with {GUILDS} guilds, {rounds} rounds");
+    Runtime::new()?.block_on(async {
+        for (nodes, rates) in LOADS {
+            let mut contenders = Vec::new();
+            for program in [Path::new(PROGRAM)].into_iter().chain(beside) {
+                contenders.push(Contender::start(program, nodes).await?);
+            }
+            // The first moves of shards, and the copies for their standbys, are no part of the cost.
+            sleep(if nodes > 1 { BALANCES_WITHIN } else { SETTLES_FOR }).await;
+            for rate in rates {
+                compare(report, &contenders, rate, rounds).await?;
+            }
+        }
+        Ok(())
+    })
+}
+
+async fn compare(
+    report: &mut Report,
+    contenders: &[Contender],
+    rate: u32,
     rounds: u32,
 ) -> Result<(), Failure> {
-    let total = ShardTotal::new(SHARDS)?;
-    let options = Options {
-        guilds: GUILDS,
-        recommended_shards: total,
-        event_rate: 0.0,
-        ..Options::default()
-    };
-    let simulator = Simulator::start(options).await?;
-    simulator.use_real_sizes();
-    simulator.inject(Fault::Withhold { events: ["INTERACTION_CREATE".to_owned()].into() })?;
-    let cluster =
-        Cluster::start(simulator, nodes, SHARDS as usize, &[&format!("--intents={INTENTS}")])
-            .await?;
-    let bot = start_bot(&cluster).await?;
-    // The first moves of shards, and the copies for their standbys, are no part of the cost.
-    if nodes > 1 {
-        sleep(BALANCES_WITHIN).await;
-    }
-    cluster.nodes.are_whole().await;
-    let process = bot.id().ok_or("the bot has ended")?.to_string();
-    let guilds: Vec<_> =
-        total.shards().flat_map(|shard| cluster.simulator.guild_ids(shard, total)).collect();
-    for load in loads {
-        cluster.simulator.set_event_rate(f64::from(load.per_second - 10));
-        tokio::select! {
-            () = send_commands(&cluster.simulator, &guilds) => {}
-            done = measure_load(report, &cluster, &process, load, rounds) => done?,
+    let mut usages: Vec<_> = contenders.iter().map(|_| Vec::new()).collect();
+    for _ in 0..rounds {
+        for (contender, usages) in contenders.iter().zip(&mut usages) {
+            usages.push(contender.round(rate).await?);
         }
     }
+    let load = format!("nodes: {}, events: {rate}/s", contenders[0].cluster.nodes.count());
+    for ((Contender { cluster, .. }, usages), build) in
+        contenders.iter().zip(&usages).zip(["", ", the other build"])
+    {
+        let name = |what| format!("{load}{build}, {what}");
+        let each = |figure: fn(&Usage) -> f64| usages.iter().map(figure).collect::<Vec<_>>();
+        report.add(name("all nodes"), "% of a core", None, each(|it| it.node_seconds * 100.0));
+        if rate > 0 {
+            report.add(
+                name("processor, to the bot's"),
+                "ratio",
+                None,
+                each(|it| it.node_seconds / it.bot_seconds),
+            );
+        }
+        report.add(name("between the nodes"), "packets/s", None, each(|it| it.packets));
+        // Over all rounds, because a median would leave out the rare rewrites of whole files.
+        let written = each(|it| it.written_bytes).iter().sum::<f64>()
+            / (usages.len() * cluster.nodes.count()) as f64;
+        report.add(name("written by a node"), "GB/day", None, vec![written * 86_400.0 / 1e9]);
+        let resident = cluster.nodes.running().map(|node| Ok(cluster.resident(node)? / 1e6));
+        let resident = resident.collect::<Result<_, Failure>>()?;
+        report.add(name("resident"), "MB", Some(Goal::AtMost(RESIDENT_MB_MAX)), resident);
+    }
+    if let [own, other] = &usages[..] {
+        let ratios =
+            own.iter().zip(other).map(|(own, other)| own.node_seconds / other.node_seconds);
+        report.add(
+            format!("{load}, processor, to the other build's"),
+            "ratio",
+            None,
+            ratios.collect(),
+        );
+    }
     Ok(())
+}
+
+impl Contender {
+    async fn start(program: &Path, nodes: usize) -> Result<Self, Failure> {
+        let options = Options {
+            guilds: GUILDS,
+            recommended_shards: ShardTotal::new(SHARDS)?,
+            event_rate: 0.0,
+            ..Options::default()
+        };
+        let mut edge = EdgeOptions::default();
+        edge.tls = true;
+        let simulator = Simulator::start_behind(edge, options).await?;
+        simulator.use_real_sizes();
+        // Otherwise each answer to a command would cost a handshake.
+        let mut limits = RestLimits::default();
+        limits.keeps_alive = true;
+        simulator.set_rest_limits(Some(limits));
+        simulator.inject(Fault::Withhold { events: ["INTERACTION_CREATE".to_owned()].into() })?;
+        let intents = format!("--intents={INTENTS}");
+        let cluster =
+            Cluster::start_program(program, simulator, nodes, SHARDS as usize, &[&intents]).await?;
+        Ok(Self { bot: start_bot(&cluster).await?, cluster })
+    }
+
+    async fn round(&self, rate: u32) -> Result<Usage, Failure> {
+        let Cluster { simulator, nodes, .. } = &self.cluster;
+        nodes.are_whole().await;
+        let guilds: Vec<_> = nodes
+            .shards
+            .shards()
+            .flat_map(|shard| simulator.guild_ids(shard, nodes.shards))
+            .collect();
+        let measured = async {
+            sleep(SETTLES_FOR).await;
+            let before = self.usage().await?;
+            sleep(ROUND).await;
+            let after = self.usage().await?;
+            let per_second = |figure: fn(&Usage) -> f64| {
+                (figure(&after) - figure(&before)) / ROUND.as_secs_f64()
+            };
+            Ok(Usage {
+                node_seconds: per_second(|it| it.node_seconds),
+                bot_seconds: per_second(|it| it.bot_seconds),
+                written_bytes: per_second(|it| it.written_bytes),
+                packets: per_second(|it| it.packets),
+            })
+        };
+        simulator.set_event_rate(rate.saturating_sub(10).into());
+        let usage = tokio::select! {
+            () = send_commands(simulator, &guilds), if rate > 0 => Err("the bot has no guilds".into()),
+            usage = measured => usage,
+        };
+        simulator.set_event_rate(0.0);
+        usage
+    }
+
+    async fn usage(&self) -> Result<Usage, Failure> {
+        let (cluster, bot) = (&self.cluster, self.bot.id().ok_or("the bot has ended")?);
+        Ok(Usage {
+            packets: cluster.packets().await?,
+            node_seconds: cluster.processor_time()?.as_secs_f64(),
+            bot_seconds: processor_time(&bot.to_string())?.as_secs_f64(),
+            written_bytes: cluster
+                .nodes
+                .running()
+                .map(|node| written(&cluster.process(node)))
+                .sum::<Result<_, _>>()?,
+        })
+    }
 }
 
 /// Starts the bot at the first node, and waits until it has its guilds.
@@ -140,46 +234,4 @@ async fn send_commands(simulator: &Simulator, guilds: &[GuildId]) {
         // The bot may have left the guild.
         let _ = simulator.happen(*guild, EventKind::InteractionCreate);
     }
-}
-
-async fn measure_load(
-    report: &mut Report,
-    cluster: &Cluster,
-    bot: &str,
-    load: &Load,
-    rounds: u32,
-) -> Result<(), Failure> {
-    sleep(SETTLES_FOR).await;
-    let mut usages = vec![usage(cluster, bot)?];
-    for _ in 0..rounds {
-        sleep(ROUND).await;
-        usages.push(usage(cluster, bot)?);
-    }
-    let count = cluster.nodes.count();
-    let name = |what| format!("nodes: {count}, events: {}/s, {what}", load.per_second);
-    let spans = || usages.windows(2).map(|it| (it[1].nodes - it[0].nodes, it[1].bot - it[0].bot));
-    let percent = |time: Duration| time.div_duration_f64(ROUND) * 100.0;
-    let ratios = spans().map(|(nodes, bot)| nodes.div_duration_f64(bot)).collect();
-    let goal = Some(Goal::AtMost(load.ratio_max));
-    report.add(name("processor, to the bot's"), "ratio", goal, ratios);
-    report.add(name("all nodes"), "% of a core", None, spans().map(|it| percent(it.0)).collect());
-    report.add(name("the bot"), "% of a core", None, spans().map(|it| percent(it.1)).collect());
-    // Over all rounds, because a median would leave out the rare rewrites of whole files.
-    let to_daily_gb = Duration::from_hours(24).div_duration_f64(ROUND * rounds) / 1e9;
-    let ends = usages[0].written.iter().zip(&usages[rounds as usize].written);
-    let daily = ends.map(|(first, last)| (last - first) * to_daily_gb).collect();
-    report.add(name("written by a node"), "GB/day", Some(Goal::AtMost(load.daily_gb_max)), daily);
-    let resident = cluster.nodes.running().map(|node| Ok(cluster.resident(node)? / 1e6));
-    let resident = resident.collect::<Result<_, Failure>>()?;
-    report.add(name("resident"), "MB", Some(Goal::AtMost(RESIDENT_MB_MAX)), resident);
-    Ok(())
-}
-
-fn usage(cluster: &Cluster, bot: &str) -> Result<Usage, Failure> {
-    let written = cluster.nodes.running().map(|node| written(&cluster.process(node)));
-    Ok(Usage {
-        nodes: cluster.processor_time()?,
-        bot: processor_time(bot)?,
-        written: written.collect::<Result<_, _>>()?,
-    })
 }

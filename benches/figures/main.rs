@@ -69,6 +69,9 @@ struct Options {
     /// The guilds of `million-guilds`.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     guilds: u32,
+    /// Another build of `apolo`, which takes turns with this one in `cost`.
+    #[arg(long, value_name = "PROGRAM")]
+    beside: Option<PathBuf>,
     /// Writes the figures to this file, as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -134,6 +137,10 @@ enum Group {
     Cost,
     /// What the copies of those guilds write in the long run, with their folds and rewrites.
     CopyWrites,
+    /// Reading those copies after an hour's events, beside new ones.
+    AgedGuilds,
+    /// From a crash until a discord.js bot serves those guilds again, when they are new and when they have aged.
+    AgedComeback,
     /// A leader's memory through 3,000 drains and 3,000 restarts of the bot.
     Churn,
     /// Latency, requests a second and memory of REST requests through a node, beside direct ones.
@@ -183,8 +190,10 @@ impl Group {
             Self::Libraries => libraries::measure(report, rounds),
             Self::Gateway => gateway::measure(report, rounds),
             Self::Quiet => quiet::measure(report, rounds),
-            Self::Cost => cost::measure(report, rounds),
+            Self::Cost => cost::measure(report, rounds, options.beside.as_deref()),
             Self::CopyWrites => copy_writes::measure(report),
+            Self::AgedGuilds => copy_writes::read_aged(report, rounds),
+            Self::AgedComeback => comeback::with_aged_guilds(report, rounds),
             Self::Churn => churn::measure(report),
             Self::Rest => rest::measure(report, rounds),
             Self::Starts => starts::measure(report, rounds),

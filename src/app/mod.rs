@@ -3,6 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `cli` | the commands; `cli/launch` starts an unchanged bot, with scripts that lead it to a node |
+//! | `supervisor` | keeps the bot's processes running, and deploys new ones |
 //! | `apolo` | the library's facade |
 //! | `node` | `node/start/steps.rs` calls the steps of a start in order, and `node/stop` hands off and leaves |
 //! | `node/admin`, `node/monitors` | answers the API; watches clocks, disk and threads |
@@ -19,3 +20,5 @@ pub mod fuzz;
 #[doc(hidden)]
 pub mod kubernetes;
 pub mod node;
+#[doc(hidden)]
+pub mod supervisor;

@@ -3,15 +3,18 @@
 //! Operators filter by targets such as `apolo::gateway`, also in subscribers of their own. tracing would use the
 //! module's private path, `apolo::discord::gateway`.
 
-/// How a module's path begins if its wing is private.
-const WINGS: [&str; 7] = [
-    "apolo::app::",
-    "apolo::base::",
-    "apolo::consensus::",
-    "apolo::discord::",
-    "apolo::ports::",
-    "apolo::services::",
-    "apolo::shards::",
+/// How a module's path begins, and how its target begins. The first match counts.
+const PREFIXES: [(&str, &str); 9] = [
+    // Operators' filters and the short log know the supervisor by these names.
+    ("apolo::app::supervisor::copies", "apolo::cli::launch::copies"),
+    ("apolo::app::supervisor", "apolo::cli::launch::supervise"),
+    ("apolo::app::", "apolo::"),
+    ("apolo::base::", "apolo::"),
+    ("apolo::consensus::", "apolo::"),
+    ("apolo::discord::", "apolo::"),
+    ("apolo::ports::", "apolo::"),
+    ("apolo::services::", "apolo::"),
+    ("apolo::shards::", "apolo::"),
 ];
 
 /// A longer target does not compile.
@@ -27,12 +30,13 @@ impl LogTarget {
     pub(crate) const fn of(module_path: &str) -> Self {
         let empty = Self { bytes: [0; TARGET_BYTES_MAX], length: 0 };
         let mut nth = 0;
-        while nth < WINGS.len() {
+        while nth < PREFIXES.len() {
+            let (path, target) = PREFIXES[nth];
             // `==` and `strip_prefix` can't be used in a constant.
-            if let Some((start, rest)) = module_path.split_at_checked(WINGS[nth].len())
-                && start.eq_ignore_ascii_case(WINGS[nth])
+            if let Some((start, rest)) = module_path.split_at_checked(path.len())
+                && start.eq_ignore_ascii_case(path)
             {
-                return empty.with("apolo::").with(rest);
+                return empty.with(target).with(rest);
             }
             nth += 1;
         }
@@ -90,6 +94,8 @@ mod tests {
             ("apolo::discord::gateway::connection", "apolo::gateway::connection"),
             ("apolo::app::apolo", "apolo::apolo"),
             ("apolo::app::cli::shards", "apolo::cli::shards"),
+            ("apolo::app::supervisor::copies", "apolo::cli::launch::copies"),
+            ("apolo::app::supervisor::deploy", "apolo::cli::launch::supervise::deploy"),
             ("apolo::simulator::server", "apolo::simulator::server"),
             ("apolo", "apolo"),
         ] {

@@ -228,7 +228,7 @@ describe("in the bot's folder", () => {
       const line = /pm2 start [^`]*/.exec(readFileSync(here(page), 'utf8'))[0].trim();
       const logged = (text) => `until grep -qr '${text}' .pm2/logs; do sleep 0.1; done`;
       const script = `${line} && ${logged('the bot is ready')} && pm2 stop bot; pm2 kill; cat .pm2/pm2.log .pm2/logs/*`;
-      const variables = { PATH: `${RUNTIMES}:${process.env.PATH}`, DISCORD_API: `http://127.0.0.1:${stage.ports.discord}/api/v10` };
+      const variables = { PATH: `${stage.folder}/node_modules/.bin:${RUNTIMES}:${process.env.PATH}`, DISCORD_API: `http://127.0.0.1:${stage.ports.discord}/api/v10` };
 
       // pm2's daemon ends with this namespace.
       const isolated = ['--pid', '--kill-child', '--mount-proc', 'sh', '-c', script];

@@ -56,6 +56,15 @@ describe('a process under `apolo exec`', { concurrency: 2 }, () => {
       assert.deepEqual(other.seen, forOthers);
       assert.deepEqual(reports(), ['gateway']);
     });
+
+    it(`names its start only in the gateway's URL, with ${client}`, async (test) => {
+      const { node, run } = await arrange(test);
+      const urls = ['wss://gateway.discord.gg/?v=10', `ws://${node.host}`, `ws://${node.host}/apolo/bot`];
+
+      await run([...command, ...urls], { APOLO_START_ID: '7' });
+
+      assert.deepEqual(node.seen, ['/?v=10&apolo_start=7', '/?apolo_start=7', '/apolo/bot'].map((it) => node.host + it));
+    });
   }
 
   for (const [client, command] of [inNode('fetch'), aiohttp]) {

@@ -32,6 +32,16 @@ fn help_shows_examples_and_is_no_failure() {
 }
 
 #[test]
+fn help_lists_every_command_once_with_the_everyday_ones_first() {
+    let help = stdout(&apolo(&["--help"], &[]));
+
+    assert!(help.contains("Run the bot:\n  dev "), "{help}");
+    for command in apolo::cli::definition().get_subcommands().filter(|it| !it.is_hide_set()) {
+        assert_eq!(help.matches(&format!("\n  {} ", command.get_name())).count(), 1, "{help}");
+    }
+}
+
+#[test]
 fn usage_errors_end_with_64() {
     for words in
         [&["stat"][..], &[], &["status", "--nonsense"], &["bench", "distribution", "--shards", "0"]]

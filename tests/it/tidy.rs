@@ -86,12 +86,13 @@ const MAY_IMPORT: &[(&str, &str)] = &[
          lookup gateway identify guilds held jobs bot control standby consumer reshard relay \
          rest_limit proxy paths node simulator",
     ),
+    ("supervisor", "model config state node"),
     ("apolo", "model config telemetry ipc jobs gateway bot node"),
     // `lease` has the clock that continues while the machine is suspended.
     (
         "cli",
         "data_dir model system config telemetry state lease gateway bot agent api http consumer \
-         backup node timeline transport simulator",
+         backup node supervisor timeline transport simulator",
     ),
 ];
 
@@ -113,7 +114,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("rcgen", &["transport", "simulator", "gateway"]),
     ("rustls_native_certs", &["gateway"]),
     ("x509_parser", &["transport"]),
-    ("socket2", &["transport", "listener"]),
+    ("socket2", &["transport", "listener", "cli"]),
     ("base64", &["transport", "listener", "simulator", "gateway"]),
     // Only benchmarks use these, for comparison.
     ("redis", &[]),

@@ -54,9 +54,17 @@ const HANDLERS = {
     await it.editReply("secret");
   },
   buy: (it) => it.reply("bought"),
+  // Only this bot has the following two.
+  team: (it) => it.reply({ content: "team", components: buttons("join") }),
+  join: (it) => it.update({ content: `${it.message.content} +`, components: it.message.content === "team" ? buttons("join") : [] }),
 };
 
 const client = new Client({ intents: [GatewayIntentBits.Guilds] });
+// It hangs after SIGALRM, like a bot without a listener for SIGTERM, and leaks after SIGUSR2.
+process.on("SIGALRM", () => process.removeAllListeners("SIGTERM"));
+process.on("SIGALRM", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0));
+const leaked = [];
+process.on("SIGUSR2", () => setInterval(() => leaked.length < 300 && leaked.push(Buffer.alloc(1 << 20, 1)), 30));
 client.on(Events.ClientReady, () => console.log(`ready ${process.pid}`));
 client.on(Events.InteractionCreate, async (it) => {
   const handle = HANDLERS[it.commandName ?? it.customId];

@@ -1,6 +1,8 @@
 // A plain discord.js bot that answers each command, for the benchmark `users`. It hangs after SIGUSR2.
+// Its ready listener needs 2 s, and until then it ignores events.
 // Its arguments are a file in which it notes each handler's run, and without apolo the API's address.
 import { appendFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Events, GatewayIntentBits } from "discord.js";
 
 const [, , notes, api] = process.argv;
@@ -13,8 +15,14 @@ const client = new Client({
   rest: api ? { api: api.replace(/\/v10$/, "") } : {},
   shards: "auto",
 });
-client.on(Events.MessageCreate, (message) => note("message", message.id));
+let isSetUp = false;
+client.once(Events.ClientReady, async () => {
+  await sleep(2000);
+  isSetUp = true;
+});
+client.on(Events.MessageCreate, (message) => isSetUp && note("message", message.id));
 client.on(Events.InteractionCreate, (interaction) => {
+  if (!isSetUp) return;
   note("command", interaction.id);
   interaction.reply("pong").catch((error) => console.log(`failed: ${error}`));
 });

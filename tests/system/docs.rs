@@ -21,7 +21,7 @@ fn not_run(words: &[String]) -> Option<&'static str> {
         "run" | "join" | "dev" | "simulate" => Some("it runs until it is stopped"),
         "leave" | "recover" => Some("it ends the node"),
         "drain" | "undrain" | "move" | "transfer-leader" | "remove" => Some("it needs two nodes"),
-        "deploy" => Some("it needs a bot; `copies` runs it"),
+        "deploy" | "stop" | "start" => Some("it needs a bot; `copies` runs it"),
         "doctor" => Some("it asks Discord"),
         _ if has(&["--follow", "--watch", "watch"]) => Some("it goes on until it is stopped"),
         _ if has(&["--endpoint"]) => Some("it asks a node elsewhere"),

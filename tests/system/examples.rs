@@ -10,11 +10,10 @@ use std::{
     time::Duration,
 };
 
-use apolo::{
-    ShardTotal,
-    simulator::{self, Simulator},
+use apolo::simulator::{Options, Simulator};
+use harness::{
+    DEADLINE, NodeProcess, apolo, discord::small_bot, free_address, manual::root, until,
 };
-use harness::{DEADLINE, NodeProcess, apolo, free_address, until};
 use tokio::time::Instant;
 
 /// What an example prints once it has counted the guilds of all shards.
@@ -22,13 +21,8 @@ const GUILDS: &str = "40 guilds on 2 shards";
 
 /// Starts a simulated Discord with two shards and forty guilds.
 async fn discord() -> Simulator {
-    let discord = Simulator::start(simulator::Options {
-        guilds: 40,
-        recommended_shards: ShardTotal::new(2).expect("a valid total"),
-        max_concurrency: 16,
-        ..simulator::Options::default()
-    });
-    discord.await.expect("the simulator starts")
+    let options = Options { guilds: 40, ..small_bot(2, Options::default().event_rate) };
+    Simulator::start(options).await.expect("the simulator starts")
 }
 
 /// Runs the command until it prints a line that begins with `wanted`.
@@ -118,10 +112,6 @@ async fn beside_a_node(example: &mut Command, wanted: &str) {
     // Until the node listens, the example says that it can't connect, and tries again.
     until("the node listens", async || TcpStream::connect(bots).is_ok()).await;
     says(example, wanted);
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 /// A Python that has the packages which the examples need, with the repository's own client package on its path. `None`

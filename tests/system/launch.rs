@@ -104,6 +104,53 @@ async fn exec_passes_on_a_signal_and_the_exit_status() {
 }
 
 #[tokio::test]
+async fn the_bot_gets_its_token_without_a_newline() {
+    let folder = TempDir::new().unwrap();
+    let words = ["exec", "--", "sh", "-c", r#"test "$DISCORD_TOKEN" = secret"#];
+
+    let mut exec = Launched::start(folder.path(), &words, &[("DISCORD_TOKEN", "secret\r\n")]);
+
+    assert_eq!(exec.status().await, Some(0));
+}
+
+#[test]
+fn install_replaces_a_file_with_a_program_that_runs() {
+    let folder = TempDir::new().unwrap();
+    let file = folder.path().join("apolo");
+    fs::write(&file, "old").unwrap();
+
+    assert!(apolo().args(["install", "apolo"]).current_dir(&folder).status().unwrap().success());
+
+    assert!(std::process::Command::new(file).arg("version").output().unwrap().status.success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_probe_of_a_bot_fails_only_while_its_process_stands_still() {
+    let Some(bot) = bot() else { return };
+    let (folder, discord) = (TempDir::new().unwrap(), Simulator::start(quiet_discord()).await);
+    let discord = discord.unwrap();
+    let variables = [("APOLO_ALIVE_DIR", "alive"), ("DISCORD_TOKEN", TOKEN)];
+    let words = ["exec", "--gateway", &discord.api_url(), "--", "node", &bot];
+    let mut exec = Launched::start(folder.path(), &words, &variables);
+    let pid = exec.pid("ready", 0).await;
+    let sign = File::open(folder.path().join(format!("alive/alive-{}", pid.as_raw_pid()))).unwrap();
+    let backdate = || sign.set_modified(std::time::UNIX_EPOCH).is_ok();
+    let passes = || {
+        let probe = apolo().args(["health", "--bot"]).envs(variables).current_dir(&folder).output();
+        probe.unwrap().status.success()
+    };
+
+    kill_process(pid, Signal::STOP).unwrap();
+    until("the probe fails", async || backdate() && !passes()).await;
+    kill_process(pid, Signal::CONT).unwrap();
+    until("the probe passes", async || passes()).await;
+    kill_process(pid, Signal::KILL).unwrap();
+    exec.status().await;
+
+    assert!(backdate() && passes(), "a process that has ended does not hang");
+}
+
+#[tokio::test]
 async fn a_bot_does_not_outlive_a_killed_exec() {
     let folder = TempDir::new().unwrap();
     let words = ["exec", "--", "sh", "-c", "echo pid $$; exec sleep 600"];
@@ -265,4 +312,19 @@ fn bots_behave_as_they_do_alone_in_the_rarer_cases_too() {
     let status = run.arg(apolo().get_program()).env("ALL_CASES", "1").status();
 
     assert!(status.unwrap().success());
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn dev_waits_for_a_slow_build_that_lacks_the_scripts() {
+    let Some(_) = bot() else { return };
+    let folder = TempDir::new().unwrap();
+    let script =
+        "env -i PATH=$PATH node -e 'setTimeout(() => {}, 33000)'; echo pid $$; exec sleep 90";
+
+    let dev = Launched::node(folder.path(), "dev", &["--", "sh", "-c", script], &[]);
+
+    until("the advice", async || dev.said().contains("still building")).await;
+    dev.pid("pid", 0).await;
+    assert!(!dev.said().contains("Discord itself"));
 }

@@ -1,8 +1,5 @@
 //! The system tests: real leases, killed processes, client libraries and a browser.
 
-/// Locked by tests that put the nodes under load, so that these run one at a time.
-static LOAD: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
 mod alerts;
 mod api;
 mod cluster;

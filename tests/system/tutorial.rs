@@ -32,7 +32,6 @@ struct Terminal {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_step_prints_what_the_page_shows() {
-    let _load = crate::LOAD.lock().await;
     let Some(mut terminal) = Terminal::open() else { return };
     let page = fs::read_to_string(root().join("docs/tutorial.md")).unwrap();
     let blocks = page.split("```").skip(1).step_by(2).filter_map(|it| it.split_once('\n'));

@@ -69,6 +69,10 @@ pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     let felt = Runtime::new()?.block_on(async {
         let mut setups = try_join_all(SetupKind::ALL.map(Setup::start)).await?;
         try_join_all(setups.iter().map(is_served)).await?;
+        for setup in &setups {
+            setup.age().await?;
+            is_served(setup).await?;
+        }
         let begin = (0..).map(|nth| Instant::now() + SETUPS_APART * nth);
         try_join_all(setups.iter_mut().zip(begin).map(|(it, at)| suffer_all(it, at, rounds))).await
     })?;

@@ -9,15 +9,12 @@ use apolo::{
 use harness::nodes::{Nodes, last_lines};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
-use tokio::{
-    process::{Child, Command},
-    time::sleep,
-};
+use tokio::{process::Child, time::sleep};
 
 use super::notes::Notes;
 use crate::{
     Failure,
-    cluster::{Cluster, NODES},
+    cluster::{Cluster, NODES, age, operate},
     comeback::find_node,
     cost::{GUILDS, SHARDS},
     mortal,
@@ -132,6 +129,11 @@ impl Setup {
         Ok(Self { kind, runner, notes })
     }
 
+    pub(super) async fn age(&self) -> Result<(), Failure> {
+        let Runner::Nodes(nodes) = &self.runner else { return Ok(()) };
+        age(nodes, GUILDS, EVENTS_PER_SECOND).await
+    }
+
     pub(super) fn discord(&self) -> Arc<Simulator> {
         Arc::clone(match &self.runner {
             Runner::Nodes(nodes) => &nodes.discord,
@@ -210,13 +212,7 @@ impl Supervisor {
 
 async fn strike(nodes: &mut Nodes, trouble: Trouble, host: usize, bot: Pid) -> Result<(), Failure> {
     match trouble {
-        Trouble::Deploy => {
-            let mut deploy = Command::from(nodes.command(host));
-            let output = deploy.arg("deploy").output().await?;
-            if !output.status.success() {
-                return Err(format!("the deploy has failed: {}", harness::said(&output)).into());
-            }
-        }
+        Trouble::Deploy => operate(nodes, host, "deploy").await?,
         Trouble::Crash => kill_process(bot, Signal::KILL)?,
         Trouble::Hang => kill_process(bot, Signal::USR2)?,
         Trouble::NodeRestart => {

@@ -1,4 +1,4 @@
-use super::{ended, kubelet::Kubelet, outage::Outage, progress};
+use super::{ended, outage::Outage, progress};
 use apolo_chaos::clusters::{
     Account, ClusterError, ClusterOptions, Earlier, FreezeReport, LinearOptions, RollingReport,
     Shape, WritesOptions, cluster_kills, freeze, jobs, linear, move_all, partition, power_loss,
@@ -101,8 +101,6 @@ pub(super) enum Break {
         #[command(flatten)]
         size: Size,
     },
-    /// What Kubernetes does to the pods of deploy/kubernetes/base, with the probes, grace and order of the manifest.
-    Kubelet(Kubelet),
     /// One shard asks all others as fast as it can, from a process with half a processor. Needs root.
     Storm {
         #[command(flatten)]
@@ -293,7 +291,6 @@ async fn broken(what: &Break) -> Result<ExitCode, ClusterError> {
             let report = storm(&size.options()?, Duration::from_secs(*seconds)).await?;
             Ok(print(&report, report.holds()))
         }
-        Break::Kubelet(arguments) => arguments.run().await,
         Break::Linear(arguments) => arguments.run().await,
         Break::PowerLoss { size, rounds } => {
             let report = power_loss(&size.options()?, *rounds).await?;

@@ -3,7 +3,6 @@
 
 mod clusters;
 mod kills;
-mod kubelet;
 mod linear;
 mod outage;
 mod powerloss;

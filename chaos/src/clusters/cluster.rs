@@ -276,7 +276,7 @@ impl Cluster {
         leased >= self.shards && self.established() >= self.shards
     }
 
-    pub(super) fn late(&self, what: &str, within: Duration, seen: String) -> ClusterError {
+    pub(crate) fn late(&self, what: &str, within: Duration, seen: String) -> ClusterError {
         let log = self.nodes.last_lines();
         ClusterError::Late { what: what.to_owned(), within, seen, log }
     }

@@ -6,6 +6,7 @@ use apolo::{
     ShardTotal,
     simulator::{self, Simulator, Truth},
 };
+use harness::holds_within;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
@@ -66,6 +67,10 @@ pub struct KillReport {
 /// How long an orderly stop may take.
 const ENDED_WITHIN: Duration = Duration::from_secs(10);
 
+/// A kill waits until no shard's handlers are further behind Discord than this. Discord repeats 3,500 events, and a
+/// session begins with up to 2,500 guilds. The rest is for the checkpoint's delay and for the restart.
+const BEHIND_MAX: u64 = 2_000;
+
 /// The usual [`KillOptions::life`]. With it, a kill happens during the first replay, or after several checkpoints.
 pub const LIFE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1_800));
 
@@ -86,7 +91,11 @@ pub async fn kills(options: &KillOptions, told: impl Fn(u64)) -> Result<KillRepo
         cluster.run(0)?;
         starts_ms.push(began_ms);
         let what = format!("the shards are up in round {round}");
-        cluster.until(&what, UP_WITHIN, |truth| is_up(truth, shards, began_ms)).await?;
+        let is_lost = |truth: &Truth| truth.resumes_refused > 0 && !options.trim_at_heartbeat;
+        cluster.until(&what, UP_WITHIN, |it| is_lost(it) || is_up(it, shards, began_ms)).await?;
+        if is_lost(&cluster.simulator.truth()) {
+            return Err(cluster.late(&what, started.elapsed(), refused_resumes(&cluster)));
+        }
         if round > 0 {
             resumed_in.push(started.elapsed());
         } else {
@@ -97,6 +106,11 @@ pub async fn kills(options: &KillOptions, told: impl Fn(u64)) -> Result<KillRepo
         }
         if round < options.rounds {
             sleep(rng.random_range(options.life.0..options.life.1)).await;
+            // This looks at the handlers, so a checkpoint that does not follow them still costs a session.
+            if !holds_within(UP_WITHIN, async || behind(&cluster) <= BEHIND_MAX).await {
+                let seen = format!("a shard is {} events behind", behind(&cluster));
+                return Err(cluster.late("the handlers keep up", UP_WITHIN, seen));
+            }
             cluster.nodes.kill(0);
             told(round + 1);
         }
@@ -133,6 +147,33 @@ fn simulated(options: &KillOptions) -> simulator::Options {
 /// How many sessions have begun in these records.
 fn sessions(records: &[Record]) -> usize {
     records.iter().filter(|record| matches!(record, Record::Session { .. })).count()
+}
+
+/// The sequence of a shard's last event in these records.
+fn last_handled(records: &[Record], wanted: u32) -> Option<u64> {
+    records.iter().rev().find_map(|record| match record {
+        Record::Event { shard, sequence, .. } => (*shard == wanted).then_some(*sequence),
+        Record::Session { .. } | Record::Lost { .. } => None,
+    })
+}
+
+/// The most events of one session that the current process has yet to handle.
+fn behind(cluster: &Cluster) -> u64 {
+    let (truth, records) = (cluster.simulator.truth(), cluster.last_life(0));
+    let open = truth.sessions.iter().filter(|it| it.end.is_none());
+    let each = open.map(|it| it.last.saturating_sub(last_handled(&records, it.shard).unwrap_or(0)));
+    each.max().unwrap_or(0)
+}
+
+/// Shows whether the checkpoint was far behind the handlers, or the restart too slow.
+fn refused_resumes(cluster: &Cluster) -> String {
+    let records: Vec<_> = cluster.lives().into_iter().flat_map(|life| life.records).collect();
+    let refused = cluster.simulator.truth().resumes.into_iter().filter_map(|it| {
+        let (why, shard, from) = (it.outcome.err()?, it.shard?, it.from);
+        let handled = last_handled(&records, shard).unwrap_or(0);
+        Some(format!("shard {shard} had handled {handled} and resumed from {from}, but {why}"))
+    });
+    refused.collect::<Vec<_>>().join("; ")
 }
 
 /// Whether every shard has a session with a connection of the current process.

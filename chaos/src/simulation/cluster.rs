@@ -1,4 +1,4 @@
-//! The machines, their network, and the thread for everything outside of them.
+//! The machines and their network.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,11 +10,9 @@ use apolo::{
     UnixMillis,
     transport::{CertificateAuthority, NetworkConditions, SimulatedNetwork},
 };
-use tokio::runtime::Handle;
 
 use super::discord::Outage;
 use super::machine::{Machine, address};
-use super::thread::Thread;
 use super::world::World;
 
 /// How often threads may wake each other at one moment. After that, they go on in the next step.
@@ -56,38 +54,31 @@ pub(crate) struct Cluster {
     world: &'static World,
     pub(crate) machines: Vec<Machine>,
     pub(crate) effects: BTreeSet<Effect>,
-    network: SimulatedNetwork,
-    /// Runs the network's tasks and the bot's processes.
-    outside: Thread,
+    pub(crate) network: SimulatedNetwork,
 }
 
 impl Cluster {
     pub(crate) fn new(world: &'static World, folder: &Path) -> Self {
         CertificateAuthority::create(&folder.join("ca"), UnixMillis::now())
             .expect("the run's folder can be written");
-        let outside = Thread::new(false);
         let network = {
-            let _entered = outside.handle().enter();
+            let _entered = world.outside.handle().enter();
             SimulatedNetwork::new(rand::random())
         };
         let machine = |number| Machine::new(world, network.clone(), number, folder);
         let machines = (0..world.plan.nodes).map(machine).collect();
-        Self { world, machines, effects: BTreeSet::new(), network, outside }
-    }
-
-    pub(crate) fn outside(&self) -> &Handle {
-        self.outside.handle()
+        Self { world, machines, effects: BTreeSet::new(), network }
     }
 
     /// Lets everything run that can at this moment, and starts the nodes that should run.
     pub(crate) fn run(&mut self) {
         let first = rand::random_range(0..self.machines.len());
-        self.outside.run();
+        self.world.outside.run();
         for round in 0..ROUNDS_MAX {
             let (late, early) = self.machines.split_at(first);
             let ran = early.iter().chain(late).filter(|machine| machine.run(round > 0)).count();
-            if self.outside.is_woken() {
-                self.outside.run();
+            if self.world.outside.is_woken() {
+                self.world.outside.run();
             } else if ran == 0 {
                 break;
             }

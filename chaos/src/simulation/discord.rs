@@ -32,7 +32,6 @@ const GATEWAY: &str = "ws://discord.invalid";
 pub(crate) const TOKEN: &str = "simulated";
 const BOT_ID: &str = "7";
 
-const GUILDS_PER_SHARD: u32 = 2;
 const IDENTIFIES_A_DAY: u32 = 1_000;
 const BUCKET_PERIOD: Duration = Duration::from_secs(5);
 const HEARTBEAT_EVERY_MS: u64 = 41_250;
@@ -44,6 +43,12 @@ const LOST_SESSIONS_MAX: usize = 3;
 pub(crate) const SESSION_LIFE: Duration = Duration::from_secs(60);
 
 pub(crate) const REFUSED_RESUMES: &str = "a RESUME is refused beside an open socket";
+
+/// How many dispatches a RESUME can bring again.
+const REPLAYED_MAX: usize = 3_500;
+
+/// The size of a guild for a process that reads slowly. Its guilds together are more than a node writes ahead.
+const LARGE_GUILD_BYTES: usize = 16 * 1024;
 
 /// The part of the events that are new roles.
 const ROLE_SHARE: f64 = 0.2;
@@ -64,7 +69,12 @@ pub(crate) enum Outage {
 pub(crate) struct Discord {
     shards: u32,
     buckets: u32,
-    events_per_second: f64,
+    /// How many of the day's identifies other programs have used.
+    pub(crate) foreign_identifies: u32,
+    pub(crate) events_per_second: f64,
+    /// The text of each message, and the description of each guild.
+    pub(crate) content: String,
+    description: String,
     pub(crate) guilds: GuildRoles,
     /// A session's id is its position.
     pub(crate) sessions: Vec<Session>,
@@ -196,11 +206,15 @@ impl Session {
 
 impl Discord {
     pub(crate) fn new(plan: &Plan) -> Self {
-        let guilds = (1..=u64::from(plan.shards * GUILDS_PER_SHARD)).map(|nth| GuildId(nth << 22));
+        let guilds =
+            (1..=u64::from(plan.shards * plan.guilds_per_shard)).map(|nth| GuildId(nth << 22));
         Self {
             shards: plan.shards,
             buckets: plan.identify_buckets,
+            foreign_identifies: 0,
             events_per_second: plan.events_per_second,
+            content: String::new(),
+            description: "x".repeat(LARGE_GUILD_BYTES * usize::from(!plan.habits.guild.is_zero())),
             guilds: guilds.map(|guild| (guild, BTreeSet::new())).collect(),
             sessions: Vec::new(),
             connections: BTreeMap::new(),
@@ -226,7 +240,7 @@ impl Discord {
         let reset_after = Duration::from_hours(24).saturating_sub(now()).as_millis() as u64;
         let limit = json!({
             "total": IDENTIFIES_A_DAY,
-            "remaining": IDENTIFIES_A_DAY - self.sessions.len() as u32,
+            "remaining": IDENTIFIES_A_DAY - self.foreign_identifies - self.sessions.len() as u32,
             "reset_after": reset_after,
             "max_concurrency": self.buckets,
         });
@@ -263,7 +277,7 @@ impl Discord {
                 self.end(session);
             }
         }
-        if has_events && now >= self.next_event_at {
+        if has_events && self.events_per_second > 0.0 && now >= self.next_event_at {
             let pause = rand::random_range(0.0..2.0) / self.events_per_second;
             self.next_event_at = now + Duration::from_secs_f64(pause);
             let guild = *self.guilds.keys().choose(&mut rand::rng()).expect("there are guilds");
@@ -276,23 +290,42 @@ impl Discord {
 
     /// Causes an event in a guild, and returns its number.
     pub(crate) fn happen(&mut self, guild: GuildId) -> u64 {
+        self.cause(guild, rand::random_bool(ROLE_SHARE))
+    }
+
+    pub(crate) fn cause(&mut self, guild: GuildId, is_role: bool) -> u64 {
         self.events += 1;
         self.happened_at.push(now());
         let (event, id) = (self.events, guild.0);
-        let (name, data) = if rand::random_bool(ROLE_SHARE) {
+        let (name, data) = if is_role {
             self.guilds.entry(guild).or_default().insert(event);
             let role = format!(r#"{{"id":"{event}","permissions":"0"}}"#);
             ("GUILD_ROLE_CREATE", format!(r#"{{"guild_id":"{id}","role":{role}}}"#))
         } else {
-            ("MESSAGE_CREATE", format!(r#"{{"id":"{event}","channel_id":"1","guild_id":"{id}"}}"#))
+            let rest = format!(r#""channel_id":"1","content":"{}""#, self.content);
+            ("MESSAGE_CREATE", format!(r#"{{"id":"{event}",{rest},"guild_id":"{id}"}}"#))
         };
+        self.send_to_guild(guild, name, &data, Some(event));
+        event
+    }
+
+    /// Causes a slash command. It has no number, because it may expire.
+    pub(crate) fn interact(&mut self, guild: GuildId) {
+        self.send_to_guild(
+            guild,
+            "INTERACTION_CREATE",
+            &format!(r#"{{"guild_id":"{guild}"}}"#),
+            None,
+        );
+    }
+
+    fn send_to_guild(&mut self, guild: GuildId, name: &str, data: &str, event: Option<u64>) {
         for session in 0..self.sessions.len() {
             let is_live = !self.sessions[session].has_ended || self.is_connected(session);
             if is_live && self.sessions[session].has(guild) {
-                self.dispatch(session, name, &data, Some(event));
+                self.dispatch(session, name, data, event);
             }
         }
-        event
     }
 
     /// The events of a session up to a sequence number that the bot has to get.
@@ -361,7 +394,7 @@ impl Discord {
         self.lost_sessions < LOST_SESSIONS_MAX
     }
 
-    fn end(&mut self, session: usize) {
+    pub(crate) fn end(&mut self, session: usize) {
         self.close(session, 4009);
         self.sessions[session].has_ended = true;
     }
@@ -446,6 +479,7 @@ impl Discord {
                 "id": guild.0.to_string(),
                 "unavailable": false,
                 "member_count": 1,
+                "description": self.description,
                 "roles": roles.collect::<Value>(),
                 "channels": [],
                 "members": [],
@@ -469,10 +503,11 @@ impl Discord {
             self.lost_sessions += 1;
             self.sessions[session].has_ended = true;
         }
-        let Some(session) = login.session().filter(|it| !self.sessions[*it].has_ended) else {
+        let after = login.seq.unwrap_or_default();
+        let is_kept = |it: &Session| !it.has_ended && it.dispatches.len() <= after + REPLAYED_MAX;
+        let Some(session) = login.session().filter(|it| is_kept(&self.sessions[*it])) else {
             return self.send(id, DiscordFrame::Text(r#"{"op":9,"d":false}"#.to_owned()));
         };
-        let after = login.seq.unwrap_or_default();
         record::trace(&format!("Discord: session {session} is resumed after {after}"));
         self.close(session, 4000);
         self.sessions[session].connection = Some(id);

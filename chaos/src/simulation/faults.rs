@@ -13,7 +13,7 @@ use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::cluster::{Cluster, Effect};
 use super::discord::Outage;
-use super::load::process::Fleet;
+use super::load::fleet;
 use super::machine::{Drift, Machine};
 use super::plan::{BotKind, Leases, Plan, any_span, millis};
 use super::record;
@@ -65,6 +65,8 @@ pub(crate) enum Fault {
     LostSession,
     Deploy,
     ProcessCrash,
+    ProcessHang,
+    ProcessCut,
     Silence,
     Abort,
     StalledDisk,
@@ -78,7 +80,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [(&str, Self); 31] = [
+    pub(crate) const ALL: [(&str, Self); 33] = [
         ("kill", Self::Kill),
         ("kill of all nodes", Self::KillAll),
         ("orderly restart", Self::Restart),
@@ -100,6 +102,8 @@ impl Fault {
         ("loss of a session", Self::LostSession),
         ("deploy of a process", Self::Deploy),
         ("crash of a process", Self::ProcessCrash),
+        ("hang of a process", Self::ProcessHang),
+        ("cut of a process's connection", Self::ProcessCut),
         ("silent connection to Discord", Self::Silence),
         ("abort of a resharding", Self::Abort),
         ("stalled disk", Self::StalledDisk),
@@ -119,7 +123,10 @@ impl Fault {
     pub(crate) const fn is_possible(self, plan: &Plan) -> bool {
         match self {
             Self::Silence | Self::Abort => plan.reshards,
-            Self::Deploy | Self::ProcessCrash => matches!(plan.bot, BotKind::Processes { .. }),
+            Self::Deploy | Self::ProcessCrash | Self::ProcessCut => {
+                !matches!(plan.bot, BotKind::Rust { .. })
+            }
+            Self::ProcessHang => matches!(plan.bot, BotKind::Supervised(_)),
             Self::Isolation
             | Self::Partition
             | Self::CutConnections
@@ -195,7 +202,7 @@ impl Faults {
     }
 
     /// Begins and ends the faults that are due. `state` is the newest one of any node.
-    pub(crate) fn act(&mut self, cluster: &mut Cluster, fleet: &mut Fleet, state: &State) {
+    pub(crate) fn act(&mut self, cluster: &mut Cluster, state: &State) {
         if self.world.plan.reshards && self.world.phase() == Phase::Faults {
             self.next_at = self.next_at.min(self.reshardings.act(self.world, cluster, state));
         }
@@ -205,7 +212,7 @@ impl Faults {
             && let Some(fault) = plan.faults.choose(&mut rand::rng())
         {
             self.next_at = now() + plan.fault_every.mul_f64(-(1.0 - rand::random::<f64>()).ln());
-            self.begin(*fault, self.choose_machine(), cluster, fleet, state);
+            self.begin(*fault, self.choose_machine(), cluster, state);
         }
         if self.world.phase() == Phase::Faults
             && plan.leases == Leases::Upgraded
@@ -213,7 +220,7 @@ impl Faults {
             && let Some(old) = cluster.machines.iter().position(|it| it.format_max < Format::MAX)
         {
             self.upgrade_at = now() + millis(500, 3_000);
-            self.begin(Fault::Restart, old, cluster, fleet, state);
+            self.begin(Fault::Restart, old, cluster, state);
         }
         if self.lasting.extract_if(.., |(_, until)| *until <= now()).count() > 0 {
             self.apply(cluster);
@@ -228,8 +235,8 @@ impl Faults {
     pub(crate) fn heal(&mut self, cluster: &mut Cluster) -> Option<usize> {
         self.world.discord.lock().end_silence();
         let Plan { nodes, misses_no_broadcast, .. } = self.world.plan;
-        let may_stay =
-            nodes > 1 && !misses_no_broadcast && !self.has_changed_members && rand::random();
+        let needs_all = misses_no_broadcast || self.world.plan.flags.contains("--bot-moves never");
+        let may_stay = nodes > 1 && !needs_all && !self.has_changed_members && rand::random();
         let broken = self.lasting.iter().find_map(|(effect, _)| match *effect {
             Effect::Down(it) if cluster.machines[it].process.is_none() => Some((it, vec![*effect])),
             Effect::Frozen(it) => Some((it, vec![*effect])),
@@ -250,14 +257,7 @@ impl Faults {
         cluster.impair(self.lasting.iter().map(|(effect, _)| *effect).collect());
     }
 
-    fn begin(
-        &mut self,
-        fault: Fault,
-        machine: usize,
-        cluster: &mut Cluster,
-        fleet: &mut Fleet,
-        state: &State,
-    ) {
+    fn begin(&mut self, fault: Fault, machine: usize, cluster: &mut Cluster, state: &State) {
         let mut span = choose_span();
         if fault.may_last() {
             span *= rand::random_range(1..=LASTING_FACTOR_MAX);
@@ -268,7 +268,7 @@ impl Faults {
         if !self.may_begin(fault, machine, cluster, state) {
             return;
         }
-        let effects = self.strike(fault, machine, span, cluster, fleet);
+        let effects = self.strike(fault, machine, span, cluster);
         let has_target = !matches!(
             fault,
             Fault::KillAll
@@ -280,6 +280,8 @@ impl Faults {
                 | Fault::NoLinks
                 | Fault::Deploy
                 | Fault::ProcessCrash
+                | Fault::ProcessHang
+                | Fault::ProcessCut
         );
         let target = if has_target { format!(": node{machine}") } else { String::new() };
         let lasts = if effects.is_empty() { String::new() } else { format!(", for {span:.2?}") };
@@ -316,7 +318,6 @@ impl Faults {
         machine: usize,
         span: Duration,
         cluster: &mut Cluster,
-        fleet: &mut Fleet,
     ) -> Vec<Effect> {
         let all = 0..cluster.machines.len();
         let own = &mut cluster.machines[machine];
@@ -327,7 +328,7 @@ impl Faults {
         match fault {
             Fault::Kill => own.kill(),
             Fault::KillAll => cluster.machines.iter_mut().for_each(|machine| machine.kill()),
-            Fault::Restart => own.process.iter().for_each(|process| process.stop.cancel()),
+            Fault::Restart => own.stop(),
             Fault::LostDisk => {
                 own.kill();
                 own.wipe();
@@ -348,9 +349,7 @@ impl Faults {
             Fault::LostSession => self.world.discord.lock().end_a_session(machine),
             Fault::Silence => self.world.discord.lock().silence(machine, span * SILENCE_FACTOR),
             Fault::Abort => reshardings::abort(self.world, own),
-            Fault::Deploy => fleet.deploy(),
-            Fault::ProcessCrash => fleet.crash(span),
-            _ => {}
+            _ => self.strike_process(fault, own, span),
         }
         match fault {
             Fault::Kill | Fault::Restart | Fault::LostDisk => vec![Effect::Down(machine)],
@@ -379,7 +378,26 @@ impl Faults {
         }
     }
 
-    fn isolate(&self, machine: usize) -> Vec<Effect> {
+    fn strike_process(&self, fault: Fault, machine: &Machine, span: Duration) {
+        let Some(process) = self.world.living().into_iter().choose(&mut rand::rng()) else {
+            return;
+        };
+        match (fault, process.machine()) {
+            (Fault::Deploy, Some(_)) => machine.deploy(),
+            (Fault::Deploy, None) => fleet::deploy(self.world, process.shard, Duration::ZERO),
+            (Fault::ProcessCrash, Some(_)) => process.crash(),
+            (Fault::ProcessCrash, None) => {
+                process.kill();
+                fleet::deploy(self.world, process.shard, span);
+            }
+            // A bot's first start has no deadline.
+            (Fault::ProcessHang, _) if process.got.lock().read_at.is_some() => process.hang(),
+            (Fault::ProcessCut, _) => process.cut.notify_one(),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn isolate(&self, machine: usize) -> Vec<Effect> {
         let others = (0..self.world.plan.nodes).filter(|other| *other != machine);
         others.flat_map(|it| [Effect::Blocked(machine, it), Effect::Blocked(it, machine)]).collect()
     }

@@ -1,7 +1,9 @@
 //! A machine: a disk, clocks, and the process of one node.
 
 use std::{
-    fs, mem,
+    fs,
+    future::pending,
+    mem,
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -10,22 +12,24 @@ use std::{
 
 use apolo::{
     BootEpoch, NodeError, ShardTotal, Token,
-    config::Config,
+    api::ChangeRequest,
+    config::{self, Config, Sources},
     lease::{Clock, OwnLease, Timing},
     model::Format,
     node::{self, host::Host},
     store::{Backend, OpenError, OpenStore, StoreOptions},
+    supervisor::{BotRules, CopyPlacement, CopyRunner, Supervisor, SupervisorError},
     transport::{Credentials, SimulatedNetwork, TransportOptions},
 };
 use futures_util::FutureExt as _;
 use tokio::{runtime::Handle, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::checks::{Condition, check};
+use super::checks::{Condition, check, service::watch_status};
 use super::discord::{API, TOKEN};
 use super::disk::Disk;
-use super::load;
-use super::plan::Leases;
+use super::load::{self, process::MachineLauncher};
+use super::plan::{BotKind, Leases};
 use super::record;
 use super::system::{self, ClockError, now};
 use super::thread::Thread;
@@ -74,7 +78,7 @@ pub(crate) struct Process {
     host: Arc<SimulatedHost>,
     main: JoinHandle<Result<(), NodeError>>,
     /// SIGTERM.
-    pub(crate) stop: CancellationToken,
+    stop: CancellationToken,
     ended: CancellationToken,
 }
 
@@ -202,6 +206,22 @@ impl Machine {
         lease.is_some_and(|lease| self.inside(|| lease.holds()))
     }
 
+    /// Asks its node for a deploy. A refusal is no failure.
+    pub(crate) fn deploy(&self) {
+        self.change(ChangeRequest::Deploy);
+    }
+
+    pub(crate) fn change(&self, change: ChangeRequest) {
+        if let Some(api) = self.world.node(self.number).and_then(|it| it.probe.api.upgrade()) {
+            self.spawn(async move { drop(api.operations().change(change).await) });
+        }
+    }
+
+    /// Sends SIGTERM.
+    pub(crate) fn stop(&self) {
+        self.process.iter().for_each(|process| process.stop.cancel());
+    }
+
     /// Runs a task in the node's process, if there is one.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(process) = &self.process {
@@ -216,6 +236,8 @@ impl Machine {
         self.world.discord.lock().cut_machine(self.number);
         mem::forget(self.world.nodes.lock().remove(&self.number));
         process.ended.cancel();
+        let bots = self.world.living().into_iter().filter(|it| it.machine() == Some(self.number));
+        bots.for_each(|it| it.kill());
         Some(process)
     }
 
@@ -232,7 +254,12 @@ impl Machine {
 
     fn config(&self) -> Config {
         let (plan, any_port) = (&self.world.plan, SocketAddr::from(([127, 0, 0, 1], 0)));
-        let mut config = Config::default();
+        let flags = plan.flags.split("--").filter_map(|it| it.trim().split_once(' '));
+        let flags =
+            flags.chain(self.world.code.lock()[self.number].release.map(|it| ("bot-release", it)));
+        let flags = flags.map(|(name, value)| (name, value.to_owned())).collect();
+        let loaded = config::load(&Sources { flags, ..Sources::default() });
+        let mut config = loaded.expect("the plan's flags are valid").config;
         config.name = self.name();
         config.data_dir = self.folder.join(self.name());
         config.ca_dir = Some(self.folder.join("ca"));
@@ -269,12 +296,26 @@ async fn run_node(
     host: Arc<SimulatedHost>,
     (stop, ended): (CancellationToken, CancellationToken),
 ) -> Result<(), NodeError> {
+    let rules =
+        BotRules::of(&config, matches!(world.plan.bot, BotKind::Supervised(CopyPlacement::Here)));
     let options = load::node_options(world, machine, config);
     let (node, probe) = node::simulated::start(options, host).await?;
     let started = StartedNode { probe: Arc::new(probe), registry: node.registry(), ended };
     world.nodes.lock().insert(machine, started);
     load::begin(world, machine, &node);
-    Box::pin(node.run(stop)).await
+    let BotKind::Supervised(placement) = world.plan.bot else {
+        return Box::pin(node.run(stop)).await;
+    };
+    if world.plan.faults.is_empty() {
+        tokio::spawn(watch_status(world, machine));
+    }
+    let supervisor = Supervisor::new(MachineLauncher(world, machine)).at(&node, rules);
+    let stop = stop.child_token();
+    let end = Box::pin(CopyRunner::run(supervisor, node, placement, pending(), &stop)).await;
+    end.map_err(|error| match error {
+        SupervisorError::Node(error) => *error,
+        SupervisorError::NotRunnable { .. } => unreachable!("simulated processes always start"),
+    })
 }
 
 #[derive(Debug)]

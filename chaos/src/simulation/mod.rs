@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!  seed ─▶ plan ─▶ run ─┬─ faults ─▶ cluster ─▶ machine: two threads, a disk, a clock ─▶ apolo's node
-//!                       ├─ troubles ───┘                                                   │
+//!                       ├─ troubles ───┤                                                   │
+//!                       ├─ scenarios ──┘                                                   │
 //!                       ├─ discord ◀── the shards                                          │
 //!                       ├─ load: bots, processes, keys, jobs, messages ◀───────────────────┘
 //!                       └─ checks ─▶ record: counts, timeline, digest, the first failure
@@ -23,6 +24,7 @@ mod plan;
 mod record;
 mod reshardings;
 mod run;
+mod scenarios;
 mod seeds;
 mod system;
 mod thread;
@@ -63,6 +65,9 @@ struct Arguments {
     /// Give every run this lasting trouble, and no other fault
     #[arg(long, value_name = "NAME", value_parser = trouble)]
     trouble: Option<Trouble>,
+    /// Play the scenarios with this in their name, instead of random faults; with --seed, only the first
+    #[arg(long, value_name = "TEXT", value_parser = scenario, conflicts_with = "trouble")]
+    scenario: Option<String>,
     /// Run each seed twice, and fail if the digests differ
     #[arg(long, conflicts_with = "seed")]
     twice: bool,
@@ -78,8 +83,13 @@ struct Arguments {
 }
 
 impl Arguments {
-    const fn choices(&self) -> Choices {
-        Choices { planted: self.plant, trouble: self.trouble }
+    /// One for each run of a seed.
+    fn choices(&self) -> Vec<Choices> {
+        let with = |scenario| Choices { planted: self.plant, trouble: self.trouble, scenario };
+        match &self.scenario {
+            Some(text) => scenarios::named(text).map(Some).map(with).collect(),
+            None => vec![with(None)],
+        }
     }
 }
 
@@ -101,7 +111,8 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn run_one(seed: u64, arguments: &Arguments) -> io::Result<bool> {
-    let outcome = run::run(seed, arguments.choices(), arguments.trace.as_deref())?;
+    let choices = arguments.choices()[0];
+    let outcome = run::run(seed, choices, arguments.trace.as_deref())?;
     let mut out = io::stdout().lock();
     if arguments.json {
         writeln!(out, "{}", serde_json::to_string(&outcome)?)?;
@@ -109,7 +120,7 @@ fn run_one(seed: u64, arguments: &Arguments) -> io::Result<bool> {
         let Outcome { timeline, failure, digest, .. } = &outcome;
         writeln!(out, "{}", timeline.join("\n"))?;
         if let Some(failure) = failure {
-            writeln!(out, "\n{}\n", describe_failure(seed, arguments.choices(), failure))?;
+            writeln!(out, "\n{}\n", describe_failure(seed, choices, failure))?;
         }
         writeln!(out, "{digest:016x}")?;
     }
@@ -122,10 +133,11 @@ fn describe_failure(seed: u64, choices: Choices, failure: &str) -> String {
     format!("seed {seed} failed: {failure}\nrepeat it with: chaos/simulation --seed {seed}{rest}")
 }
 
-fn arguments_for(Choices { planted, trouble }: Choices) -> Vec<&'static str> {
+fn arguments_for(Choices { planted, trouble, scenario }: Choices) -> Vec<&'static str> {
     let named = PLANTED_FAULTS.iter().filter(|(_, fault)| Some(*fault) == planted);
     let trouble = trouble.map(|it| ["--trouble", it.name()]);
-    named.map(|(name, _)| ["--plant", name]).chain(trouble).flatten().collect()
+    let scenario = scenario.map(|(name, _)| ["--scenario", name]);
+    named.map(|(name, _)| ["--plant", name]).chain(trouble).chain(scenario).flatten().collect()
 }
 
 fn seed_range(text: &str) -> Result<Range<u64>, String> {
@@ -144,6 +156,12 @@ fn planted_fault(text: &str) -> Result<PlantedFault, String> {
 
 fn trouble(text: &str) -> Result<Trouble, String> {
     find_by_name(Trouble::ALL, text)
+}
+
+fn scenario(text: &str) -> Result<String, String> {
+    let names = || scenarios::named("").flat_map(|(name, _)| ["\n  ", name]).collect::<String>();
+    let found = scenarios::named(text).next().map(|_| text.to_owned());
+    found.ok_or_else(|| format!("the names are{}", names()))
 }
 
 fn find_by_name<T: Copy, const N: usize>(all: [(&str, T); N], text: &str) -> Result<T, String> {

@@ -4,10 +4,16 @@
 
 use std::{fmt, time::Duration};
 
-use apolo::hooks::{PausePoint, PlantedFault};
+use apolo::{
+    ShardTotal,
+    hooks::{PausePoint, PlantedFault},
+    supervisor::CopyPlacement,
+};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use super::faults::Fault;
+use super::load::process::Habits;
+use super::scenarios::Scenario;
 use super::troubles::Trouble;
 
 pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
@@ -20,7 +26,7 @@ pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
     ("the leader has decided to switch", PausePoint::LeaderBeforeSwitch),
 ];
 
-pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 20] = [
+pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 22] = [
     ("stale-ownership", PlantedFault::StaleOwnership),
     ("unchecked-return", PlantedFault::UncheckedReturn),
     ("unleased-resume", PlantedFault::UnleasedResume),
@@ -41,6 +47,8 @@ pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 20] = [
     ("early-switch", PlantedFault::EarlySwitch),
     ("unprobed-switch", PlantedFault::UnprobedSwitch),
     ("late-switch", PlantedFault::LateSwitch),
+    ("unnamed-process", PlantedFault::UnnamedProcess),
+    ("unanswered-trial", PlantedFault::UnansweredTrial),
 ];
 
 /// The part of the runs that have one lasting trouble instead of faults.
@@ -52,11 +60,15 @@ const REFUSING_SHARE: f64 = 0.3;
 /// The part of the runs with faults in which the number of shards changes.
 const RESHARDING_SHARE: f64 = 0.25;
 
+/// The part of the runs with processes in which these read many guilds slowly.
+const SLOW_READER_SHARE: f64 = 0.25;
+
 /// What the command line chooses instead of the seed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Choices {
     pub(crate) planted: Option<PlantedFault>,
     pub(crate) trouble: Option<Trouble>,
+    pub(crate) scenario: Option<Scenario>,
 }
 
 #[derive(Debug)]
@@ -66,6 +78,10 @@ pub(crate) struct Plan {
     pub(crate) shards: u32,
     pub(crate) identify_buckets: u32,
     pub(crate) bot: BotKind,
+    pub(crate) habits: Habits,
+    /// Settings of the nodes, each with a value.
+    pub(crate) flags: String,
+    pub(crate) guilds_per_shard: u32,
     pub(crate) events_per_second: f64,
     pub(crate) loads: Vec<Load>,
     pub(crate) faults: Vec<Fault>,
@@ -96,12 +112,14 @@ pub(crate) enum Leases {
     Upgraded,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum BotKind {
     /// Handlers in each node.
     Rust { wants_guilds: bool },
     /// Processes on the cluster's gateway.
     Processes { bot_shards: u32 },
+    /// Processes that the nodes start.
+    Supervised(CopyPlacement),
 }
 
 /// What the bot does beside its events.
@@ -113,32 +131,52 @@ pub(crate) enum Load {
 }
 
 impl Plan {
-    pub(crate) fn draw(seed: u64, Choices { planted, trouble }: Choices) -> Self {
-        let random = &mut StdRng::seed_from_u64(seed);
-        let nodes = one_of(random, &[1, 3, 3, 3, 3, 3, 3, 3, 5, 5]);
-        let bot = match random.random_range(0..3) {
-            0 => BotKind::Processes { bot_shards: random.random_range(1..=3) },
-            kind => BotKind::Rust { wants_guilds: kind == 1 },
-        };
-        let mut plan = Self {
+    /// A run in which nothing goes wrong by itself.
+    pub(crate) fn calm(nodes: usize, bot: BotKind, planted: Option<PlantedFault>) -> Self {
+        Self {
             nodes,
-            voters: one_of(random, &[3, 5]).min(nodes),
-            shards: random.random_range(3..=6),
-            identify_buckets: one_of(random, &[1, 2, 16]),
+            voters: nodes.min(3),
+            shards: 3,
+            identify_buckets: 16,
             bot,
-            events_per_second: random.random_range(3.0..12.0),
-            loads: some_of(random, &[Load::Keys, Load::Jobs, Load::Messages], 0.4),
+            habits: Habits::default(),
+            flags: String::new(),
+            guilds_per_shard: 2,
+            events_per_second: 5.0,
+            loads: Vec::new(),
             faults: Vec::new(),
-            fault_every: Duration::from_millis(random.random_range(1_000..4_000)),
+            fault_every: Duration::ZERO,
             misses_no_broadcast: false,
             reshards: false,
             pauses: Vec::new(),
-            has_small_log: random.random(),
-            step_max: Duration::from_millis(one_of(random, &[5, 10, 20])),
+            has_small_log: false,
+            step_max: Duration::from_millis(40),
             planted,
             trouble: None,
             leases: Leases::Voters,
             refuses_second_socket: false,
+        }
+    }
+
+    pub(crate) fn draw(seed: u64, Choices { planted, trouble, .. }: Choices) -> Self {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let nodes = one_of(random, &[1, 3, 3, 3, 3, 3, 3, 3, 5, 5]);
+        let copies = ShardTotal::new(one_of(random, &[0, 0, 2, 3])).ok();
+        let bot = match random.random_range(0..4) {
+            0 => BotKind::Processes { bot_shards: random.random_range(1..=3) },
+            1 => BotKind::Supervised(CopyPlacement::Cluster(copies)),
+            kind => BotKind::Rust { wants_guilds: kind == 2 },
+        };
+        let mut plan = Self {
+            voters: one_of(random, &[3, 5]).min(nodes),
+            shards: random.random_range(3..=6),
+            identify_buckets: one_of(random, &[1, 2, 16]),
+            events_per_second: random.random_range(3.0..12.0),
+            loads: some_of(random, &[Load::Keys, Load::Jobs, Load::Messages], 0.4),
+            fault_every: Duration::from_millis(random.random_range(1_000..4_000)),
+            has_small_log: random.random(),
+            step_max: Duration::from_millis(one_of(random, &[5, 10, 20])),
+            ..Self::calm(nodes, bot, planted)
         };
         let drawn = random.random_bool(TROUBLE_SHARE).then(|| one_of(random, &Trouble::ALL).1);
         if let Some(trouble) = trouble.or(drawn) {
@@ -146,8 +184,11 @@ impl Plan {
             return plan;
         }
         plan.draw_faults(random);
+        plan.draw_habits(random);
         plan.refuses_second_socket = random.random_bool(REFUSING_SHARE);
         plan.leases = match random.random_range(0..6) {
+            // Older formats have no copies.
+            _ if matches!(bot, BotKind::Supervised(_)) => Leases::Voters,
             0 => Leases::Leader,
             1 if !plan.misses_no_broadcast => Leases::Upgraded,
             _ => Leases::Voters,
@@ -179,6 +220,22 @@ impl Plan {
         self.faults.extend(some_of(random, &[Fault::Silence, Fault::Abort], 0.4));
     }
 
+    fn draw_habits(&mut self, random: &mut StdRng) {
+        self.habits.prepares = one_of(random, &[None, Some(2), Some(20)]).map(Duration::from_secs);
+        if !matches!(self.bot, BotKind::Rust { .. }) && random.random_bool(SLOW_READER_SHARE) {
+            self.guilds_per_shard = 120 / self.shards;
+            self.habits.guild = Duration::from_millis(one_of(random, &[10, 50, 400]));
+            self.habits.breaks = one_of(random, &[0.0, 0.01]);
+        }
+        if matches!(self.bot, BotKind::Supervised(_)) {
+            let flags = ["--deploy stop-first", "--repeats off", "--bot-moves never"];
+            self.flags = some_of(random, &flags, 0.25).join(" ");
+            self.habits.start = Duration::from_secs(one_of(random, &[0, 0, 2, 6]));
+            self.habits.cleanup = Duration::from_secs(one_of(random, &[0, 0, 1, 9]));
+            self.habits.has_manager = random.random();
+        }
+    }
+
     fn draw_faults(&mut self, random: &mut StdRng) {
         let possible: Vec<_> =
             Fault::ALL.iter().map(|(_, it)| *it).filter(|it| it.is_possible(self)).collect();
@@ -208,6 +265,9 @@ impl fmt::Display for Plan {
             f,
             "{nodes} nodes, {voters} voters, {shards} shards; bot: {bot:?}; load: {loads:?}"
         )?;
+        if !matches!(bot, BotKind::Rust { .. }) {
+            writeln!(f, "{:?} {}", self.habits, self.flags)?;
+        }
         if let Some(trouble) = self.trouble {
             return write!(f, "trouble: {}", trouble.name());
         }

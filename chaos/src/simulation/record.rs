@@ -46,6 +46,8 @@ struct Record {
     digest: DefaultHasher,
     counts: BTreeMap<&'static str, u64>,
     timeline: Vec<String>,
+    /// The messages of the nodes' logs.
+    logged: Vec<String>,
     file: Option<BufWriter<File>>,
     write_error: Option<io::Error>,
 }
@@ -67,7 +69,7 @@ pub(crate) fn begin(trace: Option<&Path>) -> io::Result<()> {
 }
 
 pub(crate) fn finish() -> io::Result<Outcome> {
-    let Record { failure, digest, counts, timeline, file, write_error } =
+    let Record { failure, digest, counts, timeline, file, write_error, .. } =
         mem::take(&mut *RECORD.lock());
     write_error.map_or(Ok(()), Err)?;
     file.map_or(Ok(()), |mut file| file.flush())?;
@@ -101,6 +103,11 @@ pub(crate) fn fail(why: String) {
     RECORD.lock().failure.get_or_insert_with(|| format!("at {at:.3} s, {why}"));
 }
 
+/// How many log lines have had this text.
+pub(crate) fn logged(text: &str) -> usize {
+    RECORD.lock().logged.iter().filter(|it| it.contains(text)).count()
+}
+
 pub(crate) fn has_failed() -> bool {
     RECORD.lock().failure.is_some()
 }
@@ -129,6 +136,7 @@ impl<S: Subscriber> Layer<S> for NodeLogs {
         let mut line = LogLine { message: format!("{level} "), fields: String::new() };
         event.record(&mut line);
         RECORD.lock().add(&line.message, &line.fields, level <= Level::INFO);
+        RECORD.lock().logged.extend((level <= Level::INFO).then_some(line.message));
     }
 }
 

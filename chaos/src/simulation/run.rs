@@ -1,4 +1,4 @@
-//! One run: the cluster starts, suffers faults for a minute or one lasting trouble, recovers, and finishes its work.
+//! One run: the cluster starts, suffers faults, a lasting trouble or a scenario, recovers, and finishes its work.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use apolo::{GuildId, state::NodePresence};
+use apolo::{
+    GuildId,
+    state::{NodePresence, claims::ClaimStatus},
+};
 
 use super::checks::{
     Condition, check,
@@ -20,10 +23,11 @@ use super::checks::{
 use super::cluster::Cluster;
 use super::discord::shard_of;
 use super::faults::Faults;
-use super::load::process::Fleet;
+use super::load::{fleet, process::Process};
 use super::machine::Machine;
 use super::plan::{BotKind, Choices, Load, Plan, millis};
 use super::record::{self, Outcome};
+use super::scenarios::{self, Stage};
 use super::system::{self, now};
 use super::troubles::Trouble;
 use super::world::{Phase, World};
@@ -67,10 +71,10 @@ pub(crate) fn run(seed: u64, choices: Choices, trace: Option<&Path>) -> io::Resu
     let (path, (running, ended)) = (folder.path().to_owned(), mpsc::channel::<()>());
     thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
         system::begin(seed);
-        let plan = Plan::draw(seed, choices);
-        record::describe_run(format!("seed {seed}: {plan}\n"));
-        // It is leaked, because its nodes are not stopped.
-        Box::leak(Box::new(Run::new(World::install(plan), &path))).play();
+        match choices.scenario.or_else(|| scenarios::draw(choices)) {
+            Some((_, play)) => Stage::play(play, seed, choices, path),
+            None => Run::start(seed, Plan::draw(seed, choices), &path).play(),
+        }
         drop(running);
     })?;
     let mut seen = None;
@@ -86,39 +90,42 @@ pub(crate) fn run(seed: u64, choices: Choices, trace: Option<&Path>) -> io::Resu
 /// A condition that does not hold yet, and why.
 type Problem = (Condition, String);
 
-struct Run {
-    world: &'static World,
-    cluster: Cluster,
-    fleet: Fleet,
-    faults: Faults,
-    states: States,
+pub(crate) struct Run {
+    pub(crate) world: &'static World,
+    pub(crate) cluster: Cluster,
+    pub(crate) faults: Faults,
+    pub(crate) states: States,
     /// The machine that stays broken after the faults.
     broken: Option<usize>,
 }
 
 impl Run {
-    fn new(world: &'static World, folder: &Path) -> Self {
-        let cluster = Cluster::new(world, folder);
-        let fleet = Fleet::start(world, cluster.outside().clone());
-        Self {
-            world,
-            cluster,
-            fleet,
-            faults: Faults::new(world),
-            states: States::default(),
-            broken: None,
+    /// Forms the cluster. It is leaked, because its nodes are not stopped.
+    pub(crate) fn start(seed: u64, plan: Plan, folder: &Path) -> &'static mut Self {
+        record::describe_run(format!("seed {seed}: {plan}\n"));
+        let world = World::install(plan);
+        if let BotKind::Processes { bot_shards } = world.plan.bot {
+            let total = u64::from(bot_shards);
+            (0..total).for_each(|index| fleet::deploy(world, [index, total], Duration::ZERO));
         }
+        let (cluster, faults) = (Cluster::new(world, folder), Faults::new(world));
+        let states = States::default();
+        let run = Box::leak(Box::new(Self { world, cluster, faults, states, broken: None }));
+        run.form();
+        *world.phase.lock() = Phase::Faults;
+        run
     }
 
     fn play(&mut self) {
-        self.form();
-
-        *self.world.phase.lock() = Phase::Faults;
         match self.world.plan.trouble {
             Some(trouble) => self.endure(trouble),
             None => self.pass(FAULTS_FOR),
         }
+        self.finish();
+    }
 
+    /// Ends all faults, and checks that all work ends.
+    pub(crate) fn finish(&mut self) {
         *self.world.phase.lock() = Phase::Recovery;
         if !record::has_failed() {
             self.broken = self.faults.heal(&mut self.cluster);
@@ -192,11 +199,11 @@ impl Run {
     }
 
     /// Lets time pass, until the end of `span` or a failure.
-    fn pass(&mut self, span: Duration) {
+    pub(crate) fn pass(&mut self, span: Duration) {
         let (until, step_max_ms) = (now() + span, self.world.plan.step_max.as_millis() as u64);
         while now() < until && !record::has_failed() {
             system::advance(millis(1, step_max_ms));
-            self.faults.act(&mut self.cluster, &mut self.fleet, &self.states.newest);
+            self.faults.act(&mut self.cluster, &self.states.newest);
             self.world.discord.lock().advance(self.world.phase() < Phase::Settling);
             self.cluster.run();
             self.states.look(self.world);
@@ -215,6 +222,16 @@ impl Run {
         }
     }
 
+    /// The processes that have a claim, with all its guilds.
+    pub(crate) fn serving(&self) -> Vec<&'static Process> {
+        let claims = self.states.newest.claims().held();
+        let living = self.world.living();
+        let with =
+            |id| living.iter().copied().find(|it| it.got.lock().session.as_ref() == Some(id));
+        let loaded = claims.filter(|it| it.is_resumable && it.status == ClaimStatus::Connected);
+        loaded.filter_map(|it| with(&it.process.session.0)).collect()
+    }
+
     fn healthy_machines(&self) -> impl Iterator<Item = &Machine> {
         self.cluster.machines.iter().filter(|machine| Some(machine.number) != self.broken)
     }
@@ -230,7 +247,7 @@ impl Run {
         Some((Condition::ReshardingEnds, format!("it is still at {attempt:?}")))
     }
 
-    fn node_problem(&self) -> Option<String> {
+    pub(crate) fn node_problem(&self) -> Option<String> {
         self.healthy_machines().find_map(|machine| {
             let id = self.world.node(machine.number).map(|node| node.probe.raft.id());
             let presence =
@@ -245,7 +262,7 @@ impl Run {
         })
     }
 
-    fn connection_problem(&self) -> Option<String> {
+    pub(crate) fn connection_problem(&self) -> Option<String> {
         let (discord, shards) = (self.world.discord.lock(), self.states.newest.shards());
         let connected =
             shards.values().filter_map(session_of).filter(|it| discord.is_connected(*it));
@@ -307,8 +324,8 @@ impl Run {
             .then(|| format!("the events {missing:?} are missing, and {dropped} are counted"))
     }
 
-    fn guild_problem(&self) -> Option<String> {
-        if self.world.plan.bot == (BotKind::Rust { wants_guilds: false }) {
+    pub(crate) fn guild_problem(&self) -> Option<String> {
+        if matches!(self.world.plan.bot, BotKind::Rust { wants_guilds: false }) {
             return None;
         }
         let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
@@ -320,8 +337,10 @@ impl Run {
                 nodes.iter().find(|(_, it)| shard.is_owned_by(it.probe.raft.id()))?;
             Some(Reader::Node(*machine))
         };
+        let serving = self.serving();
         discord.guilds.iter().find_map(|(guild, roles)| {
-            let reader = self.fleet.reader_of(*guild).or_else(|| owner(*guild));
+            let process = serving.iter().find(|it| (guild.0 >> 22) % it.shard[1] == it.shard[0]);
+            let reader = process.map(|it| Reader::Process(it.id)).or_else(|| owner(*guild));
             let known = reader.and_then(|reader| ledger.caches.get(&reader)?.get(guild));
             (known != Some(roles)).then(|| {
                 format!("guild {guild} has the roles {roles:?}; {reader:?} knows {known:?}")
@@ -337,7 +356,7 @@ impl Run {
             (Condition::Recovery, true),
             (Condition::EventsArrive, true),
             (Condition::ReshardingEnds, plan.reshards),
-            (Condition::GuildsAreRight, plan.bot != BotKind::Rust { wants_guilds: false }),
+            (Condition::GuildsAreRight, !matches!(plan.bot, BotKind::Rust { wants_guilds: false })),
             (Condition::JobsEndOnce, plan.loads.contains(&Load::Jobs)),
             (Condition::BroadcastsReachAll, plan.misses_no_broadcast),
         ];

@@ -1,7 +1,7 @@
 //! Runs many seeds, each in a process of its own, and sums up what has occurred in them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     env,
     io::{self, Write},
     ops::Range,
@@ -18,7 +18,8 @@ use super::checks::{Condition, states::RAISED_FORMATS};
 use super::discord::REFUSED_RESUMES;
 use super::disk::{SENT_SNAPSHOTS, SNAPSHOTS};
 use super::faults::Fault;
-use super::plan::PAUSE_POINTS;
+use super::load::library::BROKEN_LOADS;
+use super::plan::{Choices, PAUSE_POINTS};
 use super::record::Outcome;
 use super::troubles::Trouble;
 use super::world::Shared;
@@ -29,20 +30,25 @@ struct Totals {
     seeds: u64,
     simulated: Duration,
     counts: BTreeMap<String, u64>,
-    failures: BTreeMap<u64, String>,
+    failures: BTreeSet<(u64, String)>,
 }
 
 /// Returns whether all seeds have passed.
 pub(crate) fn run(seeds: Range<u64>, arguments: &Arguments) -> io::Result<bool> {
     let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {eta} left{msg}");
-    let progress =
-        ProgressBar::new(seeds.end - seeds.start).with_style(style.map_err(io::Error::other)?);
+    let all = &arguments.choices();
+    let progress = ProgressBar::new((seeds.end - seeds.start).saturating_mul(all.len() as u64))
+        .with_style(style.map_err(io::Error::other)?);
+    let seeds = seeds.flat_map(|seed| all.iter().map(move |choices| (seed, *choices)));
     let (began, seeds, totals) = (Instant::now(), Shared::new(seeds), Shared::<Totals>::default());
     let work = || -> io::Result<()> {
         loop {
             let may_go_on = arguments.keep_going || totals.lock().failures.is_empty();
-            let Some(seed) = seeds.lock().next().filter(|_| may_go_on) else { return Ok(()) };
-            let outcome = run_checked(seed, arguments)?;
+            let Some((seed, choices)) = seeds.lock().next().filter(|_| may_go_on) else {
+                return Ok(());
+            };
+            let mut outcome = run_checked(seed, choices, arguments)?;
+            outcome.failure = outcome.failure.map(|it| describe_failure(seed, choices, &it));
             let mut totals = totals.lock();
             totals.add(seed, outcome);
             progress.inc(1);
@@ -60,10 +66,10 @@ pub(crate) fn run(seeds: Range<u64>, arguments: &Arguments) -> io::Result<bool> 
     totals.lock().print(&mut io::stdout().lock(), arguments, began.elapsed())
 }
 
-fn run_checked(seed: u64, arguments: &Arguments) -> io::Result<Outcome> {
-    let mut outcome = run_process(seed, arguments)?;
+fn run_checked(seed: u64, choices: Choices, arguments: &Arguments) -> io::Result<Outcome> {
+    let mut outcome = run_process(seed, choices)?;
     if arguments.twice && outcome.failure.is_none() {
-        let again = run_process(seed, arguments)?;
+        let again = run_process(seed, choices)?;
         outcome.simulated += again.simulated;
         if again.digest != outcome.digest {
             let why =
@@ -74,10 +80,10 @@ fn run_checked(seed: u64, arguments: &Arguments) -> io::Result<Outcome> {
     Ok(outcome)
 }
 
-fn run_process(seed: u64, arguments: &Arguments) -> io::Result<Outcome> {
+fn run_process(seed: u64, choices: Choices) -> io::Result<Outcome> {
     let output = Command::new(env::current_exe()?)
         .args(["--json", "--seed", &seed.to_string()])
-        .args(arguments_for(arguments.choices()))
+        .args(arguments_for(choices))
         .stdin(Stdio::null())
         .output()?;
     Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
@@ -108,7 +114,10 @@ impl Totals {
             ("faults", Fault::ALL.map(|(name, _)| name).to_vec()),
             ("troubles", Trouble::ALL.map(|(name, _)| name).to_vec()),
             ("pause points", PAUSE_POINTS.map(|(name, _)| name).to_vec()),
-            ("rare paths", vec![SNAPSHOTS, SENT_SNAPSHOTS, REFUSED_RESUMES, RAISED_FORMATS]),
+            (
+                "rare paths",
+                vec![SNAPSHOTS, SENT_SNAPSHOTS, REFUSED_RESUMES, RAISED_FORMATS, BROKEN_LOADS],
+            ),
             ("checks", Condition::ALL.map(|(name, _)| name).to_vec()),
         ];
         let mut never = Vec::new();
@@ -128,8 +137,8 @@ impl Totals {
             "\n{seeds} seeds, {failed} failed: {hours:.1} simulated hours in {took:.0?}"
         )?;
         writeln!(out, "{speed:.0} simulated seconds for each second of one core")?;
-        for (seed, failure) in &self.failures {
-            writeln!(out, "\n{}", describe_failure(*seed, arguments.choices(), failure))?;
+        for (_, failure) in &self.failures {
+            writeln!(out, "\n{failure}")?;
         }
         if !never.is_empty() {
             writeln!(out, "\nnever occurred: {}", never.join("; "))?;

@@ -16,10 +16,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::checks::{events::EventLedger, owners::Owners, votes::DurableVotes};
 use super::discord::{self, Discord};
-use super::load::{jobs::JobLedger, keys::KeyHistory, messages::MessageLedger};
+use super::load::{
+    jobs::JobLedger,
+    keys::KeyHistory,
+    messages::MessageLedger,
+    process::{Habits, Process},
+};
 use super::plan::{PAUSE_POINTS, Plan, any_span, millis};
 use super::record;
 use super::system::{self, now};
+use super::thread::Thread;
 
 /// The longest pause at a pause point: longer than a lease.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -80,6 +86,12 @@ pub(crate) struct World {
     pub(crate) phase: Shared<Phase>,
     /// By machine.
     pub(crate) nodes: Shared<BTreeMap<usize, StartedNode>>,
+    /// Runs the network's tasks and the bot's processes.
+    pub(crate) outside: Thread,
+    /// All that were ever started. The id of each is its position.
+    pub(crate) processes: Shared<Vec<&'static Process>>,
+    /// The bot's code on each machine.
+    pub(crate) code: Shared<Vec<Habits>>,
     pub(crate) discord: Shared<Discord>,
     pub(crate) owners: Shared<Owners>,
     pub(crate) votes: Shared<DurableVotes>,
@@ -95,6 +107,9 @@ impl World {
         let world = Box::leak(Box::new(Self {
             phase: Shared::new(Phase::Starting),
             nodes: Shared::default(),
+            outside: Thread::new(false),
+            processes: Shared::default(),
+            code: Shared::new(vec![plan.habits; plan.nodes]),
             discord: Shared::new(Discord::new(&plan)),
             owners: Shared::default(),
             votes: Shared::new(DurableVotes::new(&plan)),
@@ -104,6 +119,7 @@ impl World {
             messages: Shared::default(),
             plan,
         }));
+        world.events.lock().forbids_repeats = world.plan.flags.contains("--repeats off");
         let hooks = Box::leak(Box::new(Hooks(world)));
         apolo::hooks::install(hooks);
         hooks.0
@@ -111,6 +127,11 @@ impl World {
 
     pub(crate) fn phase(&self) -> Phase {
         *self.phase.lock()
+    }
+
+    /// The processes that have not ended, the oldest first.
+    pub(crate) fn living(&self) -> Vec<&'static Process> {
+        self.processes.lock().iter().copied().filter(|it| it.is_alive()).collect()
     }
 
     pub(crate) fn node(&self, machine: usize) -> Option<StartedNode> {

@@ -20,8 +20,6 @@ fn options(nodes: usize) -> ClusterOptions {
 /// Ten kills with three nodes and 2,000 events a second. `apolo-chaos cluster kills` runs the full test.
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_nodes_lose_nothing_and_the_others_resume_their_shards() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = cluster_kills(&options(3), 10, |_| ()).await.unwrap();
 
     assert!(report.account.holds() && report.account.audit.sent > 10_000, "{report}");
@@ -30,7 +28,6 @@ async fn killed_nodes_lose_nothing_and_the_others_resume_their_shards() {
 /// One fault of each kind but a cut. `apolo-chaos cluster jobs` runs the full test.
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_are_neither_lost_nor_repeated_while_nodes_fail() {
-    let _alone = crate::MACHINE.lock().await;
     let options = ClusterOptions { shards: 6, guilds: 60, event_rate: 100.0, ..options(3) };
 
     let report = jobs(&options, 5, |_| ()).await.unwrap();
@@ -40,7 +37,6 @@ async fn jobs_are_neither_lost_nor_repeated_while_nodes_fail() {
 
 /// `apolo-chaos cluster writes` runs the full test, with 500 kills.
 async fn killed_while_writing(nodes: usize, kills: usize) {
-    let _alone = crate::MACHINE.lock().await;
     let program = env!("CARGO_BIN_EXE_apolo-chaos").into();
 
     let report = writes(&WritesOptions { program, nodes, kills, seed: 1 }, |_| ()).await.unwrap();
@@ -62,8 +58,6 @@ async fn members_that_are_killed_while_they_write_large_values_keep_every_acknow
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn killed_nodes_of_five_lose_nothing_either() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = cluster_kills(&options(5), 10, |_| ()).await.unwrap();
 
     assert!(report.account.holds() && report.account.audit.sent > 10_000, "{report}");
@@ -71,8 +65,6 @@ async fn killed_nodes_of_five_lose_nothing_either() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_loses_nothing_and_delivers_nothing_twice() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = rolling_restart(&options(3), 1, |_| ()).await.unwrap();
 
     assert!(report.holds() && report.gaps.count() >= 24, "{report}");
@@ -82,8 +74,6 @@ async fn a_rolling_restart_loses_nothing_and_delivers_nothing_twice() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_cluster_writes_a_new_format_once_every_node_reads_it_and_loses_nothing_on_the_way() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = upgrade(&options(3), Earlier::Bounded).await.unwrap();
 
     assert!(report.holds() && report.gaps.count() >= 24, "{report}");
@@ -93,7 +83,6 @@ async fn a_cluster_writes_a_new_format_once_every_node_reads_it_and_loses_nothin
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn while_discord_is_down_nodes_stay_alive_and_say_so_and_then_every_shard_resumes() {
-    let _alone = crate::MACHINE.lock().await;
     let seconds = Duration::from_secs;
     let shard_timeout = seconds(3);
     let down =
@@ -110,8 +99,6 @@ const LONGER_THAN_A_LEASE: Duration = Duration::from_secs(5);
 /// `apolo-chaos cluster freeze` tests freezes of 30 s.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_owner_delivers_and_sends_nothing_when_it_wakes() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = freeze(&options(3), 2, LONGER_THAN_A_LEASE, |_| ()).await.unwrap();
 
     assert!(report.holds() && report.account.resumes.0 >= 16, "{report}");
@@ -129,7 +116,6 @@ async fn partitions_of_five_nodes_lose_nothing_and_heal_by_themselves() {
 }
 
 async fn partitioned(nodes: usize, shapes: &[Shape]) {
-    let _alone = crate::MACHINE.lock().await;
     if let Err(reason) = can_partition() {
         return skips::skip(reason);
     }
@@ -142,8 +128,6 @@ async fn partitioned(nodes: usize, shapes: &[Shape]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_without_its_disk_votes_again_under_a_new_id() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = wipe_one(&options(3), 1).await.unwrap();
 
     assert!(report.account.holds(), "{report}");
@@ -152,8 +136,6 @@ async fn a_voter_without_its_disk_votes_again_under_a_new_id() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_voter_restored_from_an_old_copy_begins_anew() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = restore_old_copy(&options(3)).await.unwrap();
 
     assert!(report.account.holds(), "{report}");
@@ -162,8 +144,6 @@ async fn a_voter_restored_from_an_old_copy_begins_anew() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn nodes_that_join_and_leave_lose_nothing_and_deliver_nothing_twice() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = scale(&options(5)).await.unwrap();
 
     assert!(report.account.holds() && report.account.audit.twice == 0, "{report}");
@@ -172,8 +152,6 @@ async fn nodes_that_join_and_leave_lose_nothing_and_deliver_nothing_twice() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_majority_without_its_disks_stops_safely_and_forms_nothing() {
-    let _alone = crate::MACHINE.lock().await;
-
     let said = wipe_majority(&options(3)).await.unwrap();
 
     assert_eq!(said.len(), 2, "{said:?}");
@@ -182,8 +160,6 @@ async fn a_majority_without_its_disks_stops_safely_and_forms_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn nodes_that_all_moved_find_each_other_and_resume() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = move_all(&options(3)).await.unwrap();
 
     assert!(report.account.holds(), "{report}");
@@ -192,7 +168,6 @@ async fn nodes_that_all_moved_find_each_other_and_resume() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn acknowledged_writes_survive_a_power_loss_on_all_nodes() {
-    let _alone = crate::MACHINE.lock().await;
     if crate::volume::skipped() {
         return;
     }
@@ -205,7 +180,6 @@ async fn acknowledged_writes_survive_a_power_loss_on_all_nodes() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_storm_of_requests_from_half_a_processor_costs_no_lease_and_no_election() {
-    let _alone = crate::MACHINE.lock().await;
     if let Err(reason) = can_cap() {
         return skips::skip(reason);
     }

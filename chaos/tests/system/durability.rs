@@ -12,12 +12,10 @@ fn program() -> PathBuf {
 }
 
 fn random_rounds(subject: Subject, count: u64) -> Report {
-    let _alone = crate::MACHINE.blocking_lock();
     rounds(&RoundOptions { program: program(), subject, rounds: count, seed: 1 }, |_| ()).unwrap()
 }
 
 fn every_operation(subject: Subject, entries: u64, points_max: u64) -> Report {
-    let _alone = crate::MACHINE.blocking_lock();
     sweep(&SweepOptions { program: program(), subject, entries, points_max, seed: 1 }, |_, _| ())
         .unwrap()
 }

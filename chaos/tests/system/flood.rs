@@ -1,15 +1,15 @@
 //! Floods three nodes with jobs. The nodes run in this process, with real sockets and disks and the default timing.
 
-use std::{net::UdpSocket, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 use apolo::{
-    Apolo, Node, ShardTotal, Token,
-    config::Config,
+    Apolo, Node,
     jobs::{AssignedJob, JobQueue, RunningJob, Worker},
     model::UnixMillis,
-    simulator::{self, Simulator},
+    simulator::Simulator,
     transport::CertificateAuthority,
 };
+use harness::{discord::small_bot, embedded::config, free_address};
 use tempfile::TempDir;
 use tokio::{
     sync::watch,
@@ -31,15 +31,7 @@ const CLIENTS: usize = 8;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_flood_of_jobs_costs_no_lease_no_election_and_no_lock() {
-    let _alone = crate::MACHINE.lock().await;
-    let recommended_shards = ShardTotal::new(3).unwrap();
-    let options = simulator::Options {
-        guilds: 30,
-        recommended_shards,
-        event_rate: 60.0,
-        ..simulator::Options::default()
-    };
-    let discord = Simulator::start(options).await.unwrap();
+    let discord = Simulator::start(small_bot(3, 60.0)).await.unwrap();
     let directory = TempDir::new().unwrap();
     let (runs, mut counted) = watch::channel(0_usize);
     let nodes = start_nodes(&discord, directory.path(), &runs).await;
@@ -85,20 +77,15 @@ async fn start_nodes(
 ) -> Vec<Node> {
     let ca = directory.join("ca");
     CertificateAuthority::create(&ca, UnixMillis::now()).unwrap();
-    let sockets = [(); 3].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
-    let addresses = sockets.map(|socket| socket.local_addr().unwrap());
+    let addresses = [(); 3].map(|()| free_address());
     let start = |nth: usize| {
-        let mut config = Config::default();
+        let mut config = config(discord, &directory.join(nth.to_string()));
         config.name = format!("node-{nth}");
-        config.data_dir = directory.join(&config.name);
         config.service_account_dir = directory.join("none");
-        config.http_addr = ([127, 0, 0, 1], 0).into();
         config.quic_addr = addresses[nth];
         config.peers = addresses.iter().map(ToString::to_string).collect();
         config.expect = addresses.len();
         config.ca_dir = Some(ca.clone());
-        config.discord_api = discord.api_url().parse().unwrap();
-        config.token = Token::parse("any");
         let runs = runs.clone();
         let count = move |_: RunningJob, _: String| {
             runs.send_modify(|runs| *runs += 1);

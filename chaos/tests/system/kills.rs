@@ -21,7 +21,6 @@ fn ten_kills() -> KillOptions {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_resumes_every_shard_and_loses_nothing() {
-    let _alone = crate::MACHINE.lock().await;
     let report = kills(&ten_kills(), |_| ()).await.unwrap();
 
     assert!(report.holds() && report.audit.sent > 20_000, "{report}");
@@ -31,7 +30,6 @@ async fn a_killed_node_resumes_every_shard_and_loses_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn a_node_that_is_killed_soon_after_its_start_resumes_as_fast_as_any() {
-    let _alone = crate::MACHINE.lock().await;
     for replay_ready in [false, true] {
         let few = KillOptions {
             rounds: 6,
@@ -51,7 +49,6 @@ async fn a_node_that_is_killed_soon_after_its_start_resumes_as_fast_as_any() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn where_discord_forgets_at_heartbeats_every_event_is_handled_or_told_of() {
-    let _alone = crate::MACHINE.lock().await;
     let options = KillOptions {
         rounds: 2,
         shards: 16,

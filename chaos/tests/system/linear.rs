@@ -21,8 +21,6 @@ fn options() -> LinearOptions {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn key_value_operations_are_linearizable_under_faults() {
-    let _alone = crate::MACHINE.lock().await;
-
     let report = linear(&options(), |_| ()).await.unwrap();
 
     if let Some(reason) = &report.without_cuts {
@@ -36,7 +34,6 @@ async fn key_value_operations_are_linearizable_under_faults() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn reads_of_a_copy_that_may_be_old_are_found_out() {
-    let _alone = crate::MACHINE.lock().await;
     let stale = LinearOptions { histories: 3, stale: true, ..options() };
 
     let report = linear(&stale, |_| ()).await.unwrap();

@@ -1,10 +1,9 @@
 //! Tests that the simulation is repeatable, and finds faults.
 
-use crate::{MACHINE, simulate::simulate};
+use crate::simulate::simulate;
 
 #[test]
 fn seeds_pass_and_give_the_same_digest_twice() {
-    let _machine = MACHINE.blocking_lock();
     let (status, said) = simulate(&["--seeds", "2..6", "--twice"]);
 
     assert_eq!(status, Some(0), "{said}");
@@ -13,7 +12,6 @@ fn seeds_pass_and_give_the_same_digest_twice() {
 
 #[test]
 fn a_planted_fault_is_found_and_the_printed_command_repeats_it() {
-    let _machine = MACHINE.blocking_lock();
     let (status, said) = simulate(&["--seeds", "0..20", "--plant", "early-checkpoint"]);
     assert_eq!(status, Some(1), "{said}");
     let failure = said.lines().find(|line| line.contains(" failed: at ")).expect("it is named");
@@ -29,10 +27,27 @@ fn a_planted_fault_is_found_and_the_printed_command_repeats_it() {
 
 #[test]
 fn events_flow_while_one_disk_or_all_disks_stall() {
-    let _machine = MACHINE.blocking_lock();
     for trouble in ["stalled-follower", "stalled-disks"] {
         let (status, said) = simulate(&["--seed", "1", "--trouble", trouble]);
 
         assert_eq!(status, Some(0), "{said}");
+    }
+}
+
+#[test]
+fn all_scenarios_pass() {
+    let (status, said) = simulate(&["--seeds", "0..1", "--scenario", "::"]);
+
+    assert_eq!(status, Some(0), "{said}");
+}
+
+#[test]
+fn both_faults_of_a_deploy_are_found_when_they_are_planted() {
+    for (fault, scenario) in
+        [("unnamed-process", "never_logs_in"), ("unanswered-trial", "blocks_after_ready")]
+    {
+        let (status, said) = simulate(&["--seed", "0", "--scenario", scenario, "--plant", fault]);
+
+        assert!(status == Some(1) && said.contains("is deployed"), "{said}");
     }
 }

@@ -1,6 +1,6 @@
 use std::path::Path;
 
-use apolo_chaos::clusters::troubles::available;
+use apolo_chaos::clusters::troubles::{Trial, Trouble, available};
 use tokio::process::Command;
 
 #[tokio::test]
@@ -16,9 +16,27 @@ async fn every_trouble_stays_within_its_limits_at_2000_events_a_second() {
     all_rows(["--rates=2000", "--at-once=2"]).await;
 }
 
+/// Expects a harm that `docs/guarantees.md` lists under "Not promised". Once it is mended, remove its known limit too.
+#[tokio::test]
+#[ignore = "long: see docs/internals/fault-tests.md"]
+async fn a_failover_on_slow_disks_loses_the_session_and_messages_of_a_busy_shard() {
+    if let Err(reason) = available() {
+        return skips::skip(reason);
+    }
+    let program = Path::new(env!("CARGO_BIN_EXE_apolo-chaos"));
+    let (trouble, apolo) = (Trouble::SlowSyncsKill, program.with_file_name("apolo"));
+    // At this rate, Discord keeps a shard's events for 3.5 s. That is enough for a failover on fast disks.
+    let (rate, lasts) = (3_000, trouble.lasts(None));
+    let trial = Trial { trouble, rate, lasts, apolo, older: None, logs: None };
+
+    let outcome = trial.run_isolated(program).await.unwrap();
+
+    let count = |name| serde_json::json!(outcome)["bot"][name].as_u64().unwrap();
+    assert!(count("identifies") > 0 && count("lost_messages") > 0, "{outcome}");
+}
+
 /// The upgrade is a rolling restart of the same binary.
 async fn all_rows(flags: [&str; 2]) {
-    let _alone = crate::MACHINE.lock().await;
     if let Err(reason) = available() {
         return skips::skip(reason);
     }

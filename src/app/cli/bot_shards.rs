@@ -2,7 +2,10 @@
 
 use std::fmt::Write as _;
 
-use super::output::{table, thousands};
+use super::{
+    output::{table, thousands},
+    status::uptime,
+};
 use crate::ports::api::{
     BotShardRow, CopiesView, CopyRow, GatewayView, HeldView, ProcessView, WaitReason,
     WaitingProcess,
@@ -36,36 +39,53 @@ pub(super) fn line_of_held(held: HeldView) -> String {
     )
 }
 
-/// How many copies of the bot are ready, and how many nodes can run one.
-pub(super) fn summary_of_copies(CopiesView { ready, wanted, hosts, .. }: &CopiesView) -> String {
-    format!("copies of the bot: {ready} of {wanted} ready; nodes with its command: {}", hosts.len())
+/// Where the bot runs, what it uses, and how long it was last away.
+pub(super) fn copies(all: &CopiesView) -> String {
+    let CopiesView { ready, wanted, hosts, .. } = all;
+    let mut text = format!(
+        "copies of the bot: {ready} of {wanted} ready; nodes with its command: {}\n",
+        hosts.len()
+    );
+    if let Some((away, back)) = all.last_away_ms.zip(all.back_for_ms) {
+        let _ = writeln!(text, "last away for {}, until {} ago", uptime(away + 500), uptime(back));
+    }
+    let mut shown = all.clone();
+    shown.abridge(ROWS_MAX);
+    text + "\n" + &abridged(COPIES, shown.rows.iter().map(copy).collect(), all.rows.len())
 }
 
-/// The tables of bot copies, bot shards and waiting processes, each followed by a blank line.
+/// The tables of bot shards and waiting processes.
 pub(super) fn tables(gateway: &GatewayView) -> String {
     let mut shown = gateway.clone();
     shown.abridge(ROWS_MAX);
-    let mut text = String::new();
-    let mut add = |titles: &[&str], rows: Vec<Vec<String>>, all: usize| {
-        if rows.is_empty() {
-            return;
-        }
-        let more = all.saturating_sub(rows.len());
-        let _ = writeln!(text, "{}", table(titles, rows));
-        if more > 0 {
-            let _ = writeln!(text, " … and {} more; --json lists all", thousands(more as u64));
-        }
-        text.push('\n');
-    };
-    if let Some((shown, all)) = shown.copies.as_ref().zip(gateway.copies.as_ref()) {
-        add(COPIES, shown.rows.iter().map(copy).collect(), all.rows.len());
-    }
-    add(BOT_SHARDS, shown.bot_shards.iter().map(bot_shard).collect(), gateway.bot_shards.len());
-    add(WAITING, shown.waiting.iter().map(waiting).collect(), gateway.waiting_count);
-    text
+    abridged(BOT_SHARDS, shown.bot_shards.iter().map(bot_shard).collect(), gateway.bot_shards.len())
+        + &abridged(WAITING, shown.waiting.iter().map(waiting).collect(), gateway.waiting_count)
 }
 
-const COPIES: &[&str] = &[">copy", "runs on", "status", ">restarts", "last end"];
+/// A table with some of `all` rows, followed by a blank line.
+fn abridged(titles: &[&str], rows: Vec<Vec<String>>, all: usize) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let more = all.saturating_sub(rows.len());
+    let mut text = format!("{}\n", table(titles, rows));
+    if more > 0 {
+        let _ = writeln!(text, " … and {} more; --json lists all", thousands(more as u64));
+    }
+    text + "\n"
+}
+
+const COPIES: &[&str] = &[
+    ">copy",
+    "runs on",
+    "status",
+    ">restarts",
+    "last end",
+    ">up",
+    ">memory",
+    ">processor",
+    "release",
+];
 
 const BOT_SHARDS: &[&str] = &[
     ">bot shard",
@@ -82,12 +102,19 @@ const BOT_SHARDS: &[&str] = &[
 const WAITING: &[&str] = &[">waits for", "process", "library", "entry node", "why"];
 
 fn copy(row: &CopyRow) -> Vec<String> {
+    let (usage, dash) =
+        (row.usage.as_ref(), |text: Option<String>| text.unwrap_or_else(|| "-".to_owned()));
+    let status = if row.stopped { "stopped" } else { row.status.as_str() };
     vec![
         row.bot_shard.unwrap_or_default().to_string(),
         row.node.clone(),
-        format!("{}{}", row.status.as_str(), if row.outdated { ", not deployed" } else { "" }),
+        format!("{status}{}", if row.outdated { ", not deployed" } else { "" }),
         thousands(row.restarts.into()),
-        row.last_end.clone().unwrap_or_else(|| "-".to_owned()),
+        dash(row.last_end.clone()),
+        dash(usage.map(|it| uptime(it.uptime_ms))),
+        dash(usage.and_then(|it| Some(format!("{} MiB", thousands(it.memory_bytes? >> 20))))),
+        dash(usage.and_then(|it| Some(format!("{} %", it.processor_percent?)))),
+        dash(row.release.clone()),
     ]
 }
 

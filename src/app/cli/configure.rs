@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use crate::base::config::{Config, Environment, Flags, LogFormat, load};
+use crate::base::config::{Config, Environment, Flags, LogFormat, dot_env, load};
 use crate::base::log::warn;
 use crate::base::model::escaped;
 use crate::base::telemetry;
@@ -18,6 +18,19 @@ pub(super) fn configure<const CLIENT: bool>(
         warn_in_log(&loaded.config, warning);
     }
     Ok(loaded.config)
+}
+
+/// Which settings in the bot's `.env` have no effect, and where they belong.
+pub(super) fn misplaced_settings(config: &Config) -> Option<(String, &'static str)> {
+    let names = dot_env::ignored_settings(".env".as_ref(), config).join(", ");
+    let fix = "set them in apolo's own environment; all but tokens may also be flags, or in the file of --config";
+    (!names.is_empty()).then(|| (format!("apolo reads only Discord's token from .env, and ignores these variables there: {names}"), fix))
+}
+
+pub(super) fn warn_of_misplaced_settings(config: &Config) {
+    if let Some((problem, fix)) = misplaced_settings(config) {
+        warn_in_log(config, &format!("{problem}; {fix}"));
+    }
 }
 
 /// Like [`warn`], but in the node's log format. The log has not started yet, but a collector of JSON must be able to

@@ -35,6 +35,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How long one step may take. A node gives up on a new process a little sooner.
 const STEP_WITHIN: Duration = Duration::from_mins(16);
 
+/// How many lines of a process that has failed are shown. A stack trace follows the cause.
+const LAST_LINES: usize = 25;
+
+/// What programs print if they can't run twice.
+const CONFLICTS: [&str; 6] =
+    ["already in use", "already running", "is locked", "lockfile", "lock file", "singletonlock"];
+
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let client = ApiClient::new(&configure(arguments.flags)?)?;
     say(client.change(&["deploy"]).await?.done)?;
@@ -52,6 +59,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
             let step = step(&copies);
             if !matches!(step, Ok(Some(_))) {
                 copies.warnings.iter().for_each(|warning| warn(warning));
+            }
+            if step.is_err() {
+                show_last_lines(&client, &copies).await;
             }
             let Some(step) = step.map_err(failed)? else {
                 return say(format_args!("deployed: {0} of {0} replaced and ready", copies.wanted));
@@ -89,6 +99,20 @@ fn step(copies: &CopiesView) -> Result<Option<String>, String> {
                 .then(|| "waiting until all copies are ready".to_owned()))
         }
     }
+}
+
+/// Shows nothing to a caller that may not read the logs.
+async fn show_last_lines(client: &ApiClient, copies: &CopiesView) -> Option<()> {
+    let row = copies.rows.iter().find(|row| row.outdated)?;
+    // The node may still be reading them.
+    sleep(ASK_EVERY).await;
+    let mut lines = client.logs("", row.bot_shard).await.ok()?.lines;
+    lines.retain(|it| it.node == row.node && Some(it.pid) == row.failed_pid);
+    let last = &lines[lines.len().saturating_sub(LAST_LINES)..];
+    last.iter().try_for_each(|it| say(super::logs::shown(it, false))).ok()?;
+    let has_conflict =
+        last.iter().any(|line| CONFLICTS.iter().any(|it| line.text.to_lowercase().contains(it)));
+    has_conflict.then(|| warn("if the bot can't run twice, use `--deploy stop-first`"))
 }
 
 fn failed(why: String) -> CommandFailure {

@@ -3,7 +3,7 @@
 use crate::base::config::ClientFlags;
 use crate::ports::api::{HealthBody, Readiness};
 
-use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
+use super::{CommandFailure, client::ApiClient, configure::configure, launch::alive, output::say};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
@@ -17,14 +17,24 @@ pub(super) struct Arguments {
     /// Check whether the node is ready, not only alive
     #[arg(long)]
     ready: bool,
+    /// Check whether a rolling update may go on after this node
+    #[arg(long, conflicts_with = "ready")]
+    update: bool,
+    /// Check that the bot under `apolo exec` does not hang; both commands need `APOLO_ALIVE_DIR`
+    #[arg(long, conflicts_with_all = ["ready", "update"])]
+    bot: bool,
     #[command(flatten)]
     flags: ClientFlags,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
+    if arguments.bot {
+        return alive::check().and_then(|()| say("alive"));
+    }
     let client = ApiClient::for_probes(&configure(arguments.flags)?).await?;
-    if arguments.ready {
-        let readiness: Readiness = client.probe("ready").await?;
+    if arguments.ready || arguments.update {
+        let path = if arguments.update { "ready?for=update" } else { "ready" };
+        let readiness: Readiness = client.probe(path).await?;
         let failing: Vec<_> = readiness
             .conditions
             .iter()

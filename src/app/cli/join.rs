@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{
     CommandFailure,
-    configure::{configure, warn_in_log},
+    configure::{configure, warn_in_log, warn_of_misplaced_settings},
     run::{BotArguments, node},
     tether,
 };
@@ -56,6 +56,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         flags = flags.or("peers", peer.join(","));
     }
     let mut config = configure(flags)?;
+    warn_of_misplaced_settings(&config);
     // `apolo dev` starts the bot beside the nodes that end with it.
     config.check_holding(bot.is_placed || end_with.is_some())?;
     if config.peers.is_empty() && config.discover.is_none() && config.expect > 1 {

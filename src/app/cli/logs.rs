@@ -91,7 +91,7 @@ fn source(line: &LogLine) -> String {
 }
 
 /// A bot may print what Discord's users have written, so only tabs reach the terminal as they are.
-fn shown(line: &LogLine, has_time: bool) -> String {
+pub(super) fn shown(line: &LogLine, has_time: bool) -> String {
     let time = if has_time { timestamp(line.at_ms) + " " } else { String::new() };
     let parts: Vec<_> = line.text.split('\t').map(escaped).collect();
     format!("{time}{} {}", source(line), parts.join("\t"))

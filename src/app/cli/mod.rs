@@ -29,6 +29,8 @@ mod failure;
 mod greeting;
 mod guild;
 mod health;
+mod help;
+mod install;
 mod jobs;
 mod join;
 mod kv;
@@ -45,6 +47,7 @@ mod shards;
 #[cfg(feature = "simulator")]
 mod simulate;
 mod status;
+mod stop;
 mod tether;
 mod token;
 mod unhalt;
@@ -52,7 +55,7 @@ mod version;
 
 use std::{io::Write, process::ExitCode};
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use failure::{CommandFailure, USAGE};
 
@@ -81,6 +84,10 @@ enum Command {
     Exec(launch::exec::Arguments),
     /// Restart the bot with its new code, one copy after the other
     Deploy(deploy::Arguments),
+    /// End the bot's processes, while its shards stay connected
+    Stop(stop::Arguments),
+    /// Start the bot again after `stop`
+    Start(stop::Arguments),
     /// Try apolo against a simulated Discord, without a token
     #[cfg(feature = "simulator")]
     Dev(dev::Arguments),
@@ -97,7 +104,7 @@ enum Command {
     Events(events::Arguments),
     /// Show the bot's recent output from all nodes, also that before a crash
     Logs(logs::Arguments),
-    /// Show the bot's REST requests by route, their rate limit, and how near Discord's ban is
+    /// Show the bot's REST requests, their rate limit, and how near Discord's ban is
     Rest(rest::Arguments),
     /// Hand off a node's shards, and give it none until `undrain`
     #[command(after_help = changes::DRAIN)]
@@ -127,7 +134,7 @@ enum Command {
     Ca(ca::Arguments),
     /// Read and change key-value data: values, counters, leaderboards, locks
     Kv(kv::Arguments),
-    /// Show and change the job queue: add, list, retry and remove jobs, pause and limit queues
+    /// Show and change the job queue: add, list, retry, remove, pause and limit
     Jobs(jobs::Arguments),
     /// Write all key-value data, jobs and schedules to a file
     Backup(backup::Arguments),
@@ -146,6 +153,8 @@ enum Command {
     Completions(completions::Arguments),
     /// Print the manual page, or write a page for every command
     Man(man::Arguments),
+    /// Copy this program to a file, for init containers
+    Install(install::Arguments),
     /// Print the version, the platform and the commit
     Version(version::Arguments),
 }
@@ -181,13 +190,16 @@ Exit status: 0 done, 1 failed, 64 wrong arguments or settings.";
 #[doc(hidden)]
 #[must_use]
 pub fn definition() -> clap::Command {
-    Cli::command()
+    help::with_groups(Cli::command())
 }
 
 /// Runs the command in the process's arguments.
 #[must_use]
 pub fn run() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match definition()
+        .try_get_matches()
+        .and_then(|mut it| Cli::from_arg_matches_mut(&mut it))
+    {
         Ok(cli) => cli,
         Err(error) => {
             let asked = !error.use_stderr();
@@ -223,6 +235,8 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         Command::Join(arguments) => wait_for(join::run(arguments)),
         Command::Exec(arguments) => launch::exec::run(arguments),
         Command::Deploy(arguments) => wait_for(deploy::run(arguments)),
+        Command::Stop(arguments) => wait_for(stop::stop(arguments)),
+        Command::Start(arguments) => wait_for(stop::start(arguments)),
         Command::Ca(arguments) => ca::run(&arguments),
         #[cfg(feature = "simulator")]
         Command::Dev(arguments) => wait_for(dev::run(arguments)),
@@ -256,6 +270,7 @@ fn dispatch(command: Command) -> Result<(), CommandFailure> {
         #[cfg(feature = "simulator")]
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Completions(arguments) => completions::run(&arguments),
+        Command::Install(arguments) => install::run(&arguments),
         Command::Version(arguments) => version::run(&arguments),
     }
 }

@@ -6,12 +6,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CommandFailure,
-    configure::{configure, warn_in_log},
+    configure::{configure, warn_in_log, warn_of_misplaced_settings},
     greeting,
-    launch::{BotCommand, BotSignals, CopyRunner, HangRule, Inspector, Supervisor, bot_then_node},
+    launch::{BotCommand, Inspector, catch_bot_signals, settle_folders},
 };
-use crate::app::node::{CopyHost, Node, NodeError, Options, follow_stop_signals};
-use crate::base::config::{Config, DeployOrder, NodeFlags, Origin};
+use crate::app::node::{CopyHost, Node, NodeError, Options, WebForward, follow_stop_signals};
+use crate::app::supervisor::{BotRules, CopyPlacement, CopyRunner, ReceivedSignals, Supervisor};
+use crate::base::config::{Config, NodeFlags, Origin};
 use crate::base::log::info;
 use crate::base::model::{BOT_SHARDS_MAX, ShardTotal};
 use crate::base::telemetry;
@@ -65,6 +66,7 @@ every session. A bot is restarted after a crash, and by `apolo deploy` or SIGHUP
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let mut config = configure(arguments.flags)?;
+    warn_of_misplaced_settings(&config);
     let bot = BotArguments {
         is_placed: arguments.bot.bot_shards.is_some(),
         may_be_debugged: true,
@@ -90,14 +92,24 @@ pub(super) async fn node(
             "--spares is ignored, because the cluster starts the bot where it is needed",
         );
     }
+    if bot.is_placed && config.always_restarts == Some(false) {
+        warn_in_log(
+            &config,
+            "--restart on-failure is ignored, because the cluster keeps the bot running; use `apolo stop`",
+        );
+    }
     config.runs_bot = !bot.command.is_empty();
-    let (greets, order) = (greeting::shorten_log(&mut config), config.deploy);
-    let hang_rule = HangRule::of(&config, bot.may_be_debugged);
+    if config.runs_bot {
+        settle_folders(&mut config.data_dir);
+    }
+    let greets = greeting::shorten_log(&mut config);
+    let rules = BotRules::of(&config, bot.may_be_debugged);
     let inspector = Inspector::new(&config);
     telemetry::start_logs(&config, io::stderr)
         .map_err(|error| CommandFailure::failed(error.to_string()))?;
     let metrics =
         telemetry::Metrics::start().map_err(|error| CommandFailure::failed(error.to_string()))?;
+    let web = open_web_port(config.web_forward, &bot).await?;
     let consumers = consumers(&config);
     let options = Options {
         consumers: Some(consumers.clone()),
@@ -106,11 +118,11 @@ pub(super) async fn node(
         ..Options::new(config, Arc::new(consumers))
     };
     let stop = CancellationToken::new();
-    let signals = (!bot.command.is_empty()).then(|| BotSignals::catch(&stop)).transpose()?;
+    let signals = (!bot.command.is_empty()).then(|| catch_bot_signals(&stop)).transpose()?;
     // The bot's stop must not begin before its signal is known. A second signal still takes effect.
     tokio::spawn(follow_stop_signals(
         if bot.command.is_empty() { stop.clone() } else { stop.child_token() },
-        signals.as_ref().map(BotSignals::hurry).unwrap_or_default(),
+        signals.as_ref().map(|it| it.hurry.clone()).unwrap_or_default(),
     ));
     let node = tokio::select! {
         node = Node::start(options) => node?,
@@ -125,7 +137,7 @@ pub(super) async fn node(
     }
     match signals {
         Some(signals) => {
-            Box::pin(with_bot(node, bot, order, hang_rule, inspector, &signals, &stop)).await?
+            Box::pin(with_bot(node, bot, rules, inspector, web, signals, &stop)).await?
         }
         None => Box::pin(node.run(stop)).await?,
     }
@@ -133,39 +145,49 @@ pub(super) async fn node(
     Ok(())
 }
 
+async fn open_web_port(
+    ports: Option<(u16, u16)>,
+    bot: &BotArguments,
+) -> Result<Option<WebForward>, CommandFailure> {
+    let Some((from, to)) = ports else { return Ok(None) };
+    if !bot.is_placed || bot.command.is_empty() {
+        return Err(CommandFailure::usage("--web-forward needs `apolo join … -- COMMAND`"));
+    }
+    WebForward::listen(from, to).await.map(Some).map_err(|error| {
+        CommandFailure::failed(format!("can't listen on port {from} for --web-forward: {error}"))
+    })
+}
+
 /// Runs a node, and the bot's command beside it.
 async fn with_bot(
     node: Node,
     BotArguments { bot_shards, command, is_placed, .. }: BotArguments,
-    order: DeployOrder,
-    hang_rule: HangRule,
+    rules: BotRules,
     inspector: Inspector,
-    signals: &BotSignals,
+    web: Option<WebForward>,
+    signals: Arc<ReceivedSignals>,
     stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
-    let supervisor = match BotCommand::local(command, node.gateway_addr()) {
-        Ok(command) => Supervisor::new(command).at(&node, order, hang_rule).with_signals(signals),
+    let command = match BotCommand::local(command, node.gateway_addr()) {
+        Ok(command) => command,
         Err(failure) => {
             Box::pin(node.shutdown()).await;
             return Err(failure);
         }
     };
-    let runner = CopyRunner {
-        supervisor,
-        host: CopyHost::of(&node),
-        inspector,
-        bot_shards: bot_shards.and_then(|count| ShardTotal::new(count).ok()),
-        stops_first: order == DeployOrder::StopFirst,
-    };
-    // The runner holds the store open, so it must be dropped before the node ends.
-    let bot = async move {
-        if !is_placed {
-            return Box::pin(runner.run_here(signals, stop)).await;
+    let reports = command.processes.clone();
+    let supervisor = Supervisor::new(command).at(&node, rules).with_signals(signals);
+    let inspect = inspector.run(CopyHost::of(&node), supervisor.clone(), reports);
+    let forward = WebForward::serve(web, &node);
+    let inspect = async {
+        tokio::select! {
+            never = inspect => never,
+            never = forward => never,
         }
-        Box::pin(runner.run(signals, stop)).await;
-        Ok(())
     };
-    Box::pin(bot_then_node(bot, node, stop)).await
+    let total = bot_shards.and_then(|count| ShardTotal::new(count).ok());
+    let placement = if is_placed { CopyPlacement::Cluster(total) } else { CopyPlacement::Here };
+    Ok(Box::pin(CopyRunner::run(supervisor, node, placement, inspect, stop)).await?)
 }
 
 /// The consumers of a node, and the groups that it waits for.

@@ -4,7 +4,7 @@ use std::{fmt::Write as _, time::Duration};
 
 use crate::base::config::ClientFlags;
 use crate::base::model::{HealthStatus, UnixMillis, escaped};
-use crate::ports::api::{CommandsView, NodeRow, RaftRole, StatusView, readiness};
+use crate::ports::api::{CommandsView, NodeRow, RaftRole, Readiness, StatusView, readiness};
 
 use super::{
     CommandFailure, bot_shards,
@@ -19,8 +19,8 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
-Any node answers for the whole cluster. The conditions of /ready come last, each
-with its reason; a failing one is marked with NO and says what to do.
+Any node answers for the whole cluster. Problems come first, with what to do;
+a failing condition of /ready is marked with NO. Then come the bot and the nodes.
 
 Examples:
   apolo status --watch
@@ -79,35 +79,16 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     let up = uptime(node.uptime_ms);
     let build = build(&node.version, node.commit.as_deref());
     let _ = writeln!(text, "{} ({}), apolo {build}, up {up}", node.name, node.id);
-    match view.health {
-        Some(health) => {
-            let verdict = match view.verdict() {
-                HealthStatus::Healthy => "healthy",
-                HealthStatus::Degraded => "degraded",
-                HealthStatus::Critical => "critical",
-            };
-            let _ = writeln!(
-                text,
-                "{verdict}: {} of {} shards ready, {} guilds, {} members{}",
-                thousands(health.ready_shards.into()),
-                thousands(health.total_shards.into()),
-                thousands(health.total_guilds),
-                thousands(health.total_members),
-                // Without a lease, the node does not learn of changes.
-                if view.lease { "" } else { ", as last known" },
-            );
-        }
-        None => text.push_str("the number of shards is not known yet\n"),
-    }
+    text.push_str(&verdict(view));
+    let readiness = readiness(view);
+    text.push_str(&problems(&readiness));
+    text.extend(gateway.and_then(|it| it.copies.as_ref()).map(bot_shards::copies));
     if view.health.is_some() {
         text.push_str(&commands(view.commands));
     }
     if let Some(gateway) = gateway {
         let _ = writeln!(text, "{}", bot_shards::summary(gateway));
         text.extend(gateway.held.map(bot_shards::line_of_held));
-    }
-    if let Some(copies) = gateway.and_then(|it| it.copies.as_ref()) {
-        let _ = writeln!(text, "{}", bot_shards::summary_of_copies(copies));
     }
     if let Some(side) = view.resharding.as_ref().and_then(|it| it.side.as_ref()) {
         let _ = writeln!(text, "resharding: {}", side.summary());
@@ -144,8 +125,31 @@ fn describe(view: &StatusView, now: UnixMillis) -> String {
     if !tables.is_empty() {
         let _ = write!(text, "\n{tables}");
     }
-    text.push_str(&conditions(view));
+    text.push_str(ready_line(view, readiness.ready));
+    for condition in readiness.conditions.iter().filter(|it| it.holds) {
+        let _ = writeln!(text, "  ok  {:<9} {}", condition.name, escaped(&condition.detail));
+    }
     text
+}
+
+fn verdict(view: &StatusView) -> String {
+    let Some(health) = view.health else {
+        return "the number of shards is not known yet\n".to_owned();
+    };
+    let verdict = match view.verdict() {
+        HealthStatus::Healthy => "healthy",
+        HealthStatus::Degraded => "degraded",
+        HealthStatus::Critical => "critical",
+    };
+    format!(
+        "{verdict}: {} of {} shards ready, {} guilds, {} members{}\n",
+        thousands(health.ready_shards.into()),
+        thousands(health.total_shards.into()),
+        thousands(health.total_guilds),
+        thousands(health.total_members),
+        // Without a lease, the node does not learn of changes.
+        if view.lease { "" } else { ", as last known" },
+    )
 }
 
 /// The share of the commands that were answered in time, and where their time went.
@@ -174,24 +178,21 @@ fn commands(commands: Option<CommandsView>) -> String {
     text
 }
 
-/// Whether the node is ready, with the reasons and the warnings.
-fn conditions(view: &StatusView) -> String {
-    let (mut text, readiness) = (String::new(), readiness(view));
-    text.push_str(match (readiness.ready, view.verdict()) {
+/// The failing conditions, and the warnings.
+fn problems(readiness: &Readiness) -> String {
+    let failing = readiness.conditions.iter().filter(|it| !it.holds);
+    let failing = failing.map(|it| format!("  NO  {:<9} {}\n", it.name, escaped(&it.detail)));
+    failing.chain(readiness.notes.iter().map(|it| format!("warning: {}\n", escaped(it)))).collect()
+}
+
+fn ready_line(view: &StatusView, is_ready: bool) -> &'static str {
+    match (is_ready, view.verdict()) {
         (true, HealthStatus::Critical) => {
             "this node passes its own checks, but the bot is not served\n"
         }
         (true, _) => "ready\n",
         (false, _) => "not ready\n",
-    });
-    for condition in readiness.conditions {
-        let mark = if condition.holds { "ok " } else { "NO " };
-        let _ = writeln!(text, "  {mark} {:<9} {}", condition.name, escaped(&condition.detail));
     }
-    for note in readiness.notes {
-        let _ = writeln!(text, "warning: {}", escaped(&note));
-    }
-    text
 }
 
 /// A version with its commit. It is one word, because scripts count the columns.
@@ -199,7 +200,7 @@ fn build(version: &str, commit: Option<&str>) -> String {
     commit.map_or_else(|| version.to_owned(), |commit| format!("{version}+{commit}"))
 }
 
-fn uptime(ms: u64) -> String {
+pub(super) fn uptime(ms: u64) -> String {
     humantime::format_duration(Duration::from_secs(ms / 1_000)).to_string()
 }
 
@@ -330,17 +331,17 @@ mod tests {
         let expected = "\
 apolo-0 (00000000000000ab), apolo 0.1.0, up 1h 2m 3s
 critical: 0 of 16 shards ready, 16,000 guilds, 1,234,567 members, as last known
+  NO  lease     has no lease, so it may not run shards
+  NO  leader    no leader is known: `apolo status` shows the state of each node
+warning: apolo-1 runs 9 shards, more than SHARDS_PER_POD (8): start more nodes
 commands: unknown, because no answer has passed through apolo yet
 identifies: 984 of 1,000 left today, 16 at a time, full again in 2h
 not ready
   ok  member    is a member of its cluster
-  NO  lease     has no lease, so it may not run shards
-  NO  leader    no leader is known: `apolo status` shows the state of each node
   ok  store     accepts writes
   ok  draining  does not drain
   ok  halt      shards may identify
   ok  shards    0 here
-warning: apolo-1 runs 9 shards, more than SHARDS_PER_POD (8): start more nodes
 ";
         assert_eq!(text, expected);
     }

@@ -1,4 +1,4 @@
-//! A node's part in running copies of the bot. `cli/launch/copies.rs` has their processes.
+//! A node's part in running copies of the bot. `supervisor/copies.rs` has their processes.
 //!
 //! [`CopyHost`] tells that code which copies this node has to run, and commits what they do. `control` places them.
 
@@ -15,12 +15,12 @@ use crate::base::model::{BootEpoch, Format, NodeId, ShardTotal, escaped};
 use crate::consensus::lease::OwnLease;
 use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::copies::{
-    BotCopy, Copies, CopyCommand, CopyId, HostFindings, HostOffer,
+    BotCopy, ControlCommand, Copies, CopyCommand, CopyId, HostCode, HostFindings, HostOffer,
 };
 use crate::consensus::state::{Command, State};
 
-/// How long a node may lack its lease before it ends its copies. An election or a pause of the machine is shorter, and
-/// must not cost the bot its memory. Only timers run meanwhile, because events need the lease.
+/// How long a node may lack its lease before it pauses or ends its copies. An election or a pause of the machine is
+/// shorter. Only timers run meanwhile, because events need the lease.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a node that stops waits for the successors of its copies. A bot may build when it starts. The node's whole
@@ -47,8 +47,15 @@ impl CopyHost {
     }
 
     /// Offers to run copies, as soon as the cluster's data format has them.
-    pub(crate) async fn offer(&self, bot_shards: Option<ShardTotal>, stops_first: bool) {
+    pub(crate) async fn offer(
+        &self,
+        bot_shards: Option<ShardTotal>,
+        stops_first: bool,
+        code: HostCode,
+    ) {
         let _ = self.raft.cluster_states().wait_for(|it| it.format() >= Format::COPIES).await;
+        // A host without a release counts as passed.
+        self.commit_code(code).await;
         let offer = HostOffer { boot: self.boot, bot_shards, stops_first };
         self.commit(CopyCommand::Offer(self.raft.id(), offer)).await;
     }
@@ -82,9 +89,90 @@ impl CopyHost {
         }
     }
 
+    /// Keeps the code in the state, as soon as its format has that.
+    pub(crate) async fn describe_code(&self, mut code: watch::Receiver<HostCode>) -> Infallible {
+        loop {
+            let own = code.borrow_and_update().clone();
+            tokio::select! {
+                () = self.until(|it| self.lacks(it, &own)) => {
+                    self.commit_code(own.clone()).await;
+                    sleep(LOOK_EVERY).await;
+                }
+                _ = code.changed() => {}
+            }
+        }
+    }
+
+    /// Commits the code at once, if the format allows it.
+    pub(crate) async fn commit_code(&self, code: HostCode) {
+        if self.lacks(&self.state(), &code) {
+            self.commit(CopyCommand::Control(ControlCommand::Code(
+                self.raft.id(),
+                self.boot,
+                code,
+            )))
+            .await;
+        }
+    }
+
+    fn lacks(&self, state: &State, code: &HostCode) -> bool {
+        state.format() >= Format::BOT_CONTROL && state.code_of(self.raft.id()) != Some(code)
+    }
+
+    /// Whether this node's release has not passed, while that of another host has.
+    pub(crate) fn awaits_trial(&self) -> bool {
+        self.state().awaits_trial(self.raft.id())
+    }
+
+    /// Says that the copy works, whenever the state has a doubt about this node's code.
+    pub(crate) async fn confirm(&self, id: CopyId) -> Infallible {
+        let me = self.raft.id();
+        loop {
+            self.until(|it| !it.has_passed(me) || it.failure_of(me).is_some()).await;
+            self.judge(id, None).await;
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Says after each `apolo stop` that the copy has no process.
+    pub(crate) async fn confirm_stop(&self, id: CopyId) -> Infallible {
+        loop {
+            self.until(|it| it.bot_stop().is_stopped() && !it.bot_stop().ended.contains(&id)).await;
+            let switches = self.state().bot_stop().switches;
+            self.commit(CopyCommand::Control(ControlCommand::Stopped(id, switches))).await;
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Commits the result of a trial. Without a lease, a failure is not the code's.
+    pub(crate) async fn judge(&self, id: CopyId, failure: Option<String>) {
+        if self.lease.holds() {
+            self.commit(CopyCommand::Control(ControlCommand::Judge(id, self.boot, failure))).await;
+        }
+    }
+
+    pub(crate) fn state(&self) -> Arc<State> {
+        Arc::clone(&self.latest.borrow())
+    }
+
+    /// Waits until the condition holds.
+    pub(crate) async fn until(&self, holds: impl Fn(&State) -> bool) {
+        let mut changes = self.raft.cluster_states();
+        while !holds(&self.state()) {
+            if changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
     /// Whether the cluster has given this node a copy.
     pub(crate) fn has_copy(&self) -> bool {
         self.copies().placed.values().any(|copy| copy.node == self.raft.id())
+    }
+
+    /// Whether no other node would take this one's copies.
+    pub(crate) fn keeps_copies(&self) -> bool {
+        self.latest.borrow().keeps_copies(self.raft.id())
     }
 
     /// Whether this is the cluster's only node.
@@ -131,7 +219,7 @@ impl CopyHost {
 
     /// Waits until the node has lacked its lease for so long that another node may run its copies.
     pub(crate) async fn cut_off(&self) {
-        lasts(CUT_OFF_AFTER, || !self.lease.holds()).await;
+        lacks_lease(&self.lease).await;
     }
 
     /// Proposes a command until its result is known.
@@ -183,32 +271,44 @@ pub(super) async fn moved_away(raft: &RaftHandle) {
 fn can_move(state: &State, me: NodeId) -> bool {
     state.copies().placed.values().any(|copy| copy.node == me)
         && !state.keeps_copies(me)
+        && !state.bot_stop().is_stopped()
         && state.staying_hosts().any(|(id, node)| id != me && node.takes_shards())
 }
 
-/// Waits until a condition has been seen to hold for this long without a break.
-async fn lasts(span: Duration, holds: impl Fn() -> bool) {
+async fn lacks_lease(lease: &OwnLease) {
     let mut since = None;
     loop {
-        if !holds() {
+        let fence = lease.fence();
+        if !fence.is_down() {
             since = None;
-        } else if since.get_or_insert_with(Instant::now).elapsed() >= span {
+            let _ =
+                timeout(lease.left().unwrap_or_else(|| lease.timing().ttl), fence.fallen()).await;
+        } else if since.get_or_insert_with(Instant::now).elapsed() < CUT_OFF_AFTER {
+            sleep(LOOK_EVERY).await;
+        } else {
             return;
         }
-        sleep(LOOK_EVERY).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::lease::{Clock, Timing};
 
     #[tokio::test(start_paused = true)]
     async fn short_lapses_of_the_lease_do_not_add_up_to_a_cut_off() {
         let began = Instant::now();
-        let lacks_lease = || ![9, 19].contains(&began.elapsed().as_secs());
+        let lease = OwnLease::new(Clock::Simulated(began), Timing::LAN);
+        let renewed = lease.clone();
+        tokio::spawn(async move {
+            for _ in 0..2 {
+                sleep(Duration::from_secs(9)).await;
+                renewed.grant_by_voters(renewed.clock().now());
+            }
+        });
 
-        lasts(CUT_OFF_AFTER, lacks_lease).await;
+        lacks_lease(&lease).await;
 
         assert_eq!(began.elapsed().as_secs(), 30);
     }

@@ -30,12 +30,13 @@ mod stop;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod web;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use admin::peer_status::fuzz;
 
 pub(crate) use crate::ports::listener::free_port;
-pub(crate) use crate::ports::proxy::{ClaimBar, HeldEvents};
+pub(crate) use crate::ports::proxy::{BotStart, ClaimBar, HeldEvents, StartId};
 pub use crate::shards::identify::limiter::identify_time;
 pub(crate) use admin::logs::{BotOutput, ProcessOutput};
 pub(crate) use copies::CopyHost;
@@ -51,6 +52,7 @@ pub(crate) use start::preview::refusal;
 pub(crate) use stop::last_call::LastCall;
 pub use stop::signals::shutdown_requested;
 pub(crate) use stop::signals::{SAME_SIGNAL_WITHIN, follow_stop_signals};
+pub(crate) use web::WebForward;
 
 pub use crate::consensus::store::{Quarantine, has_left, quarantines};
 
@@ -141,6 +143,8 @@ pub struct Node {
     http: http::HttpServer,
     http_addr: SocketAddr,
     endpoints: Endpoints,
+    #[cfg(simulation)]
+    api: std::sync::Weak<admin::startup_status::StartupStatus>,
     /// Cancelled when the node stops, so that the API can show it.
     draining: CancellationToken,
     admin: AdminServer,

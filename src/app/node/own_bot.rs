@@ -63,6 +63,32 @@ impl OwnBotLink {
         Arc::clone(self.states.borrow().claims())
     }
 
+    /// Whether a deploy or a move is under way.
+    pub(crate) fn replaces_copies(&self) -> bool {
+        let copies = Arc::clone(self.states.borrow().copies());
+        copies.deploying().is_some() || copies.placed.len() > copies.wanted().count()
+    }
+
+    /// Whether the operator has stopped the bot.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.states.borrow().bot_stop().is_stopped()
+    }
+
+    /// Waits until that is so, or not so.
+    pub(crate) async fn until_stopped(&self, is_stopped: bool) {
+        let mut changes = self.raft.cluster_states();
+        while self.is_stopped() != is_stopped {
+            if changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Whether this is the cluster's only node.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.raft.members().borrow().all().count() == 1
+    }
+
     /// Where the HTTP port is now.
     pub(crate) fn http_addr(&self) -> SocketAddr {
         self.http.now()

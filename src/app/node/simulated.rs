@@ -1,11 +1,15 @@
 //! What the deterministic simulation needs of a node beyond its public interface.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{Arc, Weak},
+};
 
 use tokio::{io::DuplexStream, sync::Notify};
 
 use super::{Node, NodeError, Options, host::Host};
 use crate::consensus::raft::RaftHandle;
+use crate::ports::api::Source;
 use crate::ports::proxy::SimulatedPort;
 use crate::shards::bot::{Bot, DynBot, Erased};
 use crate::shards::control::AdminServer;
@@ -22,6 +26,8 @@ pub struct NodeProbe {
     pub leave: Arc<Notify>,
     /// Changes the shards.
     pub resharder: Resharder,
+    /// Answers as its HTTP port does.
+    pub api: Weak<dyn Source>,
     gateway: Option<SimulatedPort>,
 }
 
@@ -45,6 +51,7 @@ pub async fn start(options: Options, host: Arc<dyn Host>) -> Result<(Node, NodeP
         admin: node.admin.clone(),
         leave: Arc::clone(&node.leave),
         resharder: node.services.resharder.clone(),
+        api: node.api.clone(),
         gateway: node.endpoints.gateway.as_ref().map(|it| it.server.simulated_port()),
     };
     Ok((node, probe))

@@ -9,8 +9,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::host::Host;
 use crate::base::vital::VitalTasks;
 
-/// The number of threads. The work is short but urgent, so a second thread should be free while the first encrypts.
-const COUNT: usize = 2;
+/// The number of threads. A second one would be woken for most packets, and would split the requests of a beat over
+/// several. Work that takes long belongs in `spawn_blocking`.
+const COUNT: usize = 1;
 
 /// Runs Raft, the leases, the loops of the leader and the agent, and the connections to the other nodes.
 ///

@@ -10,7 +10,7 @@ use std::{
     path::{self, Path},
 };
 
-use super::{ConfigError, Environment, Origin, secret::BOT_TOKEN_NAMES};
+use super::{Config, ConfigError, Environment, Origin, SECRETS, SETTINGS, secret::BOT_TOKEN_NAMES};
 use crate::base::model::{Token, text};
 
 /// The largest file that is read. Some hold certificates.
@@ -61,6 +61,25 @@ pub(crate) fn names_of_tokens(folder: &Path, environment: &Environment) -> BTree
     let all = texts.flat_map(|text| variables(&text, environment)).chain(set);
     all.filter(|(name, value)| candidate(name, value).is_some() || is_real(value))
         .map(|(name, _)| name)
+        .collect()
+}
+
+/// The variables of apolo that only the file sets, where they have no effect. Names without `APOLO_` may be the bot's.
+pub(crate) fn ignored_settings(path: &Path, config: &Config) -> Vec<String> {
+    let text = read(path).ok().flatten().unwrap_or_default();
+    let environment = Environment::of_process();
+    let is_unset = |name: &str| {
+        let setting = SETTINGS.iter().find(|it| it.env.contains(&name)).map(|it| it.key);
+        let secret = SECRETS.into_iter().find(|it| *it == name.trim_end_matches("_FILE"));
+        setting
+            .or(secret)
+            .is_some_and(|key| matches!(config.origin(key), Origin::Default | Origin::Host))
+            || name == "APOLO_CONFIG" && !environment.has(name)
+    };
+    let filled = variables(&text, &environment).into_iter().filter(|(_, value)| !value.is_empty());
+    filled
+        .map(|(name, _)| name)
+        .filter(|name| name.starts_with("APOLO_") && is_unset(name))
         .collect()
 }
 

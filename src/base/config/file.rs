@@ -91,7 +91,8 @@ pub(super) fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> T
             continue;
         };
         let value = value.into_inner();
-        match plain(&value) {
+        // Texts for people have commas of their own.
+        match plain(&value, if setting.key == "hold-notes" { "|" } else { "," }) {
             Some(text) => drop(texts.insert(setting.key, (text, origin))),
             None => errors.push(ConfigError::WrongKind { key, kind: value.type_str(), origin }),
         }
@@ -99,8 +100,8 @@ pub(super) fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> T
     texts
 }
 
-/// A value in the form of a flag's value. A list becomes text with commas.
-fn plain(value: &DeValue<'_>) -> Option<String> {
+/// A value in the form of a flag's value. A list becomes text with this separator.
+fn plain(value: &DeValue<'_>, separator: &str) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.clone().into_owned()),
         DeValue::Integer(number) if number.radix() == 10 => Some(number.as_str().to_owned()),
@@ -110,8 +111,9 @@ fn plain(value: &DeValue<'_>) -> Option<String> {
         DeValue::Float(number) => Some(number.as_str().to_owned()),
         DeValue::Boolean(truth) => Some(truth.to_string()),
         DeValue::Array(values) => {
-            let words: Option<Vec<_>> = values.iter().map(|word| plain(word.get_ref())).collect();
-            words.map(|words| words.join(","))
+            let words: Option<Vec<_>> =
+                values.iter().map(|word| plain(word.get_ref(), separator)).collect();
+            words.map(|words| words.join(separator))
         }
         DeValue::Datetime(_) | DeValue::Table(_) => None,
     }

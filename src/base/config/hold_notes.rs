@@ -6,7 +6,7 @@ use super::Invalid;
 const TEXT_CHARS_MAX: usize = 500;
 
 /// The names of the texts with their defaults, in the order of [`Note`].
-const DEFAULTS: [(&str, &str); 7] = [
+const DEFAULTS: [(&str, &str); 8] = [
     (
         "waiting",
         "The bot is restarting. This will run when it is back. If nothing happens by {time}, try again.",
@@ -17,6 +17,7 @@ const DEFAULTS: [(&str, &str); 7] = [
     ("retry", "The bot is back. Please try again."),
     ("thinking", "The bot is thinking…"),
     ("done", "Done."),
+    ("changed", "The message has changed since you clicked, so this did not run."),
 ];
 
 /// What apolo tells a user about a held command.
@@ -33,6 +34,8 @@ pub(crate) enum Note {
     Thinking,
     /// The answer is in another message.
     Done,
+    /// The clicked component is gone.
+    Changed,
 }
 
 /// The texts that the operator has replaced.

@@ -1,6 +1,6 @@
 //! Reads a [`Config`] from its sources.
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use crate::base::data_dir;
 use crate::base::model::text;
@@ -46,9 +46,10 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
         None => Texts::new(),
     };
 
-    let mut config = Config::default();
+    let (mut config, mut unitless) = (Config::default(), Vec::new());
     for setting in SETTINGS {
         if let Some((text, origin)) = nearest(setting, sources, &texts, &mut errors) {
+            unitless.extend(without_unit(setting, &text, &origin));
             match set(setting, &mut config, &text) {
                 Ok(()) => drop(config.origins.insert(setting.key, origin)),
                 Err(invalid) => {
@@ -79,6 +80,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
 
     if errors.is_empty() {
         let mut warnings = warnings(&config, environment);
+        warnings.extend(unitless);
         warnings.extend(place(&mut config));
         Ok(Loaded { config, warnings })
     } else {
@@ -94,6 +96,16 @@ fn set(setting: &Setting, config: &mut Config, text: &str) -> Result<(), Invalid
         let plain = plain.split_once(" #").map_or(&*plain, |(value, _)| text::trimmed(value));
         if plain == text { Err(invalid) } else { (setting.set)(config, plain).map_err(|_| invalid) }
     })
+}
+
+/// Warns of a time without a unit, unless the setting is known to be in milliseconds.
+fn without_unit(setting: &Setting, text: &str, origin: &Origin) -> Option<String> {
+    let needs_unit = setting.placeholder == "TIME" && !setting.expected.starts_with("milliseconds");
+    let number: u64 = text.split(" #").next()?.trim().parse().ok().filter(|_| needs_unit)?;
+    let (key, span) = (setting.key, Duration::from_millis(number));
+    Some(format!(
+        "{key} = {number} ({origin}) has no unit, so it means milliseconds: {span:?}; add a unit, such as ms, s or min"
+    ))
 }
 
 fn file_of(sources: &Sources, errors: &mut Vec<ConfigError>) -> Option<(PathBuf, Origin)> {
@@ -205,7 +217,7 @@ fn misspelt(environment: &Environment) -> Vec<String> {
         .iter()
         .flat_map(|setting| setting.env.iter().copied())
         .chain(secrets)
-        .chain([FILE_VARIABLE, BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE])
+        .chain([FILE_VARIABLE, BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE, "APOLO_ALIVE_DIR"])
         // apolo sets these for the scripts in a bot.
         .chain(["APOLO_BOT_SHARD", "APOLO_NODE_OPTION", "APOLO_REPORTS", "APOLO_SCRIPTS"])
         // Only `build.rs` reads it, but it resembles a setting.

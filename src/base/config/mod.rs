@@ -12,6 +12,7 @@
 //!      └──────────┴──────────┴───────┴──▶ text + Origin ──▶ SETTINGS[key].set ──▶ Config
 //! ```
 
+mod bot_settings;
 mod deploy_order;
 pub(crate) mod dot_env;
 mod error;
@@ -73,8 +74,16 @@ pub struct Config {
     pub(crate) repeats: bool,
     /// How a deploy replaces a process of the bot.
     pub(crate) deploy: DeployOrder,
+    /// The name of the bot's code on this node.
+    pub(crate) bot_release: Option<String>,
+    /// Whether a bot that exits with status 0 is started again.
+    pub(crate) always_restarts: Option<bool>,
+    /// The memory in bytes above which a copy of the bot is renewed.
+    pub(crate) bot_memory: Option<u64>,
     /// Whether the bot may move to another machine. Unset, it may, and a change of its data files causes a warning.
     pub(crate) bot_moves: Option<bool>,
+    /// A port of this node, and the bot's port to which it leads.
+    pub(crate) web_forward: Option<(u16, u16)>,
     /// How long a process of the bot may answer nothing before it counts as hung.
     pub(crate) hang_timeout: Option<Duration>,
     /// How long a command may wait while the bot is away.
@@ -228,7 +237,11 @@ impl Default for Config {
             spares: false,
             repeats: true,
             deploy: DeployOrder::Auto,
+            bot_release: None,
+            always_restarts: None,
+            bot_memory: None,
             bot_moves: None,
+            web_forward: None,
             hang_timeout: None,
             hold_commands: None,
             hold_notes: HoldNotes::default(),

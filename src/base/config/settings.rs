@@ -4,7 +4,7 @@ use url::Url;
 
 use crate::base::model::ShardTotal;
 
-use super::{Config, DeployOrder, HoldNotes, Intents, Invalid, Presence, RestLimit, value};
+use super::{Config, HoldNotes, Intents, Invalid, Presence, RestLimit, bot_settings, value};
 
 /// A setting: its names, its help, its default, and how its value is read and shown.
 #[derive(Debug)]
@@ -143,32 +143,12 @@ pub const SETTINGS: &[Setting] = &[
         set: |config, text| value::switch(text).map(|on| config.repeats = on),
         show: |config| Some(if config.repeats { "on" } else { "off" }.to_owned()),
     },
-    Setting {
-        key: "deploy",
-        env: &["APOLO_DEPLOY"],
-        placeholder: "ORDER",
-        help: "start-first, or stop-first for a bot's command that can't run twice; auto tries start-first, and stops first if the bot holds a port",
-        expected: "auto, start-first or stop-first",
-        default: Some("auto"),
-        scope: Scope::Node,
-        set: |config, text| DeployOrder::parse(text).map(|order| config.deploy = order),
-        show: |config| Some(config.deploy.as_str().to_owned()),
-    },
-    Setting {
-        key: "bot-moves",
-        env: &["APOLO_BOT_MOVES"],
-        placeholder: "WHEN",
-        help: "never lets a bot's command wait for its machine; always lets it move without its files [default: it moves, and changed data files cause a warning]",
-        expected: "never or always",
-        default: None,
-        scope: Scope::Node,
-        set: |config, text| {
-            let moves = ["never", "always"].iter().position(|it| text.eq_ignore_ascii_case(it));
-            let moves = moves.ok_or_else(|| Invalid::new("is not a rule for moving the bot"));
-            moves.map(|nth| config.bot_moves = Some(nth == 1))
-        },
-        show: |config| config.bot_moves.map(|it| if it { "always" } else { "never" }.to_owned()),
-    },
+    bot_settings::DEPLOY,
+    bot_settings::RELEASE,
+    bot_settings::RESTART,
+    bot_settings::MEMORY,
+    bot_settings::MOVES,
+    bot_settings::WEB_FORWARD,
     Setting {
         key: "hang-timeout",
         env: &["APOLO_HANG_TIMEOUT"],
@@ -202,7 +182,7 @@ pub const SETTINGS: &[Setting] = &[
         env: &["APOLO_HOLD_NOTES"],
         placeholder: "TEXTS",
         help: "Other texts for the users of held commands, such as 'waiting=Back by {time}|done=Fertig.'",
-        expected: "NAME=TEXT, with | between several; the names are waiting, busy, expired, unanswered, retry, thinking and done",
+        expected: "NAME=TEXT, with | between several; the names are waiting, busy, expired, unanswered, retry, thinking, done and changed",
         default: None,
         scope: Scope::Node,
         set: |config, text| HoldNotes::parse(text).map(|notes| config.hold_notes = notes),

@@ -213,3 +213,23 @@ fn a_variable_that_is_no_text_is_an_error_only_where_it_is_ours() {
     assert!(errors_of(&broken("POD_NAME")).contains("POD_NAME is not UTF-8"));
     assert!(errors_of(&broken("DISCORD_TOKEN")).contains("DISCORD_TOKEN is not UTF-8"));
 }
+
+#[test]
+fn a_time_without_a_unit_warns_unless_milliseconds_are_its_documented_form() {
+    let text = "hang-timeout = 7200\nhold-commands = '60s'\nshard-timeout = 180000";
+    let (_dir, sources) = with_file(text, Sources::default());
+
+    let warnings = load(&sources).unwrap().warnings;
+
+    assert!(matches!(&warnings[..], [only] if only.contains("milliseconds: 7.2s")), "{warnings:?}");
+}
+
+#[test]
+fn hold_notes_may_be_a_list() {
+    let (_dir, sources) =
+        with_file("hold-notes = ['waiting=Moment, bitte', 'done=Fertig']", Sources::default());
+
+    let notes = load(&sources).unwrap().config.hold_notes;
+
+    assert_eq!([Note::Waiting, Note::Done].map(|it| notes.text(it)), ["Moment, bitte", "Fertig"]);
+}

@@ -6,11 +6,12 @@
 //! - `pause` stands where another thread could run between two reads or writes that must agree.
 //! - `is_planted` turns on a known bug, to show that the simulation finds it.
 //! - `spawn_blocking`, `uptime` and `log_bytes` replace a thread, a clock, and a limit that a short run would not reach.
+//! - `memory_folder` keeps the files of simulated machines apart.
 
 #[cfg(simulation)]
 mod simulation;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use tokio::task::JoinHandle;
 
@@ -81,6 +82,10 @@ pub enum PlantedFault {
     UnprobedSwitch,
     /// The switch of a resharding takes effect although its pause was cancelled.
     LateSwitch,
+    /// A session of a deploy's old process counts for the new one.
+    UnnamedProcess,
+    /// A new process passes its trial without an answer to a ping.
+    UnansweredTrial,
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.
@@ -125,6 +130,16 @@ pub(crate) fn uptime() -> Option<Duration> {
         return Some(simulation.uptime());
     }
     None
+}
+
+/// A folder whose files are in memory, and last until the machine restarts. Not every system has it.
+pub(crate) fn memory_folder(data_dir: &Path) -> &Path {
+    #[cfg(simulation)]
+    if installed().is_some() {
+        return data_dir;
+    }
+    let _ = data_dir;
+    Path::new("/dev/shm")
 }
 
 /// A limit on the size of Raft's log. A simulation may lower it, so that a short run has snapshots.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Format 5 includes everything up to the restore of a backup. Format 6 adds the format itself, and
 /// [`Command::RaiseFormat`]. Format 7 adds the job queue, format 8 the claims of the bot's processes, format 9
 /// resharding, format 10 leases from the voters, and format 11 what hosts know about the bot, its output, and held
-/// commands.
+/// commands. Format 12 adds the bot's releases, and its stop.
 ///
 /// [`Command::RaiseFormat`]: crate::state::Command::RaiseFormat
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ impl Format {
     /// The format of a new cluster, and of a node that does not report any.
     pub const MIN: Self = Self(5);
     /// The newest format that this version can read.
-    pub const MAX: Self = Self(11);
+    pub const MAX: Self = Self(12);
     /// The first format with a job queue.
     pub const JOBS: Self = Self(7);
     /// The first format with claims, which the cluster's gateway needs.
@@ -58,6 +58,9 @@ impl Format {
     pub(crate) const MOVING_CHANNELS: Self = Self(11);
     /// The first format in which hosts say what they know about the bot, and can keep it from moving.
     pub(crate) const HOST_FINDINGS: Self = Self(11);
+    /// The first format with the releases of the bot's code, and with `apolo stop`.
+    pub(crate) const BOT_CONTROL: Self = Self(12);
+
     /// The first format in which the shards are replaced after close code 4010.
     pub(crate) const REFUSED_TOTALS: Self = Self(11);
     /// The first format in which an intent can be removed without new sessions. Nodes that learn intents then also add

@@ -1,4 +1,4 @@
-//! Finds fields of a gateway payload, without decoding it or reading further than needed. It does not validate.
+//! Finds the parts of a JSON text, without decoding it or reading further than needed. It does not validate.
 
 /// How deep nested values may be. Deeper payloads don't come from Discord, and nothing is found in them.
 const DEPTH_MAX: usize = 128;
@@ -15,18 +15,45 @@ pub(crate) fn fields_of<'a, const N: usize>(
     json: &'a str,
     fields: [&str; N],
 ) -> [Option<&'a str>; N] {
-    let (mut scan, mut found) = (JsonScan { bytes: json.as_bytes(), at: 0 }, [None; N]);
-    let mut goes_on = scan.enter("d").and_then(|()| scan.expect(b'{'));
-    while goes_on.is_some() && found.iter().any(Option::is_none) {
-        let Some(key) = scan.key() else { break };
-        let start = scan.at;
-        let Some(()) = scan.value() else { break };
-        if let Some(at) = fields.iter().position(|field| field.as_bytes() == key) {
-            found[at] = json.get(start..scan.at);
+    let mut scan = JsonScan { bytes: json.as_bytes(), at: 0 };
+    object_fields(scan.enter("d").and_then(|()| json.get(scan.at..)).unwrap_or_default(), fields)
+}
+
+/// Returns the JSON of some fields of an object. What follows the last one is not read.
+pub(crate) fn object_fields<'a, const N: usize>(
+    object: &'a str,
+    names: [&str; N],
+) -> [Option<&'a str>; N] {
+    let mut found = [None; N];
+    visit_parts(object, *b"{}", |name, value| {
+        if let Some(at) = names.iter().position(|wanted| *wanted == name) {
+            found[at] = Some(value);
         }
-        goes_on = scan.expect(b',');
-    }
+        found.iter().any(Option::is_none)
+    });
     found
+}
+
+/// Passes on each member of an object or each element of a list, until `visit` returns false. A name has no quotes, but is
+/// still escaped; an element has an empty one. Returns `None` unless it has reached the closing bracket.
+pub(crate) fn visit_parts<'a>(
+    json: &'a str,
+    [open, close]: [u8; 2],
+    mut visit: impl FnMut(&'a str, &'a str) -> bool,
+) -> Option<()> {
+    let mut scan = JsonScan { bytes: json.as_bytes(), at: 0 };
+    scan.expect(open)?;
+    while scan.expect(close).is_none() {
+        let name =
+            if open == b'{' { json.get(scan.at + 1..)?.get(..scan.key()?.len())? } else { "" };
+        let start = scan.at;
+        scan.value()?;
+        visit(name, json.get(start..scan.at)?).then_some(())?;
+        if scan.expect(b',').is_none() {
+            return scan.expect(close);
+        }
+    }
+    Some(())
 }
 
 /// Returns the `d` of a payload, in any layout.
@@ -70,33 +97,31 @@ impl<'a> JsonScan<'a> {
     }
 
     fn value(&mut self) -> Option<()> {
-        let mut depth = 0_usize;
-        loop {
-            self.space();
-            match self.peek()? {
-                b'"' => drop(self.string()?),
-                b'{' | b'[' => {
-                    depth += 1;
-                    self.at += 1;
-                    if depth > DEPTH_MAX {
-                        return None;
-                    }
-                    continue;
-                }
-                b'}' | b']' => {
-                    depth = depth.checked_sub(1)?;
-                    self.at += 1;
-                }
-                b',' | b':' if depth > 0 => {
-                    self.at += 1;
-                    continue;
-                }
-                _ => self.scalar()?,
-            }
-            if depth == 0 {
-                return Some(());
+        match self.peek()? {
+            b'"' => self.string().map(drop),
+            b'{' => self.nested(*b"{}"),
+            b'[' => self.nested(*b"[]"),
+            _ => self.scalar(),
+        }
+    }
+
+    /// Jumps from bracket to bracket. The number of quotes between them says whether a bracket is part of a string.
+    fn nested(&mut self, [open, close]: [u8; 2]) -> Option<()> {
+        let (mut depth, mut quotes) = (1, 0);
+        self.at += 1;
+        while (1..=DEPTH_MAX).contains(&depth) {
+            let rest = self.bytes.get(self.at..)?;
+            let next = memchr::memchr3(open, close, b'\\', rest)?;
+            quotes += memchr::memchr_iter(b'"', &rest[..next]).count();
+            self.at += next + 1;
+            match rest[next] {
+                b'\\' => self.at += 1,
+                _ if quotes % 2 == 1 => {}
+                byte if byte == open => depth += 1,
+                _ => depth -= 1,
             }
         }
+        (depth == 0).then_some(())
     }
 
     fn string(&mut self) -> Option<&'a [u8]> {
@@ -172,7 +197,7 @@ mod tests {
         }
 
         #[test]
-        fn only_the_fields_of_the_data_itself_are_found(text in ".{0,40}") {
+        fn only_the_fields_of_the_data_itself_are_found(text in r#"([\[\]{}"\\]|.){0,40}"#) {
             let payload = json!({"a": {"id": 1}, "d": {"a": [{"id": 2, "none": text}], "id": 3, "text": text}, "none": 4});
             let quoted = json!(text).to_string();
 

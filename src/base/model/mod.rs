@@ -7,6 +7,7 @@ mod address;
 mod allocations;
 mod bot_shard;
 mod clock;
+mod copy_usage;
 mod disk;
 mod epoch;
 mod escape;
@@ -28,12 +29,14 @@ mod share;
 mod test_clock;
 pub(crate) mod text;
 mod time;
+mod woken;
 
 pub use address::{canonical, without_ipv6};
 #[cfg(test)]
 pub(crate) use allocations::assert_budget;
 pub use bot_shard::{BOT_SHARDS_MAX, BotShard};
 pub use clock::{Ahead, CLOCK_OFF_MIN, SeenClock, WrongClock};
+pub use copy_usage::CopyUsage;
 pub use disk::DiskSpace;
 pub use epoch::Epoch;
 pub(crate) use escape::{escaped, escaped_lines};
@@ -45,7 +48,7 @@ pub use id::{
 };
 #[doc(hidden)]
 pub use identify_fields::IdentifyFields;
-pub(crate) use json_scan::{data_within, field_of, fields_of};
+pub(crate) use json_scan::{data_within, field_of, fields_of, object_fields, visit_parts};
 pub(crate) use panic::{Unpoisoned, panic_text};
 pub use profile::{NoProfile, Profile};
 pub use secret::Token;
@@ -63,6 +66,7 @@ pub use share::ShardShare;
 pub(crate) use test_clock::step_paused_clock;
 pub use time::UnixMillis;
 pub(crate) use time::whole_millis;
+pub(crate) use woken::when_woken;
 
 /// Shows each of these newtypes as the number in it.
 macro_rules! display_as_number {

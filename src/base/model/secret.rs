@@ -7,7 +7,11 @@ use subtle::ConstantTimeEq as _;
 use super::text::trimmed;
 
 /// The end of a simulated bot's token. Discord accepts no such token, so a node with it has nothing to protect.
-const SIMULATED: &str = ".apolo.simulated";
+/// Its parts are as long as Discord's, which some bots check.
+const SIMULATED: &str = ".apolo0.simulated00000000000000000000000000000";
+
+/// The same in earlier releases.
+const SIMULATED_SHORT: &str = ".apolo.simulated";
 
 /// A Discord bot token without the `Bot ` prefix.
 ///
@@ -40,9 +44,13 @@ impl Token {
         Self(format!("{id}{SIMULATED}").into())
     }
 
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.0.ends_with(SIMULATED) || self.0.ends_with(SIMULATED_SHORT)
+    }
+
     /// Whether a node with this token admits a bot that shows the token `shown`. A simulated one admits all.
     pub(crate) fn admits(&self, shown: &str) -> bool {
-        self.0.ends_with(SIMULATED) || shown.as_bytes().ct_eq(self.0.as_bytes()).into()
+        self.is_simulated() || shown.as_bytes().ct_eq(self.0.as_bytes()).into()
     }
 
     /// The token's text. Use it only for the `Authorization` header and the IDENTIFY payload.
@@ -79,5 +87,13 @@ mod tests {
         for text in ["", "  ", "Bot ", "a b", "a\u{7f}", "tök"] {
             assert_eq!(Token::parse(text), None, "{text:?}");
         }
+    }
+
+    #[test]
+    fn a_simulated_token_has_discords_lengths_and_the_short_one_still_admits_all() {
+        let (long, short) = (Token::simulated("MTA"), Token::parse("MTA.apolo.simulated").unwrap());
+
+        assert_eq!(long.expose().split('.').map(str::len).collect::<Vec<_>>(), [3, 6, 38]);
+        assert!(long.admits(short.expose()) && short.admits("any"));
     }
 }

@@ -91,6 +91,12 @@ pub(crate) fn count_dropped_line() {
     QUEUE.get().into_iter().for_each(LogQueue::count_dropped);
 }
 
+/// Removes a recent log line from the end of a line in a file that the node shares with the bot.
+#[cfg(feature = "cli")]
+pub(crate) fn without_own_line(line: &[u8]) -> &[u8] {
+    QUEUE.get().map_or(line, |queue| queue.without_own_line(line))
+}
+
 /// Writes text to the log as it is.
 #[cfg(feature = "cli")]
 pub(crate) fn log_plainly(text: &str) {
@@ -205,7 +211,9 @@ impl Metrics {
         metrics::counter!("apolo_shards_silent_total").increment(0);
         metrics::counter!("apolo_shards_dead_total").increment(0);
         metrics::counter!("apolo_log_lines_dropped_total").increment(0);
-        for reason in ["size", "age", "moved", "superseded", "crashes", "interaction"] {
+        for reason in
+            ["size", "age", "moved", "superseded", "crashes", "interaction", "repeat", "no_guild"]
+        {
             metrics::counter!("apolo_backlog_events_dropped_total", "reason" => reason)
                 .increment(0);
         }

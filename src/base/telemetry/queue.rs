@@ -26,6 +26,9 @@ const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 /// How often a full pipe is tried again if it does not block. Node.js switches a pipe that it shares to that mode.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 
+/// How many written lines are remembered. A reader of the log's file is only milliseconds behind.
+const RECENT_LINES_MAX: usize = 64;
+
 /// The lines that wait for the log. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogQueue(Arc<(Mutex<QueuedLines>, Condvar)>);
@@ -38,6 +41,8 @@ struct QueuedLines {
     is_late: bool,
     /// The lines that were dropped since the log last worked.
     dropped: u64,
+    /// The last lines that were written, the newest first.
+    recent: VecDeque<Vec<u8>>,
 }
 
 /// What a writer may choose its destination by.
@@ -53,6 +58,7 @@ impl LogQueue {
         loop {
             let next = self.0.1.wait_while(self.queued(), |it| it.lines.is_empty());
             let Some((source, line)) = next.unpoisoned().lines.pop_front() else { continue };
+            self.queued().remember(&line);
             let is_written = write_line(destination(writer, source), &line).is_ok();
             let mut queued = self.queued();
             queued.bytes -= line.len();
@@ -82,6 +88,15 @@ impl LogQueue {
         self.queued().count_dropped();
     }
 
+    #[cfg(feature = "cli")]
+    pub(super) fn without_own_line<'a>(&self, line: &'a [u8]) -> &'a [u8] {
+        self.queued()
+            .recent
+            .iter()
+            .find_map(|own| line.strip_suffix(own.as_slice()))
+            .unwrap_or(line)
+    }
+
     pub(super) fn push(&self, source: Option<LineSource>, line: &[u8]) {
         let mut queued = self.queued();
         if queued.bytes >= QUEUED_BYTES_MAX {
@@ -108,6 +123,13 @@ impl LogQueue {
 }
 
 impl QueuedLines {
+    fn remember(&mut self, text: &[u8]) {
+        for line in text.split_inclusive(|byte| *byte == b'\n').filter(|it| it.len() > 1) {
+            self.recent.push_front(line.to_vec());
+        }
+        self.recent.truncate(RECENT_LINES_MAX);
+    }
+
     fn count_dropped(&mut self) {
         self.dropped += 1;
         metrics::counter!("apolo_log_lines_dropped_total").increment(1);

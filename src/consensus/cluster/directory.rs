@@ -194,15 +194,26 @@ impl DirectoryState {
             }
             // 4. Wait until the members change or the next check is due.
             let is_alone = named.is_empty() && !members.borrow().is_empty();
+            let is_whole = missing.is_empty() && !self.awaits_admission() && !named.is_empty();
             let pause = if missing.is_empty() { CHECK_EVERY } else { wait.min(CHECK_EVERY) };
             tokio::select! {
                 biased;
                 // If the list of members is no longer updated, keep the last one.
                 changed = members.changed() => if changed.is_err() { sleep(pause).await },
-                () = sleep(pause), if !is_alone => {}
+                () = self.disconnection(&named).then(|()| sleep(SEARCH_EVERY_MIN)), if is_whole => {}
+                () = sleep(pause), if !is_alone && !is_whole => {}
                 () = sleep(ALONE_SEARCH_EVERY).then(|()| self.search(&missing)), if is_alone && !self.candidates.is_empty() => {}
             }
         }
+    }
+
+    /// Waits until one of these nodes is not connected.
+    async fn disconnection(&self, nodes: &BTreeSet<NodeId>) {
+        let lost = |node: &NodeId| {
+            let peer = self.transport.watch(*node);
+            Box::pin(async { peer?.wait_for(Option::is_none).await.ok().map(drop) })
+        };
+        futures_util::future::select_all(nodes.iter().map(lost)).await;
     }
 
     /// Adds new members to the transport, and removes nodes that are no longer members.

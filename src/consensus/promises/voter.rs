@@ -14,7 +14,7 @@ use super::{
 use crate::base::log::{debug, warn};
 use crate::base::model::{BootEpoch, NodeId, Unpoisoned as _};
 use crate::consensus::lease::{self, Moment, OwnLease};
-use crate::consensus::raft::RaftHandle;
+use crate::consensus::raft::{Leadership, RaftHandle};
 use crate::consensus::state::{NodeLoss, State};
 use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
 
@@ -60,7 +60,14 @@ impl Voter {
             Ok(VoterRequest::Renew(renewal)) if renewal.life.node != node => {
                 Err(StreamRefused::NotAllowed)
             }
-            Ok(request) => Ok(lease::encode(&self.answer(request)).into()),
+            Ok(request) => {
+                let is_led = *self.raft.leadership().borrow()
+                    == Leadership::Following { leader: Some(node) };
+                if is_led && matches!(request, VoterRequest::Renew(_)) {
+                    self.raft.beat().follow(self.lease.timing().renew_every);
+                }
+                Ok(lease::encode(&self.answer(request)).into())
+            }
             Err(error) => {
                 warn!(%node, %error, "received a malformed lease renewal");
                 Err(StreamRefused::Failed)

@@ -1,35 +1,72 @@
 //! The times at which a node's periodic loops wake.
 //!
 //! Waking a thread costs more than a round of most loops. So their periods count from one instant, and loops that are
-//! due together share a wake-up. Each node has its own instant.
+//! due together share a wake-up. Voters take that instant from their leader. Their requests to each other then
+//! find them awake, and carry QUIC's acknowledgements. Learners keep their own, so that they do not all ask at once.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// How much [`Beat::near`] may move a time. A loop of plain sleeps falls behind by less than this in each round.
-const NEAR: Duration = Duration::from_millis(4);
+use crate::base::model::Unpoisoned as _;
 
-/// The instant from which a node's periods count.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Beat(pub(super) Instant);
+/// A beat that is this close to another one stays.
+const CLOSE: Duration = Duration::from_millis(4);
+
+/// How often in a row it must be further away to move. A single packet may be late, and each move shortens a period.
+const MISSES_MAX: u8 = 8;
+
+/// The instant from which a node's periods count. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Beat(Arc<Mutex<BeatPhase>>);
+
+#[derive(Debug)]
+struct BeatPhase {
+    began: Instant,
+    /// The sum of all moves.
+    ahead: Duration,
+    misses: u8,
+}
 
 impl Beat {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Mutex::new(BeatPhase {
+            began: Instant::now(),
+            ahead: Duration::ZERO,
+            misses: 0,
+        })))
+    }
+
     /// The end of the current period. It is in the future, by `period` at most.
-    pub(crate) fn next(self, period: Duration) -> Instant {
-        let now = Instant::now();
-        now + period - Duration::from_nanos_u128((now - self.0).as_nanos() % period.as_nanos())
+    pub(crate) fn next(&self, period: Duration) -> Instant {
+        let (phase, now) = (self.0.lock().unpoisoned(), Instant::now());
+        now + phase.left(period, now)
     }
 
     /// Waits for the end of the current period.
-    pub(crate) fn tick(self, period: Duration) -> Sleep {
+    pub(crate) fn tick(&self, period: Duration) -> Sleep {
         sleep_until(self.next(period))
     }
 
-    /// One `period` from now, or the end of the current period if that is nearly the same.
-    pub(crate) fn near(self, period: Duration) -> Instant {
-        let (next, whole) = (self.next(period), Instant::now() + period);
-        if whole - next <= NEAR { next } else { whole }
+    /// Follows another node, whose period has just ended.
+    pub(crate) fn follow(&self, period: Duration) {
+        let mut phase = self.0.lock().unpoisoned();
+        let left = phase.left(period, Instant::now());
+        let is_close = left.min(period.saturating_sub(left)) <= CLOSE;
+        phase.misses = if is_close { 0 } else { phase.misses + 1 };
+        if phase.misses == MISSES_MAX {
+            (phase.ahead, phase.misses) = (phase.ahead + left, 0);
+        }
+    }
+}
+
+impl BeatPhase {
+    fn left(&self, period: Duration, now: Instant) -> Duration {
+        let (elapsed, period) = ((now - self.began + self.ahead).as_nanos(), period.as_nanos());
+        Duration::from_nanos_u128(period - elapsed % period)
     }
 }
 
@@ -43,7 +80,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn loops_that_begin_at_different_times_wake_together() {
-        let beat = Beat(Instant::now());
+        let beat = Beat::new();
         let first = beat.next(PERIOD);
         advance(PERIOD / 2).await;
 
@@ -54,13 +91,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_time_near_the_beat_is_moved() {
-        let beat = Beat(Instant::now());
+    async fn a_beat_follows_another_one_but_not_each_late_packet() {
+        let beat = Beat::new();
+        advance(PERIOD / 4).await;
+        let followed = Instant::now() + PERIOD;
 
-        advance(NEAR).await;
-        assert_eq!(beat.near(PERIOD), beat.0 + PERIOD);
+        (0..MISSES_MAX).for_each(|_| beat.follow(PERIOD));
+        advance(PERIOD / 2).await;
+        beat.follow(PERIOD);
 
-        advance(NEAR).await;
-        assert_eq!(beat.near(PERIOD), Instant::now() + PERIOD);
+        assert_eq!(beat.next(PERIOD), followed);
     }
 }

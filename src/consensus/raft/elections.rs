@@ -28,8 +28,11 @@ use super::{
 };
 use crate::base::model::{Format, NodeId, Profile};
 
-/// How often a leader looks at its connections within [`Profile::election`]. Older formats need a heartbeat each time.
-const LOOKS_PER_ELECTION: u32 = 5;
+/// How many heartbeats a leader sends within [`Profile::election`] while it grants the leases, as in older formats.
+const GRANTING_HEARTBEATS: u32 = 5;
+
+/// Otherwise it sends two, and at least this often. So they share the packets of its renewals in each profile.
+const HEARTBEAT_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// How often the pause between campaigns doubles while terms pass without a leader.
 const DOUBLINGS_MAX: u32 = 2;
@@ -143,7 +146,7 @@ impl RaftHandle {
     async fn campaign_when_due(&self) -> Result<(), Fatal<Types>> {
         let silence = self.elections.silence;
         let random_pause = || silence.mul_f64(rand::random_range(0.5..1.0));
-        let (mut pause, mut vote, mut ticks) = (random_pause(), self.saved_vote(), true);
+        let (mut pause, mut vote) = (random_pause(), self.saved_vote());
         loop {
             // This waits while a vote is being saved, so the pauses begin after the disk's time.
             let leads =
@@ -164,12 +167,11 @@ impl RaftHandle {
             }
             // A node that has voted for itself may lead at any moment.
             let may_lead = saved.is_some_and(|it| it.leader_id.voted_for == self.node);
-            let needs_heartbeats = may_lead && !self.is_alone();
-            // openraft's ticks only time the heartbeats.
-            if std::mem::replace(&mut ticks, needs_heartbeats) != needs_heartbeats {
-                self.raft.runtime_config().tick(ticks);
-            }
-            let look = if needs_heartbeats { silence / LOOKS_PER_ELECTION } else { silence / 2 };
+            let look = if may_lead && self.states.borrow().format() < Format::VOTER_LEASES {
+                silence / GRANTING_HEARTBEATS
+            } else {
+                HEARTBEAT_PAUSE_MAX.min(silence / 2)
+            };
             let wake = self.beat.next(look).min(contact.campaigns_at(pause));
             drop(contact);
             sleep_until(wake).await;
@@ -186,9 +188,7 @@ impl RaftHandle {
     async fn send_heartbeats(&self, leads: bool) -> Result<(), Fatal<Types>> {
         let is_cut_off = leads && !self.reaches_quorum();
         self.elections.is_cut_off.store(is_cut_off, Relaxed);
-        self.raft.runtime_config().heartbeat(!is_cut_off);
-        let grants_leases = self.states.borrow().format() < Format::VOTER_LEASES;
-        if leads && grants_leases && !is_cut_off {
+        if leads && !is_cut_off && !self.is_alone() {
             self.raft.trigger().heartbeat().await?;
         }
         Ok(())

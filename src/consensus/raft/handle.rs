@@ -67,8 +67,8 @@ impl fmt::Debug for RaftHandle {
 
 impl RaftHandle {
     /// When this node's periodic loops wake.
-    pub(crate) const fn beat(&self) -> Beat {
-        self.beat
+    pub(crate) const fn beat(&self) -> &Beat {
+        &self.beat
     }
 
     /// The state that this node found on its disk at its start, without key-value data and jobs.

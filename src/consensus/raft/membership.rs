@@ -26,8 +26,11 @@ pub(super) async fn ask_on(handle: RaftHandle) {
 
 async fn ask_again_and_again(handle: &RaftHandle) {
     for round in 0.. {
-        let answered = ask(handle, round).await;
-        sleep(if answered { ASK_EVERY } else { RETRY }).await;
+        if ask(handle, round).await {
+            handle.beat().tick(ASK_EVERY).await;
+        } else {
+            sleep(RETRY).await;
+        }
     }
 }
 

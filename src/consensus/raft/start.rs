@@ -11,7 +11,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{InitializeError, RaftError},
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 use super::{
     beat::Beat,
@@ -117,7 +117,7 @@ impl RaftHandle {
             members: members.subscribe(),
             failure: failure.subscribe(),
             pulse: store.pulse(),
-            beat: Beat(Instant::now()),
+            beat: Beat::new(),
             appends,
             log: kept.clone(),
             elections: Arc::new(Elections::new(profile, has_voted)),
@@ -245,7 +245,7 @@ pub(super) const VOTE_MS: u64 = 3_000;
 /// acknowledgement may be two slow commits old when it arrives, and the next one takes a third.
 const WRITES_MS: u64 = 4_000;
 
-/// The time between two heartbeats, in milliseconds. openraft waits only this long for an answer.
+/// How long openraft waits for the answer to a heartbeat, in milliseconds.
 const fn heartbeat_ms(profile: Profile) -> u64 {
     match profile {
         Profile::Lan => 300,
@@ -263,6 +263,8 @@ pub(super) fn config(profile: Profile) -> Result<Config, openraft::ConfigError> 
         election_timeout_max: WRITES_MS,
         enable_pre_vote: Some(true),
         enable_elect: false,
+        // Its ticks would wake a leader five times for each heartbeat. `elections` sends them.
+        enable_tick: false,
         // A restarted leader must not continue without an election, because its state may lack committed entries.
         enable_leader_restore: Some(false),
         // Snapshots and purges depend on the number of bytes, and are triggered in `start`.

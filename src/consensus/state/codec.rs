@@ -134,15 +134,16 @@ fn writable(state: State) -> Result<State, CodecError> {
 const fn missing(version: u8) -> Result<&'static [u8], CodecError> {
     /// The nodes that are gone, the tokens, the guild counts, the key-value data with a restore under way, the format,
     /// the jobs, the session numbers that may have been used, the claims, the notes about backlogs, resharding,
-    /// the losses that have begun, the copies of the bot, the fields of its IDENTIFY, its mailboxes, and the hosts'
-    /// findings.
-    const END: [u8; 43] = {
-        let mut end = [0; 43];
+    /// the losses that have begun, the copies of the bot, the fields of its IDENTIFY, its mailboxes, the hosts'
+    /// findings, their releases, and the bot's stop.
+    const END: [u8; 48] = {
+        let mut end = [0; 48];
         end[11] = Format::MIN.0;
         end
     };
     let has = match version {
-        11 => END.len(),
+        12 => END.len(),
+        11 => 43,
         10 => 42,
         9 => 33,
         8 => 27,

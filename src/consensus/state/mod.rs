@@ -113,6 +113,10 @@ pub struct State {
     mailboxes: CopyOnWrite<BTreeMap<u32, claims::Mailbox>>,
     /// Not part of version 10.
     findings: CopyOnWrite<BTreeMap<NodeId, copies::HostFindings>>,
+    /// Not part of version 11.
+    releases: CopyOnWrite<copies::Releases>,
+    /// Not part of version 11.
+    bot_stop: CopyOnWrite<copies::BotStop>,
 }
 
 /// How many removed nodes are remembered. Ids are never reused, and a node is only forgotten after this many later
@@ -252,6 +256,8 @@ impl State {
             identify_fields: self.identify_fields.clone(),
             mailboxes: self.mailboxes.clone(),
             findings: self.findings.clone(),
+            releases: self.releases.clone(),
+            bot_stop: self.bot_stop.clone(),
         }
     }
 

@@ -11,7 +11,7 @@ use std::{
     future::poll_fn,
     io,
     net::UdpSocket,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, Mutex, Weak},
     task::{Context, Poll, Wake, Waker},
     time::Instant,
@@ -19,7 +19,7 @@ use std::{
 
 use futures_util::{future::BoxFuture, task::AtomicWaker};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, task::yield_now};
 
 use super::udp::PacketSocket;
 use crate::base::vital::vital;
@@ -54,9 +54,15 @@ impl Runtime for DriverRuntime {
         let shared =
             Arc::new(DriverWaker { driver: Arc::downgrade(&driver), task: AtomicWaker::new() });
         let waker = Waker::from(Arc::clone(&shared));
+        let mut yields = false;
         self.0.spawn(vital(
             "QUIC's driver",
             poll_fn(move |context| {
+                // The other ready tasks go first, so that all they write shares a packet.
+                yields = !yields;
+                if yields && pin!(yield_now()).poll(context).is_pending() {
+                    return Poll::Pending;
+                }
                 shared.task.register(context.waker());
                 // A driver that has panicked is not polled again.
                 driver.lock().map_or(Poll::Ready(()), |mut driver| poll(&mut driver, &waker))
@@ -159,6 +165,15 @@ mod tests {
 
         assert!(output.is_empty());
         assert_eq!(output.recv().await, Some(2));
+    }
+
+    #[tokio::test]
+    async fn a_driver_runs_after_the_other_ready_tasks() {
+        let (input, output) = echo().await;
+
+        input.try_send(1).unwrap();
+
+        assert!(tokio::spawn(async move { output.is_empty() }).await.unwrap());
     }
 
     #[test]

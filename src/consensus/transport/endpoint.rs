@@ -25,6 +25,7 @@ use super::{
     limits::{
         CONNECTION_WINDOW, HALF_OPEN_MAX, HALF_OPEN_RETRY, INCOMING_BYTES, INCOMING_BYTES_TOTAL,
         INCOMING_MAX, INITIAL_ROUND_TRIP, PACKET_MAX, SEND_WINDOW, STREAM_WINDOW, STREAMS_MAX,
+        UNACKNOWLEDGED_MAX,
     },
     network::{Connected, DialTarget, IncomingHandshake, Network},
     quic::{QuicConnection, ended},
@@ -122,6 +123,10 @@ fn transport(
         idle.map_err(|_| TransportStartError::Quic("the idle timeout is too long".to_owned()))?;
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(PACKET_MAX);
+    let mut acknowledgements = AckFrequencyConfig::default();
+    acknowledgements
+        .ack_eliciting_threshold(UNACKNOWLEDGED_MAX.into())
+        .reordering_threshold(VarInt::from_u32(1));
     let mut transport = TransportConfig::default();
     transport
         .mtu_discovery_config(Some(discovery))
@@ -133,7 +138,7 @@ fn transport(
         // apolo does not use unidirectional streams or datagrams, so peers can't either.
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
-        .ack_frequency_config(None::<AckFrequencyConfig>)
+        .ack_frequency_config(Some(acknowledgements))
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into())
         .send_window(SEND_WINDOW)

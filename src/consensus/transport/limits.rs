@@ -177,3 +177,7 @@ pub(super) const STOP: Duration = Duration::from_secs(5);
 /// How many bytes may be under way however many packets are lost. That allows 1.3 MB/s at a round trip of 200 ms. On
 /// a full link of 10 Mbit/s it adds 0.2 s of waiting, a tenth of a lease.
 pub(super) const CONGESTION_WINDOW_MIN: u64 = 256 * 1024;
+
+/// How many packets a peer may leave unacknowledged for up to 25 ms, so that its next answer can do it. They fill a fifth
+/// of that window at most. A gap is still reported at once.
+pub(super) const UNACKNOWLEDGED_MAX: u32 = 8;

@@ -27,7 +27,7 @@ use super::{
     stop::Stop,
 };
 use crate::base::log::info;
-use crate::base::model::ShardId;
+use crate::base::model::{ShardId, when_woken};
 
 /// How many payloads are handled before other tasks get their turn. This takes some hundred microseconds.
 ///
@@ -321,19 +321,25 @@ impl<'a> GatewayConnection<'a> {
         }
 
         // 2. Wait. The socket is read too, unless reading is paused because the queue is full.
+        let rare = async {
+            tokio::select! {
+                biased;
+                () = around.stop.fenced() => ConnectionEvent::Fenced,
+                () = around.stop.drained() => ConnectionEvent::Drain,
+                request = around.control.asked() => ConnectionEvent::Asked(request),
+                () = around.control.ending() => ConnectionEvent::Abandon,
+                leave = around.stop.outside_pause(granted(waiting)), if awaits_permit => ConnectionEvent::Leave(leave),
+                () = around.stop.outside_pause(feed.low()), if behind => ConnectionEvent::CaughtUp,
+                () = feed.low(), if pause.is_some() => ConnectionEvent::Room,
+                () = sleep_until(deadline) => ConnectionEvent::Tick,
+            }
+        };
         let happening = tokio::select! {
             biased;
-            () = around.stop.fenced() => ConnectionEvent::Fenced,
-            () = around.stop.drained() => ConnectionEvent::Drain,
-            request = around.control.asked() => ConnectionEvent::Asked(request),
-            () = around.control.ending() => ConnectionEvent::Abandon,
-            leave = around.stop.outside_pause(granted(waiting)), if awaits_permit => ConnectionEvent::Leave(leave),
-            () = around.stop.outside_pause(feed.low()), if behind => ConnectionEvent::CaughtUp,
-            () = feed.low(), if pause.is_some() => ConnectionEvent::Room,
-            () = sleep_until(deadline) => ConnectionEvent::Tick,
+            event = when_woken(rare) => event,
             pumped = poll_fn(|cx| self.pump(cx, around.stop)), if pause.is_none() => ConnectionEvent::Pumped(pumped),
             // After the pump: it sends the previous command, which then counts against the rate limit.
-            command = around.stop.outside_pause(around.outbox.next()), if may_send && pause.is_none() => {
+            command = when_woken(around.stop.outside_pause(around.outbox.next())), if may_send && pause.is_none() => {
                 ConnectionEvent::Command(command)
             }
         };

@@ -13,7 +13,7 @@ use super::{
     change::{
         apply::keeps_all_members,
         fold::{of_session, recounted, trim, without_guilds},
-        json::{JsonNode, elements, field, fields},
+        json::{JsonNode, checked_data, elements, field, fields},
         table::Change,
     },
     file::{
@@ -51,7 +51,7 @@ impl ShardCopy {
     }
 
     fn begin_survey(&mut self, payload: &str) -> io::Result<()> {
-        let Some((window, data)) = self.window.as_ref().zip(field(payload, "d")) else {
+        let Some((window, data)) = self.window.as_ref().zip(checked_data(payload)) else {
             return Ok(());
         };
         let up_to = window.settled(Instant::now());
@@ -75,7 +75,7 @@ impl ShardCopy {
     }
 
     fn take_surveyed(&mut self, payload: &str) -> io::Result<()> {
-        let Some((up_to, data)) = self.filled_up_to.zip(field(payload, "d")) else {
+        let Some((up_to, data)) = self.filled_up_to.zip(checked_data(payload)) else {
             return Ok(());
         };
         let Some(guild) = id(data, "id") else { return Ok(()) };

@@ -76,13 +76,14 @@ pub(crate) fn events(lines: &str) {
         events.filter_map(|(name, data)| Some((Change::new(name)?, data.to_owned()))).collect();
 
     let trimmed = trim(guild, own).into_owned();
-    let at_once = fold(trimmed.clone(), &changes, own);
-    let shown = show(recounted(&at_once, -1));
+    let at_once = fold(trimmed.clone(), &changes, own, |_| {});
+    let shown = fold(recounted(&at_once, -1), &[], own, show);
     let shown = VolatileParts::default().with_presences(READY, &shown, own.unwrap_or(1), "{}");
 
     let is_object = |text: &str| reference(text).is_some_and(|value| value.is_object());
     if is_object(guild) && changes.iter().all(|(_, data)| is_object(data)) {
-        let one_by_one = changes.chunks(1).fold(trimmed, |guild, one| fold(guild, one, own));
+        let one_by_one =
+            changes.chunks(1).fold(trimmed, |guild, one| fold(guild, one, own, |_| {}));
         assert_eq!(at_once, one_by_one);
         serde_json::from_str::<serde::de::IgnoredAny>(&shown).expect("a guild is JSON");
     }

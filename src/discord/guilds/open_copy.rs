@@ -273,11 +273,12 @@ impl OpenCopy {
         has_presences: bool,
     ) -> io::Result<Option<String>> {
         let Some(copy) = &mut self.copy else { return Ok(None) };
-        let Some(guild) = copy.guild(id, before)? else { return Ok(None) };
+        let guild =
+            copy.guild_with(id, before, |it| self.volatile.set_last_messages(id, before, it));
+        let Some(guild) = guild? else { return Ok(None) };
         if id == READY {
             return Ok(Some(VolatileParts::without_own_presence(guild)));
         }
-        let guild = self.volatile.with_last_messages(id, before, guild);
         Ok(Some(if has_presences { self.with_presences(id, guild)? } else { guild }))
     }
 

@@ -2,7 +2,10 @@
 
 use std::{
     future::pending,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use tokio::sync::{oneshot, watch};
@@ -23,6 +26,14 @@ pub struct GuildReader {
     copy: Option<Source>,
     /// Whether the node is meant to keep copies.
     is_wanted: bool,
+    lack: Arc<Lack>,
+}
+
+/// What the clones of a reader tell each other about missing guilds.
+#[derive(Debug, Default)]
+struct Lack {
+    is_awaited: AtomicBool,
+    needs_survey: AtomicBool,
 }
 
 /// Identifies a period in which a copy was complete and up to date.
@@ -44,7 +55,7 @@ impl GuildReader {
         is_wanted: bool,
     ) -> Self {
         let copy = copy.map(|(queue, id, standing)| Source { queue, id, standing, fills: 0 });
-        Self { copy, is_wanted }
+        Self { copy, is_wanted, lack: Arc::default() }
     }
 
     /// Returns the `d` of a guild's GUILD_CREATE, as the guild was before the event `before`. That event must be above
@@ -97,6 +108,24 @@ impl GuildReader {
     #[must_use]
     pub fn is_lacking(&self) -> bool {
         self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == CopyCondition::Lacking)
+    }
+
+    /// Sets whether a process of the bot waits for missing guilds.
+    pub(crate) fn set_awaited(&self, is_awaited: bool) {
+        self.lack.is_awaited.store(is_awaited, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.lack.is_awaited.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether guilds are missing that no other node has.
+    pub(crate) fn set_needs_survey(&self, needs_survey: bool) {
+        self.lack.needs_survey.store(needs_survey, Ordering::Relaxed);
+    }
+
+    pub(crate) fn needs_survey(&self) -> bool {
+        self.lack.needs_survey.load(Ordering::Relaxed)
     }
 
     /// Whether the file has not been read yet, so that the copy may still turn out to be incomplete.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{
     change::{
         fold::{fold, show, trim, without_guilds},
-        json::{elements, field, fields},
+        json::{JsonNode, checked_data, elements, field, fields},
         table::{Change, DispatchEffect},
     },
     damage::FileKind,
@@ -175,7 +175,7 @@ impl ShardCopy {
         if sequence <= self.position {
             return Ok(());
         }
-        if let Some(data) = field(payload, "d") {
+        if let Some(data) = checked_data(payload) {
             match effect {
                 DispatchEffect::Ready => self.ready(sequence, data)?,
                 DispatchEffect::Create => self.create(sequence, data)?,
@@ -332,9 +332,23 @@ impl ShardCopy {
 
     /// A guild as it was before an event.
     pub(super) fn guild(&mut self, guild: GuildId, before: Sequence) -> io::Result<Option<String>> {
+        self.guild_with(guild, before, |_| {})
+    }
+
+    /// The same, with what `add` sets in it.
+    pub(super) fn guild_with(
+        &mut self,
+        guild: GuildId,
+        before: Sequence,
+        add: impl FnOnce(&mut JsonNode<'_>),
+    ) -> io::Result<Option<String>> {
         let entries = self.index.before(guild, before).to_vec();
-        let text = self.read(guild, &entries)?;
-        Ok(if guild == READY { text } else { text.map(show) })
+        self.read(guild, &entries, |node| {
+            if guild != READY {
+                add(node);
+                show(node);
+            }
+        })
     }
 
     /// Folds some of the guilds with many changes. Returns whether there are more.
@@ -343,7 +357,7 @@ impl ShardCopy {
             let Some(guild) = self.ripe.pop_first() else { return Ok(false) };
             let entries = self.index.committed(guild, self.settled()).to_vec();
             let Some(last) = entries.last().filter(|_| entries.len() > 1) else { continue };
-            let Some(text) = self.read(guild, &entries)? else { continue };
+            let Some(text) = self.read(guild, &entries, |_| {})? else { continue };
             let head = RecordHead {
                 kind: RecordKind::Folded,
                 is_last: false,
@@ -361,6 +375,7 @@ impl ShardCopy {
         &mut self,
         guild: GuildId,
         entries: &[IndexEntry],
+        finish: impl FnOnce(&mut JsonNode<'_>),
     ) -> io::Result<Option<String>> {
         let Some((whole, changes)) = entries.split_first() else { return Ok(None) };
         self.file.flush()?;
@@ -370,7 +385,7 @@ impl ShardCopy {
                 let body = self.file.read(change.place)?;
                 decode_change(body).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
             });
-            Ok(fold(text, &changes.collect::<io::Result<Vec<_>>>()?, self.session.own))
+            Ok(fold(text, &changes.collect::<io::Result<Vec<_>>>()?, self.session.own, finish))
         };
         Ok(read().inspect_err(|error| self.lose(guild, error)).ok())
     }

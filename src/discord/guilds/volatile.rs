@@ -8,7 +8,7 @@ use super::{
     change::{
         apply::without,
         fold::{plain_presence, quoted, text},
-        json::{JsonNode, elements, field, fields},
+        json::{JsonNode, checked_data, elements, field, fields},
         table::{Change, DispatchEffect},
     },
     queue::{CopyWork, Fill},
@@ -86,13 +86,14 @@ impl VolatileParts {
     }
 
     fn remove_member(&mut self, payload: &str) -> Option<()> {
-        let data = field(payload, "d")?;
+        let data = checked_data(payload)?;
         self.put((id(data, "guild_id")?, user_of(data)?), None);
         Some(())
     }
 
     /// Takes the field `presences` of a guild or a chunk.
     fn put_all(&mut self, guild: GuildId, presences: &str) -> Option<()> {
+        serde_json::from_str::<serde::de::IgnoredAny>(presences).ok()?;
         for presence in elements(presences)? {
             self.put((guild, user_of(presence)?), Some(presence));
         }
@@ -112,7 +113,7 @@ impl VolatileParts {
 
     /// Takes the payload of a PRESENCE_UPDATE. If it is a new presence of the bot, returns that.
     pub(super) fn note_presence(&mut self, payload: &str, own: Option<u64>) -> Option<&str> {
-        let data = field(payload, "d")?;
+        let data = checked_data(payload)?;
         let (guild, user) = (id(data, "guild_id")?, user_of(data)?);
         let presence = text(&without(data, &["guild_id"]));
         if Some(user) != own {
@@ -133,29 +134,30 @@ impl VolatileParts {
 
     /// Sets `last_message_id` in a guild's channels and threads. Messages from the event `before` on are left out,
     /// because the bot gets their events.
-    pub(super) fn with_last_messages(
+    pub(super) fn set_last_messages(
         &self,
         id: GuildId,
         before: Sequence,
-        guild: String,
-    ) -> String {
-        if self.last_messages.range((id, 0)..=(id, u64::MAX)).next().is_none() {
-            return guild;
+        guild: &mut JsonNode<'_>,
+    ) {
+        let known = self.last_messages.range((id, 0)..=(id, u64::MAX));
+        let known: Vec<_> = known
+            .filter(|(_, (_, sequence))| *sequence < before)
+            .map(|((_, channel), (message, _))| (*channel, *message))
+            .collect();
+        if known.is_empty() {
+            return;
         }
-        let mut node = JsonNode::Raw(&guild);
         for list in ["channels", "threads"] {
-            for channel in node.list(list).into_iter().flatten() {
-                let last =
-                    number(channel.at(&["id"])).and_then(|it| self.last_messages.get(&(id, it)));
-                if let Some(&(message, sequence)) = last
-                    && sequence < before
-                    && Some(message) > number(channel.at(&["last_message_id"]))
-                {
-                    channel.set("last_message_id", JsonNode::Made(quoted(message)));
+            for channel in guild.list(list).into_iter().flatten() {
+                let Some(id) = number(channel.at(&["id"])) else { continue };
+                let Ok(at) = known.binary_search_by_key(&id, |(id, _)| *id) else { continue };
+                let stored = channel.member("last_message_id").and_then(|it| number(it.at(&[])));
+                if Some(known[at].1) > stored {
+                    channel.set("last_message_id", JsonNode::Made(quoted(known[at].1)));
                 }
             }
         }
-        text(&node)
     }
 
     /// Sets the presences of the members that a guild lists. `ready` is the stored READY, and `own` the bot's user id.

@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Readiness, StatusView,
-    ready::{condition, of_the_node},
+    ready::{condition, gateway_readiness, of_the_node},
 };
+use crate::base::model::CopyUsage;
 
 /// The copies of the bot's command that the nodes run.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -28,6 +29,16 @@ pub struct CopiesView {
     pub deploy_failure: Option<String>,
     /// Warnings about the bot itself, such as a data file that it changes, or code that differs between machines.
     pub warnings: Vec<String>,
+    /// How long the bot was last away since this node started, in milliseconds. It is measured once a second.
+    pub last_away_ms: Option<u64>,
+    /// How long ago that has ended.
+    pub back_for_ms: Option<u64>,
+    /// Whether `apolo stop` is in effect.
+    pub stopped: bool,
+    /// This node's `--hold-commands`, in milliseconds.
+    pub hold_commands_ms: Option<u64>,
+    /// Why a rolling update must not go on after this node, if its `--bot-release` has not passed.
+    pub update_obstacle: Option<String>,
 }
 
 /// A copy of the bot.
@@ -47,6 +58,14 @@ pub struct CopyRow {
     pub last_end: Option<String>,
     /// Whether the last deploy has not replaced it.
     pub outdated: bool,
+    /// The id of the process that has failed the last deploy on its node.
+    pub failed_pid: Option<u32>,
+    /// What it uses. `None` without a process, or if its node does not say.
+    pub usage: Option<CopyUsage>,
+    /// Whether its processes have ended after `apolo stop`.
+    pub stopped: bool,
+    /// Its node's `--bot-release`.
+    pub release: Option<String>,
 }
 
 /// What a copy does.
@@ -81,6 +100,15 @@ pub(crate) fn copy_readiness(view: &StatusView) -> Readiness {
     Readiness { ready, conditions, notes: Vec::new() }
 }
 
+/// Decides whether a rolling update may go on to the next node.
+pub(crate) fn update_readiness(view: &StatusView) -> Readiness {
+    let mut readiness = gateway_readiness(view);
+    let obstacle = view.gateway.as_ref().and_then(|it| it.copies.as_ref()?.update_obstacle.clone());
+    readiness.ready &= obstacle.is_none();
+    readiness.conditions.extend(obstacle.map(|it| condition("release", false, || it)));
+    readiness
+}
+
 impl CopiesView {
     /// Keeps at most `rows_max` rows, preferably those that need attention.
     pub(crate) fn abridge(&mut self, rows_max: usize) {
@@ -102,7 +130,7 @@ impl CopiesView {
         });
         let failure =
             self.deploy_failure.as_ref().filter(|_| self.rows.iter().any(|it| it.outdated));
-        let failure = failure.map(|why| format!("the last deploy has failed: {why}"));
+        let failure = failure.map(|why| format!("the last deploy has failed: {why}; a restart or a move would run that code, so fix or restore it, and deploy"));
         [no_host, self.rows.iter().find_map(CopyRow::crash), differing, failure]
             .into_iter()
             .flatten()

@@ -16,9 +16,9 @@ pub struct HeldView {
     pub unanswered: u64,
     /// How many did not run, because the bot was not back in time or their shard has moved.
     pub expired: u64,
-    /// How many did not run, because an earlier command of their user was waiting.
+    /// How many did not run, because an earlier command of their user was waiting, or their button or menu was gone.
     pub refused: u64,
-    /// How many could not be held, because there was no room or Discord did not take the note.
+    /// How many could not be held, because there was no room or Discord did not take the note or show the clicked message.
     pub failed: u64,
 }
 

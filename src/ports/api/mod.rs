@@ -27,8 +27,8 @@ mod troubles;
 mod view;
 
 pub use commands::{CommandTimes, CommandsView};
-pub(crate) use copies::copy_readiness;
 pub use copies::{CopiesView, CopyRow, CopyStatus};
+pub(crate) use copies::{copy_readiness, update_readiness};
 #[cfg(test)]
 pub(crate) use gateway::tests::gateway as sample_gateway;
 pub use gateway::{

@@ -203,6 +203,9 @@ fn consumers(consumers: &ConsumersView, view: &StatusView) -> ReadinessCondition
             );
         }
         let url = gateway.and_then(|it| it.url.as_ref()).filter(|_| names.contains(&BOT_GROUP));
+        if url.and(gateway).is_some_and(|it| it.copies.is_some()) {
+            return format!("the bot that apolo starts is not connected{since}: see `apolo logs`");
+        }
         if let Some(url) = url {
             return format!(
                 "no bot is connected to {url}{since}, so events wait ({waiting} here): start yours with `apolo exec -- \

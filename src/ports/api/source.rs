@@ -66,6 +66,9 @@ pub trait Operations: Send + Sync {
         not_yet(GuildProblem::Unavailable)
     }
 
+    /// Adds the names of the bot's files to the warnings, for a caller who may read its output.
+    fn name_files(&self, _view: &mut StatusView) {}
+
     /// The recent output of the bot's processes on all nodes. The error is a sentence for the operator.
     fn logs(&self, _request: LogsRequest) -> BoxFuture<'_, Result<LogsView, String>> {
         not_yet(String::from)
@@ -158,6 +161,10 @@ pub enum ChangeRequest {
     Leave,
     /// Replaces the processes of the bot's copies, one by one.
     Deploy,
+    /// Ends the bot's processes, while the shards stay connected.
+    Stop,
+    /// Starts them again.
+    Start,
 }
 
 /// The result of a change.

@@ -10,7 +10,8 @@ use crate::base::model::HealthStatus;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trouble {
     /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskFull`, `diskStalled`, `diskSlow`, `paused`,
-    /// `starved`, `botSilent`, `copiedData`, `fewNodes`, `fewVoters`, or the kind of a path problem.
+    /// `starved`, `botSilent`, `botStopped`, `copyFailed`, `newRelease`,
+    /// `copiedData`, `fewNodes`, `fewVoters`, or the kind of a path problem.
     /// Later versions may have more.
     pub kind: String,
     /// The name of the node, if it is about one.

@@ -124,6 +124,11 @@ impl Groups {
         &self.0.points
     }
 
+    /// Whether a consumer has connected since the node has started.
+    pub(crate) fn had_consumers(&self) -> bool {
+        self.0.ids.load(Relaxed) > 0
+    }
+
     pub(crate) fn next_id(&self) -> ConsumerId {
         ConsumerId(self.0.ids.fetch_add(1, Relaxed))
     }

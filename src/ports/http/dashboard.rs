@@ -16,6 +16,7 @@ const INDEX: &str = "apolo (a browser shows the dashboard here)
 /health               200 while the process and its disk work, else 503
 /ready                200 or 503, with every condition
 /ready?for=gateway    200 if the bot's processes can connect here, else 503
+/ready?for=update     the same, but 503 until this node's --bot-release has passed its trial
 /ready?for=copy       200 if a copy of the bot is ready here, else 503
 /startup              200 once the data directory is open, also while other nodes are missing
 /metrics              metrics for Prometheus
@@ -36,6 +37,8 @@ const INDEX: &str = "apolo (a browser shows the dashboard here)
 /api/v1/new-session[/SHARD]  POST: end the session of a shard, or of all, and identify anew
 /api/v1/reshard       POST: change the shards while the bot runs; also /api/v1/reshard/abort and /end-calls
 /api/v1/deploy        POST: replace the bot's copies one by one
+/api/v1/stop          POST: end the bot's processes, while the shards stay connected
+/api/v1/start         POST: start them again
 /api/v1/transfer-leader[/NODE]  POST: make another node the leader
 /api/v1/remove/NODE   POST: remove a node that is lost for good
 /api/v1/leave         POST: remove this node from the cluster, and stop it
@@ -54,6 +57,7 @@ const PARTS: &[(&str, &str, &str)] = &[
     ("dashboard.css", CSS, include_str!("dashboard/dashboard.css")),
     ("dashboard.js", JS, include_str!("dashboard/dashboard.js")),
     ("details.js", JS, include_str!("dashboard/details.js")),
+    ("copies.js", JS, include_str!("dashboard/copies.js")),
     ("gateway.js", JS, include_str!("dashboard/gateway.js")),
     ("health.js", JS, include_str!("dashboard/health.js")),
     ("icon.svg", "image/svg+xml", include_str!("dashboard/icon.svg")),

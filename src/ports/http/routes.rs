@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::model::{ShardId, Token};
 use crate::ports::api::{
     ChangeRequest, HealthBody, LogsRequest, Source, copy_readiness, gateway_readiness, readiness,
+    update_readiness,
 };
 
 use super::{
@@ -81,6 +82,8 @@ pub(super) fn router(
         .route("/api/v1/move/{shard}/{node}", post(move_shard))
         .route("/api/v1/remove/{node}", post(remove))
         .route("/api/v1/deploy", post(deploy))
+        .route("/api/v1/stop", post(stop_bot))
+        .route("/api/v1/start", post(start_bot))
         .route("/api/v1/leave", post(leave))
         .route("/api/v1/transfer-leader", post(transfer_leader))
         .route("/api/v1/transfer-leader/{node}", post(transfer_leader_to))
@@ -127,9 +130,10 @@ async fn ready(
     let readiness = match query.as_ref().map(|query| query.purpose.as_deref()) {
         Ok(None) => readiness(&shared.source.view()),
         Ok(Some("gateway")) => gateway_readiness(&shared.source.view()),
+        Ok(Some("update")) => update_readiness(&shared.source.view()),
         Ok(Some("copy")) => copy_readiness(&shared.source.view()),
         Ok(Some(_)) | Err(_) => {
-            return problem(StatusCode::BAD_REQUEST, "`for` must be `gateway` or `copy`");
+            return problem(StatusCode::BAD_REQUEST, "`for` must be `gateway`, `update` or `copy`");
         }
     };
     let code = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -207,6 +211,14 @@ async fn remove(Path(node): Path<String>, asked: CallerContext) -> Response {
 
 async fn deploy(asked: CallerContext) -> Response {
     change(ChangeRequest::Deploy, asked).await
+}
+
+async fn stop_bot(asked: CallerContext) -> Response {
+    change(ChangeRequest::Stop, asked).await
+}
+
+async fn start_bot(asked: CallerContext) -> Response {
+    change(ChangeRequest::Start, asked).await
 }
 
 async fn leave(asked: CallerContext) -> Response {

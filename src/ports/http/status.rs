@@ -1,7 +1,7 @@
 //! Read-only requests: the cluster, its nodes, its shards, and the history of a shard.
 
 use axum::{
-    Json, Router,
+    Extension, Json, Router,
     extract::{Path, State, rejection::PathRejection},
     http::StatusCode,
     response::{IntoResponse, Response},
@@ -9,11 +9,11 @@ use axum::{
 };
 
 use super::{
-    shared::{Shared, problem},
+    shared::{CallerContext, Shared, problem, refusal},
     status_cache::without_shards,
 };
 use crate::base::model::ShardId;
-use crate::ports::api::{HealthBody, ShardHistory};
+use crate::ports::api::{HealthBody, ShardHistory, StatusView};
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()
@@ -30,12 +30,21 @@ async fn health(State(shared): State<Shared>) -> Response {
     Json(HealthBody::from(shared.source.view())).into_response()
 }
 
-async fn status(State(shared): State<Shared>) -> Response {
-    Json(shared.source.survey().await).into_response()
+async fn status(asked: CallerContext) -> Response {
+    Json(survey_for(asked).await).into_response()
 }
 
-async fn cluster(State(shared): State<Shared>) -> Response {
-    Json(without_shards(shared.source.survey().await)).into_response()
+async fn cluster(asked: CallerContext) -> Response {
+    Json(without_shards(survey_for(asked).await)).into_response()
+}
+
+/// The status, with as much as this caller may see.
+async fn survey_for((State(shared), Extension(kind), headers): CallerContext) -> StatusView {
+    let mut view = shared.source.survey().await;
+    if refusal(&shared, kind, &headers).is_none() {
+        shared.source.operations().name_files(&mut view);
+    }
+    view
 }
 
 async fn nodes(State(shared): State<Shared>) -> Response {

@@ -38,6 +38,7 @@ pub(crate) use rest::fuzz_detour;
 pub use server::Server;
 #[cfg(simulation)]
 pub(crate) use server::SimulatedPort;
+pub use supervised::StartId;
 pub(crate) use {
     connection::admission::IntentVerdict,
     gateway::GatewayPort,
@@ -46,5 +47,5 @@ pub(crate) use {
     per_node::Hub,
     rest::{PortKind, RestPort, discord_reader, discord_sender, serve_rest_detours},
     session::ending::{EndingSessions, HeldEvents},
-    supervised::{ClaimBar, SupervisedConnections},
+    supervised::{BotStart, ClaimBar, SupervisedConnections},
 };

@@ -23,7 +23,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use url::Url;
 
 use super::{
-    GatewayPort, LastRefusal,
+    GatewayPort, LastRefusal, StartId,
     connection::{
         compression::Compression,
         frames,
@@ -355,11 +355,15 @@ impl EndpointState {
                 "this node has 8,192 gateway connections, which is the maximum",
             );
         };
+        let start = parameter(&request, "apolo_start").and_then(|it| it.parse().ok()).map(StartId);
+        let start = start.filter(|it| self.rest.port.supervised.knows(*it));
+        let is_starting = parameter(&request, "apolo_starting").is_some();
         let (upgrade, shared) = (hyper::upgrade::on(&mut request), Arc::clone(self));
         self.tasks.spawn(async move {
             if let Ok(upgraded) = upgrade.await {
                 let (busy, stop, refusals) = (&place.busy, &shared.stop, &shared.rest.last_refusal);
-                let accepted = Accepted { compression, url, from, busy, stop, refusals };
+                let accepted =
+                    Accepted { compression, url, from, start, is_starting, busy, stop, refusals };
                 let served = shared.serve(frames::socket(TokioIo::new(upgraded)), accepted);
                 place.must_go.run_until_cancelled(served).await;
             }
@@ -452,4 +456,9 @@ fn asked<B>(request: &Request<B>) -> Result<(Compression, String), &'static str>
     let compression = Compression::asked(query)
         .ok_or("this gateway has compress=zlib-stream, compress=zstd-stream, or none")?;
     Ok((compression, gateway_url(request.headers()).ok_or(NO_HOST)?))
+}
+
+/// A parameter that the scripts have added to the gateway's URL.
+fn parameter<'a, B>(request: &'a Request<B>, name: &str) -> Option<&'a str> {
+    request.uri().query()?.split('&').find_map(|it| it.strip_prefix(name)?.strip_prefix('='))
 }

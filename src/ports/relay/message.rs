@@ -57,6 +57,7 @@ pub(crate) enum ToEntry {
     /// for members: only Discord knows them.
     Outdated,
     /// The data of each requested guild. `None` if the guild copy does not have it.
+    /// A subscription gets an empty list if its guilds come only after a survey. Older nodes ignore that.
     Guilds(Vec<Option<String>>),
     /// The data of a GUILD_MEMBERS_CHUNK, or of a VOICE_SERVER_UPDATE.
     Chunk(String),

@@ -95,7 +95,7 @@ impl Owner {
         let ready = match subscribe.needs {
             Needs::Nothing => None,
             Needs::Guilds | Needs::List => tokio::select! {
-                ready = self.ready(shard, &reader) => Some(ready?),
+                ready = self.ready(shard, &reader, &replies) => Some(ready?),
                 _ = next(&mut inbox) => return None,
             },
         };
@@ -161,11 +161,21 @@ impl Owner {
     }
 
     /// The shard's READY, as soon as its guild copy is complete. `None` if the shard stops before that.
-    async fn ready(&self, shard: ShardId, reader: &GuildReader) -> Option<String> {
+    async fn ready(
+        &self,
+        shard: ShardId,
+        reader: &GuildReader,
+        replies: &Outlet<ToEntry>,
+    ) -> Option<String> {
         let (epoch, late) = (self.registry.epoch(shard)?, Instant::now() + WHOLE_WITHIN);
+        let mut has_told = false;
         while self.registry.epoch(shard) == Some(epoch) {
             if reader.is_whole() || Instant::now() >= late {
                 return reader.ready_or_empty().await;
+            }
+            reader.set_awaited(true);
+            if reader.needs_survey() && !std::mem::replace(&mut has_told, true) {
+                replies.send(ToEntry::Guilds(Vec::new()));
             }
             sleep(WHOLE_EVERY).await;
         }

@@ -22,6 +22,7 @@ use super::{
     owner::Owner,
 };
 use crate::base::model::{BotShard, Epoch, Format, ShardId, Unpoisoned as _};
+use crate::discord::gateway::Intents;
 use crate::shards::backlog::Subscription;
 
 /// How long the next channel may take. An entry node needs a round trip, unless it is lost.
@@ -80,10 +81,13 @@ impl Owner {
         subscription: Subscription,
         mut channel: OwnerChannel,
     ) -> Option<()> {
+        // The claim moves only after the answer below.
+        let intents = self.states.borrow().claims().of(key.1).map(|it| it.process.intents);
+        let intents = intents.map_or(Intents::all(), Intents::from_bits_truncate);
         // The window bounds the events that wait here during a move.
         let (sink, mut lent) = Outlet::alone();
         channel.replies.send(ToEntry::Done);
-        subscription.assist(Box::new(move |delivery| sink.send(delivery)));
+        subscription.assist(intents, Box::new(move |delivery| sink.send(delivery)));
         let mut is_relieved = false;
         loop {
             tokio::select! {

@@ -1,18 +1,35 @@
 //! The relay's loops on every node. Each has one job, so that one that waits for a commit delays no other.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 
 use super::{Relay, timers::ClaimTimers};
+use crate::base::hooks::memory_folder;
 use crate::base::log::{info, warn};
 use crate::base::model::BotShard;
 use crate::consensus::raft::Beat;
-use crate::consensus::state::claims::{BacklogNote, ClaimCommand};
+use crate::consensus::state::State;
+use crate::consensus::state::claims::{BacklogNote, ClaimCommand, ClaimStatus};
+use crate::shards::backlog::{SentMarks, WithoutRepeats};
 
 /// How often each loop looks for work.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The same while all processes are connected and keep up.
+const CALM_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// How often a note is committed again only because its numbers have changed.
 const RECOUNT_EVERY: Duration = Duration::from_secs(1);
@@ -26,22 +43,43 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 impl Relay {
     /// Runs until the relay is stopped.
     pub(crate) async fn run(self) {
+        let is_calm = AtomicBool::new(false);
         tokio::select! {
             () = self.0.stop.cancelled() => {}
-            never = self.follow_claims() => match never {},
-            never = self.commit_notes() => match never {},
-            never = self.end_abandoned() => match never {},
-            never = self.keep_time() => match never {},
+            never = self.follow_claims(&is_calm) => match never {},
+            never = self.commit_notes(&is_calm) => match never {},
+            never = self.end_abandoned(&is_calm) => match never {},
+            never = self.keep_time(&is_calm) => match never {},
         }
+        self.backlogs().remove_marks();
+    }
+
+    /// Lets no process get an event that another one may have read. Call it before the first shard starts.
+    pub(crate) fn forbid_repeats(&self, data_dir: &Path) {
+        let path = memory_folder(data_dir).join(format!("apolo-sent-{}", self.me().0));
+        let groups = self.0.groups.clone();
+        self.backlogs().forbid_repeats(WithoutRepeats {
+            marks: Arc::new(SentMarks::open(path, self.0.boot)),
+            had_consumers: Box::new(move || groups.had_consumers()),
+        });
     }
 
     /// When this node's periodic loops wake.
-    pub(crate) fn beat(&self) -> Beat {
+    pub(crate) fn beat(&self) -> &Beat {
         self.0.raft.beat()
     }
 
+    /// Changes with the shards, the claims and the nodes.
+    pub(crate) fn state_changes(&self) -> watch::Receiver<Arc<State>> {
+        self.0.raft.cluster_states()
+    }
+
+    fn next_check(&self, is_calm: &AtomicBool) -> Instant {
+        self.beat().next(if is_calm.load(Relaxed) { CALM_CHECK_EVERY } else { CHECK_EVERY })
+    }
+
     /// Wakes the connections when the claims change, and lets the backlogs get the events while the bot uses them.
-    async fn follow_claims(&self) -> Infallible {
+    async fn follow_claims(&self, is_calm: &AtomicBool) -> Infallible {
         let (mut states, mut known) = (self.0.raft.cluster_states(), self.claims());
         let mut due = Instant::now();
         let (backlogs, mut warned) = (self.backlogs(), None::<Instant>);
@@ -55,7 +93,9 @@ impl Relay {
             if !is_due && !has_changed {
                 continue;
             }
-            due = self.beat().next(CHECK_EVERY);
+            let are_connected = claims.held().all(|it| it.status == ClaimStatus::Connected);
+            is_calm.store(!has_changed && are_connected && backlogs.are_calm(), Relaxed);
+            due = self.next_check(is_calm);
             match (claims.total().is_some(), backlogs.is_serving()) {
                 (true, false) if self.0.groups.cede(|| backlogs.serve(true)) => {
                     info!("the bot's events go to its processes on the cluster's gateway");
@@ -86,13 +126,13 @@ impl Relay {
     }
 
     /// Tells the cluster which bot shards are so far behind that a move of their shards would cost them events.
-    async fn commit_notes(&self) -> Infallible {
+    async fn commit_notes(&self, is_calm: &AtomicBool) -> Infallible {
         let named = |note: Option<&BacklogNote>| -> Vec<BotShard> {
             note.iter().flat_map(|it| &it.behind).map(|(bot_shard, _)| *bot_shard).collect()
         };
         let mut recounted = Instant::now();
         loop {
-            self.beat().tick(CHECK_EVERY).await;
+            sleep_until(self.next_check(is_calm)).await;
             let (state, is_due) = (self.state(), recounted.elapsed() >= RECOUNT_EVERY);
             let (mut news, mut noted) = (Vec::new(), 0);
             for (shard, epoch, note) in self.backlogs().notes() {
@@ -116,9 +156,9 @@ impl Relay {
 
     /// Ends the waits and claims of connections that this node no longer has. Also gives the events back to another kind
     /// of process, if one has asked and no process uses the gateway.
-    async fn end_abandoned(&self) -> Infallible {
+    async fn end_abandoned(&self, is_calm: &AtomicBool) -> Infallible {
         loop {
-            self.beat().tick(CHECK_EVERY).await;
+            sleep_until(self.next_check(is_calm)).await;
             let claims = self.claims();
             let held =
                 claims.held().filter(|claim| claim.is_at_its_node()).map(|it| (it.node, it.ticket));
@@ -138,10 +178,10 @@ impl Relay {
     }
 
     /// While this node leads, ends claims and pauses whose time is over.
-    async fn keep_time(&self) -> Infallible {
+    async fn keep_time(&self, is_calm: &AtomicBool) -> Infallible {
         let mut timers = ClaimTimers::default();
         loop {
-            self.beat().tick(CHECK_EVERY).await;
+            sleep_until(self.next_check(is_calm)).await;
             if !self.0.raft.is_leader() {
                 timers = ClaimTimers::default();
                 continue;

@@ -8,7 +8,7 @@ use crate::consensus::state::{Drain, State};
 
 pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
     let (old, new) = (before.copies(), after.copies());
-    if Arc::ptr_eq(old, new) {
+    if Arc::ptr_eq(old, new) && before.bot_stop() == after.bot_stop() {
         return Vec::new();
     }
     let mut facts = Vec::new();
@@ -26,6 +26,15 @@ pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
             tell(FactKind::CopyStarted, is, format!("starts{}", why_started(after, *id, is)));
         } else if before.offer_of(is.node) != after.offer_of(is.node) && after.is_host(is.node) {
             tell(FactKind::CopyStarted, is, "starts, because its node has restarted".to_owned());
+        }
+        match [before, after].map(|it| it.bot_stop().is_stopped()) {
+            [false, true] => {
+                tell(FactKind::CopyStopped, is, "stops, because of `apolo stop`".to_owned())
+            }
+            [true, false] => {
+                tell(FactKind::CopyStarted, is, "starts, because of `apolo start`".to_owned())
+            }
+            _ => {}
         }
         let has_crashed = is.report.restarts > was.map_or(0, |it| it.report.restarts);
         if let Some(how) = is.report.last_end.as_ref().filter(|_| has_crashed) {
@@ -61,6 +70,7 @@ fn why_started(state: &State, id: CopyId, copy: &BotCopy) -> String {
         StartReason::Missing => format!(", because it is not ready in time on {from}"),
         StartReason::Loss => format!(", because {from} is lost"),
         StartReason::Drain => format!(", because {from} is drained or stops"),
+        StartReason::Trial => ", to try its release".to_owned(),
         StartReason::Balance => format!(", because {from} has too many copies"),
     }
 }

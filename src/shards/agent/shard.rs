@@ -26,7 +26,7 @@ use super::{
 };
 use crate::base::hooks::{PlantedFault, is_planted};
 use crate::base::log::warn;
-use crate::base::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _};
+use crate::base::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _, when_woken};
 use crate::base::vital::vital;
 use crate::consensus::state::ClusterConfig;
 use crate::discord::gateway::{
@@ -120,7 +120,7 @@ pub(super) async fn run(
     let delivering = Deliverer::new(start).run(feed, stop, HANDLER_GRACE);
     let delivered = tokio::select! {
         biased;
-        () = fenced => Err(FenceClosed),
+        () = when_woken(fenced) => Err(FenceClosed),
         delivered = delivering => delivered,
     };
     let shared = Arc::clone(&contexts.borrow());

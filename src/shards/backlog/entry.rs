@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::WaitingEvent;
 use crate::base::model::{Checkpoint, GuildId, Sequence, ShardId, field_of};
-use crate::discord::gateway::EventName;
+use crate::discord::gateway::{EventName, Intents, intents_needed};
 use crate::discord::guilds::changes_guilds;
 use crate::shards::bot::guild_of;
 
@@ -36,7 +36,7 @@ pub(super) struct Entry {
     pub(super) kind: EntryKind,
     pub(super) stage: Stage,
     pub(super) is_repeated: bool,
-    /// Cleared for an interaction that a process may have got, even if it waits again.
+    /// Cleared for an event that a process may have got, even if it waits again.
     pub(super) may_be_held: bool,
     pub(super) at: Instant,
     /// `None` once no process needs it.
@@ -119,6 +119,12 @@ impl Entry {
     /// Whether an old process has it, and has not acknowledged it.
     pub(super) const fn is_lent(&self) -> bool {
         self.is_open() && matches!(self.stage, Stage::Lent | Stage::LentToFormer)
+    }
+
+    /// Whether Discord would send it to a process with these intents.
+    pub(super) fn is_within(&self, intents: Intents) -> bool {
+        let needed = intents_needed(self.name.as_str(), self.guild.is_some());
+        needed.is_empty() || needed.intersects(intents)
     }
 
     /// Whether the next owner may skip it once it is closed, even if earlier events still wait.

@@ -1,10 +1,6 @@
 //! The side of a backlog that the shard's deliverer uses.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, atomic::Ordering::SeqCst},
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
@@ -105,7 +101,8 @@ impl BacklogFeed {
 
     /// No earlier owner has delivered an event after this one.
     pub(crate) fn note_replay(&self, last: Checkpoint) {
-        if self.backlogs.0.forbids_repeats.load(SeqCst) {
+        if let Some(mark) = &self.shared.mark {
+            let last = mark.note_replay(last);
             self.shared.lock().note_replay(last);
         }
     }
@@ -139,6 +136,13 @@ impl BacklogFeed {
     /// The events after `checkpoint` that are done with, in order. The next owner must skip them, if it resumes there.
     pub(crate) fn handled_early(&self, checkpoint: Sequence) -> Vec<Sequence> {
         self.shared.lock().handled_early(checkpoint)
+    }
+
+    /// Under `--repeats off`, ends the backlog. Returns the events after `checkpoint` that are done with, if no process and no
+    /// consumer can have got any other from this owner.
+    pub(crate) fn end_unread(&self, checkpoint: Sequence) -> Option<Vec<Sequence>> {
+        self.backlogs.0.without_repeats.get().filter(|it| !(it.had_consumers)())?;
+        self.shared.lock().end_unread(checkpoint, Instant::now())
     }
 
     /// The note for the next owner, if it resumes at `checkpoint`.

@@ -15,9 +15,10 @@ use super::{
     Acknowledgement, Delivery,
     entry::{Entry, EntryKind, Stage},
     queue::{DropReason, EventQueue},
-    send::Reader,
+    send::{Predecessor, Reader},
 };
 use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, ShardId, ShardTotal};
+use crate::discord::gateway::Intents;
 
 /// How long a former process that acknowledges nothing may keep a new one waiting.
 const BLOCKS_FOR: Duration = Duration::from_secs(5);
@@ -32,6 +33,7 @@ pub(super) struct FormerProcess {
     /// The shard, and the cluster's number of shards.
     place: (ShardId, ShardTotal),
     pub(super) reader: Reader,
+    intents: Intents,
     /// The queues that it still borrows from, each with the last event that was looked at.
     sources: BTreeMap<u32, Checkpoint>,
     /// Its unacknowledged events, each with its queue.
@@ -50,19 +52,19 @@ impl FormerProcess {
         total: ShardTotal,
         now: Instant,
     ) -> Option<Self> {
-        let (reader, bot_shard) = (queue.predecessor.take()?.reader, queue.bot_shard);
-        let mut lent = BTreeMap::new();
+        let Predecessor { reader, intents, .. } = queue.predecessor.take()?;
+        let (bot_shard, mut lent, changed) = (queue.bot_shard, BTreeMap::new(), HashSet::new());
         for entry in queue.entries.iter_mut().filter(|entry| entry.is_lent()) {
             entry.stage = Stage::LentToFormer;
             lent.insert(entry.position, BotShard::of_event(total, entry.guild, place).index);
         }
         let sources = bot_shard.shards(total).map(|it| (it.0, Checkpoint::default())).collect();
-        Some(Self { bot_shard, place, reader, sources, lent, changed: HashSet::new(), heard: now })
+        Some(Self { bot_shard, place, reader, intents, sources, lent, changed, heard: now })
     }
 
     /// Sends as many events as the window allows. Relieves the process once all its guilds have new ones.
     pub(super) fn lend(&mut self, queues: &mut Queues, now: Instant) {
-        let Self { bot_shard, place, reader, sources, lent, changed, heard } = self;
+        let Self { bot_shard, place, reader, intents, sources, lent, changed, heard } = self;
         if lent.is_empty() {
             *heard = now;
         }
@@ -80,7 +82,7 @@ impl FormerProcess {
                     continue;
                 }
                 let Some(event) = entry.event(true, now) else { continue };
-                if entry.stage == Stage::Waiting && may_have(entry, is_shown, changed) {
+                if entry.stage == Stage::Waiting && may_have(entry, *intents, is_shown, changed) {
                     entry.stage = Stage::LentToFormer;
                     lent.insert(entry.position, *index);
                     reader.send(event);
@@ -161,11 +163,11 @@ fn has_begun(queue: &EventQueue) -> bool {
     queue.reader.as_ref().is_some_and(|reader| reader.is_started)
 }
 
-fn may_have(entry: &Entry, is_shown: bool, changed: &HashSet<GuildId>) -> bool {
+fn may_have(entry: &Entry, intents: Intents, is_shown: bool, changed: &HashSet<GuildId>) -> bool {
     let is_in_order = entry.guild.is_none_or(|guild| !changed.contains(&guild));
     match entry.kind {
         EntryKind::Interaction => true,
-        EntryKind::Other => is_in_order,
+        EntryKind::Other => is_in_order && (!is_shown || entry.is_within(intents)),
         EntryKind::Answer => !is_shown,
         // A queue without a process does not keep the guild that ends an outage.
         EntryKind::Change => is_in_order && !is_shown && entry.name.as_str() != "GUILD_DELETE",

@@ -33,9 +33,11 @@ impl ShardBacklog {
         };
         let commands = self.commands.get_or_insert_with(|| WaitingCommands::new(held.clone(), now));
         for queue in self.queues.values_mut() {
-            if is_served(queue) {
+            // A hung process is away only once it is given up, or no command would be held during its restart.
+            if is_served(queue) || queue.is_claimed && is_connected(queue.bot_shard) {
                 queue.served_at = now;
-            } else if now < queue.served_at + commands.within() {
+            }
+            if !is_served(queue) && now < queue.served_at + commands.within() {
                 // Those after the first young one are not read.
                 let mut is_due = true;
                 // After a pause of this node, some are too old by now. They must still be counted.

@@ -22,6 +22,7 @@ mod entry;
 mod feed;
 mod former;
 mod held;
+mod marks;
 mod message;
 mod opening;
 mod queue;
@@ -35,16 +36,18 @@ mod tests;
 pub(crate) use {
     entry::Arrival,
     feed::{BacklogFeed, BacklogLimits},
+    marks::SentMarks,
     message::{Acknowledgement, Delivery, ListedGuild, Needs, Subscribe, WaitingEvent},
     opening::{Opening, SubscribeRefusal},
     queue::DropReason,
+    repeats::WithoutRepeats,
     send::Sink,
     shard::BacklogFlow,
     subscription::Subscription,
 };
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
@@ -66,7 +69,9 @@ use crate::consensus::state::{
     Shard, State,
     claims::{BacklogNote, ClaimStatus},
 };
-use crate::shards::held::HeldCommands;
+use crate::discord::gateway::Interactions;
+use crate::shards::held::{HeldCommands, WaitingCommands};
+use marks::SentMark;
 use shard::{Run, ShardBacklog};
 
 /// Once a node's backlogs have this many times the size of one, each may have only its share of that amount. So together
@@ -76,8 +81,14 @@ const SHARED_FROM_SIZES: usize = 4;
 /// How many bytes may wait in the queues of a node's shards while their backlogs are full.
 const QUEUES_BYTES_MAX: usize = 128 * 1024 * 1024;
 
+/// With more unhandled events, a backlog may soon need a note.
+const CALM_EVENTS_MAX: usize = 256;
+
 /// How often dropped events are logged.
 const LOG_EVERY: Duration = Duration::from_secs(60);
+
+/// How long a dropped interaction stays uncounted. Nodes tell each other of the bot's answers once a second.
+const ANSWER_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 
 /// The backlogs of a node's shards. Clones share them.
 #[derive(Clone, Debug)]
@@ -89,8 +100,9 @@ struct BacklogsState {
     size: usize,
     states: watch::Receiver<Arc<State>>,
     is_serving: AtomicBool,
-    forbids_repeats: AtomicBool,
+    without_repeats: OnceLock<WithoutRepeats>,
     held: OnceLock<HeldCommands>,
+    interactions: OnceLock<Interactions>,
     shards: Mutex<BTreeMap<ShardId, Arc<SharedBacklog>>>,
     shard_count: AtomicUsize,
     bytes: AtomicUsize,
@@ -104,6 +116,8 @@ struct SharedBacklog {
     counted_bytes: AtomicUsize,
     /// Wakes the deliverer.
     changed: Notify,
+    /// Set under `--repeats off`.
+    mark: Option<Arc<SentMark>>,
 }
 
 #[derive(Debug, Default)]
@@ -112,6 +126,8 @@ struct DroppedEvents {
     sums: BTreeMap<BotShard, u64>,
     unlogged: BTreeMap<&'static str, u64>,
     logged: Option<Instant>,
+    /// The ids of interactions that count from this time on, unless they are answered.
+    maybe_answered: VecDeque<(Instant, BotShard, DropReason, u64)>,
 }
 
 /// The totals of this node's backlogs for one bot shard.
@@ -133,8 +149,9 @@ impl Backlogs {
             size,
             states,
             is_serving: AtomicBool::new(false),
-            forbids_repeats: AtomicBool::new(false),
+            without_repeats: OnceLock::new(),
             held: OnceLock::new(),
+            interactions: OnceLock::new(),
             shards: Mutex::default(),
             shard_count: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -149,13 +166,25 @@ impl Backlogs {
     }
 
     /// Lets no process get an event that another one may have read. Call it before the first shard starts.
-    pub(crate) fn forbid_repeats(&self) {
-        self.0.forbids_repeats.store(true, SeqCst);
+    pub(crate) fn forbid_repeats(&self, without_repeats: WithoutRepeats) {
+        let _ = self.0.without_repeats.set(without_repeats);
+    }
+
+    /// Removes the file that says how far events were sent. A node that stops in good order does not need it.
+    pub(crate) fn remove_marks(&self) {
+        if let Some(without_repeats) = self.0.without_repeats.get() {
+            without_repeats.marks.remove();
+        }
     }
 
     /// Lets commands wait while their process is away.
     pub(crate) fn hold_commands(&self, held: HeldCommands) {
         let _ = self.0.held.set(held);
+    }
+
+    /// Counts no interaction as dropped whose answer is noted there.
+    pub(crate) fn follow_answers(&self, interactions: Interactions) {
+        let _ = self.0.interactions.set(interactions);
     }
 
     pub(crate) fn held(&self) -> Option<&HeldCommands> {
@@ -183,12 +212,14 @@ impl Backlogs {
         let state = Arc::clone(&self.0.states.borrow());
         let total = state.claims().total().unwrap_or(ShardTotal::ONE);
         let note = state.backlog_notes().get(&id);
+        self.follow_nodes(&state);
         let shared = Arc::new(SharedBacklog {
             backlog: Mutex::new(ShardBacklog::new(id, shards, epoch, start, total, note, now)),
             counted_bytes: AtomicUsize::new(0),
             changed: Notify::new(),
+            mark: self.0.without_repeats.get().map(|it| Arc::new(it.marks.of(id, start))),
         });
-        if self.0.forbids_repeats.load(SeqCst) {
+        if shared.mark.is_some() {
             shared.lock().forbid_repeats(start);
         }
         let mut shards = self.shards();
@@ -212,7 +243,8 @@ impl Backlogs {
         sink: Sink,
     ) -> Result<(Subscription, Opening), SubscribeRefusal> {
         let shared = self.shards().get(&shard).cloned().ok_or(SubscribeRefusal::NotNow)?;
-        let (id, opening) = shared.lock().subscribe(subscribe, sink, Instant::now())?;
+        let (id, opening) =
+            shared.lock().subscribe(subscribe, shared.marking(sink), Instant::now())?;
         shared.changed.notify_one();
         Ok((Subscription { shared, shard, bot_shard: subscribe.bot_shard, id }, opening))
     }
@@ -221,6 +253,7 @@ impl Backlogs {
     pub(crate) fn tidy(&self) {
         let (shards, now) = (self.shards().clone(), Instant::now());
         let state = Arc::clone(&self.0.states.borrow());
+        self.follow_nodes(&state);
         let newest = newest_claim(&state);
         let held = self.held().filter(|_| state.format() >= Format::HELD_COMMANDS);
         let is_connected = |bot_shard: BotShard| {
@@ -243,10 +276,24 @@ impl Backlogs {
                 }
             }
         }
+        self.count_unanswered(now);
         self.log_dropped(now);
         if let Some(held) = held {
             held.log(now);
         }
+    }
+
+    /// Whether all shards run, and their processes keep up. [`Backlogs::tidy`] is not urgent then.
+    pub(crate) fn are_calm(&self) -> bool {
+        let shards = self.shards().clone();
+        shards.values().all(|shared| {
+            let backlog = shared.lock();
+            let queues = || backlog.queues.values().filter(|it| !it.entries.is_empty());
+            backlog.run == Run::Running
+                && backlog.commands.as_ref().is_none_or(WaitingCommands::is_empty)
+                && queues().all(|queue| queue.reader.as_ref().is_some_and(|it| it.is_started))
+                && queues().map(|it| it.entries.len()).sum::<usize>() <= CALM_EVENTS_MAX
+        })
     }
 
     /// The note for the next owner of each running shard. Call [`Backlogs::noted`] for each note that is committed.
@@ -278,6 +325,12 @@ impl Backlogs {
         *dropped.unlogged.entry(reason.as_str()).or_default() += events;
     }
 
+    /// The same for the interaction with this id, unless an earlier process turns out to have answered it.
+    pub(crate) fn count_unless_answered(&self, bot_shard: BotShard, reason: DropReason, id: u64) {
+        let due = Instant::now() + ANSWER_KNOWN_WITHIN;
+        self.dropped().maybe_answered.push_back((due, bot_shard, reason, id));
+    }
+
     /// The status of each bot shard that can have events of this node's shards, or has lost some here.
     pub(crate) fn status(&self) -> BTreeMap<BotShard, BacklogStatus> {
         let (shards, now) = (self.shards().clone(), Instant::now());
@@ -295,6 +348,13 @@ impl Backlogs {
             all.entry(*bot_shard).or_default().dropped = *dropped;
         }
         all
+    }
+
+    /// Another node may send events beyond this one's marks.
+    fn follow_nodes(&self, state: &State) {
+        if state.nodes().len() > 1 {
+            self.remove_marks();
+        }
     }
 
     fn follow_claims(&self, backlog: &mut ShardBacklog, now: Instant) {
@@ -339,6 +399,18 @@ impl Backlogs {
             for (reason, events) in queue.dropped.drain(..) {
                 self.count_dropped(queue.bot_shard, reason, events);
             }
+            for (reason, id) in queue.maybe_answered.drain(..) {
+                self.count_unless_answered(queue.bot_shard, reason, id);
+            }
+        }
+    }
+
+    fn count_unanswered(&self, now: Instant) {
+        let next = || self.dropped().maybe_answered.pop_front_if(|(due, ..)| *due <= now);
+        while let Some((_, bot_shard, reason, id)) = next() {
+            if !self.0.interactions.get().is_some_and(|it| it.table().is_answered(id)) {
+                self.count_dropped(bot_shard, reason, 1);
+            }
         }
     }
 
@@ -364,6 +436,14 @@ impl Backlogs {
 }
 
 impl SharedBacklog {
+    /// Every sink of the backlog must come from here.
+    fn marking(&self, sink: Sink) -> Sink {
+        match &self.mark {
+            Some(mark) => Arc::clone(mark).before(sink),
+            None => sink,
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, ShardBacklog> {
         self.backlog.lock().unpoisoned()
     }

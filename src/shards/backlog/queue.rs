@@ -12,6 +12,7 @@ use super::{
     shard::REPLAYED_MAX,
 };
 use crate::base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
+use crate::discord::gateway::Interactions;
 use crate::shards::bot::Suspects;
 
 /// Why events were dropped.
@@ -25,12 +26,16 @@ pub(crate) enum DropReason {
     Moved,
     /// Discord has sent their guilds anew, which contain their changes.
     Superseded,
+    /// A process has begun them, and has then hung.
+    Hang,
     /// Three processes have crashed on them.
     Crashes,
     /// They are interactions that can't be answered any more, or that another process may have answered.
     Interaction,
     /// An earlier process may have read them, and repeats are off.
     Repeat,
+    /// The process has got them without their guilds, so most libraries ignore them.
+    NoGuild,
 }
 
 #[derive(Debug)]
@@ -70,6 +75,8 @@ pub(super) struct EventQueue {
     pub(super) without_repeats: Option<EarlierDelivery>,
     /// Dropped events that are not reported yet.
     pub(super) dropped: Vec<(DropReason, u64)>,
+    /// The ids of further dropped interactions. They are no loss if a process has answered them.
+    pub(super) maybe_answered: Vec<(DropReason, u64)>,
 }
 
 impl DropReason {
@@ -80,9 +87,11 @@ impl DropReason {
             Self::Age => "age",
             Self::Moved => "moved",
             Self::Superseded => "superseded",
+            Self::Hang => "hang",
             Self::Crashes => "crashes",
             Self::Interaction => "interaction",
             Self::Repeat => "repeat",
+            Self::NoGuild => "no_guild",
         }
     }
 }
@@ -109,6 +118,7 @@ impl EventQueue {
             suspects: Suspects::default(),
             without_repeats: None,
             dropped: Vec::new(),
+            maybe_answered: Vec::new(),
         }
     }
 
@@ -183,7 +193,12 @@ impl EventQueue {
         let entry = &self.entries[at];
         let is_news =
             !matches!(entry.kind, EntryKind::Ready | EntryKind::Whole | EntryKind::Answer);
-        if entry.is_open() && is_news {
+        let may_be_answered = entry.kind == EntryKind::Interaction
+            && matches!(reason, DropReason::Interaction | DropReason::Repeat);
+        let raw = entry.raw.as_ref().filter(|_| may_be_answered);
+        if let Some(id) = raw.and_then(|raw| Interactions::id_in(raw)) {
+            self.maybe_answered.push((reason, id));
+        } else if entry.is_open() && is_news {
             self.count_dropped(reason, 1);
         }
         self.close(at);

@@ -2,17 +2,35 @@
 //!
 //! These are the unhandled events that this owner has sent, and those that Discord replays after a failover. If the entry
 //! node has outlived the failover, it tells which of the replayed events it has written, and the others are kept.
+//! So are those after the mark of a single node (`marks`), and all after an orderly stop at which none was in doubt.
 //!
 //! Changes of guilds are sent in order, so the dropped ones come before all that still wait. The guilds that the next
 //! process gets therefore contain them.
 
+use std::{fmt, sync::Arc};
+
+use tokio::time::Instant;
+
 use super::{
-    Needs, Subscribe, SubscribeRefusal,
+    Needs, SentMarks, Subscribe, SubscribeRefusal,
     entry::{Entry, Stage},
     queue::{DropReason, EventQueue},
-    shard::ShardBacklog,
+    shard::{Run, ShardBacklog},
 };
 use crate::base::model::{Checkpoint, Sequence};
+
+/// What a node's backlogs need under `--repeats off`.
+pub(crate) struct WithoutRepeats {
+    pub(crate) marks: Arc<SentMarks>,
+    /// Whether events may also have gone to processes beside the node. For those, the next owner must mark its repeats.
+    pub(crate) had_consumers: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl fmt::Debug for WithoutRepeats {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WithoutRepeats").finish_non_exhaustive()
+    }
+}
 
 /// How far a process may have got a queue's events from an earlier owner.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +53,20 @@ impl ShardBacklog {
     pub(super) fn note_replay(&mut self, last: Checkpoint) {
         let all = self.queues.values_mut().filter_map(|queue| queue.without_repeats.as_mut());
         all.filter(|it| it.replayed.session == last.session).for_each(|it| it.replayed = last);
+    }
+
+    /// Ends the backlog. Returns the events after `checkpoint` that are done with, unless a process may have read another.
+    pub(super) fn end_unread(
+        &mut self,
+        checkpoint: Sequence,
+        now: Instant,
+    ) -> Option<Vec<Sequence>> {
+        self.end(now);
+        let knows_all =
+            self.is_serving && self.run != Run::Freed && *self.recent.front()? <= checkpoint;
+        let after = Checkpoint { sequence: checkpoint, ..self.taken };
+        let is_unread = self.queues.values().all(|queue| queue.is_unread_after(after));
+        (knows_all && is_unread).then(|| self.handled_early(checkpoint))
     }
 
     /// The event that must have come before a new process can be shown its guilds. `None` if events may repeat.
@@ -71,6 +103,15 @@ impl EventQueue {
             }
         }
         Ok(())
+    }
+
+    /// Whether no process has got any of the later events that the next owner must deliver.
+    fn is_unread_after(&self, checkpoint: Checkpoint) -> bool {
+        let is_unread = |it: &Entry| it.stage == Stage::Waiting && it.may_be_held;
+        self.unhandled().filter(|it| *it > checkpoint).all(|position| {
+            let at = self.entries.binary_search_by_key(&position, |it| it.position);
+            at.is_ok_and(|at| is_unread(&self.entries[at]))
+        })
     }
 
     /// An entry node has written no event after this one.

@@ -14,6 +14,7 @@ use super::{
     queue::EventQueue,
 };
 use crate::base::model::{Checkpoint, GuildId, ShardId};
+use crate::discord::gateway::Intents;
 
 /// How many windows of interactions may be sent beyond the window. They are rare, so this only bounds a flood.
 const EARLY_WINDOWS_MAX: i64 = 4;
@@ -60,6 +61,8 @@ pub(super) struct Careful {
 #[derive(Debug)]
 pub(super) struct Predecessor {
     pub(super) reader: Reader,
+    /// Its entry node would drop the events of other intents, which the successor may have asked for.
+    pub(super) intents: Intents,
     /// Guilds with a change that waits for the successor. Their later events wait too, except for interactions.
     changed: HashSet<GuildId>,
     /// When it last made progress, or had nothing to do. The queue's own time is that of the successor.
@@ -143,7 +146,9 @@ impl EventQueue {
         let Some(from) = self.predecessor.as_ref().map(|it| self.after(it.reader.sent)) else {
             return;
         };
-        let Some(Predecessor { reader, changed, heard }) = &mut self.predecessor else { return };
+        let Some(Predecessor { reader, intents, changed, heard }) = &mut self.predecessor else {
+            return;
+        };
         for entry in self.entries.range_mut(from..) {
             if reader.credit <= 0 || !reader.is_started {
                 return;
@@ -151,6 +156,7 @@ impl EventQueue {
             reader.sent = entry.position;
             let may_have = match entry.kind {
                 EntryKind::Interaction => true,
+                EntryKind::Other if !entry.is_within(*intents) => false,
                 EntryKind::Other => entry.guild.is_none_or(|guild| !changed.contains(&guild)),
                 EntryKind::Answer => false,
                 EntryKind::Ready
@@ -244,13 +250,14 @@ impl EventQueue {
     }
 
     /// Lets a released subscription go on as the predecessor of the next one.
-    pub(super) fn assist(&mut self, reader: Reader, now: Instant) {
+    pub(super) fn assist(&mut self, reader: Reader, intents: Intents, now: Instant) {
         if !reader.is_started {
             return (reader.sink)(Delivery::Ended);
         }
         self.end_predecessor(now);
         let reader = Reader { credit: reader.window, sent: Checkpoint::default(), ..reader };
-        self.predecessor = Some(Predecessor { reader, changed: HashSet::new(), heard: now });
+        self.predecessor =
+            Some(Predecessor { reader, intents, changed: HashSet::new(), heard: now });
         self.send(now);
     }
 

@@ -82,12 +82,12 @@ pub(super) struct ShardBacklog {
     handled_before: Vec<(BotShard, Checkpoint)>,
     /// The event before the first one that this backlog has got.
     start: Checkpoint,
-    taken: Checkpoint,
+    pub(super) taken: Checkpoint,
     /// The guild copy shows the guilds correctly from this event on. Earlier ones may be skipped, although they change
     /// guilds.
     pub(super) shows_guilds_from: Checkpoint,
     /// The sequences of the last events of the session, beginning with the one before the last [`REPLAYED_MAX`].
-    recent: VecDeque<Sequence>,
+    pub(super) recent: VecDeque<Sequence>,
     /// The guilds that READY has named, but that have not come yet.
     awaited: BTreeSet<GuildId>,
     readers: u64,
@@ -260,7 +260,10 @@ impl ShardBacklog {
             // Some servers leave the field out for the guilds of READY.
             (true, Availability::JoinedOrLeft) if was_awaited() => EntryKind::Whole,
             (true, Availability::JoinedOrLeft) => EntryKind::Join,
-            (_, Availability::Unavailable) => EntryKind::Change,
+            (_, Availability::Unavailable) => {
+                was_awaited();
+                EntryKind::Change
+            }
             (false, _) => {
                 was_awaited();
                 EntryKind::Leave
@@ -288,22 +291,21 @@ impl ShardBacklog {
             self.note_replay(replayed);
         }
         self.queues.values_mut().for_each(|queue| queue.is_paused = self.run == Run::Paused);
-        let (mut entries, mut dropped) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
         for mut queue in before.into_values() {
             queue.end_reader(Delivery::Ended);
             let place = (self.shard, self.shards);
             self.former.extend(FormerProcess::take_from(&mut queue, place, total, now));
             self.handled_before.push((queue.bot_shard, queue.handled));
             entries.extend(queue.entries);
-            dropped.extend(queue.dropped);
+            if let Some(first) = self.queues.values_mut().next() {
+                first.dropped.extend(queue.dropped);
+                first.maybe_answered.extend(queue.maybe_answered);
+            }
         }
         entries.sort_by_key(|entry| entry.position);
         entries.dedup_by_key(|entry| entry.position);
         entries.into_iter().for_each(|entry| self.route(entry, now));
-        self.queues
-            .values_mut()
-            .take(1)
-            .for_each(|first| first.dropped = std::mem::take(&mut dropped));
         self.lend(now);
     }
 

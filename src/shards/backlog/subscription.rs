@@ -10,6 +10,7 @@ use super::{
     send::{Reader, ReaderId, Sink},
 };
 use crate::base::model::{BotShard, Checkpoint, ShardId};
+use crate::discord::gateway::Intents;
 
 /// A place in a shard's backlog. When it is dropped, nothing is known about the events that were sent last.
 #[derive(Debug)]
@@ -43,10 +44,11 @@ impl Subscription {
     }
 
     /// The process has handed over. From now on, `sink` gets the events that need not wait for its successor.
-    pub(crate) fn assist(&self, sink: Sink) {
+    pub(crate) fn assist(&self, intents: Intents, sink: Sink) {
+        let sink = self.shared.marking(sink);
         self.change(|queue, now| {
             if let Some(reader) = queue.release(self.id, self.shard, false) {
-                queue.assist(Reader { sink, ..reader }, now);
+                queue.assist(Reader { sink, ..reader }, intents, now);
             }
         });
     }

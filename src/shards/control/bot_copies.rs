@@ -16,8 +16,11 @@ use crate::consensus::state::{Command, Outcome, State};
 /// Operators filter by this target, and so does the short log of `apolo run`.
 const TARGET: &str = "apolo::node::copies::leader";
 
-/// How often to plan while the state stays the same, and after a failed proposal.
-const PLAN_EVERY: Duration = Duration::from_millis(100);
+/// How often to plan while the state stays the same. The plan's deadlines are whole seconds.
+const PLAN_EVERY: Duration = Duration::from_millis(250);
+
+/// The pause after a failed proposal.
+const RETRY: Duration = Duration::from_millis(100);
 
 /// While a write to the disk has taken this long, no process can get a claim.
 const STALLED_FROM: Duration = Duration::from_secs(2);
@@ -66,7 +69,7 @@ async fn plan(
         if matches!(raft.propose(Command::Copies(plan)).await, Ok(Outcome::Applied)) {
             steps.into_iter().for_each(|step| log(&state, step));
         } else {
-            sleep(PLAN_EVERY).await;
+            sleep(RETRY).await;
         }
     }
 }
@@ -89,7 +92,7 @@ fn log(state: &State, step: CopyStep) {
             }
             tracing::info!(target: TARGET, on = name(node), bot_shard, ?reason, "a copy of the bot is started");
         }
-        CopyStep::Stop(id) => {
+        CopyStep::Stop(id) | CopyStep::Fail(id) => {
             let copy = &state.copies().placed[&id];
             let (bot_shard, failed_starts) =
                 (copy.bot_shard.map(|it| it.to_string()), copy.report.ends_since_ready);

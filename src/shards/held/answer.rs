@@ -4,33 +4,42 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use http_body_util::BodyExt as _;
 use reqwest::Body;
 use serde_json::{Value, json};
-use tokio::{sync::Mutex, time::sleep};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    HeldCommands, HoldOutcome,
+    HeldCommands, HoldOutcome, UPLOAD_BYTES_MAX,
     body::{self, Upload},
     interaction::{HeldInteraction, note_of},
+    json::{read_object, write_value},
     notes::webhook,
-    translate::{ApiError, BotCall, MessageName, Record, UNKNOWN_WEBHOOK},
+    translate::{
+        ApiError, BotCall, MESSAGE_LATER, MessageName, Record, UNKNOWN_WEBHOOK, UPDATE_LATER,
+    },
 };
 use crate::base::config::Note;
 use crate::base::model::Unpoisoned as _;
 
 /// After this time without an answer, the note says that the command may have run.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long after its last call a handler may still edit the clicked message, which it can also do without the token.
+pub(super) const EDITS_WITHIN: Duration = Duration::from_secs(1);
+
+/// The same after a deferral. Some handlers send nothing else.
+pub(super) const DEFERRED_EDITS_WITHIN: Duration = Duration::from_secs(3);
 
 /// How long a token works.
 const TOKEN_LIFE: Duration = Duration::from_mins(15);
 
 /// The most records of a node. Each has about a kilobyte. Without its record, a command's token stops working.
 const RECORDS_MAX: usize = 8_192;
-
-/// The largest request. Discord's limit for a message with its files is 25 MiB.
-const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A request that may be larger than this waits for its turn before it is read.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
@@ -53,6 +62,8 @@ struct AnswerProgress {
     /// Whether a callback has failed in a way that leaves open what Discord has done.
     is_in_doubt: bool,
     is_counted: bool,
+    /// When the handler counts as finished, unless it calls again.
+    finished_at: Option<Instant>,
 }
 
 /// A request of the bot.
@@ -71,18 +82,27 @@ impl HeldCommands {
         held: Option<&Self>,
         head: &Parts,
         segments: &[&str],
-        body: Body,
+        mut body: Body,
     ) -> Response<Bytes> {
-        let Some(held) = held else { return refusal(UNKNOWN_WEBHOOK) };
-        held.try_answer(head, segments, body).await.unwrap_or_else(refusal)
+        let answer = match held {
+            Some(held) => held.try_answer(head, segments, &mut body).await,
+            None => Err(UNKNOWN_WEBHOOK),
+        };
+        // A client that still writes would see a broken pipe instead of the refusal.
+        while answer.is_err() && body.frame().await.is_some_and(|it| it.is_ok()) {}
+        answer.unwrap_or_else(refusal)
     }
 
     /// Begins the record of a command that is written now. The result is cancelled when its callback arrives.
     pub(super) fn begin_record(&self, held: HeldInteraction) -> CancellationToken {
         let (note, marked_token, called_back) =
             (held.note, held.marked_token(), CancellationToken::new());
-        let progress =
-            AnswerProgress { record: Record::new(held), is_in_doubt: false, is_counted: false };
+        let progress = AnswerProgress {
+            record: Record::new(held),
+            is_in_doubt: false,
+            is_counted: false,
+            finished_at: None,
+        };
         let progress = Mutex::new(progress);
         let shared = SharedRecord { marked_token, called_back: called_back.clone(), progress };
         let mut records = self.0.records.lock().unpoisoned();
@@ -98,6 +118,12 @@ impl HeldCommands {
             this.0.records.lock().unpoisoned().remove(&note).map(drop)
         });
         called_back
+    }
+
+    /// Whether the handler of the command with this note has answered, and seems to have finished.
+    pub(super) fn has_finished(&self, note: u64, now: Instant) -> bool {
+        let finished_at = self.record(note).and_then(|it| it.progress.try_lock().ok()?.finished_at);
+        finished_at.is_some_and(|at| now >= at)
     }
 
     fn record(&self, note: u64) -> Option<Arc<SharedRecord>> {
@@ -121,7 +147,7 @@ impl HeldCommands {
         &self,
         head: &Parts,
         segments: &[&str],
-        body: Body,
+        body: &mut Body,
     ) -> Result<Response<Bytes>, ApiError> {
         // 1. Find the record.
         let (token, call) = call_of(&head.method, segments).ok_or(UNKNOWN_WEBHOOK)?;
@@ -134,14 +160,14 @@ impl HeldCommands {
         let text =
             |name| head.headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
         let (length, content_type) = (text("content-length"), text("content-type"));
-        let is_small = length.parse().is_ok_and(|bytes: usize| bytes <= SMALL_BYTES_MAX)
-            || !head.headers.contains_key(header::TRANSFER_ENCODING) && length.is_empty();
-        let uploads = Arc::clone(&self.0.uploads);
-        let turn = if is_small { None } else { uploads.acquire_owned().await.ok() };
-        let bytes = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let bytes =
-            bytes.map_err(|it| if it.is::<LengthLimitError>() { TOO_LARGE } else { MALFORMED })?;
-        let (json, files) = body::read(content_type, bytes.to_bytes()).await.ok_or(MALFORMED)?;
+        let is_chunked = head.headers.contains_key(header::TRANSFER_ENCODING);
+        let length = length.parse().unwrap_or(if is_chunked { UPLOAD_BYTES_MAX } else { 0 });
+        let turn = match length {
+            ..=SMALL_BYTES_MAX => None,
+            _ if length > UPLOAD_BYTES_MAX => return Err(TOO_LARGE),
+            _ => Arc::clone(&self.0.uploads).acquire_many_owned(length as u32).await.ok(),
+        };
+        let (json, files) = body::read(content_type, whole(body).await?).await.ok_or(MALFORMED)?;
         let query = head.uri.query().unwrap_or_default().to_ascii_lowercase();
         let with_response =
             query.split('&').any(|it| matches!(it, "with_response=true" | "with_response=1"));
@@ -191,10 +217,20 @@ impl HeldCommands {
             return Ok(answer);
         }
         // 2. Tidy up, and answer as Discord would have.
+        let defers = matches!(kind, MESSAGE_LATER | UPDATE_LATER);
+        progress.finished_at =
+            Some(Instant::now() + if defers { DEFERRED_EDITS_WITHIN } else { EDITS_WITHIN });
         let mut message = json_of(answer.body());
+        let is_public = record.public_placeholder().is_some();
         if let Some(left_over) = record.succeeded(&translation, &mut message) {
             let (this, interaction) = (self.clone(), interaction.clone());
-            self.0.tasks.spawn(async move { this.edit(&interaction, left_over, Note::Done).await });
+            self.0.tasks.spawn(async move {
+                if is_public {
+                    this.delete(&interaction, left_over).await;
+                } else {
+                    this.edit(&interaction, left_over, Note::Done).await;
+                }
+            });
         }
         if record.is_answered() && !std::mem::replace(&mut progress.is_counted, true) {
             self.count(HoldOutcome::Answered);
@@ -226,8 +262,19 @@ fn call_of<'a>(method: &Method, segments: &[&'a str]) -> Option<(&'a str, BotCal
     }
 }
 
+async fn whole(body: &mut Body) -> Result<Bytes, ApiError> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(&frame.map_err(|_| MALFORMED)?.into_data().unwrap_or_default());
+        if bytes.len() > UPLOAD_BYTES_MAX {
+            return Err(TOO_LARGE);
+        }
+    }
+    Ok(bytes.into())
+}
+
 fn json_of(body: &Bytes) -> Value {
-    serde_json::from_slice(body).unwrap_or_default()
+    read_object(body).unwrap_or_default()
 }
 
 /// A library would apply a follow-up's limits to all callbacks.
@@ -250,7 +297,7 @@ fn reply(status: StatusCode, mut headers: HeaderMap, json: &Value) -> Response<B
     if !json.is_null() {
         // Some libraries compare the whole value.
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        *response.body_mut() = json.to_string().into();
+        *response.body_mut() = write_value(json).into();
     }
     (*response.status_mut(), *response.headers_mut()) = (status, headers);
     response

@@ -9,6 +9,8 @@ use multer::{Multipart, parse_boundary};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
+use super::json::{read_object, write_value};
+
 /// A part of a form, with its headers.
 pub(super) type Upload = (HeaderMap, Bytes);
 
@@ -30,10 +32,10 @@ pub(super) async fn read(content_type: &str, bytes: Bytes) -> Option<(Value, Vec
         let pairs = url::form_urlencoded::parse(&bytes);
         fields.extend(pairs.map(|(name, value)| (name.into_owned(), Value::from(value))));
     } else if !bytes.is_empty() {
-        return Some((Value::Object(serde_json::from_slice(&bytes).ok()?), files));
+        return Some((read_object(&bytes)?, files));
     }
     if let Some(Value::String(json)) = fields.remove("payload_json") {
-        fields = serde_json::from_str(&json).ok()?;
+        return Some((read_object(json.as_bytes())?, files));
     }
     Some((Value::Object(fields), files))
 }
@@ -49,7 +51,9 @@ pub(super) fn request(
     let request = if json.is_null() {
         request.body(Bytes::new())
     } else if files.is_empty() {
-        request.header(header::CONTENT_TYPE, "application/json").body(Bytes::from(json.to_string()))
+        request
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(Bytes::from(write_value(json)))
     } else {
         let boundary = Uuid::new_v4().simple().to_string();
         let content_type = format!("multipart/form-data; boundary={boundary}");
@@ -59,6 +63,7 @@ pub(super) fn request(
 }
 
 fn form(boundary: &str, json: &Value, files: &[Upload]) -> Bytes {
+    let json = write_value(json);
     let mut form = format!(
         "--{boundary}\r\nContent-Disposition: form-data; name=\"payload_json\"\r\n\
          Content-Type: application/json\r\n\r\n{json}"

@@ -5,6 +5,8 @@ use std::{fmt, time::Duration};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::json::{read_object, write_value};
+
 /// A marked token is this, the note's id, how many milliseconds the command may wait, and the real token, with `-`
 /// between them. Libraries leave these characters alone.
 const MARK: &str = "apolo-held-";
@@ -21,6 +23,8 @@ pub(super) struct Interaction {
     pub(super) application: u64,
     pub(super) user: u64,
     pub(super) is_component: bool,
+    /// The message with the component.
+    pub(super) source: Option<u64>,
     pub(super) token: String,
 }
 
@@ -47,17 +51,18 @@ struct InteractionData {
     kind: u8,
     token: String,
     member: Option<Member>,
-    user: Option<User>,
+    user: Option<Identified>,
+    message: Option<Identified>,
     data: CommandData,
 }
 
 #[derive(Deserialize)]
 struct Member {
-    user: User,
+    user: Identified,
 }
 
 #[derive(Deserialize)]
-struct User {
+struct Identified {
     id: String,
 }
 
@@ -79,6 +84,7 @@ impl Interaction {
             application: d.application_id.parse().ok()?,
             user: d.member.map(|it| it.user).or(d.user)?.id.parse().ok()?,
             is_component: d.kind == COMPONENT,
+            source: d.message.and_then(|it| it.id.parse().ok()),
             token: d.token,
         };
         (is_usable && (is_command || interaction.is_component)).then_some(interaction)
@@ -137,8 +143,8 @@ pub(crate) fn with_interaction(data: &str) -> Option<String> {
     if !data.contains(r#""interaction_metadata""#) || data.contains(r#""interaction":"#) {
         return None;
     }
-    let mut data: Value = serde_json::from_str(data).ok()?;
-    add_interaction(data.get_mut("message")?).then(|| data.to_string())
+    let mut data = read_object(data.as_bytes())?;
+    add_interaction(data.get_mut("message")?).then(|| write_value(&data))
 }
 
 /// Makes a follow-up look like the first answer to its command. Many bots read `interaction.user` to see who may click.

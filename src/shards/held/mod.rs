@@ -9,6 +9,7 @@
 //! - A private answer never becomes public. Discord refuses a marked token, and a node forwards none.
 //! - A held command is written to one process, once. In doubt, it is dropped.
 //! - A user has one held command on each shard. Further ones get a notice.
+//! - Held clicks on one message take turns, and each gets the message as it is then.
 //! - Each note stays true if every node dies.
 //!
 //! ```text
@@ -17,14 +18,16 @@
 //!  entry node:  session ◀── CommandQueue ──▶ Record ◀── answer ◀── the bot's REST calls
 //! ```
 //!
-//! `interaction` and `translate` are pure, and `body` reads and writes uploads. Nothing is stored or replicated, and no
+//! `interaction`, `json` and `translate` are pure, and `body` reads and writes uploads. Nothing is stored or replicated, and no
 //! token is logged.
 
 mod answer;
 mod body;
+mod click;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod interaction;
+mod json;
 mod notes;
 mod queue;
 #[cfg(test)]
@@ -76,8 +79,9 @@ const ACKNOWLEDGEMENTS_MAX: usize = 64;
 /// How many notes are edited at once. These edits have time, so they must not delay acknowledgements.
 const EDITS_MAX: usize = 16;
 
-/// How many large requests of the bot are in memory at once.
-const UPLOADS_MAX: usize = 4;
+/// How many bytes of the bot's large requests are read at once, and so the largest request. Each is read whole, because
+/// discord.js sends the JSON after the files. This is enough for two of the largest files of a boosted guild.
+const UPLOAD_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// How long a stopping node waits for its last edits. A note that misses its edit is still true.
 const FINISH_WITHIN: Duration = Duration::from_secs(2);
@@ -122,9 +126,9 @@ pub(crate) enum HoldOutcome {
     Unanswered,
     /// No process has got it in time, or its shard has stopped here.
     Expired,
-    /// An earlier command of its user was waiting.
+    /// An earlier command of its user was waiting, or its component is gone.
     Refused,
-    /// There was no room for it, or Discord has not confirmed the note.
+    /// There was no room for it, or Discord has not confirmed the note or shown the clicked message.
     Failed,
 }
 
@@ -152,7 +156,7 @@ impl HeldCommands {
             room: Arc::new(Semaphore::new(ROOM_BYTES)),
             acknowledgements: Semaphore::new(ACKNOWLEDGEMENTS_MAX),
             edits: Semaphore::new(EDITS_MAX),
-            uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
+            uploads: Arc::new(Semaphore::new(UPLOAD_BYTES_MAX)),
             invalid_at: Mutex::default(),
             records: Mutex::default(),
             waiting: AtomicU64::new(0),

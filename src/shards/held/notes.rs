@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::{
     sync::{OwnedSemaphorePermit, oneshot},
@@ -57,7 +57,7 @@ impl HeldCommands {
             drop(send_marked.send(Arc::new(held.mark(&raw))));
             drop(raw);
             if this.while_waiting(is_passed_on).await.is_err() {
-                this.expire(&held).await;
+                this.give_up(held, HoldOutcome::Expired, Note::Expired);
             }
         });
         Some(NoteTask { marked, passed_on: Some(passed_on) })
@@ -76,9 +76,10 @@ impl HeldCommands {
     }
 
     /// Tells the user that a command did not run.
-    pub(super) async fn expire(&self, held: &HeldInteraction) {
-        self.count(HoldOutcome::Expired);
-        self.edit(&held.interaction, held.note, Note::Expired).await;
+    pub(super) fn give_up(&self, held: HeldInteraction, outcome: HoldOutcome, note: Note) {
+        self.count(outcome);
+        let this = self.clone();
+        self.0.tasks.spawn(async move { this.edit(&held.interaction, held.note, note).await });
     }
 
     /// Replaces the text of one of apolo's own messages.
@@ -87,6 +88,12 @@ impl HeldCommands {
         let path = format!("{}/messages/{message}", webhook(interaction));
         let json = json!({ "content": self.0.notes.text(note) });
         self.send_own(body::request(Method::PATCH, &path, &json, &[])).await;
+    }
+
+    /// Deletes a public placeholder. A note is never deleted, because that stops the collectors of discord.js.
+    pub(super) async fn delete(&self, interaction: &Interaction, message: u64) {
+        let path = format!("{}/messages/{message}", webhook(interaction));
+        self.send_own(body::request(Method::DELETE, &path, &Value::Null, &[])).await;
     }
 
     /// The age of an interaction that has arrived at `at`. It may have been late by then.
@@ -133,6 +140,12 @@ impl HeldCommands {
 
     /// Sends a request once. Returns the body of a successful answer.
     async fn send_own(&self, request: Request<Bytes>) -> Option<Value> {
+        let answer = self.ask(request).await.filter(|it| it.status().is_success())?;
+        Some(serde_json::from_slice(answer.body()).unwrap_or_default())
+    }
+
+    /// Sends a request once, unless that risks a ban. Returns any answer.
+    pub(super) async fn ask(&self, request: Request<Bytes>) -> Option<Response<Bytes>> {
         let invalid_at = *self.0.invalid_at.lock().unpoisoned();
         if invalid_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_INVALID) {
             return None;
@@ -140,15 +153,15 @@ impl HeldCommands {
         let answer = timeout(ANSWER_WITHIN, (self.0.discord)(request)).await.ok()?;
         let status = answer.status();
         if status.is_success() {
-            return Some(serde_json::from_slice(answer.body()).unwrap_or_default());
+            return Some(answer);
         }
-        debug!(status = status.as_u16(), "Discord has not taken a note about a held command");
+        debug!(status = status.as_u16(), "Discord has refused a request about a held command");
         let invalid =
             [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::TOO_MANY_REQUESTS];
         if invalid.contains(&status) {
             *self.0.invalid_at.lock().unpoisoned() = Some(Instant::now());
         }
-        None
+        Some(answer)
     }
 }
 

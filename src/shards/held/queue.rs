@@ -1,12 +1,28 @@
 //! The held commands that wait for one process, at its entry node. Time is an argument.
+//!
+//! Clicks on one message take turns, and other commands pass those that wait. In its turn, a click's message is read.
 
-use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::future::select_all;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::{HeldCommands, interaction::HeldInteraction};
+use super::{
+    HeldCommands, HoldOutcome,
+    answer::{ANSWER_WITHIN, DEFERRED_EDITS_WITHIN, EDITS_WITHIN},
+    click::PresentClick,
+    interaction::{HeldInteraction, Interaction},
+};
+use crate::base::config::Note;
+
+/// A message is read again if its click could not be written within this time.
+const FRESH_FOR: Duration = Duration::from_secs(1);
 
 /// How many commands a process has unanswered at once. It has only just started, and live commands come too.
 const PLACES: usize = 4;
@@ -20,6 +36,10 @@ pub(crate) struct CommandQueue<T> {
     /// By the interaction's id, which orders the commands of all shards.
     unwritten: BTreeMap<u64, QueuedCommand<T>>,
     places: Vec<Place<T>>,
+    /// The last written click on each message.
+    clicks: BTreeMap<u64, WrittenClick>,
+    /// A process that goes on after a stall first handles the clicks that it has got before.
+    closed_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -27,7 +47,17 @@ struct QueuedCommand<T> {
     event: T,
     interaction: HeldInteraction,
     raw: Arc<String>,
+    not_before: Instant,
     deadline: Instant,
+    /// Filled when a click's message has been read, with that time.
+    reading: Option<Arc<OnceLock<(Instant, PresentClick)>>>,
+}
+
+#[derive(Debug)]
+struct WrittenClick {
+    id: u64,
+    note: u64,
+    at: Instant,
 }
 
 #[derive(Debug)]
@@ -39,7 +69,12 @@ struct Place<T> {
 
 impl<T> Default for CommandQueue<T> {
     fn default() -> Self {
-        Self { unwritten: BTreeMap::new(), places: Vec::new() }
+        Self {
+            unwritten: BTreeMap::new(),
+            places: Vec::new(),
+            clicks: BTreeMap::new(),
+            closed_at: None,
+        }
     }
 }
 
@@ -53,17 +88,57 @@ impl<T> CommandQueue<T> {
         let Some(interaction) = HeldInteraction::read(&raw) else { return };
         let (id, deadline) =
             (interaction.interaction.id, now + interaction.within.saturating_sub(waited));
-        self.unwritten.insert(id, QueuedCommand { event, interaction, raw, deadline });
+        let command =
+            QueuedCommand { event, interaction, raw, not_before: now, deadline, reading: None };
+        self.unwritten.insert(id, command);
     }
 
-    /// The payload that must be written now, if a place is free. From now on, the node translates its answers.
+    /// Takes an interaction that the process gets without a note. Held clicks on its message wait for its handler.
+    pub(crate) fn note_live(&mut self, raw: &str, now: Instant) {
+        let click = if self.unwritten.is_empty() { None } else { Interaction::read(raw) };
+        let Some(source) = click.and_then(|it| it.source) else { return };
+        for command in self.unwritten.values_mut().filter(|it| it.source() == Some(source)) {
+            (command.not_before, command.reading) = (now + EDITS_WITHIN, None);
+        }
+    }
+
+    /// The payload that must be written now, if a place is free. From now on, the node translates its answers. Call it
+    /// periodically.
     pub(crate) fn write_next(&mut self, held: &HeldCommands, now: Instant) -> Option<Arc<String>> {
-        let is_free = self.places.len() < PLACES;
-        let first = self.unwritten.first_entry().filter(|it| is_free && now < it.get().deadline)?;
-        let QueuedCommand { event, interaction, raw, .. } = first.remove();
+        let (id, present) = self.prepare(held, now)?;
+        let QueuedCommand { event, interaction, .. } = self.unwritten.remove(&id)?;
+        if let Err((outcome, note)) = present {
+            held.give_up(interaction, outcome, note);
+            self.places.push(Place { event, called_back: CancellationToken::new(), until: now });
+            return None;
+        }
+        let click = WrittenClick { id, note: interaction.note, at: now };
+        self.clicks.extend(interaction.interaction.source.map(|source| (source, click)));
         let called_back = held.begin_record(interaction);
         self.places.push(Place { event, called_back, until: now + PLACE_FOR });
-        Some(raw)
+        present.ok()
+    }
+
+    /// Prepares a command for each free place. Returns the first one with its id, once that is prepared.
+    fn prepare(&mut self, held: &HeldCommands, now: Instant) -> Option<(u64, PresentClick)> {
+        self.clicks.retain(|_, it| now < it.at + ANSWER_WITHIN);
+        let has_caught_up = self.closed_at.is_none_or(|at| now >= at + DEFERRED_EDITS_WITHIN);
+        let mut seen = BTreeSet::new();
+        let due = self.unwritten.iter_mut().filter(|(id, command)| {
+            let has_turn = |source: u64| {
+                has_caught_up
+                    && seen.insert(source)
+                    && self.clicks.get(&source).is_none_or(|it| it.lets_follow(**id, held, now))
+            };
+            command.source().is_none_or(has_turn)
+                && (command.not_before..command.deadline).contains(&now)
+        });
+        let mut first = None;
+        for (id, command) in due.take(PLACES - self.places.len()) {
+            let present = command.prepare(held, now);
+            first.get_or_insert((*id, present));
+        }
+        first.and_then(|(id, present)| Some((id, present?)))
     }
 
     /// Removes and returns the events that have left their places, or have expired.
@@ -72,17 +147,17 @@ impl<T> CommandQueue<T> {
             self.places.extract_if(.., |it| it.called_back.is_cancelled() || now >= it.until);
         let mut finished: Vec<T> = left.map(|it| it.event).collect();
         for (_, expired) in self.unwritten.extract_if(.., |_, it| now >= it.deadline) {
-            let (this, interaction) = (held.clone(), expired.interaction);
-            held.0.tasks.spawn(async move { this.expire(&interaction).await });
+            held.give_up(expired.interaction, HoldOutcome::Expired, Note::Expired);
             finished.push(expired.event);
         }
         finished
     }
 
     /// Empties the queue. Returns the events that were written, and those that were not.
-    pub(crate) fn close(&mut self) -> (Vec<T>, Vec<T>) {
-        let Self { unwritten, places } = std::mem::take(self);
-        let written = places.into_iter().map(|it| it.event).collect();
+    pub(crate) fn close(&mut self, now: Instant) -> (Vec<T>, Vec<T>) {
+        self.closed_at = Some(now);
+        let unwritten = std::mem::take(&mut self.unwritten);
+        let written = self.places.drain(..).map(|it| it.event).collect();
         (written, unwritten.into_values().map(|it| it.event).collect())
     }
 
@@ -92,5 +167,41 @@ impl<T> CommandQueue<T> {
         let callbacks: Vec<_> =
             self.places.iter().map(|it| Box::pin(it.called_back.cancelled())).collect();
         drop(timeout_at(oldest.until, select_all(callbacks)).await);
+    }
+}
+
+impl<T> QueuedCommand<T> {
+    const fn source(&self) -> Option<u64> {
+        self.interaction.interaction.source
+    }
+
+    /// `None` while a click's message is being read.
+    fn prepare(&mut self, held: &HeldCommands, now: Instant) -> Option<PresentClick> {
+        if self.source().is_none() {
+            return Some(Ok(Arc::clone(&self.raw)));
+        }
+        if let Some(reading) = &self.reading {
+            let (at, present) = reading.get()?;
+            if now < *at + FRESH_FOR {
+                return Some(present.clone());
+            }
+        }
+        let reading = Arc::clone(self.reading.insert(Arc::default()));
+        let (this, click) = (held.clone(), self.interaction.interaction.clone());
+        let raw = Arc::clone(&self.raw);
+        held.0.tasks.spawn(async move {
+            let present = this.refresh(&click, &raw).await;
+            drop(reading.set((Instant::now(), present)));
+        });
+        None
+    }
+}
+
+impl WrittenClick {
+    /// Nothing shows for certain that a handler has ended. So it also gets the time that it would have had before the
+    /// `next` click. An id has its milliseconds above the lowest 22 bits.
+    fn lets_follow(&self, next: u64, held: &HeldCommands, now: Instant) -> bool {
+        let apart = Duration::from_millis(next.saturating_sub(self.id) >> 22);
+        now >= self.at + apart && held.has_finished(self.note, now)
     }
 }

@@ -10,7 +10,7 @@ use crate::base::config::{HoldNotes, Note};
 
 /// The types of callbacks.
 pub(super) const MESSAGE: u64 = 4;
-const MESSAGE_LATER: u64 = 5;
+pub(super) const MESSAGE_LATER: u64 = 5;
 pub(super) const UPDATE_LATER: u64 = 6;
 const UPDATE: u64 = 7;
 const MODAL: u64 = 9;
@@ -57,6 +57,8 @@ pub(super) enum MessageName {
 pub(super) struct Record {
     pub(super) held: HeldInteraction,
     original: Original,
+    /// The id that the bot was told for its deferred answer. A poll ends up in another message.
+    deferred: Option<u64>,
 }
 
 /// What the bot means by `@original`.
@@ -100,18 +102,24 @@ enum Effect {
 
 impl Record {
     pub(super) const fn new(held: HeldInteraction) -> Self {
-        Self { held, original: Original::Unanswered }
+        Self { held, original: Original::Unanswered, deferred: None }
     }
 
     pub(super) fn is_answered(&self) -> bool {
         self.original != Original::Unanswered
     }
 
-    /// The public placeholder that this private follow-up would replace, as it does at Discord. The bot may have filled
-    /// it in a way that this record does not show. So read it first, and pass it to [`Self::inspect`].
-    pub(super) fn endangered_by(&self, call: &BotCall, json: &Value) -> Option<u64> {
+    pub(super) const fn public_placeholder(&self) -> Option<u64> {
         let Original::Placeholder { id, is_private: false } = self.original else { return None };
-        (*call == BotCall::FollowUp && is_private(json)).then_some(id)
+        Some(id)
+    }
+
+    /// The public placeholder that this follow-up would fill with a private text, as it does at Discord, or would delete.
+    /// The bot may have filled it in a way that this record does not show. So read it first, and pass it to
+    /// [`Self::inspect`].
+    pub(super) fn endangered_by(&self, call: &BotCall, json: &Value) -> Option<u64> {
+        let may_harm = *call == BotCall::FollowUp && (is_private(json) || !fits_an_edit(json));
+        self.public_placeholder().filter(|_| may_harm)
     }
 
     /// Takes the placeholder as Discord has it, or `null` if it could not be read.
@@ -156,6 +164,7 @@ impl Record {
             (_, None) => Original::Missing,
         };
         if id.is_some() && id == self.own_message() {
+            self.deferred = id;
             let flags = flags(message) | LOADING;
             (message["content"], message["flags"]) = ("".into(), flags.into());
         }
@@ -224,7 +233,8 @@ impl Record {
         json: Value,
     ) -> Result<Translation, ApiError> {
         let name = match (name, self.original) {
-            (MessageName::Id(_), _) | (_, Original::Source) => name,
+            (MessageName::Id(id), _) if Some(id) != self.deferred => name,
+            (_, Original::Source) => name,
             (_, Original::Message(id) | Original::Placeholder { id, .. }) => MessageName::Id(id),
             (_, Original::Unanswered | Original::Missing) => return Err(UNKNOWN_MESSAGE),
         };

@@ -2,10 +2,17 @@
 
 use std::{
     collections::BTreeSet,
+    env,
+    fs::File,
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
-    sync::Mutex,
+    sync::{LazyLock, Mutex},
 };
 
+use nix::{
+    fcntl::{FcntlArg, fcntl},
+    libc,
+    unistd::getuid,
+};
 use rand::random_range;
 
 /// Below the ports that the system assigns by itself, so that a restarted node finds its own port free.
@@ -13,16 +20,23 @@ use rand::random_range;
 const PORTS: std::ops::Range<u16> = 11_000..20_000;
 
 /// An address whose port is free for HTTP and for QUIC. It stays reserved for its node while that is stopped, because
-/// no other test in this process gets it.
+/// no other test gets it until this process ends.
 pub fn free_address() -> SocketAddr {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let address = SocketAddr::from(([127, 0, 0, 1], random_range(PORTS)));
-        let new = GIVEN.lock().expect("no panic").insert(address.port());
-        if new && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            return address;
-        }
-    }
+    let mut addresses = PORTS.map(|_| SocketAddr::from(([127, 0, 0, 1], random_range(PORTS))));
+    let is_free = |address| TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok();
+    addresses.find(|it| reserve(it.port()) && is_free(*it)).expect("a port is free")
+}
+
+/// Locks the port's byte in a file that all tests share. A file for each port would use up the file descriptors.
+fn reserve(port: u16) -> bool {
+    static FILE: LazyLock<File> = LazyLock::new(|| {
+        File::create(env::temp_dir().join(format!("apolo-ports-{}", getuid()))).expect("a file")
+    });
+    // A process can take its own locks again.
+    static TRIED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let (l_type, l_whence) = (libc::F_WRLCK as _, libc::SEEK_SET as _);
+    let byte = libc::flock { l_type, l_whence, l_start: port.into(), l_len: 1, l_pid: 0 };
+    TRIED.lock().expect("no panic").insert(port) && fcntl(&*FILE, FcntlArg::F_SETLK(&byte)).is_ok()
 }
 
 /// Any free port on loopback.

@@ -29,7 +29,7 @@ pub fn said(output: &Output) -> String {
 }
 
 /// Sends a signal, such as `STOP`. Returns whether the process exists.
-pub(crate) fn send_signal(process: u32, signal: &str) -> bool {
+pub fn send_signal(process: u32, signal: &str) -> bool {
     let signal: Signal = format!("SIG{signal}").parse().expect("the name of a signal");
     kill(Pid::from_raw(process.cast_signed()), signal).is_ok()
 }

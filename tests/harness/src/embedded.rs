@@ -29,7 +29,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{DEADLINE, anywhere, apolo, discord::small_bot, free_address};
+use crate::{DEADLINE, anywhere, apolo, discord::small_bot, free_address, http};
 
 pub struct Cluster {
     pub discord: Simulator,
@@ -121,9 +121,7 @@ impl Cluster {
 
     /// Stops a node as SIGTERM does, and waits until it has ended.
     pub async fn stop(&mut self, nth: usize) {
-        let running = self.places[nth].running.take().expect("it runs");
-        running.stop.cancel();
-        self.places[nth].running = Some(running);
+        self.ask_to_stop(&[nth]);
         self.ended(nth).await.expect("it ends in good order");
     }
 
@@ -136,11 +134,7 @@ impl Cluster {
 
     /// Stops all nodes at the same time as SIGTERM does, and returns how they ended.
     pub async fn stop_all(&mut self) -> Vec<(usize, Result<(), NodeError>)> {
-        for place in &self.places {
-            if let Some(running) = &place.running {
-                running.stop.cancel();
-            }
-        }
+        self.ask_to_stop(&self.running());
         let mut ends = Vec::new();
         for nth in self.running() {
             ends.push((nth, self.ended(nth).await));
@@ -170,7 +164,7 @@ impl Cluster {
         let waited = async {
             loop {
                 for nth in self.running() {
-                    if let Some(view) = self.view(nth).await
+                    if let Some(view) = http::view(self.places[nth].config.http_addr).await
                         && wanted(&view)
                     {
                         return view;
@@ -179,20 +173,12 @@ impl Cluster {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        match timeout(DEADLINE, waited).await {
-            Ok(view) => view,
-            Err(_) => panic!("never came: {what}"),
-        }
+        timeout(DEADLINE, waited).await.unwrap_or_else(|_| panic!("never came: {what}"))
     }
 
     pub fn running(&self) -> Vec<usize> {
         let runs = |nth: &usize| self.places[*nth].running.is_some();
         (0..self.places.len()).filter(runs).collect()
-    }
-
-    pub async fn view(&self, nth: usize) -> Option<StatusView> {
-        let output = self.apolo(nth, &["status", "--json"]).await;
-        output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("JSON"))
     }
 
     /// Runs a command over a node's socket.

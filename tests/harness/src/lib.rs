@@ -19,5 +19,5 @@ pub mod transport;
 mod wait;
 
 pub use address::{anywhere, free_address};
-pub use binary::{NodeProcess, apolo, said};
+pub use binary::{NodeProcess, apolo, said, send_signal};
 pub use wait::{DEADLINE, holds_within, until, until_within};

@@ -82,7 +82,12 @@ impl Process {
 
     /// Identifies with these fields, besides the usual ones.
     pub async fn identify_with(address: SocketAddr, fields: &Value) -> Self {
-        let process = Self::connect(address, Got::default()).await;
+        Self::identify_at(&bot::url(address), fields).await
+    }
+
+    /// The same at a URL, which may have further parameters.
+    pub async fn identify_at(url: &str, fields: &Value) -> Self {
+        let process = Self::connect(url, Got::default()).await;
         process.say(&bot::identify(TOKEN, INTENTS, fields));
         process
     }
@@ -97,7 +102,7 @@ impl Process {
         let got = Got { closed: None, ..self.got().clone() };
         let resume = bot::resume(token, &got.session, got.sequence);
         let answers = got.count("RESUMED") + got.count("op 9");
-        let process = Self::connect(address, got).await;
+        let process = Self::connect(&bot::url(address), got).await;
         process.say(&resume);
         process
             .until("an answer to RESUME", |got| got.count("RESUMED") + got.count("op 9") > answers)
@@ -105,11 +110,11 @@ impl Process {
         process
     }
 
-    async fn connect(address: SocketAddr, got: Got) -> Self {
+    async fn connect(url: &str, got: Got) -> Self {
         // As libraries do: a balancer may lead to a node that is just being killed.
         let connected = async {
             loop {
-                match Connection::open(&bot::url(address)).await {
+                match Connection::open(url).await {
                     Err(tokio_websockets::Error::Io(_)) => sleep(Duration::from_millis(20)).await,
                     connected => return connected,
                 }

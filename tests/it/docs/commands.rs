@@ -6,7 +6,7 @@ use harness::manual::{of_apolo, pages, shell};
 /// Programs that the tests do not run, with the reasons.
 const OTHERS: &[(&[&str], &str)] = &[
     (&["cargo", ".ci/run", "apolo-chaos"], "builds for minutes; `.ci/run` does the same"),
-    (&["chaos/long-tests"], "it runs the long tests"),
+    (&[".ci/nextest", "chaos/long-tests"], "they run the system tests and the long tests"),
     (&["tests/fuzz/run"], "runs for hours; `fuzz::tests` gives each target its seeds"),
     (&["chaos/simulation"], "makes a release build; chaos/tests/simulation.rs runs its program"),
     (&["npm", "pip", "node", "python"], "tests/system/examples.rs runs the examples"),

@@ -75,11 +75,14 @@ fn the_readme_has_the_figures_of_the_other_pages() {
     let read = |page: &str| fs::read_to_string(root().join(page)).expect("the page");
     let pages = read("docs/benchmarks.md") + &read("docs/internals/fault-tests.md");
     let readme = read("README.md");
-    let rows = ["## What your users feel", "## Figures"].into_iter().flat_map(|heading| {
-        let section = readme.split(heading).nth(1).expect("the section").split("\n## ").next();
-        section.expect("the section's text").lines().filter(|line| line.starts_with("| "))
-    });
-    let results = rows.flat_map(|row| row.split('|').skip(2)).flat_map(str::split_whitespace);
+    let section = |heading| {
+        readme.split(heading).nth(1).and_then(|it| it.split("\n## ").next()).expect("the section")
+    };
+    let rows = section("## What your users feel").lines().filter(|line| line.starts_with("| "));
+    let results = rows
+        .flat_map(|row| row.split('|').skip(2))
+        .chain([section("## Figures")])
+        .flat_map(str::split_whitespace);
     let results = results.map(|word| word.trim_matches(['(', ')', '*']));
     let figures = results.filter(|word| word.bytes().any(|byte| byte.is_ascii_digit()));
 

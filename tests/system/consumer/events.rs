@@ -223,11 +223,8 @@ async fn key_value_data_is_read_and_written_over_the_websocket() {
 async fn a_token_is_generated_for_the_owner_alone_where_none_is_given() {
     let discord = discord(1, 0.0).await;
     let directory = tempfile::tempdir().expect("a directory");
-    let mut config = apolo::config::Config::default();
-    config.data_dir = directory.path().join("data");
-    config.bot_addr = Some(([127, 0, 0, 1], 0).into());
-    config.discord_api = discord.api_url().parse().expect("a URL");
-    config.token = apolo::Token::parse("any");
+    let mut config = harness::embedded::config(&discord, &directory.path().join("data"));
+    config.bot_addr = Some(harness::anywhere());
     let file = config.data_dir.join(TOKEN_FILE);
     let node = Beside::start_with(config, &[], directory).await;
 

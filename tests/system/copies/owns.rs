@@ -86,11 +86,18 @@ async fn is_ready(machines: &Machines, nth: usize, path: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_file_other_code_and_a_port_are_named_and_fail_nothing() {
-    let Some(machines) = cluster_with(Library::DiscordJs, JS_WEBSITE, "").await else { return };
+    let flags = "--web-forward 7480:8080";
+    let Some(machines) = cluster_with(Library::DiscordJs, JS_WEBSITE, flags).await else { return };
     let at = machines.places(0).await[0];
     let (edited, other) = ((at + 1) % 3, (at + 2) % 3);
 
     let status = warns(&machines, other, &format!("changes levels.json on {}", name(at))).await;
+    for path in ["/ready", "/api/v1/status"] {
+        let url = format!("http://{}{path}", machines.nodes.addresses[other].http);
+        let without_token = reqwest::Client::builder().no_proxy().build().unwrap().get(url).send();
+        let shown = without_token.await.unwrap().text().await.unwrap();
+        assert!(shown.contains("changes a file on") && !shown.contains("levels"), "{shown}");
+    }
     assert!(status.contains("--bot-moves") && !status.contains("code differs"), "{status}");
     assert!(machines.nodes.log(at).contains("the bot changes levels.json"));
     edit(&machines, edited, "answers.mjs", |it| it + "// new\n");
@@ -104,8 +111,22 @@ async fn a_data_file_other_code_and_a_port_are_named_and_fail_nothing() {
     for nth in 0..3 {
         assert!(is_ready(&machines, nth, "/ready").await);
         assert_eq!(is_ready(&machines, nth, "/ready?for=copy").await, nth == at);
+        let forwarded = SocketAddr::new(machines.nodes.gateway(nth).ip(), 7480);
+        until("every node leads to the website", async || {
+            http::get(forwarded, "/").await.is_some_and(|(_, it)| machines.bots(at) == [it])
+        })
+        .await;
     }
     machines.assert_nothing_lost().await;
+
+    machines.succeed(other, "apolo stop");
+    let forwarded = SocketAddr::new(machines.nodes.gateway(other).ip(), 7480);
+    assert_eq!(http::get(forwarded, "/").await, None);
+    until("the visitor is counted and logged", async || {
+        machines.nodes.metric("apolo_web_forward_failures_total").await > 0.0
+            && machines.nodes.log(other).contains("could not pass a visitor on")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -281,4 +302,23 @@ async fn a_launcher_in_python_under_bot_shards_is_named() {
 async fn a_launcher_in_a_shell_under_bot_shards_is_named() {
     a_launcher_is_named(Library::DiscordJs, "start.sh", "node answers.mjs & node answers.mjs")
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn data_that_python_saves_outside_its_folder_is_named() {
+    const SAVES: &str = r"
+import os, pathlib, threading, time
+def save():
+    while True:
+        pathlib.Path('../saved.new').write_text(str(time.time()))
+        os.replace('../saved.new', '../saved.json')
+        time.sleep(1)
+threading.Thread(target=save, daemon=True).start()
+";
+    let Some(machines) = cluster_with(Library::DiscordPy, SAVES, "").await else { return };
+
+    let status = warns(&machines, 0, "the bot changes").await;
+
+    assert!(status.contains("/saved.json on"), "{status}");
 }

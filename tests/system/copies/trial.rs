@@ -29,7 +29,6 @@ async fn discord_py_answers_again_soon_after_its_machine_goes_silent() {
 }
 
 async fn trial(library: Library) {
-    let _load = crate::LOAD.lock().await;
     let Some(mut machines) = Machines::new(library).await else { return };
     let rounds = std::env::var("TRIAL_ROUNDS").map_or(20, |it| it.parse().expect("a number"));
     let own_start = own_start(library).await;
@@ -63,7 +62,7 @@ async fn trial(library: Library) {
     assert!(max <= FAILOVER_MAX + own_start);
 }
 
-/// The median time from the bot's start to its first answer, straight at Discord.
+/// The median time from the bot's start until it is ready and has answered, straight at Discord.
 async fn own_start(library: Library) -> Duration {
     let mut times = [Duration::ZERO; 3];
     for time in &mut times {
@@ -74,6 +73,7 @@ async fn own_start(library: Library) -> Duration {
         let began = Instant::now();
         machines.start(0, &line);
         machines.answers().await;
+        harness::until("the bot is ready", async || !machines.bots(0).is_empty()).await;
         *time = began.elapsed();
     }
     times.sort_unstable();

@@ -1,8 +1,8 @@
-//! Bots that hang, crash, or can't start on some machines.
+//! Real bots that hang, are deployed, and lose their machine. The simulation has further scenarios.
 
 use std::process::Stdio;
 
-use harness::machines::PendingTroubles;
+use harness::send_signal;
 
 use super::*;
 
@@ -11,193 +11,88 @@ fn give(machines: &Machines, nth: usize, habit: &str, seconds: &str) {
     fs::write(machines.folder(nth).join(habit), seconds).expect("a file");
 }
 
-async fn a_bot_that_hangs_is_restarted_and_loses_nothing(library: Library, flags: &str) {
-    let Some(mut machines) = cluster(library, &format!("{PATIENT} {flags}")).await else { return };
+async fn outlasts_a_hang_a_deploy_and_its_machine(library: Library) {
+    let Some(mut machines) = cluster(library, &format!("{PATIENT} --hang-timeout 8s")).await else {
+        return;
+    };
     let at = machines.places(0).await[0];
     // discord.py answers two seconds before it says that it is ready.
     until("the bot is ready", async || machines.bots(at).len() == 1).await;
 
-    machines.suffer(&[(0, Trouble::BotHangs)]).await;
-
+    machines.assert_nothing_lost().await;
+    give(&machines, at, "chokes", "");
     until("the end", async || machines.nodes.log(at).contains("it hung")).await;
+    machines.assert_nothing_lost().await;
+    assert_eq!(machines.reported(at, "choked ").len(), 1);
+    assert!(machines.nodes.log(at).contains("so they do not come again"));
+    machines.succeed(0, "apolo deploy");
+    assert_eq!(machines.bots(at), machines.reported(at, "ready ")[2..]);
+    machines.assert_nothing_lost().await;
+    machines.suffer(&[(0, Trouble::PowerOff(at))]).await;
+
     machines.answers().await;
     machines.assert_nothing_lost().await;
-    until("the next process is ready", async || machines.reported(at, "ready ").len() > 1).await;
-    assert_eq!((machines.reported(at, "ready ").len(), machines.bots(at).len()), (2, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn discord_js_is_restarted_when_it_has_hung_for_a_minute() {
-    a_bot_that_hangs_is_restarted_and_loses_nothing(Library::DiscordJs, "").await;
+async fn discord_js_outlasts_a_hang_a_deploy_and_its_machine() {
+    outlasts_a_hang_a_deploy_and_its_machine(Library::DiscordJs).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn discord_py_is_restarted_when_it_has_hung_for_the_timeout() {
-    a_bot_that_hangs_is_restarted_and_loses_nothing(Library::DiscordPy, "--hang-timeout 8s").await;
+async fn discord_py_outlasts_a_hang_a_deploy_and_its_machine() {
+    outlasts_a_hang_a_deploy_and_its_machine(Library::DiscordPy).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_single_node_only_warns_of_a_bot_that_hangs() {
+/// Deploys code with a habit on a single node. That must fail with this reason, and the old process must go on.
+async fn a_deploy_fails(habit: &str, reason: &str, meanwhile: impl AsyncFnOnce(&Machines)) {
     let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
-    machines.start(0, "apolo run -- node answers.mjs");
+    machines.start(0, "apolo run --log-level info -- node answers.mjs");
     machines.places(0).await;
-    until("the bot is ready", async || machines.bots(0).len() == 1).await;
-
-    machines.suffer(&[(0, Trouble::BotHangs)]).await;
-
-    until("the warning", async || machines.nodes.log(0).contains("or a debugger")).await;
-    assert_eq!(machines.bots(0), machines.reported(0, "ready "));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_bot_that_keeps_crashing_once_it_is_ready_moves() {
-    let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
-    let at = machines.places(0).await[0];
-    machines.answers().await;
-    give(&machines, at, "fragile", "2");
-
-    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
-
-    let has_left = |it: apolo::api::CopiesView| it.rows.iter().all(|row| row.node != name(at));
-    until("the move", async || machines.copies(0).await.is_some_and(has_left)).await;
-    machines.answers().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_copy_that_cleans_up_after_a_cut_does_not_displace_its_successor() {
-    let Some(mut machines) = Machines::new(Library::DiscordJs).await else { return };
-    (0..3).for_each(|nth| give(&machines, nth, "tidy", "9"));
-    machines.form("").await;
     machines.keep_writing(WRITE_EVERY);
-    let at = machines.places(0).await[0];
-    machines.suffer(&[(0, Trouble::Cut(at))]).await;
-    until("the signal", async || !machines.reported(at, "cleaning ").is_empty()).await;
-
-    machines.suffer(&[(0, Trouble::Return(at))]).await;
-
-    until("the old copy ends", async || machines.bots(at).is_empty()).await;
     machines.answers().await;
-    let metrics = machines.nodes.get(at, "metrics").await.unwrap();
-    assert!(metrics.contains("_sessions_total{how=\"identified\"} 1\n"), "{metrics}");
+    let old = machines.bots(0);
+    give(&machines, 0, habit, "1");
+
+    let deploy =
+        machines.typed(0, "apolo deploy").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    meanwhile(&machines).await;
+
+    let deploy = deploy.expect("it starts").wait_with_output().expect("it ends");
+    assert!(deploy.status.code() == Some(1) && said(&deploy).contains(reason), "{}", said(&deploy));
+    machines.answers().await;
+    assert_eq!(machines.bots(0), old);
+}
+
+/// Lets the old process begin a new session while the new one is stuck, and answer for longer than a trial.
+async fn identifies_again(machines: &Machines) {
+    until("the new process is stuck", async || !machines.reported(0, "stuck ").is_empty()).await;
+    send_signal(machines.bots(0)[0].parse().expect("an id"), "HUP");
+    let sessions = || machines.nodes.log(0).matches("has received its guilds").count();
+    until("the new session", async || sessions() == 2).await;
+    let written = machines.written_after(0).len();
+    until("ten seconds of messages", async || machines.written_after(written).len() >= 40).await;
+    machines.answers().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_successor_that_hangs_before_it_logs_in_is_replaced() {
-    let Some(mut machines) = cluster(Library::DiscordJs, "").await else { return };
-    assert_eq!(machines.places(0).await, [0]);
-    give(&machines, 1, "stuck", "");
-
-    machines.suffer(&[(0, Trouble::PowerOff(0))]).await;
-
-    machines.answers().await;
-    assert!(!machines.folder(1).join("stuck").exists());
-    assert_eq!(machines.places(1).await, [2]);
-    machines.assert_nothing_lost().await;
+async fn new_code_that_blocks_after_ready_fails_its_deploy() {
+    a_deploy_fails("blocks", "it hung", async |_| {}).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_manager_whose_child_keeps_crashing_is_replaced() {
-    let Some(mut machines) = cluster(Library::ShardingManager, PATIENT).await else { return };
-    let at = machines.places(0).await[0];
-    machines.answers().await;
-    give(&machines, at, "broken", "");
-
-    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
-
-    until("a second copy", async || machines.copies(0).await.is_some_and(|it| it.rows.len() == 2))
-        .await;
-    moves_from(&machines, at).await;
-    machines.assert_nothing_lost().await;
+async fn a_new_session_of_the_old_process_does_not_count_for_a_deploy() {
+    let meanwhile = async |machines: &Machines| {
+        identifies_again(machines).await;
+        send_signal(machines.reported(0, "stuck ")[0].parse().expect("an id"), "KILL");
+    };
+    a_deploy_fails("stuck", "has ended", meanwhile).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_bot_that_starts_on_one_machine_only_returns_there_when_it_is_mended() {
-    let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
-    let at = machines.places(0).await[0];
-    machines.answers().await;
-    (0..3).for_each(|nth| give(&machines, nth, "broken", ""));
-    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
-    let has_failed = |nth| machines.nodes.log(nth).contains("this version is broken");
-    until("all machines fail", async || (0..3).all(has_failed)).await;
-
-    fs::remove_file(machines.folder(at).join("broken")).unwrap();
-
-    machines.answers().await;
-    assert_eq!(machines.places(0).await, [at]);
-    machines.assert_nothing_lost().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_bot_that_has_become_slow_to_start_is_not_stopped() {
-    let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
-    let at = machines.places(0).await[0];
-    machines.answers().await;
-    (0..3).for_each(|nth| give(&machines, nth, "slow", "70"));
-
-    machines.suffer(&[(0, Trouble::BotCrashes)]).await;
-
-    until("a second copy", async || machines.copies(0).await.is_some_and(|it| it.rows.len() == 2))
-        .await;
-    assert_eq!(machines.places(0).await, [at]);
-    machines.assert_nothing_lost().await;
-}
-
-async fn a_new_deploy_replaces_one_that_hangs(order: &str) {
-    let flags = format!("{PATIENT} --deploy {order}");
-    let Some(machines) = cluster(Library::DiscordJs, &flags).await else { return };
-    let at = machines.places(0).await[0];
-    give(&machines, at, "stuck", "");
-    let first =
-        machines.typed(1, "apolo deploy").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    until("the new process hangs", async || !machines.folder(at).join("stuck").exists()).await;
-
-    machines.succeed(2, "apolo deploy");
-
-    let first = first.expect("it starts").wait_with_output().expect("it ends");
-    assert_eq!(first.status.code(), Some(1));
-    assert!(said(&first).contains("a newer deploy"), "{}", said(&first));
-    assert_eq!(machines.bots(at), machines.reported(at, "ready ")[1..]);
-    machines.answers().await;
-    machines.assert_nothing_lost().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_new_deploy_replaces_one_that_hangs_after_the_old_process_has_ended() {
-    a_new_deploy_replaces_one_that_hangs("stop-first").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_new_deploy_replaces_one_that_hangs_beside_the_old_process() {
-    a_new_deploy_replaces_one_that_hangs("start-first").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn a_new_process_that_a_move_displaces_during_its_trial_finishes_its_handlers() {
-    let Some(mut machines) = cluster(Library::DiscordJs, PATIENT).await else { return };
-    let at = machines.places(0).await[0];
-    (0..3).for_each(|nth| give(&machines, nth, "thinks", "0.6"));
-    let mut pending = PendingTroubles::default();
-    machines.cause(Trouble::Deploy(at), &mut pending);
-    until("the new process is ready", async || machines.reported(at, "ready ").len() == 2).await;
-
-    machines.nodes.drain(at).await;
-
-    until("both have ended", async || machines.bots(at).is_empty()).await;
-    assert!(machines.nodes.log(at).contains("has disconnected soon after it got ready"));
-    machines.answers().await;
-    machines.assert_nothing_lost().await;
+#[ignore = "takes a quarter of an hour"]
+async fn new_code_that_never_logs_in_fails_its_deploy() {
+    a_deploy_fails("stuck", "did not get ready", identifies_again).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -212,4 +107,28 @@ async fn while_apolo_starts_the_bot_the_status_says_so() {
     let status = || said(&machines.run(0, "apolo status"));
     until("the warning", async || status().contains("apolo is starting it")).await;
     assert!(!status().contains(": start "), "{}", status());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+#[expect(clippy::print_stderr, reason = "it measures, too")]
+async fn the_same_process_answers_after_thirty_seconds_without_a_quorum() {
+    let Some(mut machines) = cluster(Library::DiscordJs, "").await else { return };
+    let at = machines.places(0).await[0];
+    machines.answers().await;
+    let (bot, others) = (machines.bots(at), [(at + 1) % 3, (at + 2) % 3]);
+
+    for _ in 0..3 {
+        machines.suffer(&others.map(|it| (0, Trouble::PowerOff(it)))).await;
+        machines.suffer(&[(30, Trouble::Return(others[0]))]).await;
+        let (answers, started) =
+            (machines.reported(at, "answered ").len(), std::time::Instant::now());
+        until("an answer", async || machines.reported(at, "answered ").len() > answers).await;
+        eprintln!("the first answer came {:.1?} after the second node's start", started.elapsed());
+        machines.suffer(&[(0, Trouble::Return(others[1]))]).await;
+        machines.are_whole().await;
+
+        machines.assert_nothing_lost().await;
+        assert_eq!(machines.bots(at), bot);
+    }
 }

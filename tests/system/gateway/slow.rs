@@ -11,7 +11,6 @@ use super::fleet::{Fleet, SMALL_FEED, simulator, within};
 
 #[tokio::test]
 async fn a_burst_is_caught_up_with_and_nothing_is_lost() {
-    let _load = crate::LOAD.lock().await;
     let options = SimulatorOptions { buffer: Some(100_000), event_rate: 100.0, ..simulator() };
     let pause = Duration::from_millis(1);
     // Large enough that the reader still has work while the shard waits to resume.

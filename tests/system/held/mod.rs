@@ -1,6 +1,7 @@
 //! Commands that wait for real bots (`tests/libraries/held*`), judged by what their users finally see.
 
 mod machine;
+mod shares;
 
 use std::{cell::Cell, env, fs, time::Duration};
 
@@ -86,12 +87,16 @@ impl HeldBot {
     /// Kills the bot, whose next starts take so many seconds.
     async fn kill(&self, seconds: u32) {
         fs::write(self.folder.path().join("slow"), seconds.to_string()).expect("a file");
-        let bot = self.reported("ready").pop().and_then(|it| Pid::from_raw(it.parse().ok()?));
-        kill_process(bot.expect("a process id"), Signal::KILL).expect("it runs");
+        self.signal(Signal::KILL);
         let is_gone = async || {
             self.nodes.view(0).await.and_then(|it| it.gateway).is_some_and(|it| it.connected == 0)
         };
         self.until("the node misses the bot", is_gone).await;
+    }
+
+    fn signal(&self, signal: Signal) {
+        let bot = self.reported("ready").pop().and_then(|it| Pid::from_raw(it.parse().ok()?));
+        kill_process(bot.expect("a process id"), signal).expect("it runs");
     }
 
     async fn held(&self) -> HeldView {
@@ -233,6 +238,21 @@ async fn commands_outlive_a_crash_and_a_deploy_of_hikari() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn of_five_users_who_click_for_two_places_two_get_one() {
+    let Some(bot) = HeldBot::start("held.mjs", &["--hold-commands=60s"]).await else { return };
+    let team = bot.command("team", bot.guilds[0]);
+    bot.finishes(&[team]).await;
+    bot.kill(4).await;
+
+    let clicks = [(); 5].map(|()| bot.click(bot.next_user(), "join", team));
+
+    let is_told = |id: &u64| bot.seen(*id).starts_with("private The message has changed");
+    bot.until("the others are told", async || clicks[2..].iter().all(is_told)).await;
+    assert_eq!(bot.seen(team), "public team + +, 0 files, 0 components");
+    assert_eq!(bot.reported("began").len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_the_setting_commands_fail_and_the_log_names_it() {
     let Some(bot) = HeldBot::start("held.mjs", &[]).await else { return };
     bot.kill(4).await;
@@ -263,7 +283,6 @@ async fn a_node_that_stops_tells_users_that_their_commands_did_not_run() {
 #[ignore = "long"]
 #[expect(clippy::print_stderr, reason = "it measures, too")]
 async fn ten_thousand_commands_in_an_outage_take_bounded_memory_and_few_requests() {
-    let _alone = crate::LOAD.lock().await;
     let Some(bot) = HeldBot::start("held.mjs", &["--hold-commands=5min"]).await else { return };
     bot.kill(600).await;
     let memory =
@@ -300,4 +319,37 @@ fn the_setting_is_refused_where_apolo_does_not_start_the_bot() {
         assert_eq!(output.status.code(), Some(64), "{}", said(&output));
         assert!(said(&output).contains("hold-commands"), "{}", said(&output));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_wait_for_a_bot_that_hangs_until_it_wakes_or_is_replaced() {
+    let Some(bot) = HeldBot::start("held.mjs", &["--hold-commands=60s"]).await else { return };
+    bot.finishes(&[bot.command("public", bot.guilds[0])]).await;
+
+    for end in [Signal::CONT, Signal::KILL] {
+        let is_noticed = async || {
+            bot.nodes
+                .view(0)
+                .await
+                .is_some_and(|it| it.troubles.iter().any(|it| it.kind == "botSilent"))
+        };
+        bot.until("no earlier hang shows", async || !is_noticed().await).await;
+        bot.signal(Signal::STOP);
+        bot.until("the node notices the hang", is_noticed).await;
+        let ids = [(); 3].map(|()| bot.command("public", bot.guilds[0]));
+        bot.until("they are held", async || {
+            ids.iter().all(|id| bot.seen(*id).contains("restarting"))
+        })
+        .await;
+
+        bot.signal(end);
+
+        bot.finishes(&ids).await;
+        assert!(
+            ids.iter().all(|id| bot.seen(*id).contains("public")),
+            "{:?}",
+            ids.map(|id| bot.seen(id))
+        );
+    }
+    assert_eq!(bot.reported("began").len(), 7);
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use harness::free_address;
 use tokio::{
-    io::copy_bidirectional,
+    io::{copy, copy_bidirectional},
     net::{TcpListener, TcpStream},
     sync::watch,
 };
@@ -23,8 +23,7 @@ impl Service {
         let listener = TcpListener::bind(address).await.expect("the port is free");
         let task = tokio::spawn(async move {
             while let Ok((bot, _)) = listener.accept().await {
-                let nodes = listed.borrow().clone();
-                tokio::spawn(pass_on(bot, nodes));
+                tokio::spawn(pass_on(bot, listed.clone()));
             }
         });
         Self { address, nodes, _task: AbortOnDropHandle::new(task) }
@@ -38,11 +37,26 @@ impl Service {
     pub(super) fn list(&self, nodes: Vec<SocketAddr>) {
         self.nodes.send_replace(nodes);
     }
+
+    /// Passes on nothing more that bots send on their present connections. Later ones wait for the next [`Self::list`].
+    pub(super) fn mute(&self) {
+        self.list(Vec::new());
+    }
 }
 
-async fn pass_on(mut bot: TcpStream, nodes: Vec<SocketAddr>) -> std::io::Result<()> {
+async fn pass_on(
+    mut bot: TcpStream,
+    mut listed: watch::Receiver<Vec<SocketAddr>>,
+) -> std::io::Result<()> {
+    let nodes = listed.wait_for(|it| !it.is_empty()).await.map_err(std::io::Error::other)?.clone();
     let mut node = TcpStream::connect(&nodes[..]).await?;
     bot.set_nodelay(true)?;
     node.set_nodelay(true)?;
-    copy_bidirectional(&mut bot, &mut node).await.map(drop)
+    let muted = async { listed.wait_for(Vec::is_empty).await.is_ok() };
+    tokio::select! {
+        biased;
+        true = muted => {}
+        copied = copy_bidirectional(&mut bot, &mut node) => return copied.map(drop),
+    }
+    copy(&mut node, &mut bot).await.map(drop)
 }

@@ -88,7 +88,6 @@ fn slow(node: &Node) -> ShardNow {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bot_that_is_away_again_and_again_has_its_events_soon_after_each_return() {
-    let _load = crate::LOAD.lock().await;
     let discord = discord().await;
     let directory = TempDir::new().expect("a directory");
     let (gate, others) = (watch::Sender::new(true), Arc::new(AtomicU64::new(0)));

@@ -95,7 +95,6 @@ async fn tell(from: Vec<Ipc>, runs: Arc<Runs>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_broadcast_runs_once_for_each_shard_while_nodes_are_drained() {
-    let _load = crate::LOAD.lock().await;
     // These warnings say why a broadcast was missed.
     let reasons = "apolo::ipc=warn,apolo::node::monitors::story=warn";
     let _ = tracing_subscriber::fmt().with_env_filter(reasons).with_test_writer().try_init();

@@ -39,7 +39,8 @@ async fn identify(nodes: &Nodes, nth: usize, more: u64) -> Process {
 }
 
 async fn has_switched(nodes: &Nodes) {
-    let is_done = async || nodes.identifies_spent() > 0 && nodes.side_set(0).await.is_none();
+    let is_done =
+        async || nodes.view(0).await.and_then(|it| it.resharding).is_some_and(|it| it.set > 0);
     until("the switch", is_done).await;
 }
 
@@ -51,11 +52,16 @@ async fn a_deploy_adds_an_intent_unless_discord_refuses_it(count: usize) {
 
     assert_eq!(identify(&nodes, count - 1, REFUSED).await.closed().await, 4014);
     assert!(nodes.log(count - 1).contains("Discord refuses GUILD_PRESENCES"));
-    let new = identify(&nodes, count / 2, TYPING).await;
+    // Until this process says that it is ready, the old one gets the events that it has asked for.
+    let url = format!("{}&apolo_starting=1", harness::bot::url(nodes.gateway(count / 2)));
+    let new = Process::identify_at(&url, &json!({ "intents": INTENTS | TYPING })).await;
     new.ready().await;
     has_switched(&nodes).await;
 
     happen(&nodes.discord, nodes.guilds()[0], EventKind::TypingStart);
+    let later = happen(&nodes.discord, nodes.guilds()[0], EventKind::MessageCreate);
+    repeated(&[&old, &new], &[later]).await;
+    new.say(&json!({ "op": 100, "d": null }));
     new.until("the new intent's event", |got| got.count("TYPING_START") == 1).await;
     assert_eq!(repeated(&[&old, &new], &chat.stop().await).await, 0);
     assert_eq!((old.count("op 9"), old.count("outage"), new.count("outage")), (0, 0, 0));

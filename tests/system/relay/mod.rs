@@ -1,18 +1,15 @@
 //! Tests of the cluster's gateway: nodes in their own processes, and a client that records what a bot's process gets.
 //! What also holds for the per-node port is tested with [`on_both_ports`].
 
-mod absence;
 pub(crate) mod damage;
 mod deploys;
 mod growth;
 mod handshake;
 mod health;
 mod intents;
-mod lapses;
-mod long_absence;
 mod lookup;
-mod moves;
 mod new_sessions;
+mod outages;
 mod reshard;
 mod rest;
 mod routes;

@@ -1,24 +1,12 @@
-//! Tests that a process continues its session at any node.
+//! Tests that a session has its own intents, and outlasts its entry node. The simulation has further scenarios.
 
-use harness::{nodes::Nodes, process::Process};
+use std::collections::BTreeSet;
+
+use apolo::simulator::world::EventKind;
+use harness::{discord::happen, nodes::Nodes, process::Process, until};
+use serde_json::json;
 
 use super::{Chat, repeated};
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_broken_connection_is_resumed_at_any_node_without_a_repeated_event() {
-    let nodes = Nodes::start(3, &[]).await;
-    let mut process = Process::start(nodes.gateway(0), [0, 1]).await;
-    let chat = Chat::start(&nodes);
-
-    for nth in [0, 1, 2, 2, 0] {
-        chat.goes_on(40).await;
-        process = process.resume(nodes.gateway(nth)).await;
-    }
-
-    assert_eq!(repeated(&[&process], &chat.stop().await).await, 0);
-    nodes.is_known_to(&process, [0, 1]).await;
-    assert_eq!(["RESUMED", "op 9", "repeated role"].map(|it| process.count(it)), [5, 0, 0]);
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_resumes_elsewhere_when_its_entry_node_stops_or_is_killed() {
@@ -49,78 +37,40 @@ async fn a_process_resumes_elsewhere_when_its_entry_node_stops_or_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_restarts_without_a_lost_or_repeated_event() {
-    let mut nodes = Nodes::start(1, &[]).await;
-    let first = Process::start(nodes.gateway(0), [0, 2]).await;
-    let second = Process::start(nodes.gateway(0), [1, 2]).await;
+async fn a_process_keeps_its_connection_and_its_commands_through_a_false_loss_of_its_entry_node() {
+    let nodes = Nodes::start(3, &[]).await;
+    let leader = nodes.leader().await;
+    let entry = (leader + 1) % 3;
+    let process = Process::start(nodes.gateway(entry), [0, 1]).await;
     let chat = Chat::start(&nodes);
     chat.goes_on(50).await;
 
-    nodes.stop(0).await;
-    nodes.run(0);
-    nodes.are_whole().await;
-    let resumed = first.resume(nodes.gateway(0)).await;
-    let identified = Process::start(nodes.gateway(0), [1, 2]).await;
+    nodes.signal(entry, "STOP");
+    let is_lost =
+        async || nodes.view(leader).await.is_some_and(|it| it.nodes.iter().any(|node| node.lost));
+    until("the entry node is lost", is_lost).await;
+    let guilds = nodes.guilds();
+    guilds.iter().for_each(|it| drop(happen(&nodes.discord, *it, EventKind::InteractionCreate)));
+    nodes.signal(entry, "CONT");
+    chat.goes_on(100).await;
 
-    assert_eq!(repeated(&[&resumed, &second, &identified], &chat.stop().await).await, 0);
-    nodes.is_known_to(&resumed, [0, 2]).await;
-    nodes.is_known_to(&identified, [1, 2]).await;
-    assert_eq!(
-        (resumed.count("op 9"), identified.count("repeated role"), nodes.identifies_spent()),
-        (0, 0, 0)
-    );
+    assert_eq!(repeated(&[&process], &chat.stop().await).await, 0);
+    assert_eq!(process.count("INTERACTION_CREATE"), guilds.len());
+    assert_eq!(process.got().closed, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_a_quorum_sends_nothing_and_lets_its_processes_go() {
-    let mut nodes = Nodes::start(3, &[]).await;
-    let process = Process::start(nodes.gateway(0), [0, 1]).await;
-    let chat = Chat::start(&nodes);
-    chat.goes_on(20).await;
+async fn a_process_gets_only_the_events_of_its_own_intents() {
+    let nodes = Nodes::start(1, &["--intents=UNPRIVILEGED"]).await;
+    let process = Process::identify_with(nodes.gateway(0), &json!({})).await;
+    process.ready().await;
+    let guild = nodes.guilds()[0];
 
-    nodes.kill(1);
-    nodes.kill(2);
-    assert_eq!(process.closed().await, 4000);
-    nodes.run(1);
-    nodes.are_whole().await;
-    let process = process.resume(nodes.gateway(1)).await;
+    happen(&nodes.discord, guild, EventKind::TypingStart);
+    let message = happen(&nodes.discord, guild, EventKind::MessageCreate);
 
-    repeated(&[&process], &chat.stop().await).await;
-    assert_eq!(process.count("op 9"), 0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_gets_its_quorum_back_replaces_the_node_that_is_still_missing() {
-    let mut nodes = Nodes::start(3, &[]).await;
-    let leader =
-        (0..3).find(|nth| nodes.log(*nth).contains("is now the leader")).expect("a leader");
-    let others = [(leader + 1) % 3, (leader + 2) % 3];
-    for other in others {
-        nodes.kill(other);
-    }
-    let is_missed = |nodes: &Nodes, nth| {
-        nodes
-            .log(leader)
-            .contains(&format!("its lease has expired node={}", harness::nodes::name(nth)))
-    };
-    let has_tried = async || {
-        others.iter().any(|nth| is_missed(&nodes, *nth))
-            || nodes.log(leader).contains("no shard runs")
-    };
-    super::until("the leader misses a node", has_tried).await;
-
-    nodes.run(others[usize::from(is_missed(&nodes, others[0]))]);
-
-    nodes.are_whole().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_session_that_has_ended_is_not_resumed() {
-    let nodes = Nodes::start(1, &[]).await;
-    let process = Process::start(nodes.gateway(0), [0, 1]).await;
-    process.close().await;
-
-    let process = process.resume(nodes.gateway(0)).await;
-
-    assert_eq!((process.count("RESUMED"), process.count("op 9")), (0, 1));
+    repeated(&[&process], &[message]).await;
+    let names: BTreeSet<_> = process.got().order.iter().cloned().collect();
+    assert_eq!(names, ["READY", "GUILD_CREATE", "MESSAGE_CREATE"].map(str::to_owned).into());
+    assert_eq!(nodes.metric(r#"apolo_events_total{type="TYPING_START""#).await, 1.0);
 }

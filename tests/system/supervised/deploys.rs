@@ -1,5 +1,7 @@
 //! Deploys that fail, and bots that can't run twice.
 
+use std::os::unix::fs::symlink;
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -19,7 +21,7 @@ async fn the_good_process_outlives_two_versions_that_throw_once_they_are_ready()
         until("the failure", async || failed() == failures).await;
         bot.message_reaches(good).await;
     }
-    assert!(bot.reported("posted").is_empty() && bot.said().contains("--deploy stop-first"));
+    assert!(bot.reported("posted").is_empty() && !bot.said().contains("--deploy stop-first"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -38,4 +40,31 @@ async fn with_stop_first_the_new_process_reads_what_the_old_one_has_saved() {
     assert_eq!(bot.reported("loaded"), ["0", "1"]);
     assert_eq!(bot.reported("posted"), ["SIGTERM"]);
     assert_eq!(bot.reported("message").len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_start_follows_the_link_in_which_apolo_was_started() {
+    for (link, like_systemd) in [("live", ""), ("current", "env -u PWD")] {
+        let bot = BotFolder::new().await;
+        let path = |name| bot.folder.path().join(name);
+        for release in ["one", "two"] {
+            fs::create_dir(path(release)).unwrap();
+            bot.write(
+                &format!("{release}/bot.sh"),
+                &format!("echo release {release}; read -r line; exit 1"),
+            );
+        }
+        symlink("one", path(link)).unwrap();
+        let run = "$APOLO run --data-dir ../data -- sh bot.sh";
+        let line = bot.start(&format!("sh -c 'cd {link}; exec {like_systemd} {run}'"));
+        bot.says("release one").await;
+
+        fs::remove_file(path(link)).unwrap();
+        symlink("two", path(link)).unwrap();
+        fs::remove_dir_all(path("one")).unwrap();
+        line.type_in("crash\n");
+
+        bot.says("release two").await;
+        assert_eq!(bot.start("$APOLO logs --data-dir data").status().await, Some(0));
+    }
 }

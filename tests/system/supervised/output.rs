@@ -107,3 +107,114 @@ async fn output_and_errors_stay_apart_and_whole_at_an_exit() {
         assert!(bot.said().contains("an error\n"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_stream_is_of_the_kind_that_the_bot_would_have_alone() {
+    for kinds in [["f", "S"], ["S", "p"], ["p", "f"]] {
+        let bot = BotFolder::new().await;
+        bot.write(
+            "bot.sh",
+            "test -$1 /dev/stdout && test -$2 /dev/stderr; echo status $? >>output",
+        );
+        let ((_reader, pipe), (_peer, socket)) =
+            (std::io::pipe().unwrap(), UnixStream::pair().unwrap());
+        let [output, errors] = kinds.map(|kind| match kind {
+            "f" => OwnedFd::from(tempfile::tempfile().unwrap()),
+            "p" => pipe.try_clone().unwrap().into(),
+            _ => socket.try_clone().unwrap().into(),
+        });
+        let mut command = bot.command(&format!("{RUN} sh bot.sh {}", kinds.join(" ")));
+
+        ShellLine::start(command.envs(free_ports()).stdout(output).stderr(errors)).status().await;
+
+        assert_eq!(bot.reported("status"), ["0"], "{kinds:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_child_whose_output_is_never_read_goes_on() {
+    const SCRIPT: &str = "if (process.send) { console.log('x'.repeat(2e6)); process.exit(); }
+        require('child_process').fork(__filename, { silent: true });";
+    for way in BOTH_WAYS.into_iter().filter(|_| works("node -v")) {
+        let bot = BotFolder::new().await;
+        bot.write("bot.js", SCRIPT);
+
+        assert_eq!(bot.start(&format!("{way} node bot.js")).status().await, Some(0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_logs_have_only_the_bots_lines_of_a_shared_file_even_after_it_was_emptied() {
+    let bot = BotFolder::new().await;
+    let line = bot.start("$APOLO run --log-level info -- cat >log 2>&1");
+    let logs = || {
+        let mut command = bot.command("$APOLO logs");
+        let text =
+            String::from_utf8(command.stdout(Stdio::piped()).output().unwrap().stdout).unwrap();
+        text.lines().filter_map(|it| Some(it.split_once("] ")?.1.to_owned())).collect::<Vec<_>>()
+    };
+    line.type_in("one\n");
+    until("the first line", async || logs() == ["one"]).await;
+
+    bot.write("log", "");
+    line.type_in("two\n");
+
+    until("the second line", async || logs() == ["one", "two"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn modes_that_are_set_through_the_output_apply_to_the_input() {
+    for way in BOTH_WAYS.into_iter().filter(|_| works("script -V")) {
+        let bot = BotFolder::new().await;
+        bot.write("bot.sh", "stty -icanon <&1; echo waits >>output; echo key $(head -c1) >>output");
+        let line = bot.start(&format!("script -qec 'exec {way} sh bot.sh' /dev/null >screen"));
+        bot.says("waits").await;
+
+        line.type_in("q");
+
+        bot.says("key q").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_process_finds_the_terminal_as_it_was_and_so_does_the_shell() {
+    if !works("script -V") {
+        return;
+    }
+    let bot = BotFolder::new().await;
+    bot.write("modes.sh", "echo modes $(stty -g) >>output");
+    bot.write("bot.sh", "sh modes.sh; stty raw; test -e crashed || { touch crashed; exit 1; }");
+
+    bot.start(&format!("script -qec '{RUN} sh bot.sh; sh modes.sh' /dev/null >screen"))
+        .status()
+        .await;
+
+    let modes = bot.reported("modes");
+    assert_eq!(modes, [modes[0].as_str(); 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_that_only_dot_env_has_is_named_by_the_start_and_by_doctor() {
+    for command in ["run -- true", "doctor"] {
+        let bot = BotFolder::new().await;
+        bot.write(".env", "APOLO_BOT_MOVES=never\nAPOLO_HTTP_ADDR=set\nTOTAL_SHARDS=2\n");
+
+        let _line = bot.start(&format!("$APOLO {command}"));
+
+        bot.says("there: APOLO_BOT_MOVES").await;
+        assert!(!bot.said().contains("APOLO_BOT_MOVES,"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_names_a_node_that_was_started_with_new_sessions() {
+    let bot = BotFolder::new().await;
+
+    let _line = bot.start("$APOLO run --name one --new-sessions");
+
+    until("the warning", async || {
+        bot.start("$APOLO status").status().await;
+        bot.said().contains("one was started with --new-sessions")
+    })
+    .await;
+}

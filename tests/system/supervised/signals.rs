@@ -157,3 +157,15 @@ async fn as_the_first_process_of_a_container_apolo_reaps_orphans_and_passes_sign
     assert_eq!(line.status().await, Some(0));
     assert_eq!(bot.reported("signal"), ["TERM"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_child_with_its_own_session_ends_when_the_bot_has_to_be_killed() {
+    let bot = BotFolder::new().await;
+    bot.write("bot.sh", "trap '' TERM; setsid sh -c 'echo browser $$; exec sleep 300' & wait");
+    let line = bot.start(&format!("{RUN} sh bot.sh"));
+    let browser = bot.pid("browser", 0).await;
+
+    line.signal(Signal::TERM);
+
+    has_ended(browser).await;
+}

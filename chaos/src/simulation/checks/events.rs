@@ -30,7 +30,7 @@ pub(crate) enum Reader {
     /// The bot in the node of this machine.
     Node(usize),
     /// A process on the cluster's gateway.
-    Process(u32),
+    Process(usize),
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +40,10 @@ pub(crate) struct EventLedger {
     handled: BTreeSet<u64>,
     /// Events that were first delivered before this time may come again.
     may_repeat_until: Duration,
+    /// Set under `--repeats off`.
+    pub(crate) forbids_repeats: bool,
+    /// When the last handler has finished.
+    pub(crate) worked_at: Duration,
     pub(crate) caches: BTreeMap<Reader, GuildRoles>,
 }
 
@@ -56,7 +60,8 @@ impl EventLedger {
             self.delivered.insert(event, now());
             return false;
         };
-        check(Condition::OnlyCrashesRepeat, *first < self.may_repeat_until, || {
+        let may_repeat = *first < self.may_repeat_until && !self.forbids_repeats;
+        check(Condition::OnlyCrashesRepeat, may_repeat, || {
             format!("{reader:?} gets event {event}, which was delivered at {first:.3?}")
         });
         true
@@ -64,6 +69,7 @@ impl EventLedger {
 
     pub(crate) fn finish(&mut self, event: u64) {
         self.handled.insert(event);
+        self.worked_at = now();
     }
 
     pub(crate) fn was_delivered(&self, event: u64) -> bool {
@@ -78,13 +84,14 @@ impl EventLedger {
         self.handled.contains(&event)
     }
 
-    /// Applies a dispatch to a reader's cache. Returns its guild and number, if it is a message or a role.
+    /// Applies a dispatch to a reader's cache. For a message or a role, returns its guild, its number, and whether the
+    /// cache had it.
     pub(crate) fn apply(
         &mut self,
         reader: Reader,
         name: &str,
         data: &Value,
-    ) -> Option<(GuildId, u64)> {
+    ) -> Option<(GuildId, u64, bool)> {
         let id = |of: &Value| of.as_str()?.parse::<u64>().ok();
         let cache = self.caches.entry(reader).or_default();
         match name {
@@ -97,12 +104,9 @@ impl EventLedger {
             }
             "GUILD_ROLE_CREATE" => {
                 let (guild, role) = (GuildId(id(&data["guild_id"])?), id(&data["role"]["id"])?);
-                if let Some(roles) = cache.get_mut(&guild) {
-                    roles.insert(role);
-                }
-                Some((guild, role))
+                Some((guild, role, cache.get_mut(&guild).is_some_and(|roles| !roles.insert(role))))
             }
-            "MESSAGE_CREATE" => Some((GuildId(id(&data["guild_id"])?), id(&data["id"])?)),
+            "MESSAGE_CREATE" => Some((GuildId(id(&data["guild_id"])?), id(&data["id"])?, false)),
             _ => None,
         }
     }

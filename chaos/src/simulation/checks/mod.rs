@@ -34,10 +34,11 @@ pub(crate) enum Condition {
     NoIdentify,
     ShardsReturn,
     NoStorm,
+    StatusIsTrue,
 }
 
 impl Condition {
-    pub(crate) const ALL: [(&str, Self); 24] = [
+    pub(crate) const ALL: [(&str, Self); 25] = [
         ("no node acts for a shard after a later owner", Self::OneOwner),
         ("no checkpoint passes an unhandled event", Self::Checkpoints),
         ("a repeated event is marked", Self::RepeatsAreMarked),
@@ -62,6 +63,7 @@ impl Condition {
         ("a trouble costs no IDENTIFY", Self::NoIdentify),
         ("shards return within five seconds after Discord", Self::ShardsReturn),
         ("a trouble causes no storm of connections", Self::NoStorm),
+        ("no node says healthy while the bot is down", Self::StatusIsTrue),
     ];
 }
 

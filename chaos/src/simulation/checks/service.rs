@@ -1,15 +1,41 @@
-//! Checks what the bot has got during a lasting trouble, and shortly after it.
+//! Checks what the bot has got during a lasting trouble, and what the status says while it is down.
 
 use std::time::Duration;
+
+use apolo::HealthStatus;
+use tokio::time::sleep;
 
 use super::{Condition, check};
 use crate::simulation::record;
 use crate::simulation::system::now;
 use crate::simulation::troubles::{Limits, Trouble};
-use crate::simulation::world::World;
+use crate::simulation::world::{Phase, World};
 
 /// The events of this span after a trouble also count, because its end can do harm too.
 pub(crate) const AFTER_TROUBLE: Duration = Duration::from_secs(5);
+
+/// After this time without a sign of the bot, the status must not say "healthy".
+const DOWN_FROM: Duration = Duration::from_secs(15);
+
+/// A bot may have its guilds for this long before its first sign. Suspected events wait for 3 s.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(4);
+
+/// Compares a node's status with the work of its bot. It runs in that node.
+pub(crate) async fn watch_status(world: &World, machine: usize) -> Option<()> {
+    let worked_at = || world.events.lock().worked_at;
+    while world.phase() <= Phase::Faults {
+        let (last, mut is_healthy) = (worked_at(), false);
+        if !last.is_zero() && now() >= last + DOWN_FROM {
+            let view = world.node(machine)?.probe.api.upgrade()?.survey().await;
+            is_healthy = view.health.is_some() && view.verdict() == HealthStatus::Healthy;
+        }
+        sleep(ANSWERS_WITHIN).await;
+        check(Condition::StatusIsTrue, !is_healthy || worked_at() > last, || {
+            format!("node{machine} has said so, and the bot is down since {last:.3?}")
+        });
+    }
+    None
+}
 
 /// A trouble, and Discord's counts when it began.
 #[derive(Debug)]

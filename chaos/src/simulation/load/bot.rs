@@ -31,7 +31,7 @@ impl CheckingBot {
         Self { world, reader, wants_guilds, last: Shared::default() }
     }
 
-    fn apply(&self, event: &Event) -> Option<(GuildId, u64)> {
+    fn apply(&self, event: &Event) -> Option<(GuildId, u64, bool)> {
         let payload: Value = serde_json::from_str(event.raw()).ok()?;
         self.world.events.lock().apply(self.reader, event.name(), &payload["d"])
     }
@@ -41,7 +41,7 @@ impl Bot for CheckingBot {
     async fn event(&self, context: Context, event: Event) -> HandlerResult {
         let shard = context.shard();
         self.world.owners.lock().act(shard, Some(context.epoch()), "delivers an event");
-        let Some((guild, number)) = self.apply(&event) else { return Ok(()) };
+        let Some((guild, number, _)) = self.apply(&event) else { return Ok(()) };
 
         if self.world.events.lock().deliver(number, self.reader) {
             check(Condition::RepeatsAreMarked, context.redelivered(), || {

@@ -2,8 +2,10 @@
 //! messages. The last three run in each node, and die with it.
 
 mod bot;
+pub(crate) mod fleet;
 pub(crate) mod jobs;
 pub(crate) mod keys;
+pub(crate) mod library;
 pub(crate) mod messages;
 pub(crate) mod process;
 
@@ -26,7 +28,7 @@ pub(crate) fn node_options(world: &'static World, machine: usize, config: Config
         BotKind::Rust { wants_guilds } => {
             Options::new(config, erased(bot::CheckingBot::new(world, machine, wants_guilds)))
         }
-        BotKind::Processes { .. } => {
+        BotKind::Processes { .. } | BotKind::Supervised(_) => {
             let consumers = Consumers::new(Group::new(GROUP_DEFAULT).into_iter().collect());
             Options {
                 consumers: Some(consumers.clone()),

@@ -1,245 +1,253 @@
-//! The processes of a bot on the cluster's gateway. Each has one bot shard, and behaves as a library does.
+//! A process of the bot, as its machine sees it: it starts, blocks, gets signals and ends. `library` runs inside it.
 
 use std::{
-    collections::BTreeMap,
-    mem,
-    net::{IpAddr, Ipv4Addr},
-    time::Duration,
+    io, mem, os::unix::process::ExitStatusExt as _, pin::pin, process::ExitStatus, time::Duration,
 };
 
-use apolo::GuildId;
-use futures_util::{SinkExt as _, StreamExt as _};
-use rand::seq::IteratorRandom as _;
-use serde_json::{Value, json};
+use apolo::supervisor::{LaunchedProcess, Launcher, ProcessStart, ProcessUsage, Signal};
+use futures_util::future::BoxFuture;
 use tokio::{
-    io::DuplexStream,
-    runtime::Handle,
-    sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
+    sync::{Notify, watch},
+    time::sleep,
 };
-use tokio_util::sync::CancellationToken;
-use tokio_websockets::{ClientBuilder, Message, WebSocketStream};
 
-use crate::simulation::checks::{Condition, check, events::Reader};
-use crate::simulation::discord::TOKEN;
-use crate::simulation::plan::{BotKind, millis};
+use super::library::{Library, Received};
+use crate::simulation::plan::millis;
 use crate::simulation::record;
 use crate::simulation::system::now;
-use crate::simulation::world::World;
+use crate::simulation::world::{Shared, World};
 
-/// `GUILDS` and `GUILD_MESSAGES`.
-const INTENTS: u64 = 1 | 1 << 9;
-
-/// How long a process waits for the handshake and HELLO.
-const HELLO_WITHIN: Duration = Duration::from_secs(15);
-
-/// An event that a process has read this recently may come again if the process ends.
+/// An event that a process has read this recently may come again if the process crashes.
 const UNCONFIRMED_FOR: Duration = Duration::from_secs(2);
 
-/// How long a process is kept for its successor's READY. After a failed deploy, that waits until the process is stopped.
-const DEPLOY_WITHIN: Duration = Duration::from_secs(15);
+/// What the bot's code does.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Habits {
+    /// The `--bot-release` of a node that starts with this code.
+    pub(crate) release: Option<&'static str>,
+    /// The time before it logs in.
+    pub(crate) start: Duration,
+    /// The next process hangs before it logs in.
+    pub(crate) is_stuck: bool,
+    /// It can't start.
+    pub(crate) is_broken: bool,
+    /// It crashes, or hangs, this long after its last guild.
+    pub(crate) crashes_after: Option<Duration>,
+    pub(crate) hangs_after: Option<Duration>,
+    /// The time for its ready listener, whose end it reports.
+    pub(crate) prepares: Option<Duration>,
+    /// Whether it ignores messages until then.
+    pub(crate) ignores: bool,
+    /// The time for each guild, in which it reads nothing.
+    pub(crate) guild: Duration,
+    /// The probability that its connection breaks at a guild, until the faults end.
+    pub(crate) breaks: f64,
+    /// The time for each message, in which it goes on reading.
+    pub(crate) handler: Duration,
+    /// How many MiB it takes in each second after its last guild.
+    pub(crate) leaks: u64,
+    /// The time from SIGTERM to its end.
+    pub(crate) cleanup: Duration,
+    /// Whether it runs in a child, which is started again after a crash.
+    pub(crate) has_manager: bool,
+}
 
-type Socket = WebSocketStream<DuplexStream>;
-
-/// Starts, replaces and kills the processes, as an orchestrator would.
 #[derive(Debug)]
-pub(crate) struct Fleet {
-    world: &'static World,
-    runtime: Handle,
-    bot_shards: Vec<BotShard>,
-    started: u32,
+pub(crate) struct Process {
+    pub(super) world: &'static World,
+    pub(crate) id: usize,
+    pub(crate) shard: [u64; 2],
+    /// The machine whose node has started it, and the id of that start.
+    pub(super) host: Option<(usize, u64)>,
+    /// The machine that it connects to. `None` stands for any.
+    pub(crate) entry: Shared<Option<usize>>,
+    pub(super) habits: Shared<Habits>,
+    pub(crate) got: Shared<Received>,
+    /// Breaks its connection.
+    pub(crate) cut: Notify,
+    /// Lets it end its session, and exit.
+    pub(crate) quit: Notify,
+    crash: Notify,
+    blocked_until: watch::Sender<Duration>,
+    pub(crate) is_paused: Shared<bool>,
+    exit: watch::Sender<Option<ExitStatus>>,
 }
 
-#[derive(Debug, Default)]
-struct BotShard {
-    /// Its newest process, and what kills that.
-    newest: (u32, CancellationToken),
-    /// The newest process that has had a READY. Older ones are then stopped.
-    ready: watch::Sender<u32>,
-    /// Cancelled when the next process is started.
-    has_successor: CancellationToken,
-}
-
-impl Fleet {
-    pub(crate) fn start(world: &'static World, runtime: Handle) -> Self {
-        let count =
-            if let BotKind::Processes { bot_shards } = world.plan.bot { bot_shards } else { 0 };
-        let bot_shards = (0..count).map(|_| BotShard::default()).collect();
-        let mut fleet = Self { world, runtime, bot_shards, started: 0 };
-        (0..count as usize).for_each(|index| fleet.start_process(index, Duration::ZERO));
-        fleet
-    }
-
-    pub(crate) fn deploy(&mut self) {
-        self.start_process(rand::random_range(0..self.bot_shards.len()), Duration::ZERO);
-    }
-
-    pub(crate) fn crash(&mut self, down_for: Duration) {
-        let index = rand::random_range(0..self.bot_shards.len());
-        self.bot_shards[index].newest.1.cancel();
-        self.start_process(index, down_for);
-    }
-
-    /// The process that should have a guild.
-    pub(crate) fn reader_of(&self, guild: GuildId) -> Option<Reader> {
-        let index = (guild.0 >> 22).checked_rem(self.bot_shards.len() as u64)?;
-        Some(Reader::Process(self.bot_shards[index as usize].newest.0))
-    }
-
-    fn start_process(&mut self, index: usize, after: Duration) {
-        self.started += 1;
-        let (id, killed) = (self.started, CancellationToken::new());
-        let mut process = Process {
-            world: self.world,
-            id,
-            shard: [index as u64, self.bot_shards.len() as u64],
-            ready: self.bot_shards[index].ready.clone(),
-            session: None,
-            sequence: None,
-            read_at: None,
-        };
-        self.bot_shards[index].newest = (id, killed.clone());
-        let mut ready = process.ready.subscribe();
-        let has_successor = CancellationToken::new();
-        mem::replace(&mut self.bot_shards[index].has_successor, has_successor.clone()).cancel();
-        let replaced = async move {
-            has_successor.cancelled().await;
-            let _ = timeout(DEPLOY_WITHIN, ready.wait_for(|newest| *newest > id)).await.map(drop);
-            sleep(millis(3_000, 6_000)).await;
-        };
-        self.runtime.spawn(async move {
-            tokio::select! {
-                () = killed.cancelled() => {}
-                () = replaced => {}
-                () = process.run(after) => {}
-            }
-            record::trace(&format!("process {id} ends"));
-            if process.read_at.is_some_and(|at| now() < at + UNCONFIRMED_FOR) {
-                process.world.events.lock().allow_repeats(now());
-            }
-        });
-    }
-}
-
-struct Process {
-    world: &'static World,
-    id: u32,
-    shard: [u64; 2],
-    ready: watch::Sender<u32>,
-    session: Option<Value>,
-    sequence: Option<u64>,
-    /// When it last read an event.
-    read_at: Option<Duration>,
-}
+/// Starts processes for the supervisor of a machine.
+#[derive(Debug)]
+pub(crate) struct MachineLauncher(pub(crate) &'static World, pub(crate) usize);
 
 impl Process {
-    /// Connects to any node, again and again.
-    async fn run(&mut self, after: Duration) {
-        sleep(after).await;
-        loop {
-            let chosen = self.world.nodes.lock().clone().into_iter().choose(&mut rand::rng());
-            let address = IpAddr::from(Ipv4Addr::from(0x0a01_0000 + self.id));
-            if let Some((machine, node)) = chosen
-                && let Some(stream) = node.probe.connect(address)
-            {
-                let (id, shard) = (self.id, self.shard);
-                record::trace(&format!(
-                    "process {id} of bot shard {shard:?} connects to node{machine}"
-                ));
-                // What the node has written before its end can still be read.
-                let reset = async {
-                    node.ended.cancelled().await;
-                    sleep(millis(1, 1)).await;
-                };
-                tokio::select! {
-                    _ = self.talk(stream) => {}
-                    () = reset => {}
-                }
-                record::trace(&format!("process {id} has lost its connection"));
-            }
-            sleep(millis(200, 2_000)).await;
-        }
-    }
-
-    /// Returns when the connection has ended, or a heartbeat was not answered.
-    async fn talk(&mut self, stream: DuplexStream) -> Option<()> {
-        let (mut socket, beat_every) = timeout(HELLO_WITHIN, open(stream)).await.ok()??;
-        self.log_in(&mut socket).await?;
-        let (mut beat_at, mut is_answered) = (Instant::now() + beat_every, true);
-        let mut last_events = BTreeMap::new();
-        loop {
-            let payload = tokio::select! {
-                payload = receive(&mut socket) => payload?,
-                () = sleep_until(beat_at) => {
-                    mem::take(&mut is_answered).then_some(())?;
-                    beat_at += beat_every;
-                    send(&mut socket, 1, json!(self.sequence)).await?;
-                    continue;
-                }
-            };
-            match payload["op"].as_u64()? {
-                0 => self.dispatch(&payload, &mut last_events),
-                7 => return None,
-                9 => {
-                    record::trace(&format!("process {} must identify again", self.id));
-                    (self.session, self.sequence) = (None, None);
-                    last_events.clear();
-                    self.log_in(&mut socket).await?;
-                }
-                11 => is_answered = true,
-                _ => {}
-            }
-        }
-    }
-
-    async fn log_in(&self, socket: &mut Socket) -> Option<()> {
-        let (op, data) = match &self.session {
-            Some(id) => (6, json!({ "token": TOKEN, "session_id": id, "seq": self.sequence })),
-            None => (2, json!({ "token": TOKEN, "shard": self.shard, "intents": INTENTS })),
+    pub(crate) fn start(
+        world: &'static World,
+        shard: [u64; 2],
+        host: Option<(usize, u64)>,
+        habits: Habits,
+    ) -> &'static Self {
+        let mut all = world.processes.lock();
+        let (got, cut, quit, crash, blocked_until, is_paused, exit) = Default::default();
+        let (id, entry, habits) =
+            (all.len(), Shared::new(host.map(|it| it.0)), Shared::new(habits));
+        let process = Self {
+            world,
+            id,
+            shard,
+            host,
+            entry,
+            habits,
+            got,
+            cut,
+            quit,
+            crash,
+            blocked_until,
+            is_paused,
+            exit,
         };
-        send(socket, op, data).await
+        let process: &Self = Box::leak(Box::new(process));
+        all.push(process);
+        world.outside.handle().spawn(async {
+            tokio::select! {
+                biased;
+                _ = process.ended() => {}
+                () = process.run() => process.end(Signal::ABORT),
+            }
+        });
+        process
     }
 
-    /// `last_events` has the last event of each guild in this session and on this connection.
-    fn dispatch(&mut self, payload: &Value, last_events: &mut BTreeMap<GuildId, u64>) {
-        let (reader, name) = (Reader::Process(self.id), payload["t"].as_str().unwrap_or_default());
-        let mut events = self.world.events.lock();
-        self.sequence = payload["s"].as_u64();
-        if name == "READY" {
-            record::trace(&format!("process {} is ready", self.id));
-            self.session = Some(payload["d"]["session_id"].clone());
-            self.ready.send_modify(|newest| *newest = self.id.max(*newest));
-            events.caches.remove(&reader);
+    pub(crate) fn machine(&self) -> Option<usize> {
+        self.host.map(|(machine, _)| machine)
+    }
+
+    pub(crate) fn is_alive(&self) -> bool {
+        self.exit.borrow().is_none()
+    }
+
+    /// How often it has got a payload with this name.
+    pub(crate) fn count(&self, name: &str) -> usize {
+        self.got.lock().names.iter().filter(|it| *it == name).count()
+    }
+
+    /// Blocks its event loop from now on, in place of an earlier block.
+    pub(crate) fn block(&self, span: Duration) {
+        self.blocked_until.send_replace(now().saturating_add(span));
+    }
+
+    pub(crate) fn hang(&self) {
+        self.allow_repeats();
+        self.block(Duration::MAX);
+    }
+
+    /// Kills it, but not its manager.
+    pub(crate) fn crash(&self) {
+        self.crash.notify_one();
+    }
+
+    pub(crate) fn kill(&self) {
+        if self.is_alive() {
+            self.allow_repeats();
+            self.end(Signal::KILL);
         }
-        let Some((guild, number)) = events.apply(reader, name, &payload["d"]) else { return };
-        events.deliver(number, reader);
-        events.finish(number);
-        self.read_at = Some(now());
-        let before = last_events.insert(guild, number);
-        let is_own = (guild.0 >> 22) % self.shard[1] == self.shard[0];
-        check(Condition::GuildOrder, is_own && before < Some(number), || {
-            format!("{reader:?} gets event {number} of guild {guild} after {before:?}")
+    }
+
+    /// Lets it begin a new session on a new connection.
+    pub(crate) fn identify_again(&self) {
+        self.allow_repeats();
+        self.got.lock().session = None;
+        self.cut.notify_one();
+    }
+
+    pub(super) fn allow_repeats(&self) {
+        if self.got.lock().read_at.is_some_and(|at| now() < at + UNCONFIRMED_FOR) {
+            self.world.events.lock().allow_repeats(now());
+        }
+    }
+
+    pub(super) fn end(&self, signal: Signal) {
+        if self.is_alive() {
+            record::trace(&format!("process {} ends", self.id));
+            self.exit.send_replace(Some(ExitStatus::from_raw(signal.as_raw())));
+        }
+    }
+
+    async fn ended(&self) -> ExitStatus {
+        let exit = self.exit.subscribe().wait_for(Option::is_some).await.map(|it| *it);
+        exit.ok().flatten().expect("the sender is never dropped")
+    }
+
+    async fn run(&'static self) {
+        loop {
+            if let Some(machine) = self.machine() {
+                let code = &mut self.world.code.lock()[machine];
+                *self.habits.lock() = mem::replace(code, Habits { is_stuck: false, ..*code });
+            }
+            tokio::select! {
+                () = self.crash.notified() => {}
+                () = self.while_unblocked(Library::run(self)) => {}
+            }
+            self.allow_repeats();
+            if !self.habits.lock().has_manager {
+                return;
+            }
+            *self.got.lock() = Received::default();
+            self.block(millis(500, 1_000));
+        }
+    }
+
+    async fn while_unblocked(&self, work: impl Future<Output = ()>) {
+        let (mut work, mut blocks) = (pin!(work), self.blocked_until.subscribe());
+        loop {
+            let left = blocks.borrow_and_update().saturating_sub(now());
+            let is_paused = *self.is_paused.lock();
+            tokio::select! {
+                biased;
+                _ = blocks.changed() => {}
+                () = sleep(left), if !left.is_zero() => {}
+                () = &mut work, if left.is_zero() && !is_paused => return,
+            }
+        }
+    }
+}
+
+impl Launcher for MachineLauncher {
+    fn usage(&self, id: u32) -> Option<ProcessUsage> {
+        let process = self.0.processes.lock()[id as usize];
+        let seconds = now().saturating_sub(process.got.lock().ready_at?).as_secs();
+        Some(ProcessUsage {
+            memory_bytes: (seconds * process.habits.lock().leaks) << 20,
+            processor_ms: 0,
+        })
+    }
+
+    fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
+        let shard = start.shard.map_or([0, 1], |it| [it.index, it.total.get()].map(u64::from));
+        let process = Process::start(self.0, shard, Some((self.1, start.id.0)), Habits::default());
+        record::tell(&format!("  node{} starts process {}", self.1, process.id));
+        Ok(Box::new(process))
+    }
+}
+
+impl LaunchedProcess for &'static Process {
+    fn id(&self) -> u32 {
+        self.id as u32
+    }
+
+    fn signal(&mut self, signal: Signal) {
+        let (process, cleanup) = (*self, self.habits.lock().cleanup);
+        if matches!(signal, Signal::STOP | Signal::CONT) {
+            *self.is_paused.lock() = signal == Signal::STOP;
+            return self.blocked_until.send_modify(|_| {});
+        }
+        if signal == Signal::KILL || cleanup.is_zero() {
+            return self.end(signal);
+        }
+        self.world.outside.handle().spawn(async move {
+            process.while_unblocked(sleep(cleanup)).await;
+            process.end(signal);
         });
     }
-}
 
-/// Returns the WebSocket after HELLO, and the time between two heartbeats.
-async fn open(stream: DuplexStream) -> Option<(Socket, Duration)> {
-    let client = ClientBuilder::new().uri("ws://node.invalid/?v=10&encoding=json").ok()?;
-    let (mut socket, _) = client.connect_on(stream).await.ok()?;
-    let every_ms = receive(&mut socket).await?["d"]["heartbeat_interval"].as_u64()?;
-    Some((socket, Duration::from_millis(every_ms)))
-}
-
-/// The next payload. Pings are answered on the way.
-async fn receive(socket: &mut Socket) -> Option<Value> {
-    loop {
-        if let Some(text) = socket.next().await?.ok()?.as_text() {
-            return serde_json::from_str(text).ok();
-        }
+    fn wait(&mut self) -> BoxFuture<'_, io::Result<ExitStatus>> {
+        Box::pin(async { Ok(self.ended().await) })
     }
-}
-
-async fn send(socket: &mut Socket, op: u8, data: Value) -> Option<()> {
-    socket.send(Message::text(json!({ "op": op, "d": data }).to_string())).await.ok()
 }

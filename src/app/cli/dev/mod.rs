@@ -26,15 +26,16 @@ use tokio_util::sync::CancellationToken;
 use super::{
     CommandFailure,
     client::ApiClient,
-    configure::configure,
+    configure::{configure, warn_of_misplaced_settings},
     launch::{
-        BotCommand, HangRule, Supervisor, beside,
+        BotCommand, beside,
         bypass::{BypassGuard, guarded},
     },
     output::{reached, say, thousands},
     run::consumers,
 };
 use crate::app::node::{Node, NodeError, Options, shutdown_requested};
+use crate::app::supervisor::{BotRules, Supervisor};
 use crate::base::config::{Config, Environment, Intents, NodeFlags, Origin, load};
 use crate::base::model::{ShardTotal, Token};
 use crate::base::telemetry;
@@ -72,14 +73,9 @@ pub(super) struct Arguments {
     /// Number of shards; with a bot's command, 2 by default
     #[arg(long, value_name = "N", default_value_t = 16, default_value_if("command", IsPresent, "2"), value_parser = clap::value_parser!(u32).range(1..=4096))]
     shards: u32,
-    /// Number of guilds, at most 2,500 for each shard; with a bot's command, 20 by default
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 4_000,
-        default_value_if("command", IsPresent, "20")
-    )]
-    guilds: u64,
+    /// Number of guilds, at most 2,500 for each shard; by default 4,000, in a debug build 200, and with a bot's command 20
+    #[arg(long, value_name = "N", default_value_if("command", IsPresent, "20"))]
+    guilds: Option<u64>,
     /// Events a second over all shards; with a bot's command, 5 by default
     #[arg(
         long,
@@ -105,6 +101,11 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
+    /// A debug build, as of `cargo run`, needs half a minute of processor time for 4,000 guilds.
+    fn guilds(&self) -> u64 {
+        self.guilds.unwrap_or(if cfg!(debug_assertions) { 200 } else { 4_000 })
+    }
+
     /// The token of the simulated bot. A node with it admits a bot with any token.
     fn token(&self) -> Token {
         simulator::token(self.seed)
@@ -122,9 +123,10 @@ impl Arguments {
         BypassGuard::around(command, &self.token()).map(Some)
     }
 
-    /// Lets commands wait for the user's bot, unless a setting says otherwise.
-    fn hold_commands(&mut self) -> Result<(), CommandFailure> {
+    /// Checks the settings. Lets commands wait for the user's bot, unless a setting says otherwise.
+    fn prepare_settings(&mut self) -> Result<(), CommandFailure> {
         let config = load(&self.flags.clone().sources(Environment::of_process())?)?.config;
+        warn_of_misplaced_settings(&config);
         config.check_holding(!self.command.is_empty())?;
         if !self.command.is_empty() && config.origin("hold-commands") == Origin::Default {
             self.flags = self.flags.clone().or("hold-commands", "60s");
@@ -210,7 +212,7 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
         ShardTotal::new(arguments.shards).map_err(|e| CommandFailure::usage(e.to_string()))?;
     check_guilds(&arguments)?;
     check_flags(&arguments.flags, arguments.nodes)?;
-    arguments.hold_commands()?;
+    arguments.prepare_settings()?;
     let simulator = start_simulator(&arguments, total).await?;
     let mut panel = Panel::open(&simulator, &arguments);
     if arguments.nodes > 1 {
@@ -260,7 +262,7 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
     }
     let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
     let (own_bot, guard) = arguments.bot(run.node.gateway_addr())?.unzip();
-    let own_bot = own_bot.map(|bot| bot.at(&run.node, config.deploy, HangRule::of(&config, true)));
+    let own_bot = own_bot.map(|bot| bot.at(&run.node, BotRules::of(&config, true)));
     panel.introduce()?;
     introduce(&run, &arguments, &config, log)?;
     let started = panel.bot.clone();
@@ -321,13 +323,13 @@ fn nodes(text: &str) -> Result<usize, String> {
 
 fn check_guilds(arguments: &Arguments) -> Result<(), CommandFailure> {
     let most = u64::from(arguments.shards) * crate::base::model::DISCORD_GUILDS_PER_SHARD_MAX;
-    if arguments.guilds <= most {
+    if arguments.guilds() <= most {
         return Ok(());
     }
-    let needed = arguments.guilds.div_ceil(crate::base::model::DISCORD_GUILDS_PER_SHARD_MAX);
+    let needed = arguments.guilds().div_ceil(crate::base::model::DISCORD_GUILDS_PER_SHARD_MAX);
     Err(CommandFailure::usage(format!(
         "{} guilds don't fit on {} shards: Discord allows 2,500 on each",
-        thousands(arguments.guilds),
+        thousands(arguments.guilds()),
         arguments.shards
     ))
     .help(format!("Use --shards {needed} or more, or --guilds {most} or fewer.")))
@@ -354,7 +356,7 @@ fn simulated(arguments: &Arguments, total: ShardTotal) -> simulator::Options {
     let identifies = (2 * arguments.shards).max(1_000);
     simulator::Options {
         seed: arguments.seed,
-        guilds: arguments.guilds,
+        guilds: arguments.guilds(),
         recommended_shards: total,
         event_rate: arguments.event_rate,
         max_concurrency: arguments.max_concurrency,

@@ -15,9 +15,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::Arguments;
 use crate::app::cli::{
     CommandFailure,
-    launch::{BotEnd, BotState, SupervisedBot},
     output::{reached, say},
 };
+use crate::app::supervisor::{BotEnd, BotState, SupervisedBot};
 use crate::base::config::Environment;
 use crate::base::model::{ShardTotal, shard_for_guild};
 use crate::ports::api::{BotShardStatus, StatusView};
@@ -96,11 +96,11 @@ impl Panel {
         self.deploy.take_if(|task| task.is_finished());
         let (status, pid) = match self.bot_state() {
             _ if self.deploy.is_some() => ("deploying", None),
-            Some(BotState::Starting { pid } | BotState::Ready { pid }) => {
+            Some(BotState::Starting { pid } | BotState::Ready { pid, .. }) => {
                 (if self.is_ready { "connected" } else { "connecting" }, Some(pid))
             }
             Some(BotState::Crashed { .. }) => ("crashed", None),
-            Some(BotState::Ended(_)) => ("ended", None),
+            Some(BotState::Stopped | BotState::Ended(_)) => ("ended", None),
             None => ("waiting", None),
         };
         let mortal = nodes.iter().filter(|node| node.is_running && nodes.len() > 1);

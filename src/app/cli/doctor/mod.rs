@@ -18,7 +18,7 @@ use crate::base::model::{ApplicationId, escaped};
 
 use super::{
     CommandFailure,
-    configure::configure,
+    configure::{configure, misplaced_settings},
     output::{say, say_json},
 };
 
@@ -113,6 +113,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     if arguments.live {
         tell(live::checks(&config, no_token, arguments.watch, arguments.yes).await?)?;
     } else {
+        let misplaced = misplaced_settings(&config);
+        tell(Vec::from_iter(misplaced.map(|(what, fix)| Finding::warning("settings", what, fix))))?;
         tell(machine::disk(&config).await)?;
         tell(vec![machine::udp_buffers(), machine::descriptors()])?;
         tell(network::ports(&config).await)?;

@@ -20,8 +20,15 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{BotCommand, Supervisor, not_started, scripts::is_runtime, silence::CONNECTS_WITHIN};
+use super::{
+    BotCommand,
+    descendants::{processes, program},
+    not_started,
+    scripts::is_runtime,
+    silence::CONNECTS_WITHIN,
+};
 use crate::app::cli::CommandFailure;
+use crate::app::supervisor::Supervisor;
 use crate::base::config::{Environment, dot_env};
 use crate::base::model::Token;
 
@@ -29,6 +36,7 @@ use crate::base::model::Token;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 const DISCORDS_HOSTS: [&str; 2] = ["discord.com", "gateway.discord.gg"];
+const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
 /// Watches the bot of `apolo dev`.
@@ -80,8 +88,8 @@ pub(in crate::app::cli) async fn guarded<T>(
 
 /// Waits for a sign that the bot goes past apolo. A bot that reaches the node by its own setting shows none.
 async fn sign_of_bypass(reports: &Path) -> &'static str {
-    let (began, discord) = (Instant::now(), OnceCell::new());
-    let (mut runtimes, mut has_local_peer) = (BTreeSet::new(), false);
+    let (mut began, discord) = (Instant::now(), OnceCell::new());
+    let (mut runtimes, mut has_local_peer, mut has_proxy) = (Vec::new(), false, false);
     let mut earlier_sockets = [BTreeSet::new(), BTreeSet::new()];
     let lacks_scripts = |pid: &i32| !reports.join(format!("loaded/{pid}")).exists();
     // A cleaned folder proves nothing.
@@ -100,16 +108,24 @@ async fn sign_of_bypass(reports: &Path) -> &'static str {
                 return "it has connected to Discord itself";
             }
             has_local_peer |= peer.ip().is_loopback();
+            has_proxy |= ![0, HTTP_PORT, HTTPS_PORT].contains(&peer.port());
         }
-        // 2. Without a network or behind a proxy, the bot shows no such connection.
-        runtimes.extend(
-            processes
-                .iter()
-                .filter(|it| program(**it).is_some_and(|it| is_runtime(it.as_os_str()))),
-        );
-        runtimes.retain(lacks_scripts);
-        let is_over = processes.is_empty() || began.elapsed() >= CONNECTS_WITHIN;
-        if is_over && !runtimes.is_empty() && !has_local_peer && !reports.join("rest").exists() {
+        // 2. Without a network or behind a proxy, the bot shows no such connection. The steps of a build may lack the
+        // scripts too, so only the last runtimes count, and time alone proves nothing.
+        let mut running = processes.clone();
+        running.retain(|it| program(*it).is_some_and(|it| is_runtime(it.as_os_str())));
+        if running != runtimes {
+            began = Instant::now();
+        }
+        if !running.is_empty() {
+            runtimes = running;
+        }
+        let is_over = processes.is_empty() || has_proxy && began.elapsed() >= CONNECTS_WITHIN;
+        if is_over
+            && runtimes.iter().any(lacks_scripts)
+            && !has_local_peer
+            && !reports.join("rest").exists()
+        {
             return "it has neither loaded apolo's script nor connected to the node";
         }
         sleep(LOOK_EVERY).await;
@@ -123,26 +139,6 @@ async fn discords_addresses() -> Vec<SocketAddr> {
         addresses.extend(lookup_host((host, HTTPS_PORT)).await.into_iter().flatten());
     }
     addresses
-}
-
-/// The descendants of this process, without those that run apolo.
-fn processes() -> Vec<i32> {
-    let own = std::process::id().cast_signed();
-    let (mut found, mut parents) = (Vec::new(), vec![own]);
-    while let Some(pid) = parents.pop() {
-        for thread in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
-            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
-            parents.extend(children.split_whitespace().filter_map(|it| it.parse::<i32>().ok()));
-        }
-        if program(pid) != program(own) {
-            found.push(pid);
-        }
-    }
-    found
-}
-
-fn program(pid: i32) -> Option<PathBuf> {
-    fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
 /// The inodes of a process's sockets.

@@ -12,16 +12,13 @@ use rustix::process::{Pid, Signal, getpid, kill_process, setsid, test_kill_proce
 use url::Url;
 
 use super::{
-    BotCommand, caught, failover, not_started, shell_status, silence,
+    BotCommand, alive, caught, failover, not_started, silence,
     supervise::{TerminalWatch, is_under_nohup},
 };
 use crate::app::cli::{CommandFailure, configure::warn, output::say, tether};
 use crate::app::node::free_port;
+use crate::app::supervisor::{NOT_FOUND, NOT_RUNNABLE, shell_status};
 use crate::base::config::GATEWAY_URL_VARIABLE;
-
-/// The exit statuses of shells for a command that can't be run, and for one that does not exist.
-pub(super) const NOT_RUNNABLE: u8 = 126;
-pub(super) const NOT_FOUND: u8 = 127;
 
 /// The signals that are passed on.
 const PASSED_ON: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];
@@ -89,6 +86,7 @@ pub(in crate::app::cli) fn run(arguments: Arguments) -> Result<(), CommandFailur
     match end_with {
         Some(parent) => tether::end_with(parent).and_then(|()| Err(replace_process(&command))),
         None => crate::app::cli::wait_for(async {
+            alive::prepare()?;
             let (gateway, _forwarding) = failover::one_address(gateway).await?;
             watch(BotCommand::new(command, gateway)?).await
         }),

@@ -12,8 +12,9 @@ use std::{
 use futures_util::StreamExt as _;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 
-use super::{caught, not_started, shell_status};
+use super::{caught, not_started};
 use crate::app::cli::CommandFailure;
+use crate::app::supervisor::shell_status;
 
 /// Runs this process's command line again, passes signals on to it, and ends with its status.
 pub(in crate::app::cli) async fn run() -> Result<(), CommandFailure> {

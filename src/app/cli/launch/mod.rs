@@ -8,17 +8,18 @@
 //!
 //! Both scripts send the process's REST requests and gateway connections to `APOLO_GATEWAY_URL`. `scripts.rs` installs
 //! them. `silence.rs` says why a bot has not connected, and `bypass.rs` keeps a bot under `apolo dev` from Discord.
-//! `failover.rs` stands between a bot and several nodes.
+//! `failover.rs` stands between a bot and several nodes, and `alive.rs` tells a probe whether it hangs.
 //!
 //! The bot never outlives apolo. It is started by way of `apolo exec --end-with`, which ties itself to its parent and
 //! then becomes the bot. `init.rs` reaps its orphans in a container.
 //!
-//! `copies.rs` supervises the copies that a cluster gives to this node, and `inspect` looks for habits of the bot
-//! that don't suit a cluster.
+//! `supervise` gives real processes to the `supervisor`, and `inspect` looks for habits of the bot that don't suit a
+//! cluster.
 
+pub(super) mod alive;
 #[cfg(feature = "simulator")]
 pub(super) mod bypass;
-mod copies;
+mod descendants;
 pub(super) mod exec;
 mod failover;
 pub(super) mod init;
@@ -26,22 +27,19 @@ mod inspect;
 mod scripts;
 mod silence;
 mod supervise;
+mod workplace;
 
-pub(super) use copies::CopyRunner;
 pub(super) use inspect::Inspector;
 #[cfg(feature = "simulator")]
-pub(super) use supervise::{BotEnd, BotState, SupervisedBot, beside};
-pub(super) use supervise::{
-    BotSignals, HangRule, Supervisor, bot_then_node, caught, flush_bot_output,
-};
+pub(super) use supervise::beside;
+pub(super) use supervise::{catch_bot_signals, caught, flush_bot_output};
+pub(super) use workplace::settle_folders;
 
 use std::{
     ffi::OsString,
     io,
     net::SocketAddr,
-    os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
-    process::ExitStatus,
     sync::Arc,
 };
 
@@ -51,6 +49,8 @@ use tokio::process::Command;
 use super::CommandFailure;
 use crate::base::config::{Environment, GATEWAY_URL_VARIABLE};
 use scripts::Scripts;
+use supervise::RunningReports;
+use workplace::bot_folder;
 
 /// A bot's command, and the scripts that send it to a node.
 #[derive(Debug)]
@@ -61,6 +61,8 @@ pub(super) struct BotCommand {
     scripts: Arc<Scripts>,
     /// Has the files by which the scripts report what they have redirected.
     reports: TempDir,
+    /// The same for each supervised process.
+    pub(super) processes: RunningReports,
     /// This program. Its path is read early, because an update may replace the file.
     apolo: PathBuf,
     variables: Vec<(String, OsString)>,
@@ -83,12 +85,15 @@ impl BotCommand {
         let mut variables = scripts.variables(&own);
         if !words.first().is_some_and(|program| scripts::is_runtime(program)) {
             variables.extend(scripts.path_with_shims(&own));
-            scripts::hook_virtual_environments(&own);
         }
+        // A Kubernetes Secret that was made from a file often ends with a newline, which libraries refuse.
+        let token = own.raw("DISCORD_TOKEN").and_then(std::ffi::OsStr::to_str);
+        variables.extend(token.map(|it| ("DISCORD_TOKEN", it.trim().into())));
         variables.push((GATEWAY_URL_VARIABLE, gateway.as_str().into()));
         variables.push(("APOLO_REPORTS", reports.path().into()));
         let variables = variables.into_iter().map(|(name, it)| (name.to_owned(), it)).collect();
-        Ok(Self { words, gateway, scripts, reports, apolo, variables })
+        let processes = RunningReports::default();
+        Ok(Self { words, gateway, scripts, reports, processes, apolo, variables })
     }
 
     /// Prepares a command for a gateway on this machine.
@@ -113,23 +118,27 @@ impl BotCommand {
     /// The process, not started yet. It ends with the thread that starts it, so don't use a blocking task.
     fn process_with(&self, flags: &[&str]) -> Command {
         self.scripts.restore();
-        let mut process = Command::new(&self.apolo);
+        let folder = bot_folder();
+        if !self.words.first().is_some_and(|program| scripts::is_runtime(program)) {
+            scripts::hook_virtual_environments(folder, &Environment::of_process());
+        }
+        // apolo may have been installed in a release that is deleted by now.
+        let running = PathBuf::from(format!("/proc/{}/exe", std::process::id()));
+        let apolo = if self.apolo.exists() { &self.apolo } else { &running };
+        let mut process = Command::new(apolo);
         // A child would get the default action for a signal that apolo catches. Only a shell can ignore it again.
         if supervise::is_under_nohup() && Path::new("/bin/sh").exists() {
             process = Command::new("/bin/sh");
-            process.args(["-c", r#"trap '' HUP; exec "$@""#, "sh"]).arg(&self.apolo);
+            process.args(["-c", r#"trap '' HUP; exec "$@""#, "sh"]).arg(apolo);
         }
         process.args(["exec", &format!("--end-with={}", std::process::id())]).args(flags).arg("--");
-        process.env("APOLO_EXECUTABLE", &self.apolo);
+        process.env("APOLO_EXECUTABLE", apolo);
+        if folder.is_absolute() {
+            process.current_dir(folder);
+        }
         process.args(&self.words).envs(self.variables.iter().cloned()).kill_on_drop(true);
         process
     }
-}
-
-/// The exit status that a shell would report.
-fn shell_status(status: ExitStatus) -> u8 {
-    let status = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
-    status.and_then(|status| u8::try_from(status).ok()).unwrap_or(1)
 }
 
 fn not_started(error: &io::Error) -> CommandFailure {

@@ -5,18 +5,24 @@
 //   Clients get the node's address before they connect, so the `Host` header names the node.
 // - It gives discord.js the shard in APOLO_BOT_SHARD.
 // - It removes the libraries' own pauses between identifies, because the node has no limit on them.
+// - It delays a `ShardingManager`'s questions to its children until they have all started.
+// - It tells the node which start this process belongs to, and when it is ready for events.
+// - It answers the node's pings only while the thread with the bot's handlers runs.
 // - It tells the node when the bot ends on purpose, so that its last events do not come again.
-// - It reports the bot's ports and its launcher. See `supervise/reports.rs`.
+// - It notes each event before its handlers run, so that one on which the bot hangs does not come again.
+// - It reports the bot's ports, its launcher and the files that it writes. See `supervise/reports.rs`.
 'use strict';
 
 const { Buffer } = require('node:buffer');
 const EventEmitter = require('node:events');
-const { writeFileSync } = require('node:fs');
+const { closeSync, constants, openSync, writeFileSync, writeSync } = require('node:fs');
 const Module = require('node:module');
 const { isIPv6 } = require('node:net');
-const { join, relative } = require('node:path');
-const { urlToHttpOptions } = require('node:url');
-const { isMainThread } = require('node:worker_threads');
+const { join, relative, resolve: resolvePath } = require('node:path');
+const timers = require('node:timers');
+const { fileURLToPath, urlToHttpOptions } = require('node:url');
+const { inspect, types } = require('node:util');
+const threads = require('node:worker_threads');
 
 const REST_HOST = /^((canary|ptb)\.)?discord(app)?\.com$/;
 const GATEWAY_HOST = /^gateway(-[a-z0-9-]+)?\.discord\.gg$/;
@@ -25,6 +31,12 @@ const GATEWAY_PATH = /^\/\?(.*&)?v=\d/;
 /** The beginning of an event from a node, which is readable even with compression, and the most bytes that it has. */
 const EVENT_HEAD = /\{"t":"\w+","s":(\d+),"op":0,/;
 const HEAD_BYTES = 128;
+const DISPATCH_FILE = /"dispatched":"([^"]*\/apolo-dispatched-\w+)"/;
+
+const READY_EVENTS = ['ready', 'clientReady'];
+/** Some ready listeners never end. */
+const READY_MS_MAX = 5000;
+const READY_POLL_MS = 10;
 
 /** An exit this soon after an uncaught error is part of the crash. Error reporters take up to two seconds. */
 const CRASH_MS = 3000;
@@ -34,30 +46,41 @@ const CLOSED_BY_CRASH = 4000;
 /** The path of a script that is not the bot's own, such as that of npm or nodemon, as seen from the bot's folder. */
 const TOOL_PATH = /(^|\/)(\.|node_modules\/|bin\/)/;
 
+/** The most written files that a process reports. */
+const WRITES_MAX = 1000;
+
 /** As many buckets as a bot can have shards, so that no shard waits for another. */
 const BUCKETS = 4096;
 /** The managers' default pauses for each shard, and the signatures of `spawn` that are known to have them. */
 const SHARDING_MANAGER = { pauseMs: 5500, signature: /^async spawn\(\{[^}]*\bdelay\b[^,]*=\s*5_?500\b/ };
 const CLUSTER_MANAGER = { pauseMs: 7000, signature: /^async spawn\(\{[^}]*\bdelay\b[^,]*=\s*7(_?000|e3)\b/ };
+/** How long a `ShardingManager`'s questions wait for its children, from the first one that waits. */
+const QUESTIONS_MS_MAX = 60_000;
 /** A longer timer would fire at once. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
 const node = process.env.APOLO_GATEWAY_URL && new URL(process.env.APOLO_GATEWAY_URL);
+const isNodeJs = !globalThis.Bun && !globalThis.Deno;
 const reported = new Set();
 /** For each open gateway connection, the sequence numbers of the last event `received` and the last one `dispatched`. */
 const connections = new Map();
 let crashedAt = -Infinity;
-
-// apolo reads the output through a pipe, but it ends in a file, to which Node.js would write without a queue.
-if (!globalThis.Bun && !globalThis.Deno && process.env.APOLO_BLOCKING_OUTPUT) {
-  for (const stream of [process.stdout, process.stderr]) stream._handle?.setBlocking?.(true);
-}
+/** `unknown` until a known library connects, then `starting`, then `ready`. */
+let phase = 'unknown';
+const readyHooks = new Set();
+const watchedClients = new WeakSet();
+/** Only in a thread of a `WorkerShardingStrategy`: calls its argument once the client's thread has answered. */
+let askClientThread;
+let isServingThreads = false;
+let aliveTimer;
 
 if (node) {
   followPorts();
+  if (isNodeJs) followWrites();
   markFirstProcess();
   redirectHttp();
   if (globalThis.Bun || globalThis.Deno) redirectGlobals();
+  else followClientThread();
   adaptEmitters();
   adaptEris();
   announceExit();
@@ -100,7 +123,7 @@ function optionsAtNode(protocol, [first, second]) {
   if (!Array.isArray(options.headers)) {
     options.headers = Object.fromEntries(headers.filter(([name]) => name.toLowerCase() !== 'host'));
   }
-  return { ...options, protocol: node.protocol, hostname, port };
+  return { ...options, protocol: node.protocol, hostname, port, path: pathAtNode(options.path, isWebSocket) };
 }
 
 /** In Bun and Deno, `fetch` and `WebSocket` are not made of undici. */
@@ -108,7 +131,7 @@ function redirectGlobals() {
   const atNode = (address, isWebSocket) => {
     const url = parse(address);
     const path = url && url.pathname + url.search;
-    return url && goesToNode(url.origin.replace(/^ws/, 'http'), path, isWebSocket) && node.origin + path;
+    return url && goesToNode(url.origin.replace(/^ws/, 'http'), path, isWebSocket) && node.origin + pathAtNode(path, isWebSocket);
   };
   globalThis.fetch = new Proxy(fetch, {
     apply(original, self, [input, ...rest]) {
@@ -121,7 +144,10 @@ function redirectGlobals() {
     construct(original, [address, ...rest], target) {
       const url = atNode(address, true);
       const socket = Reflect.construct(original, [url ? url.replace(/^http/, 'ws') : address, ...rest], target);
-      if (url) followEvents(socket);
+      if (url) {
+        followEvents(socket);
+        socket.addEventListener('message', ({ data }) => answerHello(socket, data), { once: true });
+      }
       return socket;
     },
   });
@@ -134,6 +160,7 @@ function adaptEmitters() {
     [['dispatch', 'close', 'closed', 'destroy', 'destroyed'], redirectUndici],
     [['setSocket', 'pong', 'terminate', 'addEventListener'], adaptWs],
     [['handlePacket', 'checkShardsReady', 'connect'], adaptDiscordJs],
+    [['hardReset', 'requestGuildMembers', 'connect'], adaptShard],
     [['createShard', 'respawnAll', 'spawn'], adaptShardingManager],
     [['createCluster', 'respawnAll', 'spawn'], adaptClusterManager],
   ];
@@ -144,33 +171,203 @@ function adaptEmitters() {
     adapters.find(([shape]) => shape.every((name) => name in prototype))?.[1](this, prototype);
     return result;
   };
+  // Bun does not call `init`. There, a discord.js client is found when it gets a ready listener.
+  for (const method of globalThis.Bun ? ['on', 'once'] : []) {
+    before(EventEmitter.prototype, method, function (name) {
+      if (READY_EVENTS.includes(name) && this.ws?.checkShardsReady) watchReady(this);
+    });
+  }
 }
 
 /** undici, which is also behind `fetch` and `WebSocket`, sends all requests through its `DispatcherBase`. */
 function redirectUndici(dispatcher, prototype) {
   dispatcher.dispatch = function (options, ...rest) {
     const isForNode = goesToNode(options?.origin, options?.path, Boolean(options?.upgrade));
-    return prototype.dispatch.call(this, isForNode ? { ...options, origin: node.origin } : options, ...rest);
+    // No known library uses undici's WebSocket, so it would never report ready.
+    if (isForNode) options = { ...options, origin: node.origin, path: pathAtNode(options.path, options.upgrade, false) };
+    return prototype.dispatch.call(this, options, ...rest);
   };
 }
 
 /** A `WebSocket` of the package `ws` leads to a node if its HELLO says so. */
 function adaptWs(socket) {
-  socket.once('message', (data) => headOf(data).includes('"_trace":["apolo"]') && followEvents(socket));
+  socket.once('message', (data) => {
+    if (!headOf(data).includes('"_trace":["apolo"]')) return;
+    followEvents(socket);
+    answerHello(socket, data);
+    if (askClientThread) delayPongs(socket);
+    else if (phase !== 'unknown') openDispatchFile(socket, data);
+  });
+}
+
+/** See `proxy/supervised/dispatched.rs`. The bot works without the file. */
+function openDispatchFile(socket, hello) {
+  const path = !globalThis.Deno && process.env.APOLO_START_ID && DISPATCH_FILE.exec(Buffer.from(hello).toString())?.[1];
+  if (!path) return;
+  ignoreError(() => {
+    const [file, bytes] = [openSync(path, 'r+'), Buffer.alloc(8)];
+    socket.once('close', () => closeSync(file));
+    connections.get(socket).noteDispatch = (sequence) => {
+      bytes.writeUIntLE(sequence || 0, 0, 6);
+      ignoreError(() => writeSync(file, bytes, 0, bytes.length, 0));
+    };
+  });
+}
+
+function ignoreError(action) {
+  try {
+    action();
+  } catch {
+    // Nothing depends on it.
+  }
 }
 
 /** The `WebSocketManager` of a discord.js client. */
 function adaptDiscordJs(manager) {
+  // discord.js checks this only when a shard gets its guilds. If another one is resuming then, it never gets ready.
+  manager.on('RESUMED', () => manager.checkShardsReady());
   const shard = ownShard();
   if (shard) {
     before(manager, 'connect', () => Object.assign(manager.client.options, { shards: [shard.id], shardCount: shard.count }));
   }
+  before(manager, 'connect', () => {
+    watchReady(manager.client);
+    if (manager.client.options.ws?.buildStrategy) serveSocketThreads();
+  });
   if (manager.attachEvents) before(manager, 'attachEvents', () => addBuckets(manager._ws));
   // discord.js receives a burst of events before it dispatches the first, and holds them back until its status is 0.
   before(manager, 'handlePacket', (packet, from) => {
     const progress = connections.get(manager._ws?.strategy?.shards?.get(from?.id)?.connection);
     if (progress) progress.dispatched = Math.max(progress.dispatched ?? 0, manager.status === 0 ? packet.s : 0);
+    progress?.noteDispatch?.(progress.dispatched);
   });
+}
+
+/** A `Shard` of Eris or Oceanic. */
+function adaptShard(shard) {
+  before(shard, 'connect', () => watchReady(shard.client));
+}
+
+/** The process is starting until the listeners of its first ready event have finished. */
+function watchReady(client) {
+  if (phase === 'ready' || !client?._events || watchedClients.has(client)) return;
+  watchedClients.add(client);
+  reportLife();
+  phase = 'starting';
+  const results = [];
+  let timer;
+  around(client, 'emit', (emit, name) => {
+    if (phase === 'ready' || !READY_EVENTS.includes(name)) return emit();
+    const deadline = performance.now() + READY_MS_MAX;
+    timer ??= timers.setInterval(() => {
+      if (results.some(isPending) && performance.now() < deadline) return;
+      timers.clearInterval(timer);
+      becomeReady();
+    }, READY_POLL_MS).unref();
+    return collectResults(client, name, emit, results);
+  });
+}
+
+/**
+ * Calls `emit`, and adds the listeners' results to `results`. The emitter reads a list of wrappers, but the real list is
+ * back before the first listener runs. So `once`, `off` and `listeners` work as usual.
+ */
+function collectResults(emitter, name, emit, results) {
+  const { _events: events } = emitter;
+  const listeners = events[name];
+  if (!listeners) return emit();
+  const restore = () => events[name] === wrappers && (events[name] = listeners);
+  const wrappers = [listeners].flat().map((listener) => {
+    // eventemitter3 keeps a record for each listener.
+    const record = typeof listener === 'function' ? undefined : listener;
+    function fn(...args) {
+      restore();
+      if (record?.once) emitter.removeListener(name, record.fn, undefined, true);
+      const result = (record?.fn ?? listener).apply(this, args);
+      results.push(result);
+      return result;
+    }
+    return record ? { fn, context: record.context } : fn;
+  });
+  events[name] = wrappers;
+  try {
+    return emit();
+  } finally {
+    restore();
+  }
+}
+
+/** `then` would hide an unhandled rejection, and `finally` would turn a handled one into a crash. */
+function isPending(result) {
+  const options = { depth: 0, colors: false, customInspect: false };
+  return types.isPromise(result) && /^[^{]*\{\s*<pending>/.test(inspect(result, options));
+}
+
+function becomeReady() {
+  phase = 'ready';
+  readyHooks.forEach((hook) => hook());
+  readyHooks.clear();
+}
+
+/** Reports ready if the node asks for that. An older node would close the connection. */
+function answerHello(socket, hello) {
+  if (!headOf(hello).includes('"awaits_ready":true')) return;
+  const send = () => socket.readyState === socket.OPEN && socket.send('{"op":100,"d":null}');
+  if (phase === 'ready') send();
+  else readyHooks.add(send);
+  socket.addEventListener('close', () => readyHooks.delete(send));
+}
+
+/** Gives each new thread a channel. On it, this thread echoes each message, and says when it is ready. */
+function serveSocketThreads() {
+  if (isServingThreads || globalThis.Bun || globalThis.Deno) return;
+  isServingThreads = true;
+  const publishPhase = () => threads.setEnvironmentData('apolo-phase', phase);
+  publishPhase();
+  readyHooks.add(publishPhase);
+  process.on('worker', (worker) => {
+    const channel = openChannel(worker.threadId, (data) => setImmediate(post, data));
+    const post = (data = 'ready') => channel.onmessage && channel.postMessage(data);
+    if (phase === 'starting') readyHooks.add(post);
+    worker.once('exit', () => {
+      channel.onmessage = null;
+      channel.close();
+    });
+  });
+}
+
+/** The other end of that channel, in a thread that has only sockets. */
+function followClientThread() {
+  const inherited = threads.getEnvironmentData?.('apolo-phase');
+  if (!inherited) return;
+  // Threads that this one starts have no channel.
+  threads.setEnvironmentData('apolo-phase', undefined);
+  if (!threads.workerData?.gatewayInformation) return;
+  phase = inherited;
+  const waiting = [];
+  const channel = openChannel(threads.threadId, (data) => (data === 'ready' ? becomeReady() : waiting.shift()()));
+  askClientThread = (callback) => {
+    waiting.push(callback);
+    // Both ends wait a turn, so that the library's own messages go first.
+    setImmediate(() => channel.postMessage('ping'));
+  };
+}
+
+function openChannel(threadId, onMessage) {
+  const channel = new threads.BroadcastChannel(`apolo-${threadId}`);
+  channel.onmessage = ({ data }) => onMessage(data);
+  channel.unref();
+  return channel;
+}
+
+/** The node takes a pong as a sign that the handlers run. */
+function delayPongs(socket) {
+  const { pong } = socket;
+  socket.pong = (data, mask, callback) => {
+    askClientThread(() => socket.readyState === socket.OPEN && pong.call(socket, data, mask));
+    // `ws` drops a connection that has too many pending pongs.
+    callback?.();
+  };
 }
 
 /** A client pauses only for lack of buckets. The node's own answer has enough, but a REST proxy passes Discord's on. */
@@ -203,6 +400,36 @@ function adaptShardingManager(manager, prototype) {
       return prototype.spawn.call(this, { ...options, delay: 0 }).finally(stop);
     };
   }
+  if (manager._performOnShards) around(manager, 'spawn', (spawn) => delayQuestions(manager, spawn));
+}
+
+/**
+ * Calls `spawn`, and delays `fetchClientValues` and `broadcastEval` until its children are ready. In a deploy, the first
+ * child gets events while the others start, so its questions would fail or miss a shard.
+ */
+function delayQuestions(manager, spawn) {
+  const children = [];
+  let release, timer, asker;
+  let released = new Promise((resolve) => (release = resolve)).then(() => (released = undefined));
+  around(manager, '_performOnShards', (perform, _method, _args, shardId) => {
+    // A child that asks before it logs in would wait for itself.
+    if (!released || asker?.ready === false || manager.shards.get(shardId)?.ready) return perform();
+    timer ??= timers.setTimeout(release, QUESTIONS_MS_MAX).unref();
+    return released.then(perform);
+  });
+  const follow = (child) => {
+    children.push(new Promise((resolve) => child.once('ready', resolve).once('death', resolve)));
+    before(child, '_handleMessage', () => {
+      asker = child;
+      queueMicrotask(() => (asker = undefined));
+    });
+  };
+  manager.on('shardCreate', follow);
+  // A subclass's `spawn` may return no promise.
+  return Promise.resolve(spawn()).finally(() => {
+    manager.off('shardCreate', follow);
+    Promise.all(children).then(release);
+  });
 }
 
 /** discord-hybrid-sharding's `ClusterManager`. Its queue starts the clusters, and pauses after each. */
@@ -284,6 +511,7 @@ function adaptEris() {
     const shards = /\/gateway\/ShardManager\.js$/.test(file) && this.exports?.prototype;
     if (shards?.setConcurrency && shards.tryConnect) {
       before(shards, 'tryConnect', function () {
+        watchReady(this._client);
         const { options, gatewayURL } = this._client ?? {};
         if (options?.shardConcurrency === 'auto' && isRedirected(gatewayURL)) this.setConcurrency(BUCKETS);
       });
@@ -309,7 +537,7 @@ function reportConnection() {
   if (!ownShard()) return;
   reportOfProcess(`connects-${process.pid}`);
   const first = variable('APOLO_FIRST_PROCESS');
-  if (first && (first !== String(process.pid) || !isMainThread)) reportOfProcess('launched');
+  if (first && (first !== String(process.pid) || !threads.isMainThread)) reportOfProcess('launched');
 }
 
 /** The shard of this copy, under `--bot-shards`. */
@@ -322,7 +550,11 @@ function ownShard() {
 function followEvents(socket) {
   const progress = {};
   connections.set(socket, progress);
-  const note = (data) => (progress.received = Number(EVENT_HEAD.exec(headOf(data))?.[1] ?? progress.received));
+  const note = (data) => {
+    progress.received = Number(EVENT_HEAD.exec(headOf(data))?.[1] ?? progress.received);
+    // Eris and Oceanic run their handlers at once.
+    if (progress.dispatched === undefined) progress.noteDispatch?.(progress.received);
+  };
   if (socket.prependListener) socket.prependListener('message', note);
   else socket.addEventListener('message', ({ data }) => note(data));
   socket.addEventListener('close', () => connections.delete(socket));
@@ -386,7 +618,17 @@ function goesToNode(origin, path, isWebSocket) {
     : (isNode || REST_HOST.test(url.hostname)) && /^\/api\//.test(path);
   if (goes) report(isWebSocket ? 'gateway' : 'rest');
   if (goes && isWebSocket) reportConnection();
+  if (goes && isWebSocket && threads.isMainThread) reportLife();
+  if (goes && isWebSocket && isNodeJs) reportOfProcess('writes');
   return goes;
+}
+
+/** Adds this process's start and phase to the path of a gateway connection. A request can pass here several times. */
+function pathAtNode(path = '/', isWebSocket, isStarting = phase === 'starting') {
+  if (!isWebSocket || /^\/apolo\/|[?&]apolo_start/.test(path)) return path;
+  const start = variable('APOLO_START_ID');
+  const query = [start && `apolo_start=${start}`, isStarting && 'apolo_starting=1'].filter(Boolean).join('&');
+  return query ? path + (path.includes('?') ? '&' : '?') + query : path;
 }
 
 /** Creates an empty file. From these files, apolo explains why a bot has not connected. */
@@ -394,11 +636,21 @@ function report(name, folder = 'APOLO_REPORTS') {
   if (reported.has(name)) return;
   reported.add(name);
   const path = variable(folder);
-  try {
-    if (path && isPermitted({ name: 'write', path })) writeFileSync(join(path, name), '');
-  } catch {
-    // The bot works without the file.
-  }
+  const flag = name === 'writes' ? 'a' : 'w';
+  ignoreError(() => path && isPermitted({ name: 'write', path }) && writeFileSync(join(path, name), '', { flag }));
+}
+
+/** For `apolo health --bot`. See `alive.rs`. */
+function reportLife() {
+  if (aliveTimer || !variable('APOLO_ALIVE_DIR')) return;
+  const name = `alive-${process.pid}`;
+  const again = () => {
+    reported.delete(name);
+    report(name, 'APOLO_ALIVE_DIR');
+  };
+  again();
+  aliveTimer = timers.setInterval(again, 2000);
+  aliveTimer.unref();
 }
 
 function reportOfProcess(name) {
@@ -422,6 +674,53 @@ function before(object, name, hook) {
     return (own ?? Object.getPrototypeOf(object)[name]).apply(this, args);
   }
   Object.defineProperty(object, name, { value, writable: true, configurable: true });
+}
+
+/** Replaces a method with `hook`, which gets a function that makes the original call, and then the arguments. */
+function around(object, name, hook) {
+  const own = Object.getOwnPropertyDescriptor(object, name) && object[name];
+  function value(...args) {
+    return hook(() => (own ?? Object.getPrototypeOf(object)[name]).apply(this, args), ...args);
+  }
+  Object.defineProperty(object, name, { value, writable: true, configurable: true });
+}
+
+/** Reports the files that this process writes. The list exists once the bot has connected, so a build adds nothing. */
+function followWrites() {
+  const folder = variable('APOLO_PROCESS_REPORTS');
+  if (!folder) return;
+  const listed = new Set();
+  const list = (file) => {
+    const path = resolvePath(file instanceof URL ? fileURLToPath(file) : file);
+    if (listed.has(path)) return;
+    const descriptor = openSync(join(folder, 'writes'), constants.O_WRONLY | constants.O_APPEND);
+    try {
+      listed.add(path);
+      writeSync(descriptor, `${path}\n`);
+    } finally {
+      closeSync(descriptor);
+    }
+  };
+  const first = (file) => file;
+  const second = (_, file) => file;
+  const opened = (file, flags) =>
+    (typeof flags === 'string' ? /[wa+]/.test(flags) : flags & (constants.O_WRONLY | constants.O_RDWR)) && file;
+  const fs = require('node:fs');
+  const targets = { writeFile: first, appendFile: first, open: opened, rename: second, copyFile: second };
+  for (const [name, target] of Object.entries(targets)) {
+    const apply = (original, self, args) => {
+      try {
+        const file = target(...args);
+        if ((typeof file === 'string' || file instanceof URL) && listed.size < WRITES_MAX) list(file);
+      } catch {
+        // The bot works without the report.
+      }
+      return Reflect.apply(original, self, args);
+    };
+    for (const [owner, key] of [[fs, name], [fs, `${name}Sync`], [fs.promises, name]]) {
+      owner[key] = new Proxy(owner[key], { apply });
+    }
+  }
 }
 
 /** Reports which ports the bot gets. Before it listens on one of apolo's default ports, that node is asked to move. */

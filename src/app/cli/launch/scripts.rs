@@ -126,8 +126,8 @@ pub(super) fn is_runtime(program: &OsStr) -> bool {
 
 /// Lets the Python of the active virtual environment, and of those in this folder, find the scripts without
 /// `PYTHONPATH`. A start script runs it by its path or activates it, so no shim comes between.
-pub(super) fn hook_virtual_environments(own: &Environment) {
-    let folders = entries(Path::new(".")).chain(own.raw("VIRTUAL_ENV").map(PathBuf::from));
+pub(super) fn hook_virtual_environments(folder: &Path, own: &Environment) {
+    let folders = entries(folder).chain(own.raw("VIRTUAL_ENV").map(PathBuf::from));
     for folder in folders.filter(|it| it.join("pyvenv.cfg").is_file()) {
         for version in entries(&folder.join("lib")) {
             // Most start scripts work without it.

@@ -48,7 +48,7 @@ const fn cause(signs: Signs) -> Option<&'static str> {
             "it has sent REST requests, but opened no gateway connection; check that it has the node's token, and that it logs in"
         }
         Signs { node: Some(200), .. } => {
-            "it has sent nothing there, so it may be talking to Discord itself; apolo redirects only Node.js, Bun, Deno and Python, and only if it can set NODE_OPTIONS and PYTHONPATH (no sudo, docker or `python -I`); other bots need their library's setting"
+            "it has sent nothing there yet; if it is still building or starting, wait; otherwise note that apolo redirects only Node.js, Bun, Deno and Python, and only if it can set NODE_OPTIONS and PYTHONPATH (no sudo, docker or `python -I`); other bots need their library's setting"
         }
         Signs { node: Some(_), .. } => "this is not a node's gateway, whose usual port is 7420",
     })
@@ -68,5 +68,6 @@ mod tests {
         assert!(of(Some(404), true, false).unwrap().contains("not a node's gateway"));
         assert!(of(Some(200), true, false).unwrap().contains("token"));
         assert!(of(Some(200), false, false).unwrap().contains("NODE_OPTIONS"));
+        assert!(of(Some(200), false, false).unwrap().contains("still building"));
     }
 }

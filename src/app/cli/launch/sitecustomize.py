@@ -5,8 +5,10 @@
   `Host` header names the node.
 - It gives discord.py and its forks the shard in APOLO_BOT_SHARD.
 - It removes the libraries' own pauses between identifies, because the node has no limit on them.
+- It tells the node which start this process belongs to, and when it is ready for events.
 - It tells the node when the bot ends on purpose, so that its last events do not come again.
-- It reports the bot's ports and its launcher. See `supervise/reports.rs`.
+- It notes each event before its handlers run, so that one on which the bot hangs does not come again.
+- It reports the bot's ports, its launcher and the files that it writes. See `supervise/reports.rs`.
 """
 
 from __future__ import annotations
@@ -26,20 +28,64 @@ if TYPE_CHECKING:
 FOLDER = os.path.dirname(os.path.abspath(__file__))
 NODE_URL = os.environ.get("APOLO_GATEWAY_URL")
 BOT_SHARD = os.environ.get("APOLO_BOT_SHARD")
+START_ID = os.environ.get("APOLO_START_ID")
 REST_HOST = r"((canary|ptb)\.)?discord(app)?\.com"
 GATEWAY_HOST = r"gateway(-[a-z0-9-]+)?\.discord\.gg"
 # The beginning of an event from a node, which is readable even with compression, and the most bytes that it has.
 EVENT_HEAD = r'\{"t":"\w+","s":(\d+),"op":0,'
 HEAD_BYTES = 128
+DISPATCH_FILE = r'"dispatched":"([^"]*/apolo-dispatched-\w+)"'
+# Some ready listeners never end.
+READY_SECONDS_MAX = 5.0
+READY_POLL_SECONDS = 0.01
 # After the usual code 1000, the node would count the events that a crashing bot has read as handled.
 CLOSED_BY_CRASH = 4000
 # The libraries' default pause between identifies.
 PAUSE_SECONDS = 5.0
 # As many buckets as a bot can have shards, so that no shard waits for another.
 BUCKETS = 4096
+# The most written files that a process reports.
+WRITES_MAX = 1000
 
 reported: set[str] = set()
+alive_timer: Any = None
 exit_hooks: list[Callable[[], None]] = []
+
+
+class Readiness:
+    """With a known library, the process is starting until the listeners of its first ready event have finished."""
+
+    def __init__(self) -> None:
+        # "unknown" until a known library connects, then "starting", then "ready".
+        self.phase = "unknown"
+        # The tasks of the ready listeners.
+        self.tasks: list[Any] = []
+        self.hooks: list[Callable[[], None]] = []
+
+    def begin(self, *_: Any, **options: Any) -> None:
+        if self.phase == "unknown":
+            self.phase = "starting"
+
+    def watch_tasks(self) -> None:
+        """Polls, because the library may create more tasks, and because the bot would see a task that waits."""
+        from asyncio import get_running_loop
+
+        loop = get_running_loop()
+        deadline = loop.time() + READY_SECONDS_MAX
+
+        def check() -> None:
+            self.tasks = [task for task in self.tasks if task and not task.done()]
+            if self.tasks and loop.time() < deadline:
+                loop.call_later(READY_POLL_SECONDS, check)
+            elif not is_exiting():
+                self.phase, self.tasks = "ready", []
+                for hook in self.hooks:
+                    hook()
+
+        loop.call_later(READY_POLL_SECONDS, check)
+
+
+readiness = Readiness()
 
 
 class AdaptOnImport:
@@ -77,6 +123,11 @@ def redirect(module: ModuleType) -> None:
         headers = options.get("headers") or {}
         if goes_to_node(node, url, is_websocket="Upgrade" in headers):
             url = module.URL(f"{node.origin()}{url.raw_path_qs}", encoded=True)
+            if "Upgrade" in headers and not url.path.startswith("/apolo/"):
+                if START_ID:
+                    url = url.update_query(apolo_start=START_ID)
+                if readiness.phase == "starting":
+                    url = url.update_query(apolo_starting=1)
             # These were chosen for a connection to Discord.
             headers.pop("Host", None)
             options["proxy"] = None
@@ -99,6 +150,10 @@ def goes_to_node(node: Any, url: Any, is_websocket: bool) -> bool:
         goes = (is_node or bool(fullmatch(REST_HOST, host))) and url.raw_path.startswith("/api/")
     if goes:
         report("gateway" if is_websocket else "rest")
+    if goes and is_websocket:
+        report_of_process("writes")
+    if goes and is_websocket and os.environ.get("APOLO_ALIVE_DIR"):
+        report_life()
     if goes and is_websocket and BOT_SHARD:
         # Under `--bot-shards`, only the first process should connect.
         report_of_process(f"connects-{os.getpid()}")
@@ -120,6 +175,33 @@ def mark_first_process() -> None:
 def adapt_discord_py(library: ModuleType) -> None:
     assign_shard(library)
     remove_pause(library)
+    watch_on_ready(library)
+
+
+def watch_on_ready(library: ModuleType) -> None:
+    """Each listener, also that of a cog, gets its task from `_schedule_event`."""
+    from functools import wraps
+
+    try:
+        dispatch, schedule = library.Client.dispatch, library.Client._schedule_event
+        before(library.http.HTTPClient, "ws_connect", readiness.begin)
+    except AttributeError:
+        return
+
+    @wraps(dispatch)
+    def watch_and_dispatch(*args: Any, **options: Any) -> Any:
+        if readiness.phase == "starting" and args[1:2] == ("ready",):
+            readiness.watch_tasks()
+        return dispatch(*args, **options)
+
+    @wraps(schedule)
+    def schedule_and_note(*args: Any, **options: Any) -> Any:
+        task = schedule(*args, **options)
+        if readiness.phase == "starting" and args[2:3] == ("on_ready",):
+            readiness.tasks.append(task)
+        return task
+
+    library.Client.dispatch, library.Client._schedule_event = watch_and_dispatch, schedule_and_note
 
 
 def assign_shard(library: ModuleType) -> None:
@@ -204,11 +286,35 @@ def adapt_hikari(module: ModuleType) -> None:
     module.GatewayBot.start, rest.fetch_gateway_bot_info = note_and_start, fetch_with_buckets
 
 
+def watch_started_event(module: ModuleType) -> None:
+    """For this event, hikari's `dispatch` returns one future for all listeners."""
+    from functools import wraps
+
+    try:
+        dispatch = module.EventManagerBase.dispatch
+    except AttributeError:
+        return
+
+    @wraps(dispatch)
+    def dispatch_and_watch(manager: Any, event: Any, *args: Any, **options: Any) -> Any:
+        listeners = dispatch(manager, event, *args, **options)
+        if readiness.phase == "unknown" and type(event).__name__ == "StartingEvent":
+            readiness.begin()
+        elif readiness.phase == "starting" and type(event).__name__ == "StartedEvent":
+            readiness.tasks.append(listeners)
+            readiness.watch_tasks()
+        return listeners
+
+    module.EventManagerBase.dispatch = dispatch_and_watch
+
+
 class Connection:
     """How far the bot has come on a gateway connection."""
 
-    def __init__(self, transport: Any) -> None:
+    def __init__(self, transport: Any, awaits_ready: bool) -> None:
         self.transport = transport
+        # Whether the node has asked for a report. An older node would close the connection on one.
+        self.awaits_ready = awaits_ready
         self.process = os.getpid()
         # The sequence numbers of the last event that the library has got, and of the last whose handlers have started.
         self.received = self.started = 0
@@ -216,6 +322,17 @@ class Connection:
         self.is_reading = False
         # The whole bot may run in an `except` block.
         self.earlier_error = sys.exc_info()[1]
+        self.dispatch_file: int | None = None
+
+    def open_dispatch_file(self, path: str) -> None:
+        """See `proxy/supervised/dispatched.rs`."""
+        from weakref import finalize
+
+        try:
+            self.dispatch_file = os.open(path, os.O_WRONLY)
+            finalize(self, os.close, self.dispatch_file)
+        except OSError:
+            pass  # The bot works without the file.
 
     def is_crashing(self) -> bool:
         """Whether the caller runs because of an error, as in `except Exception: sys.exit(1)`."""
@@ -227,17 +344,25 @@ class Connection:
     def start(self, sequence: int) -> None:
         if not is_exiting():
             self.started = sequence
+        if self.dispatch_file is not None:
+            try:
+                os.pwrite(self.dispatch_file, sequence.to_bytes(8, "little"), 0)
+            except OSError:
+                self.dispatch_file = None
 
     def announce_end(self, sequence: int) -> None:
         """Says that the events up to `sequence` are handled. Older nodes see only a heartbeat."""
-        if self.is_crashing() or self.process != os.getpid() or self.transport.is_closing():
+        if not self.is_crashing():
+            self.send(b'{"op":1,"d":%d,"ends":true}' % sequence)
+
+    def send(self, text: bytes) -> None:
+        if self.process != os.getpid() or self.transport.is_closing():
             return
-        text = b'{"op":1,"d":%d,"ends":true}' % sequence
         try:
             # A text frame with a mask of zeros. aiohttp would need the event loop, which may never run again.
             self.transport.write(bytes([0x81, 0x80 | len(text), 0, 0, 0, 0]) + text)
         except (OSError, RuntimeError):
-            pass  # The last events come again.
+            pass  # The node treats this like any other broken connection.
 
 
 def is_exiting() -> bool:
@@ -245,8 +370,8 @@ def is_exiting() -> bool:
     return isinstance(sys.exc_info()[1], (SystemExit, KeyboardInterrupt))
 
 
-def announce_ends(module: ModuleType) -> None:
-    """Follows aiohttp's WebSockets that lead to a node, and announces the end of a session or of the process."""
+def follow_connections(module: ModuleType) -> None:
+    """Follows aiohttp's WebSockets that lead to a node, and announces that the process is ready or ends."""
     import atexit
     import re
     from asyncio import get_running_loop
@@ -270,7 +395,11 @@ def announce_ends(module: ModuleType) -> None:
                 # This runs just ahead of the tasks that the library now creates for the event.
                 get_running_loop().call_soon(connection.start, connection.received)
         elif '"_trace":["apolo"]' in head:
-            connections[socket] = Connection(socket._writer.transport)
+            connections[socket] = Connection(socket._writer.transport, '"awaits_ready":true' in head)
+            file = re.search(DISPATCH_FILE, str(message.data))
+            if file and START_ID:
+                connections[socket].open_dispatch_file(file[1])
+            report_ready()
         return message
 
     async def announce_and_close(socket: Any, *, code: int = 1000, **options: Any) -> Any:
@@ -281,6 +410,12 @@ def announce_ends(module: ModuleType) -> None:
             code = CLOSED_BY_CRASH if connection.is_crashing() else code
         return await close(socket, code=code, **options)
 
+    def report_ready() -> None:
+        for connection in list(connections.values()):
+            if connection.awaits_ready and readiness.phase == "ready":
+                connection.awaits_ready = False
+                connection.send(b'{"op":100,"d":null}')
+
     def on_exit() -> None:
         for connection in list(connections.values()):
             connection.announce_end(connection.started)
@@ -289,6 +424,7 @@ def announce_ends(module: ModuleType) -> None:
     module.ClientWebSocketResponse.close = announce_and_close
     atexit.register(on_exit)
     exit_hooks.append(on_exit)
+    readiness.hooks.append(report_ready)
 
 
 def run_exit_hooks(*args: Any, **options: Any) -> None:
@@ -347,13 +483,54 @@ def report(name: str, variable: str = "APOLO_REPORTS") -> None:
     if not folder or not is_new:
         return
     try:
-        open(os.path.join(folder, name), "w").close()
+        open(os.path.join(folder, name), "a" if name == "writes" else "w").close()
     except OSError:
         pass  # The bot works without the file.
 
 
+def report_life() -> None:
+    """For `apolo health --bot`. See `alive.rs`. The timer follows the event loop of the latest connection."""
+    from asyncio import get_running_loop
+
+    global alive_timer
+    name = f"alive-{os.getpid()}"
+    reported.discard(name)
+    report(name, "APOLO_ALIVE_DIR")
+    if alive_timer:
+        alive_timer.cancel()
+    alive_timer = get_running_loop().call_later(2, report_life)
+
+
 def report_of_process(name: str) -> None:
     report(name, "APOLO_PROCESS_REPORTS")
+
+
+def follow_writes() -> None:
+    """Reports the files that this process writes. The list exists once the bot has connected, so no build counts."""
+    folder = os.environ.get("APOLO_PROCESS_REPORTS")
+    if not folder or not hasattr(sys, "addaudithook"):
+        return
+    writes = os.path.abspath(os.path.join(folder, "writes"))
+    listed = {writes}
+
+    def audit(event: str, args: tuple[Any, ...]) -> None:
+        if event not in {"open", "os.rename", "sqlite3.connect"}:
+            return
+        try:
+            if len(listed) > WRITES_MAX or (event == "open" and not args[2] & (os.O_WRONLY | os.O_RDWR)):
+                return
+            path = os.path.abspath(os.fsdecode(args[1 if event == "os.rename" else 0]))
+            if path not in listed:
+                descriptor = os.open(writes, os.O_WRONLY | os.O_APPEND)
+                try:
+                    listed.add(path)
+                    os.write(descriptor, f"{path}\n".encode())
+                finally:
+                    os.close(descriptor)
+        except Exception:
+            return  # An error here would fail the bot's own call.
+
+    sys.addaudithook(audit)
 
 
 def follow_ports(module: ModuleType) -> None:
@@ -404,11 +581,12 @@ def run_hidden_sitecustomize() -> None:
 def adapt() -> None:
     adapters: dict[str, Callable[[ModuleType], None]] = {
         "aiohttp.client_reqrep": redirect,
-        "aiohttp.client_ws": announce_ends,
+        "aiohttp.client_ws": follow_connections,
         "socket": follow_ports,
         "subprocess": adapt_subprocess,
         **dict.fromkeys(["discord", "disnake", "nextcord"], adapt_discord_py),
         "hikari.impl.gateway_bot": adapt_hikari,
+        "hikari.impl.event_manager_base": watch_started_event,
     }
     for name in adapters.keys() & sys.modules.keys():
         adapters[name](sys.modules[name])
@@ -416,6 +594,7 @@ def adapt() -> None:
     # These end the process without `atexit`. The other forms of `exec` call them.
     for name in ("execv", "execve", "_exit"):
         before(os, name, run_exit_hooks)
+    follow_writes()
     pass_on_to_children()
     if BOT_SHARD:
         mark_first_process()

@@ -26,6 +26,7 @@ pub(in crate::app::node) struct OwnGateway {
     pub(in crate::app::node) last_refusal: Option<LastRefusal>,
     /// `None` if the node handles its events itself.
     pub(in crate::app::node) backlogs: Option<Backlogs>,
+    pub(in crate::app::node) host: super::copies::OwnHost,
 }
 
 /// A node's part of the backlogs, as it tells other nodes.
@@ -45,7 +46,7 @@ impl OwnGateway {
         let claims = state.claims();
         let url = self.address.map(|address| format!("http://{address}/api"));
         let refusal = self.last_refusal.as_ref().and_then(LastRefusal::recent);
-        let copies = super::copies::view(state);
+        let copies = super::copies::view(state, &self.host);
         let Some(total) = claims.total() else {
             let is_used = url.is_some() || copies.is_some();
             return is_used.then(|| GatewayView { url, refusal, copies, ..GatewayView::default() });

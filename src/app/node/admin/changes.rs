@@ -23,6 +23,8 @@ pub(in crate::app::node) async fn change(
         ChangeRequest::Drain { node, wanted } => drain(&state, &node, wanted)?,
         ChangeRequest::Move { shard, to } => hand_off(&state, shard, &to)?,
         ChangeRequest::Remove { node } => return remove(raft, &state, admin, &node).await,
+        ChangeRequest::Stop => return super::copies::switch(raft, true).await,
+        ChangeRequest::Start => return super::copies::switch(raft, false).await,
         ChangeRequest::Deploy => return super::copies::deploy(raft).await,
         ChangeRequest::Leave | ChangeRequest::Respawn { .. } | ChangeRequest::NewSession { .. } => {
             return Err("this is not for the log".to_owned());

@@ -5,17 +5,38 @@ use std::collections::BTreeSet;
 use metrics::gauge;
 
 use super::changes::no_outcome;
-use crate::base::model::ShardTotal;
+use crate::base::config::Config;
+use crate::base::model::{Format, NodeId, ShardTotal, whole_millis};
 use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::copies::{BotCopy, CopyCommand};
-use crate::consensus::state::{Command, Outcome, State};
+use crate::consensus::state::copies::{BotCopy, ControlCommand, CopyCommand, CopyId};
+use crate::consensus::state::{Command, Outcome, State, claims::ClaimStatus};
 use crate::ports::api::{ChangeResult, CopiesView, CopyRow, CopyStatus};
 
+const NO_HOST: &str = "no node runs the bot: start the nodes with the bot's command after --";
+
+/// This node's settings for the bot. The state may not have them yet.
+#[derive(Clone, Debug)]
+pub(in crate::app::node) struct OwnHost {
+    id: NodeId,
+    release: Option<String>,
+    hold_commands_ms: Option<u64>,
+}
+
+impl OwnHost {
+    pub(in crate::app::node) fn new(id: NodeId, config: &Config) -> Self {
+        Self {
+            id,
+            release: config.bot_release.clone().filter(|_| config.runs_bot),
+            hold_commands_ms: config.hold_commands.map(whole_millis),
+        }
+    }
+}
+
 /// `None` unless a node has been started with the bot's command.
-pub(super) fn view(state: &State) -> Option<CopiesView> {
+pub(super) fn view(state: &State, own: &OwnHost) -> Option<CopiesView> {
     state.nodes().keys().find_map(|id| state.offer_of(*id))?;
     let copies = state.copies();
-    let row = |copy: &BotCopy| CopyRow {
+    let row = |(id, copy): (&CopyId, &BotCopy)| CopyRow {
         bot_shard: copy.bot_shard.map(|it| it.index),
         node: state
             .nodes()
@@ -25,8 +46,12 @@ pub(super) fn view(state: &State) -> Option<CopiesView> {
         restarts: copy.report.restarts,
         last_end: copy.report.last_end.clone(),
         outdated: copies.is_outdated(copy),
+        usage: None,
+        failed_pid: state.code_of(copy.node).and_then(|it| it.failed_process),
+        stopped: state.bot_stop().ended.contains(id),
+        release: state.release_of(copy.node).map(str::to_owned),
     };
-    let mut rows: Vec<_> = copies.placed.values().map(row).collect();
+    let mut rows: Vec<_> = copies.placed.iter().map(row).collect();
     rows.sort_by_key(|row| row.bot_shard);
     let ready = copies.placed.values().filter(|copy| status(state, copy) == CopyStatus::Ready);
     let ready: BTreeSet<_> = ready.map(|copy| copy.bot_shard).collect();
@@ -46,15 +71,23 @@ pub(super) fn view(state: &State) -> Option<CopiesView> {
         deploy: copies.deploy,
         deploy_failure: copies.deploy_failure.clone(),
         warnings: super::findings::warnings(state),
+        last_away_ms: None,
+        back_for_ms: None,
+        stopped: state.bot_stop().is_stopped(),
+        hold_commands_ms: own.hold_commands_ms,
+        update_obstacle: own
+            .release
+            .as_ref()
+            .and_then(|it| super::findings::of_release(state, own.id, it)),
     })
 }
 
 fn status(state: &State, copy: &BotCopy) -> CopyStatus {
     if !state.is_host(copy.node) {
         CopyStatus::Lost
-    } else if copy.is_stopping {
+    } else if copy.is_stopping || state.bot_stop().is_stopped() {
         CopyStatus::Stopping
-    } else if copy.report.is_ready {
+    } else if copy.report.is_ready && is_connected(state, copy) {
         CopyStatus::Ready
     } else if copy.report.ends_since_ready > 0 {
         CopyStatus::Crashed
@@ -63,12 +96,40 @@ fn status(state: &State, copy: &BotCopy) -> CopyStatus {
     }
 }
 
+/// A report is later than the claims, and a lost node's last one stays.
+fn is_connected(state: &State, copy: &BotCopy) -> bool {
+    let held = state.claims().held().filter(|it| it.status == ClaimStatus::Connected);
+    let waiting = state.claims().waiting().iter().map(|it| (it.node, it.process.bot_shard));
+    let mut all = held.map(|it| (it.node, it.process.bot_shard)).chain(waiting);
+    all.any(|(node, bot_shard)| node == copy.node && copy.overlaps(Some(bot_shard)))
+}
+
 pub(super) fn publish(copies: &CopiesView) {
     gauge!("apolo_bot_copies_missing").set(copies.wanted - copies.ready);
+    gauge!("apolo_bot_stopped").set(u8::from(copies.stopped));
     gauge!("apolo_bot_warnings").set(copies.warnings.len() as f64);
+    if let Some(ms) = copies.last_away_ms {
+        gauge!("apolo_bot_last_away_seconds").set(ms as f64 / 1_000.0);
+    }
+    copies.rows.iter().for_each(publish_copy);
     for status in CopyStatus::ALL {
         let count = copies.rows.iter().filter(|row| row.status == status).count();
         gauge!("apolo_bot_copies", "status" => status.as_str()).set(count as f64);
+    }
+}
+
+fn publish_copy(row: &CopyRow) {
+    let labels = [
+        ("bot_shard", row.bot_shard.unwrap_or_default().to_string()),
+        ("peer", row.node.clone()),
+        ("release", row.release.clone().unwrap_or_default()),
+    ];
+    gauge!("apolo_bot_copy_restarts", &labels).set(row.restarts);
+    let Some(usage) = &row.usage else { return };
+    gauge!("apolo_bot_copy_uptime_seconds", &labels).set(usage.uptime_ms as f64 / 1_000.0);
+    if let Some((bytes, ms)) = usage.memory_bytes.zip(usage.processor_ms) {
+        gauge!("apolo_bot_copy_memory_bytes", &labels).set(bytes as f64);
+        gauge!("apolo_bot_copy_processor_seconds", &labels).set(ms as f64 / 1_000.0);
     }
 }
 
@@ -76,9 +137,10 @@ pub(super) fn publish(copies: &CopiesView) {
 pub(in crate::app::node) async fn deploy(raft: &RaftHandle) -> Result<ChangeResult, String> {
     let state = raft.states().borrow().without_user();
     if state.staying_hosts().next().is_none() {
-        return Err(
-            "no node runs the bot: start the nodes with the bot's command after --".to_owned()
-        );
+        return Err(NO_HOST.to_owned());
+    }
+    if state.bot_stop().is_stopped() {
+        return Err("the bot is stopped: `apolo start` starts it with the new code".to_owned());
     }
     let last = state.copies().deploy;
     if let Some(copy) = state.copies().deploying() {
@@ -96,24 +158,52 @@ pub(in crate::app::node) async fn deploy(raft: &RaftHandle) -> Result<ChangeResu
     }
 }
 
+/// Stops the bot, or starts it again. The hosts follow.
+pub(super) async fn switch(raft: &RaftHandle, is_stopped: bool) -> Result<ChangeResult, String> {
+    let state = raft.states().borrow().without_user();
+    if is_stopped && state.nodes().keys().all(|id| state.offer_of(*id).is_none()) {
+        return Err(NO_HOST.to_owned());
+    }
+    if state.format() < Format::BOT_CONTROL {
+        return Err("this needs data format 12; `apolo status` says what is missing".to_owned());
+    }
+    // A repeated switch is committed too, because this node's state may be old.
+    let is_change = state.bot_stop().is_stopped() != is_stopped;
+    let switch = ControlCommand::Switch(state.bot_stop().switches + u32::from(is_change));
+    let done = match (is_stopped, is_change) {
+        (true, _) => "stopping the bot",
+        (false, true) => "starting the bot",
+        (false, false) => "the bot was not stopped",
+    };
+    match raft.propose(Command::Copies(CopyCommand::Control(switch))).await {
+        Ok(Outcome::Applied) => Ok(ChangeResult { done: done.to_owned() }),
+        Ok(_) => Err("the bot was stopped or started at the same time: try again".to_owned()),
+        Err(error) => Err(no_outcome(&error)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::consensus::state::copies::{CopyReport, tests::Hosts};
 
+    const OWN: OwnHost = OwnHost { id: NodeId(1), release: None, hold_commands_ms: None };
+
     #[test]
-    fn the_copy_of_a_lost_node_is_not_ready_whatever_it_has_reported() {
+    fn a_copy_without_its_connection_or_its_node_is_not_ready_whatever_it_has_reported() {
         let mut hosts = Hosts::new(0, false);
         let id = hosts.start_on(1)[0];
         hosts.change(CopyCommand::Report(
             id,
             CopyReport { is_ready: true, ..CopyReport::default() },
         ));
-        assert_eq!(view(&hosts.0).unwrap().ready, 1);
+        assert_eq!(view(&hosts.0, &OWN).unwrap().ready, 0);
+        hosts.identify(NodeId(1), crate::base::model::BotShard::ONLY);
+        assert_eq!(view(&hosts.0, &OWN).unwrap().ready, 1);
 
         hosts.lose(1);
 
-        let view = view(&hosts.0).unwrap();
+        let view = view(&hosts.0, &OWN).unwrap();
         assert_eq!((view.ready, view.rows[0].status), (0, CopyStatus::Lost));
         assert_eq!(view.hosts, ["node-2", "node-3"]);
     }

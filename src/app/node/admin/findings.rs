@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::model::{HealthStatus, NodeId};
 use crate::consensus::state::State;
 use crate::consensus::state::copies::{CodeVersion, HostFindings};
+use crate::ports::api::{GatewayView, Trouble};
 
 const LAUNCHER: &str = "under --bot-shards, the bot's command starts a manager or another launcher, which sees only \
                         its own copy, so broadcastEval and guild counts miss the other guilds: remove --bot-shards, or \
@@ -36,10 +38,77 @@ pub(super) fn warnings(state: &State) -> Vec<String> {
                  --deploy stop-first saves the first try"
             ));
         }
+        if let Some(port) = state.code_of(id).and_then(|it| it.lost_port) {
+            warnings.push(format!(
+                "nothing listens on port {port} of {name} since the last deploy, perhaps because the old process \
+                 still held it: deploy again, and set --deploy stop-first"
+            ));
+        }
         versions.extend(findings.code.as_ref().map(|code| (name.as_str(), code)));
     }
     warnings.extend(differing_code(&versions));
     warnings
+}
+
+/// Removes the names of files from the warnings. They may hold users' ids, and the status needs no token.
+pub(super) fn hide_files(state: &State, gateway: &mut GatewayView) {
+    for warning in gateway.copies.iter_mut().flat_map(|it| &mut it.warnings) {
+        *warning = without_files(state, warning);
+    }
+}
+
+/// Undoes [`hide_files`].
+pub(super) fn name_files(state: &State, gateway: &mut GatewayView) {
+    let mut named: BTreeMap<_, _> =
+        warnings(state).into_iter().map(|it| (without_files(state, &it), it)).collect();
+    for warning in gateway.copies.iter_mut().flat_map(|it| &mut it.warnings) {
+        if let Some(named) = named.remove(&*warning) {
+            *warning = named;
+        }
+    }
+}
+
+fn without_files(state: &State, warning: &str) -> String {
+    let mut text = warning.to_owned();
+    for findings in state.nodes().keys().filter_map(|id| state.findings_of(*id)) {
+        if let Some(file) = &findings.data_file {
+            text = text.replace(&format!("changes {file} on"), "changes a file on");
+        }
+        if let Some(file) = findings.code.as_ref().and_then(|it| it.newest.as_ref()) {
+            text = text.replace(&format!(", newest: {file})"), ")");
+        }
+    }
+    text
+}
+
+/// The hosts whose code does not work, or has not shown that it does.
+pub(in crate::app::node) fn troubles(state: &State) -> Vec<Trouble> {
+    let hosts = state.staying_hosts().filter_map(|(id, node)| {
+        let (name, failure) = (&node.name, state.failure_of(id));
+        let of_copy = |why| format!(
+            "the last copy of the bot on {name} has failed, so do not continue an update: {why}; see `apolo logs`, \
+             and after a fix restart that node or run `apolo deploy`"
+        );
+        let text = state.release_of(id).and_then(|it| of_release(state, id, it));
+        let text = text.or_else(|| failure.map(of_copy))?;
+        let kind = if failure.is_some() { "copyFailed" } else { "newRelease" }.to_owned();
+        Some(Trouble { kind, node: Some(name.clone()), level: HealthStatus::Degraded, text })
+    });
+    hosts.collect()
+}
+
+/// Why an update must not go on after a node with this release.
+pub(super) fn of_release(state: &State, id: NodeId, release: &str) -> Option<String> {
+    let name = &state.nodes().get(&id).filter(|_| state.would_await_trial(id, release))?.name;
+    Some(match state.failure_of(id) {
+        Some(why) => format!(
+            "the release {release} has failed on {name}, so do not continue the update: {why}; see `apolo logs`, \
+             and roll back, or run `apolo deploy` to try again"
+        ),
+        None => format!(
+            "the release {release} on {name} has not passed its trial yet: wait before you update another node"
+        ),
+    })
 }
 
 /// The warnings that a host also writes to its own log.
@@ -90,6 +159,7 @@ mod tests {
         let expected =
             "between node-1, node-3 (files: 1, newest: a.js) and node-2 (files: 2, newest: a.js):";
         assert!(warnings(&hosts.0)[0].contains(expected), "{:?}", warnings(&hosts.0));
+        assert!(!without_files(&hosts.0, &warnings(&hosts.0)[0]).contains("a.js"));
         hosts.lose(2);
 
         assert_eq!(warnings(&hosts.0), [""; 0]);

@@ -44,6 +44,9 @@ const KEPT_FOR: Duration = Duration::from_secs(3);
 /// The most rows in one answer. Each takes half a kilobyte, and a frame may have one mebibyte.
 const ROWS_MAX: usize = 1_024;
 
+/// The health of this many nodes is written in less time than waking another thread takes.
+const FEW_NODES: usize = 16;
+
 /// A request to another node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 enum StatusRequest {
@@ -302,6 +305,7 @@ pub(in crate::app::node) fn serve(
     output: BotOutput,
     own_status: impl Fn() -> OwnStatus + Send + Sync + 'static,
 ) {
+    let heard = health.clone();
     let answer = move |ask| match ask {
         StatusRequest::How { from } => StatusAnswer::How(Box::new(page(own_status(), from))),
         StatusRequest::Health(after) => StatusAnswer::Health(health.report(after)),
@@ -324,12 +328,18 @@ pub(in crate::app::node) fn serve(
     transport.register(
         Protocol::Neighbour,
         transport::answer(move |_, request: Bytes| {
-            let answer = Arc::clone(&answer);
+            let (answer, are_few) = (Arc::clone(&answer), heard.node_count() <= FEW_NODES);
             async move {
                 let ask = serde_json::from_slice(&request).map_err(|_| StreamRefused::Failed)?;
-                // Uses another thread, because thousands of rows take milliseconds, and this one also renews the lease.
-                let answered = spawn_blocking(move || serde_json::to_vec(&answer(ask))).await;
-                let answer = answered.map_err(|_| StreamRefused::Failed)?;
+                let is_short =
+                    are_few && matches!(ask, StatusRequest::Health(_) | StatusRequest::Groups);
+                let write = move || serde_json::to_vec(&answer(ask));
+                // Thousands of rows take milliseconds, and this thread also renews the lease.
+                let answer = if is_short {
+                    write()
+                } else {
+                    spawn_blocking(write).await.map_err(|_| StreamRefused::Failed)?
+                };
                 Ok(answer.map_err(|_| StreamRefused::Failed)?.into())
             }
         }),

@@ -10,7 +10,7 @@ use super::{
     backup,
     bot_shards::OwnGateway,
     changes::{self, name_of},
-    copies,
+    copies, findings,
     gauges::{self, ExtraGauges},
     jobs::{self, JobsApi},
     kv,
@@ -144,7 +144,11 @@ impl NodeView {
     }
 
     fn view_of(&self, state: &State) -> StatusView {
-        let gateway = self.gateway.view(state, &self.name);
+        let mut gateway = self.gateway.view(state, &self.name);
+        gateway.iter_mut().for_each(|it| findings::hide_files(state, it));
+        if let Some(copies) = gateway.as_mut().and_then(|it| it.copies.as_mut()) {
+            self.health.add_to_copies(copies, state);
+        }
         let is_served = gateway.as_ref().is_some_and(|it| it.serving);
         StatusView {
             node: api::NodeStatus {
@@ -178,7 +182,7 @@ impl NodeView {
             jobs: Some(jobs::counts(state)).filter(|jobs| !jobs.queues.is_empty()),
             resharding: reshard::view(state, self.resharder.obstacle.borrow().clone()),
             shards: self.rows(state),
-            ..self.health.add_to(self.core.pulse()).with_paths(self.paths.problems(state))
+            ..self.health.add_to(self.core.pulse(), state).with_paths(self.paths.problems(state))
         }
     }
 
@@ -289,6 +293,10 @@ impl Operations for NodeView {
 
     fn guild(&self, guild: GuildId) -> BoxFuture<'_, Result<String, GuildProblem>> {
         show_guild(self.state(), &self.registry, &self.lookup, guild).boxed()
+    }
+
+    fn name_files(&self, view: &mut StatusView) {
+        view.gateway.iter_mut().for_each(|it| findings::name_files(&self.state(), it));
     }
 
     fn logs(&self, request: LogsRequest) -> BoxFuture<'_, Result<LogsView, String>> {

@@ -14,7 +14,10 @@ mod tests;
 
 use std::time::Duration;
 
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::config::{Config, Intents};
@@ -29,8 +32,9 @@ use learner::{IntentLearner, IntentStep};
 use situation::Situation;
 pub(super) use situation::quiet_intents;
 
-/// How often the processes are compared with the shards.
+/// How often the processes are compared with the shards: while the state changes, and otherwise.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+const IDLE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// What the other parts of a node hear of the intents.
 #[derive(Debug)]
@@ -72,9 +76,13 @@ async fn run(
     may_start: CancellationToken,
     verdict: watch::Sender<IntentVerdict>,
 ) {
+    let (beat, mut changes) = (resharder.raft().beat(), resharder.raft().cluster_states());
     let mut logged = None;
+    changes.mark_changed();
     loop {
-        resharder.raft().beat().tick(CHECK_EVERY).await;
+        if timeout_at(beat.next(IDLE_CHECK_EVERY), changes.changed()).await.is_ok() {
+            beat.tick(CHECK_EVERY).await;
+        }
         let (state, now) = (resharder.state(), Instant::now());
         let (situation, config) =
             (Situation::of(&state, resharder.raft().id(), is_total_set), state.cluster_config());

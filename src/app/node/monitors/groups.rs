@@ -48,7 +48,7 @@ pub(in crate::app::node) fn ask(
 ) -> impl Future<Output = ()> + Send + use<> {
     let (me, states, leadership) = (member.me, member.raft.states(), member.raft.leadership());
     let peers = PeerStatus::new(me, member.transport.clone());
-    let beat = member.raft.beat();
+    let beat = member.raft.beat().clone();
     let asking = async move {
         let mut answers = BTreeMap::<NodeId, (Instant, NodeGroups)>::new();
         loop {

@@ -29,6 +29,7 @@ use crate::app::node::{
     Node, NodeError, Stops,
     admin::{
         bot_shards::OwnGateway,
+        copies::OwnHost,
         jobs::JobsApi,
         kv,
         peer_status::{self, PeerStatus},
@@ -178,7 +179,11 @@ impl Parts {
             draining: CancellationToken::new(),
             leave: Arc::default(),
         };
-        self.show(self.view(&member, &services, admin.clone(), &links), &member, &stop.rest);
+        self.show(
+            self.view(&member, &discord, &services, admin.clone(), &links),
+            &member,
+            &stop.rest,
+        );
         self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
         self.let_bots_in(&member, bot_token, &services, links);
         // 5. Start the node's tasks.
@@ -188,6 +193,8 @@ impl Parts {
         let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
         let permits = permits.run(stop.rest.clone());
         Ok(Node {
+            #[cfg(simulation)]
+            api: Arc::downgrade(&self.startup_status),
             services,
             http: self.http,
             http_addr: self.http_addr,
@@ -302,6 +309,7 @@ impl Parts {
     fn view(
         &self,
         member: &ClusterMember,
+        discord: &DiscordApi,
         Services { registry, queries, kv, jobs, resharder, paths, .. }: &Services,
         admin: AdminHandles,
         links: &BotLinks,
@@ -327,6 +335,8 @@ impl Parts {
                 self.endpoints.rest.interactions.clone(),
                 OwnGroups(self.consumers.clone()),
                 self.endpoints.supervised.clone(),
+                // `apolo dev` sets the flag by itself.
+                discord.renews_sessions() && !self.config.token.iter().any(|it| it.is_simulated()),
             ),
             core: NodeCore {
                 raft: member.raft.clone(),
@@ -345,6 +355,7 @@ impl Parts {
                 address: self.endpoints.gateway.as_ref().map(|it| it.address),
                 last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),
                 backlogs: links.backlogs(),
+                host: OwnHost::new(member.me, &self.config),
             },
         }
     }
@@ -458,8 +469,9 @@ impl Parts {
             backlog_size: usize::try_from(self.config.backlog_size).unwrap_or(usize::MAX),
             stop: stop.clone(),
         });
+        relay.backlogs().follow_answers(self.endpoints.rest.interactions.clone());
         if !self.config.repeats {
-            relay.backlogs().forbid_repeats();
+            relay.forbid_repeats(&self.config.data_dir);
         }
         if let Some(held) = self.endpoints.rest.held.clone() {
             relay.backlogs().hold_commands(held);

@@ -8,8 +8,11 @@ use std::{
 use super::progress::{CopyProgress, CopySigns, StartHistory, Verdict};
 use crate::base::model::{BotShard, NodeId};
 use crate::consensus::placement::COOL_DOWN;
-use crate::consensus::state::copies::{BotCopy, CopyId};
-use crate::consensus::state::{State, claims::ClaimStatus};
+use crate::consensus::state::copies::{BotCopy, CopyId, StartReason};
+use crate::consensus::state::{
+    State,
+    claims::{Claim, ClaimStatus},
+};
 
 /// How long a node that has just started may take to offer. A lost node is waited for about as long.
 const OFFERS_WITHIN: Duration = Duration::from_secs(2);
@@ -95,6 +98,9 @@ impl HostMemory {
     }
 
     fn observe_copies(&mut self, state: &State, passed: Duration) {
+        if state.bot_stop().is_stopped() {
+            return self.copies.clear();
+        }
         let (copies, deploying) = (state.copies(), state.copies().deploying());
         self.copies.retain(|id, _| copies.placed.contains_key(id));
         self.histories.retain(|shard, _| shard.map(|it| it.total) == copies.bot_shards);
@@ -102,6 +108,11 @@ impl HostMemory {
         // A bot on the WebSocket API never has a claim, so it never counts as ready.
         let can_be_ready = (self.has_been_ready || self.news.last_start.is_some())
             && state.claims().total().is_some();
+        let trial = copies
+            .placed
+            .iter()
+            .rfind(|(_, it)| it.reason == StartReason::Trial && !state.has_passed(it.node))
+            .map(|(id, _)| *id);
         for (&id, copy) in &copies.placed {
             let (offer, place) = (state.offer_of(copy.node), (copy.node, copy.bot_shard));
             let deploy = (deploying == Some(id)).then_some(copies.deploy);
@@ -111,7 +122,10 @@ impl HostMemory {
                 process: (offer.map(|it| it.boot), copy.report.restarts, deploy),
                 is_ready: copy.report.is_ready,
                 ends_in_a_row: copy.report.ends_since_ready,
-                sessions: sessions(state, copy),
+                sessions: digest(claims_of(state, copy)),
+                unready: claims_of(state, copy)
+                    .find(|it| !it.is_resumable)
+                    .map(|it| (it.process.bot_shard.index, digest([it]))),
                 is_kept_waiting: !copy.report.is_ready
                     && (awaits_discord || is_kept_waiting(state, copy)),
                 has_deadline: can_be_ready && deploy.is_none(),
@@ -124,7 +138,8 @@ impl HostMemory {
                 .take_if(|home| !state.is_host(*home) || !state.nodes()[home].takes_shards());
             let first = || CopyProgress::new(signs, history, self.failed.contains_key(&place));
             let progress = self.copies.entry(id).or_insert_with(first);
-            if !state.is_host(copy.node) {
+            // After a failed trial, the old process identifies again.
+            if !state.is_host(copy.node) || trial.is_some_and(|it| it > id) {
                 progress.forget_sessions();
             }
             // A copy that stops may lose its connection, or never get ready.
@@ -170,11 +185,14 @@ impl HostMemory {
     }
 }
 
-/// A digest of the sessions that have the copy's claims.
-fn sessions(state: &State, copy: &BotCopy) -> u64 {
+fn claims_of<'a>(state: &'a State, copy: &'a BotCopy) -> impl Iterator<Item = &'a Claim> {
     let there = state.claims().held().filter(|it| it.node == copy.node);
-    let own = there.filter(|it| copy.overlaps(Some(it.process.bot_shard)));
-    let bytes = own.flat_map(|it| it.process.session.0.bytes());
+    there.filter(|it| copy.overlaps(Some(it.process.bot_shard))).map(|it| &**it)
+}
+
+/// A digest of the sessions that have these claims.
+fn digest<'a>(claims: impl IntoIterator<Item = &'a Claim>) -> u64 {
+    let bytes = claims.into_iter().flat_map(|it| it.process.session.0.bytes());
     bytes.fold(0_u64, |digest, byte| digest.wrapping_mul(31).wrapping_add(u64::from(byte)))
 }
 

@@ -7,6 +7,8 @@
 //! - A lost node that returns before the successor has the claim keeps its copy, once that is connected.
 //! - A bot that does not work on one host is tried on the others in turn, without end.
 //! - A copy that is only late goes on while another host tries, unless its host stops first.
+//! - A new release gets one copy, beside the old one. After a failure there, a copy that works does not move to it.
+//! - No copy starts or moves after `apolo stop`.
 //! - A copy on a host with `--bot-moves never` moves only when that is drained or removed. This goes before the rest.
 //!
 //! `progress.rs` judges each copy, `memory.rs` keeps the times, and this file decides.
@@ -21,7 +23,7 @@ pub use memory::{HostMemory, HostNews};
 use std::collections::BTreeMap;
 
 use super::MOVES_MAX;
-use crate::base::model::{BotShard, NodeId};
+use crate::base::model::{BotShard, Format, NodeId};
 use crate::consensus::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
 use crate::consensus::state::{NodeRecord, State, claims::ClaimStatus};
 use progress::Verdict;
@@ -32,7 +34,16 @@ type Placed<'a> = (CopyId, &'a BotCopy);
 #[must_use]
 pub fn plan_copies(state: &State, memory: &HostMemory) -> Vec<CopyStep> {
     let mut plan = CopyPlan::new(state, memory);
-    let stages = [CopyPlan::forget, CopyPlan::resize, CopyPlan::keep_running, CopyPlan::balance];
+    if state.bot_stop().is_stopped() {
+        return plan.forget().into_iter().take(MOVES_MAX).collect();
+    }
+    let stages = [
+        CopyPlan::forget,
+        CopyPlan::resize,
+        CopyPlan::keep_running,
+        CopyPlan::try_release,
+        CopyPlan::balance,
+    ];
     let mut steps = stages.into_iter().map(|stage| stage(&mut plan));
     let mut steps = steps.find(|steps| !steps.is_empty()).unwrap_or_default();
     steps.truncate(MOVES_MAX);
@@ -96,7 +107,7 @@ impl<'a> CopyPlan<'a> {
         let steps = running.filter_map(|(bot_shard, copies)| match copies[..] {
             [] => self.start_missing(bot_shard),
             [only] => self.move_away(only),
-            [old, .., new] => self.end_move(old, new).map(CopyStep::Stop),
+            [old, .., new] => self.end_move(old, new).map(|it| self.stop(it)),
         });
         steps.collect()
     }
@@ -124,7 +135,11 @@ impl<'a> CopyPlan<'a> {
             return None;
         }
         let to = self.best_host(copy.bot_shard, |to, node| {
-            let is_better = if works { self.is_untried(to, copy) } else { to != copy.node };
+            let is_better = if works {
+                self.is_untried(to, copy) && !self.state.awaits_trial(to)
+            } else {
+                to != copy.node
+            };
             is_better && (node.takes_shards() || !from.takes_orphans())
         })?;
         // A shard that moves after the bot has stopped would lose the commands that it holds.
@@ -142,6 +157,10 @@ impl<'a> CopyPlan<'a> {
             Some(new_id)
         } else if new.report.is_ready {
             Some(old_id)
+        } else if new.reason == StartReason::Trial {
+            // Untried code must not delay a failover.
+            let is_in_the_way = !self.state.is_host(old.node) && !self.has_claim(new);
+            (is_in_the_way || self.memory.verdict(new_id) != Verdict::Keep).then_some(new_id)
         } else if !self.state.is_host(old.node) {
             (self.has_claim(new) || self.memory.verdict(new_id) != Verdict::Keep).then_some(old_id)
         } else if self.memory.verdict(old_id) == Verdict::Fails {
@@ -179,13 +198,28 @@ impl<'a> CopyPlan<'a> {
         }
     }
 
+    /// Lets a host with a new release take over one copy. It waits for the end of a copy that stops first.
+    fn try_release(&mut self) -> Vec<CopyStep> {
+        let state = self.state;
+        let to = self.best_host(None, |id, node| {
+            node.takes_shards() && state.awaits_trial(id) && state.failure_of(id).is_none()
+        });
+        let to =
+            to.filter(|_| self.is_quiet() && self.all().all(|(_, it)| state.has_passed(it.node)));
+        let fullest = self.all().max_by_key(|(_, copy)| self.load.get(&copy.node));
+        let Some(((id, copy), to)) = fullest.zip(to) else { return Vec::new() };
+        let stop = self.stops_first(copy).then_some(CopyStep::Stop(id));
+        stop.into_iter().chain([self.start(to, copy.bot_shard, StartReason::Trial)]).collect()
+    }
+
     /// Moves one copy from the fullest host to the emptiest, while nothing else happens.
     fn balance(&mut self) -> Vec<CopyStep> {
-        let is_quiet = self.are_ready()
-            && self.all().count() == self.running.len()
-            && self.state.copies().deploying().is_none();
+        let is_quiet = self.is_quiet();
         let to = self.best_host(None, |id, node| {
-            is_quiet && node.takes_shards() && self.memory.is_steady(id)
+            is_quiet
+                && node.takes_shards()
+                && self.memory.is_steady(id)
+                && !self.state.awaits_trial(id)
         });
         let load = |node| self.load.get(&node).copied().unwrap_or_default();
         let movable = self.all().filter(|(_, copy)| !self.state.keeps_copies(copy.node));
@@ -196,9 +230,15 @@ impl<'a> CopyPlan<'a> {
 
     fn replace(&mut self, (id, copy): Placed<'_>, to: NodeId, reason: StartReason) -> CopyStep {
         if self.stops_first(copy) || self.memory.verdict(id) == Verdict::Fails {
-            return CopyStep::Stop(id);
+            return self.stop(id);
         }
         self.start(to, copy.bot_shard, reason)
+    }
+
+    fn stop(&self, id: CopyId) -> CopyStep {
+        let has_failed =
+            self.memory.verdict(id) != Verdict::Keep && self.state.format() >= Format::BOT_CONTROL;
+        if has_failed { CopyStep::Fail(id) } else { CopyStep::Stop(id) }
     }
 
     fn start(&mut self, to: NodeId, bot_shard: Option<BotShard>, reason: StartReason) -> CopyStep {
@@ -215,9 +255,13 @@ impl<'a> CopyPlan<'a> {
         let hosts = self.state.staying_hosts().filter(|(id, node)| suits(*id, node));
         let best = hosts.min_by_key(|&(id, node)| {
             let failed_at = self.memory.failed_at(id, bot_shard);
-            let is_doubtful = failed_at.is_some() || self.state.is_losing(id);
+            let is_new = self.state.awaits_trial(id);
+            let is_doubtful = failed_at.is_some()
+                || self.state.is_losing(id)
+                || is_new && self.state.failure_of(id).is_some();
             (
                 is_doubtful,
+                is_new,
                 !node.takes_shards(),
                 failed_at,
                 self.memory.has_failed(id),
@@ -234,6 +278,12 @@ impl<'a> CopyPlan<'a> {
 
     fn all(&self) -> impl Iterator<Item = Placed<'a>> + use<'a> {
         self.state.copies().placed.iter().map(|(id, copy)| (*id, copy))
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.are_ready()
+            && self.all().count() == self.running.len()
+            && self.state.copies().deploying().is_none()
     }
 
     fn are_ready(&self) -> bool {

@@ -56,6 +56,8 @@ pub(super) struct CopySigns {
     pub(super) ends_in_a_row: u32,
     /// A digest of the sessions that have its claims.
     pub(super) sessions: u64,
+    /// Its first bot shard that has a claim and is not ready, with a digest of that session.
+    pub(super) unready: Option<(u32, u64)>,
     /// Whether it waits for the cluster or for Discord.
     pub(super) is_kept_waiting: bool,
     pub(super) has_deadline: bool,
@@ -81,6 +83,8 @@ pub(super) struct CopyProgress {
     spent: Duration,
     /// The sessions with which this process last got ready.
     sessions: Option<u64>,
+    /// The last such bot shard since it was ready.
+    unready: Option<(u32, u64)>,
     /// How often in a row it has lost its connection, and returned with another session.
     children_ended: u32,
     ends_max: u32,
@@ -116,6 +120,7 @@ impl CopyProgress {
             phase: Phase::Starting { deadline: history.deadline(signs.stops_first) },
             spent: Duration::ZERO,
             sessions: None,
+            unready: None,
             children_ended: 0,
             ends_max: if is_home { ENDS_AT_HOME_MAX } else { ENDS_MAX },
             verdict: Verdict::Keep,
@@ -136,6 +141,10 @@ impl CopyProgress {
             self.enter(Phase::Starting { deadline });
             self.forget_sessions();
         }
+        // A child that crashes in its ready listener never gets ready.
+        let both = self.unready.zip(signs.unready).filter(|_| signs.has_deadline);
+        self.children_ended += u32::from(both.is_some_and(|(was, is)| was.0 == is.0 && was != is));
+        self.unready = signs.unready.or(self.unready).filter(|_| !signs.is_ready);
         match (self.phase, signs.is_ready) {
             (Phase::Ready, true) => {
                 self.spent += passed;
@@ -171,7 +180,7 @@ impl CopyProgress {
 
     /// Lets the next session follow no end, as when apolo has closed the connection.
     pub(super) const fn forget_sessions(&mut self) {
-        (self.sessions, self.children_ended) = (None, 0);
+        (self.sessions, self.unready, self.children_ended) = (None, None, 0);
     }
 
     const fn enter(&mut self, phase: Phase) {
@@ -189,6 +198,7 @@ impl CopyProgress {
             .filter(|_| signs.has_deadline && !signs.is_kept_waiting)
         {
             _ if signs.ends_in_a_row >= self.ends_max => Verdict::Fails,
+            _ if self.unready.is_some() && self.children_ended >= self.ends_max => Verdict::Fails,
             _ if has_left && self.children_ended + 1 >= self.ends_max => Verdict::Fails,
             Some(late) if late >= PATIENCE => Verdict::Fails,
             Some(_) => Verdict::Late,
@@ -208,6 +218,7 @@ mod tests {
         is_ready: false,
         ends_in_a_row: 0,
         sessions: 0,
+        unready: None,
         is_kept_waiting: false,
         has_deadline: true,
         stops_first: false,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use openraft::{Raft, raft::VoteRequest};
 use tokio::time::timeout;
 
+use crate::base::hooks::spawn_blocking;
 use crate::base::log::{debug, info, warn};
 use crate::base::model::NodeId;
 use crate::consensus::state::decode_state;
@@ -209,7 +210,9 @@ impl RaftServer {
             bytes.extend_from_slice(&chunk);
         }
         // 3. Decode the state. openraft can't refuse an unreadable snapshot, so this has to be done first.
-        let state = decode_state(&bytes).ok().filter(|_| bytes.len() as u64 == head.bytes);
+        let decoded = spawn_blocking(move || (decode_state(&bytes), bytes)).await;
+        let (state, bytes) = decoded.map_err(|_| StreamRefused::Failed)?;
+        let state = state.ok().filter(|_| bytes.len() as u64 == head.bytes);
         let Some(state) = state else {
             warn!(%node, "received an incomplete or unreadable snapshot");
             return Err(StreamRefused::Failed);

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CopyId, CopyReport, HostFindings, HostOffer, StartReason};
+use super::{CopyId, CopyReport, HostCode, HostFindings, HostOffer, StartReason};
 use crate::base::model::{BootEpoch, BotShard, NodeId, ShardTotal};
 
 /// A change of the copies. Each may be proposed twice. New variants go to the end.
@@ -29,6 +29,21 @@ pub enum CopyCommand {
     },
     /// A host's process says what it knows about the bot. Needs format 11.
     Describe(NodeId, BootEpoch, HostFindings),
+    /// Needs format 12.
+    Control(ControlCommand),
+}
+
+/// A change of which code may run, and whether any may.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum ControlCommand {
+    /// A host's process says which code it has.
+    Code(NodeId, BootEpoch, HostCode),
+    /// A host's process says why its copy has failed a trial, or else that it has passed one.
+    Judge(CopyId, BootEpoch, Option<String>),
+    /// Stops the bot, or starts it again. Stale unless this is the number of the next switch.
+    Switch(u32),
+    /// A copy's processes have ended after the switch with this number.
+    Stopped(CopyId, u32),
 }
 
 /// One decision of the leader.
@@ -42,4 +57,6 @@ pub enum CopyStep {
     Forget(CopyId),
     /// The hosts agree on another `--bot-shards`.
     Resize(Option<ShardTotal>),
+    /// A stop of a copy that does not work. Needs format 12.
+    Fail(CopyId),
 }

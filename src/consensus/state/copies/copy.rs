@@ -47,6 +47,8 @@ pub enum StartReason {
     Drain,
     /// That node has too many copies.
     Balance,
+    /// Its own node has a release that has not passed yet. Needs format 12.
+    Trial,
 }
 
 /// What a node says about its copy.

@@ -8,19 +8,24 @@
 mod command;
 mod copy;
 mod findings;
+mod releases;
+mod stop;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use command::{CopyCommand, CopyStep};
+pub use command::{ControlCommand, CopyCommand, CopyStep};
 pub use copy::{BotCopy, CopyId, CopyReport, HostOffer, StartReason};
 pub use findings::{CodeVersion, HostFindings};
+pub use releases::HostCode;
+pub(super) use releases::Releases;
+pub use stop::BotStop;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use super::{NodePresence, NodeRecord, Outcome, State};
-use crate::base::model::{BotShard, NodeId, ShardTotal};
+use crate::base::model::{BotShard, Format, NodeId, ShardTotal};
 
 /// The copies of the bot that the cluster runs.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -99,7 +104,9 @@ impl Copies {
                     BotCopy { node, bot_shard, reason, is_stopping: false, deployed, report };
                 self.placed.insert(CopyId(self.revision), copy);
             }
-            CopyStep::Stop(id) => _ = self.placed.entry(id).and_modify(|it| it.is_stopping = true),
+            CopyStep::Stop(id) | CopyStep::Fail(id) => {
+                _ = self.placed.entry(id).and_modify(|it| it.is_stopping = true)
+            }
             CopyStep::Forget(id) => drop(self.placed.remove(&id)),
             CopyStep::Resize(total) => self.bot_shards = total,
         }
@@ -132,7 +139,7 @@ impl Copies {
                 }
                 self.deploy_failure = failure;
             }
-            CopyCommand::Describe(..) => return None,
+            CopyCommand::Describe(..) | CopyCommand::Control(_) => return None,
         }
         Some(())
     }
@@ -164,9 +171,37 @@ impl State {
         nodes.filter(|(id, node)| node.takes_orphans() && self.is_host(*id))
     }
 
+    fn control_bot(&mut self, command: ControlCommand) -> Option<()> {
+        match command {
+            _ if self.format < Format::BOT_CONTROL => None,
+            ControlCommand::Code(node, boot, code) => self.note_code(node, boot, code),
+            ControlCommand::Judge(id, boot, failure) => self.judge_copy(id, boot, failure),
+            ControlCommand::Switch(switches) => self.switch_bot(switches),
+            ControlCommand::Stopped(id, switches) => self.note_stopped(id, switches),
+        }
+    }
+
     pub(super) fn apply_copies(&mut self, command: CopyCommand) -> Outcome {
-        if let CopyCommand::Describe(node, boot, findings) = command {
-            return self.describe_host(node, boot, findings);
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the others change only the copies")]
+        match command {
+            CopyCommand::Describe(node, boot, findings) => {
+                return self.describe_host(node, boot, findings);
+            }
+            CopyCommand::Control(command) => {
+                return self.control_bot(command).map_or(Outcome::Stale, |()| Outcome::Applied);
+            }
+            CopyCommand::Deploy(_) if self.bot_stop.is_stopped() => return Outcome::Stale,
+            CopyCommand::Deploy(number) if number > self.copies.deploy => {
+                self.releases.failures.clear()
+            }
+            CopyCommand::Plan(revision, ref steps) if revision == self.copies.revision => {
+                for step in steps {
+                    if let CopyStep::Fail(id) = step {
+                        self.blame_copy(*id);
+                    }
+                }
+            }
+            _ => {}
         }
         let is_start = |step: &CopyStep| matches!(step, CopyStep::Start(..));
         let starts_process =

@@ -185,3 +185,71 @@ fn findings_need_their_format_and_the_current_process_and_keep_their_bytes() {
     assert_eq!(hex, include_str!("../../../../tests/data/state/findings-v11.txt").trim());
     assert_eq!(decode_state(&encode_state(&hosts.0)), Ok(hosts.0));
 }
+
+fn control(command: ControlCommand) -> Command {
+    Command::Copies(CopyCommand::Control(command))
+}
+
+fn name_release(name: &str) -> Command {
+    let code =
+        HostCode { release: Some(name.to_owned()), failed_process: Some(7), lost_port: Some(80) };
+    control(ControlCommand::Code(NodeId(1), BootEpoch(1), code))
+}
+
+#[test]
+fn the_sixteen_releases_before_the_present_one_stay_passed() {
+    let mut hosts = Hosts::new(2, false);
+    hosts.apply(Command::RaiseFormat(Format::BOT_CONTROL));
+    let id = hosts.start_on(1)[0];
+
+    for number in 0..18 {
+        hosts.apply(name_release(&number.to_string()));
+        hosts.apply(control(ControlCommand::Judge(id, BootEpoch(1), None)));
+    }
+
+    let have_passed = ["0", "1", "17", "18"].map(|name| {
+        hosts.apply(name_release(name));
+        hosts.0.has_passed(NodeId(1))
+    });
+    assert_eq!(have_passed, [false, true, true, false]);
+}
+
+#[test]
+fn a_late_command_about_an_earlier_stop_changes_nothing() {
+    let mut hosts = Hosts::new(2, false);
+    hosts.apply(Command::RaiseFormat(Format::BOT_CONTROL));
+    let id = hosts.start_on(1)[0];
+
+    for switches in [1, 2, 3, 3, 2] {
+        hosts.apply(control(ControlCommand::Switch(switches)));
+    }
+    hosts.apply(control(ControlCommand::Stopped(id, 1)));
+
+    assert!(hosts.0.bot_stop().is_stopped() && hosts.0.bot_stop().ended.is_empty());
+}
+
+#[test]
+fn the_commands_and_the_state_of_version_12_keep_their_bytes() {
+    use crate::consensus::state::codec::{decode_state, encode_command, encode_state};
+    let mut hosts = Hosts::new(2, false);
+    hosts.apply(Command::RaiseFormat(Format(12)));
+    let ids = hosts.start_on(1);
+    let steps = vec![CopyStep::Fail(ids[1]), CopyStep::Start(NodeId(2), None, StartReason::Trial)];
+    let commands = [
+        name_release("v2"),
+        control(ControlCommand::Judge(ids[0], BootEpoch(1), None)),
+        Command::Copies(CopyCommand::Plan(hosts.0.copies().revision, steps)),
+        control(ControlCommand::Switch(1)),
+        control(ControlCommand::Stopped(ids[0], 1)),
+    ];
+
+    let mut bytes: Vec<_> = commands.iter().flat_map(encode_command).collect();
+    for command in commands {
+        hosts.apply(command);
+    }
+    bytes.extend(encode_state(&hosts.0));
+
+    let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(written, include_str!("../../../../tests/data/state/state-v12.txt").trim());
+    assert_eq!(decode_state(&encode_state(&hosts.0)), Ok(hosts.0));
+}

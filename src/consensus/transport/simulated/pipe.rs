@@ -70,6 +70,7 @@ impl Channel {
     }
 
     fn push(&self, item: Item) {
+        self.network.count_write(self.from, self.to);
         let due = Instant::now() + self.network.transit(self.from, self.to);
         let mut state = self.state();
         // Data of one stream never overtakes earlier data.

@@ -10,6 +10,7 @@ use std::{
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::consensus::transport::{
     CertificateIdentity, ConnectionEnded, debug_text::DebugText, network::IncomingHandshake,
@@ -42,6 +43,9 @@ const REPEAT_MIN: Duration = Duration::from_millis(10);
 /// After this many losses in a row, a packet gets through. To lose everything, use a partition.
 const LOSSES_MAX: u32 = 8;
 
+/// What is written within this time counts as one packet. The clock moves in whole milliseconds.
+const PACKET_SPAN: Duration = Duration::from_millis(2);
+
 /// A network in memory. Clones share the same network.
 #[derive(Clone, Debug)]
 pub struct SimulatedNetwork {
@@ -61,6 +65,8 @@ struct World {
     conditions_elsewhere: NetworkConditions,
     blocked: BTreeSet<(SocketAddr, SocketAddr)>,
     wires: Vec<Weak<Wire>>,
+    /// The number of packets in each direction, and when the last one began.
+    packets: BTreeMap<(SocketAddr, SocketAddr), (u64, Instant)>,
 }
 
 #[derive(Clone, Debug)]
@@ -83,6 +89,7 @@ impl SimulatedNetwork {
             conditions_elsewhere: NetworkConditions::default(),
             blocked: BTreeSet::new(),
             wires: Vec::new(),
+            packets: BTreeMap::new(),
         };
         Self {
             world: Arc::new(Mutex::new(world)),
@@ -164,6 +171,21 @@ impl SimulatedNetwork {
             wire.end_at(address, &ConnectionEnded::Failed { reason: "killed".to_owned() });
         }
         self.wake_waiters();
+    }
+
+    /// How many small packets the streams would have needed so far, without those that only acknowledge.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn packets(&self) -> u64 {
+        self.world().packets.values().map(|(count, _)| count).sum()
+    }
+
+    pub(super) fn count_write(&self, from: SocketAddr, to: SocketAddr) {
+        let (mut world, now) = (self.world(), Instant::now());
+        let (count, began) = world.packets.entry((from, to)).or_insert((1, now));
+        if now >= *began + PACKET_SPAN {
+            (*count, *began) = (*count + 1, now);
+        }
     }
 
     fn world(&self) -> MutexGuard<'_, World> {

@@ -33,9 +33,14 @@ struct InteractionData<'a> {
 }
 
 impl Interactions {
+    /// The id of the interaction in this payload.
+    pub(crate) fn id_in(payload: &str) -> Option<u64> {
+        id_of(super::payload::data(payload))
+    }
+
     /// Notes that Discord has sent this payload. It `is_live` unless it is part of a replay.
     pub(super) fn received(&self, payload: &str, is_live: bool) {
-        let Some(id) = id_of(super::payload::data(payload)) else { return };
+        let Some(id) = Self::id_in(payload) else { return };
         if is_live {
             self.clock().observe_live(id, Instant::now());
         } else {
@@ -67,8 +72,7 @@ impl Interactions {
 
     /// Whether Discord has certainly made the interaction in this payload within the last `time`.
     pub(crate) fn is_younger_than(&self, payload: &str, time: Duration, now: Instant) -> bool {
-        id_of(super::payload::data(payload))
-            .is_some_and(|id| self.clock().is_younger_than(id, time, now))
+        Self::id_in(payload).is_some_and(|id| self.clock().is_younger_than(id, time, now))
     }
 
     /// The node's clock for Discord's time.

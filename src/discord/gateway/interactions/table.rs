@@ -17,6 +17,9 @@ const ENTRIES_MAX: usize = 8_192;
 /// The most rows in one message, which then has about 30 kB.
 const ROWS_MAX: usize = 512;
 
+/// How long Discord accepts the first answer.
+const ANSWERABLE_MS: u32 = 3_000;
+
 /// After this time, an interaction is judged: 3 s for the answer, and as long to hear of it from another node.
 const SETTLED_AFTER: Duration = Duration::from_secs(6);
 
@@ -138,6 +141,14 @@ impl InteractionTable {
     pub(crate) fn settled(&self, now: Instant) -> Vec<StageAges> {
         let is_settled = |it: &&TableEntry| now.duration_since(it.known_since) >= SETTLED_AFTER;
         self.entries.values().filter(is_settled).map(|entry| entry.ages).collect()
+    }
+
+    /// Whether the bot is known to have answered this interaction in time.
+    pub(crate) fn is_answered(&self, id: u64) -> bool {
+        self.entries.get(&id).is_some_and(|TableEntry { ages, .. }| {
+            ages.at(InteractionStage::Accepted).is_some()
+                || ages.at(InteractionStage::Answered).is_some_and(|it| it < ANSWERABLE_MS)
+        })
     }
 
     /// Forgets all interactions.

@@ -41,8 +41,8 @@ pub struct Backoff {
     /// A connection that was ready for this long is healthy, and earlier failures are forgotten. A session that ran for
     /// six times as long has lasted, and earlier identifies are forgotten too.
     pub healthy_after: Duration,
-    /// The wait after op 9 (discord-api-docs #244: "a random amount of time between 1 and 5 seconds"): a random time
-    /// between the two.
+    /// The wait after an op 9 that repeats before a connection was healthy, or that tells an IDENTIFY or a RESUME to try
+    /// again: a random time between the two. Any other op 9 adds no wait.
     pub invalid_session: (Duration, Duration),
     /// The longest time between two identifies of one shard. If sessions don't last, the identifies get further and
     /// further apart, up to this. The default of ten minutes allows about 200 a day.
@@ -144,6 +144,8 @@ pub(super) struct ReconnectPolicy {
     /// When the next attempt would start, if [`ATTEMPTS_MAX`] did not delay it.
     delayed_from: Option<Instant>,
     closed_normally: bool,
+    /// Whether op 9 has come since the last healthy connection.
+    was_invalidated: bool,
     /// Consecutive identifies whose sessions did not last.
     identifies: u32,
     identified: Option<Instant>,
@@ -178,6 +180,7 @@ impl ReconnectPolicy {
             attempts: VecDeque::new(),
             delayed_from: None,
             closed_normally: false,
+            was_invalidated: false,
             identifies: 0,
             identified: None,
         }
@@ -279,7 +282,7 @@ impl ReconnectPolicy {
     fn wait(&mut self, ended: &LostConnection, random: f64) -> Duration {
         let Backoff { fast, base, cap, healthy_after, invalid_session, .. } = self.backoff;
         if ended.ready_for.is_some_and(|span| span >= healthy_after) {
-            self.short = 0;
+            (self.short, self.was_invalidated) = (0, false);
         }
         let (failures, cap) = if ended.ready_for.is_some() {
             (self.failures, self.greeted_failures) = (0, 0);
@@ -301,7 +304,16 @@ impl ReconnectPolicy {
             between((span / 2, span), random)
         };
         match ended.cause {
-            Cause::InvalidSession { .. } => wait.max(between(invalid_session, random)),
+            Cause::InvalidSession { resumable } => {
+                let repeats = std::mem::replace(&mut self.was_invalidated, true);
+                let is_refusal = ended.ready_for.is_none()
+                    && (resumable || ended.attempt == ConnectionAttempt::Identify);
+                if repeats || is_refusal {
+                    wait.max(between(invalid_session, random))
+                } else {
+                    wait
+                }
+            }
             Cause::NotConnected
             | Cause::Closed(_)
             | Cause::Reconnect

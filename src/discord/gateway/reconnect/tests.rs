@@ -177,13 +177,25 @@ fn after_a_healthy_connection_the_retry_leaves_most_of_a_second_to_the_handshake
 }
 
 #[test]
-fn op_9_waits_one_to_five_seconds() {
+fn op_9_delays_the_identify_only_if_it_repeats() {
+    let (mut policy, now) = (ReconnectPolicy::new(Backoff::default()), Instant::now());
+
+    let waits = [None, Some(60), Some(1), None, Some(60)].map(|ready_for| {
+        let end = ended(Cause::InvalidSession { resumable: false }, RESUME, ready_for);
+        (when(policy.after(&end, true, now, 1.0).step) - now).as_millis()
+    });
+
+    assert_eq!(waits, [250, 250, 5_000, 5_000, 250]);
+}
+
+#[test]
+fn a_refused_identify_waits_one_to_five_seconds() {
     for random in [0.0, 0.5, 1.0] {
         let mut policy = ReconnectPolicy::new(Backoff::default());
         let now = Instant::now();
-        let end = ended(Cause::InvalidSession { resumable: false }, RESUME, None);
+        let end = session(now, None);
 
-        let ReconnectStep::Try { at, .. } = policy.after(&end, true, now, random).step else {
+        let ReconnectStep::Try { at, .. } = policy.after(&end, false, now, random).step else {
             panic!("no retry")
         };
 

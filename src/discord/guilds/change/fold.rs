@@ -49,32 +49,33 @@ pub(in crate::discord::guilds) fn plain_presence(user: &str, status: &str) -> St
     )
 }
 
-/// Applies changes to a guild. Those that lack a field that is needed change nothing.
+/// Applies changes to a guild, and then `finish`, so that it is parsed once. Changes that lack a field that is needed change nothing.
 pub(in crate::discord::guilds) fn fold(
     guild: String,
     changes: &[(Change, String)],
     own: Option<u64>,
+    finish: impl FnOnce(&mut JsonNode<'_>),
 ) -> String {
-    if changes.is_empty() {
-        return guild;
-    }
     let own = own.map(quoted).unwrap_or_default();
     let mut node = JsonNode::Raw(&guild);
     for (change, data) in changes {
         let _ = apply(&mut node, *change, data, &own);
     }
-    text(&node)
+    finish(&mut node);
+    if matches!(node, JsonNode::Raw(_)) {
+        return guild;
+    }
+    let mut text = String::with_capacity(guild.len() + guild.len() / 4);
+    node.write(&mut text);
+    text
 }
 
-/// The guild as Discord would send it after an IDENTIFY. If `unavailable` were missing, it would look as if the bot had
+/// Makes a guild as Discord would send it after an IDENTIFY. If `unavailable` were missing, it would look as if the bot had
 /// just joined the guild.
-pub(in crate::discord::guilds) fn show(mut guild: String) -> String {
-    if field(&guild, "unavailable").is_none() && guild.ends_with('}') {
-        guild.pop();
-        guild.push_str(if guild.trim_end().ends_with('{') { "" } else { "," });
-        guild.push_str(r#""unavailable":false}"#);
+pub(in crate::discord::guilds) fn show(guild: &mut JsonNode<'_>) {
+    if guild.at(&["unavailable"]).is_none() {
+        guild.set("unavailable", JsonNode::Raw("false"));
     }
-    guild
 }
 
 /// The `d` of READY without its guilds.

@@ -1,9 +1,9 @@
 //! JSON that is only parsed where something changes. The rest keeps its original bytes.
 
-use std::fmt;
+use serde::de::IgnoredAny;
 
-use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
-use serde_json::value::RawValue;
+pub(in crate::discord::guilds) use crate::base::model::object_fields as fields;
+use crate::base::model::visit_parts;
 
 /// A value: either text, or an object or list that was parsed because something in it changes.
 #[derive(Clone, Debug)]
@@ -23,22 +23,28 @@ pub(in crate::discord::guilds) fn field<'a>(object: &'a str, name: &str) -> Opti
     value
 }
 
-/// Returns the values of some fields of an object, as text. What follows the last one is not read.
-pub(in crate::discord::guilds) fn fields<'a, const N: usize>(
-    object: &'a str,
-    names: [&str; N],
-) -> [Option<&'a str>; N] {
-    let mut found = [None; N];
-    // The error is expected: the visitor stops early, but the parser wants to see the end of the object.
-    let _ = serde_json::Deserializer::from_str(object)
-        .deserialize_map(FindMembers { names: &names, found: &mut found });
-    found
+/// The `d` of a payload, if it is JSON. The other functions here do not check that, so all that is stored passes this one.
+pub(in crate::discord::guilds) fn checked_data(payload: &str) -> Option<&str> {
+    field(payload, "d").filter(|data| serde_json::from_str::<IgnoredAny>(data).is_ok())
 }
 
 /// Returns the elements of a list, as text.
 pub(in crate::discord::guilds) fn elements(list: &str) -> Option<Vec<&str>> {
-    let elements: Vec<&RawValue> = serde_json::from_str(list).ok()?;
-    Some(elements.into_iter().map(RawValue::get).collect())
+    parts(list, *b"[]", |_, element| element)
+}
+
+fn parts<'a, T>(
+    json: &'a str,
+    brackets: [u8; 2],
+    make: impl Fn(&'a str, &'a str) -> T,
+) -> Option<Vec<T>> {
+    // Room for the fields of a channel or a member.
+    let mut parts = Vec::with_capacity(16);
+    visit_parts(json, brackets, |name, value| {
+        parts.push(make(name, value));
+        true
+    })?;
+    Some(parts)
 }
 
 impl<'a> JsonNode<'a> {
@@ -64,8 +70,7 @@ impl<'a> JsonNode<'a> {
     /// Parses an object.
     fn members(&mut self) -> Option<&mut Vec<(&'a str, Self)>> {
         if let Self::Raw(text) = self {
-            let JsonMembers(members) = serde_json::from_str(text).ok()?;
-            *self = Self::Object(members);
+            *self = Self::Object(parts(text, *b"{}", |name, value| (name, Self::Raw(value)))?);
         }
         match self {
             Self::Object(members) => Some(members),
@@ -82,7 +87,7 @@ impl<'a> JsonNode<'a> {
     pub(in crate::discord::guilds) fn list(&mut self, name: &str) -> Option<&mut Vec<Self>> {
         let value = self.member(name)?;
         if let Self::Raw(text) = value {
-            *value = Self::List(elements(text)?.into_iter().map(Self::Raw).collect());
+            *value = Self::List(parts(text, *b"[]", |_, element| Self::Raw(element))?);
         }
         match value {
             Self::List(elements) => Some(elements),
@@ -159,65 +164,6 @@ impl<'a> JsonNode<'a> {
     }
 }
 
-/// The fields of an object.
-struct JsonMembers<'a>(Vec<(&'a str, JsonNode<'a>)>);
-
-impl<'de: 'a, 'a> Deserialize<'de> for JsonMembers<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Collect;
-
-        impl<'de> Visitor<'de> for Collect {
-            type Value = Vec<(&'de str, JsonNode<'de>)>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut members = Vec::new();
-                while let Some(name) = map.next_key::<&'de RawValue>()? {
-                    let value: &'de RawValue = map.next_value()?;
-                    members.push((unquoted(name), JsonNode::Raw(value.get())));
-                }
-                Ok(members)
-            }
-        }
-
-        deserializer.deserialize_map(Collect).map(Self)
-    }
-}
-
-/// Stops as soon as all wanted fields are found.
-struct FindMembers<'a, 'f> {
-    names: &'f [&'f str],
-    found: &'f mut [Option<&'a str>],
-}
-
-impl<'de> Visitor<'de> for FindMembers<'de, '_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while self.found.contains(&None) {
-            let Some(name) = map.next_key::<&'de RawValue>()? else { break };
-            let name = unquoted(name);
-            match self.names.iter().zip(&mut *self.found).find(|(wanted, _)| **wanted == name) {
-                Some((_, found)) => *found = Some(map.next_value::<&'de RawValue>()?.get()),
-                None => drop(map.next_value::<IgnoredAny>()?),
-            }
-        }
-        Ok(())
-    }
-}
-
-fn unquoted(name: &RawValue) -> &str {
-    let name = name.get();
-    name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(name)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -242,6 +188,12 @@ mod tests {
         assert_eq!(field(text, "z"), None);
         assert_eq!(field("[]", "id"), None);
         assert_eq!(JsonNode::Raw(text).at(&["x", "id"]), Some(r#""1""#));
+    }
+
+    #[test]
+    fn data_that_is_no_json_is_not_stored() {
+        assert_eq!(checked_data(r#"{"d":{"a":[1]}}"#), Some(r#"{"a":[1]}"#));
+        assert_eq!(checked_data(r#"{"d":{"a":[1 2]}}"#), None);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::base::log::warn;
 use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
 use crate::discord::guilds::{
     change::{
-        json::field,
+        json::checked_data,
         table::{Change, DispatchEffect},
     },
     damage::FileKind,
@@ -118,7 +118,7 @@ impl MemberLists {
         if self.file.is_none() && self.gathers.is_empty() {
             return;
         }
-        let Some(data) = field(payload, "d") else { return };
+        let Some(data) = checked_data(payload) else { return };
         let taken = match effect {
             DispatchEffect::Ready => {
                 self.clear();

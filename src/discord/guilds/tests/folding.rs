@@ -36,18 +36,18 @@ proptest! {
         }
 
         let guild = trim(&written(&guild, has_space), OWN).into_owned();
-        let at_once = fold(guild.clone(), &changes, OWN);
-        let one_by_one = changes.chunks(1).fold(guild, |guild, one| fold(guild, one, OWN));
+        let at_once = fold(guild.clone(), &changes, OWN, |_| {});
+        let one_by_one = changes.chunks(1).fold(guild, |guild, one| fold(guild, one, OWN, |_| {}));
 
         for folded in [at_once, one_by_one] {
-            prop_assert_eq!(serde_json::from_str(&show(folded)).ok(), model.shown(GUILDS.start));
+            prop_assert_eq!(serde_json::from_str(&fold(folded, &[], OWN, show)).ok(), model.shown(GUILDS.start));
         }
     }
 }
 
 #[test]
 fn a_guild_without_fields_is_shown_as_json_even_with_white_space_in_it() {
-    let shown = show("{ }".to_owned());
+    let shown = fold("{ }".to_owned(), &[], OWN, show);
 
-    assert_eq!(shown, r#"{ "unavailable":false}"#);
+    assert_eq!(shown, r#"{"unavailable":false}"#);
 }

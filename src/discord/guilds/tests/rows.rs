@@ -14,7 +14,7 @@ fn after(guild: &Value, events: &[(&str, Value)]) -> Value {
         .iter()
         .map(|(name, data)| (Change::new(name).expect("it changes guilds"), data.to_string()))
         .collect();
-    serde_json::from_str(&fold(guild.to_string(), &changes, Some(BOT))).expect("it is JSON")
+    serde_json::from_str(&fold(guild.to_string(), &changes, Some(BOT), |_| {})).expect("it is JSON")
 }
 
 fn user(id: u64) -> Value {
@@ -388,6 +388,12 @@ fn presences_and_members_that_discord_sends_with_their_intents_are_left_out() {
 
 #[test]
 fn a_guild_that_was_joined_is_shown_as_one_that_was_there() {
-    assert_eq!(show(r#"{"id":"5"}"#.to_owned()), r#"{"id":"5","unavailable":false}"#);
-    assert_eq!(show(r#"{"unavailable":true}"#.to_owned()), r#"{"unavailable":true}"#);
+    assert_eq!(
+        fold(r#"{"id":"5"}"#.to_owned(), &[], None, show),
+        r#"{"id":"5","unavailable":false}"#
+    );
+    assert_eq!(
+        fold(r#"{"unavailable":true}"#.to_owned(), &[], None, show),
+        r#"{"unavailable":true}"#
+    );
 }

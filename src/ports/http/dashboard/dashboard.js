@@ -1,6 +1,7 @@
 // The page's entry point: it reads two event streams and draws everything from them.
 
 import { renderCommands } from './commands.js';
+import { Copies } from './copies.js';
 import { Details } from './details.js';
 import { Gateway } from './gateway.js';
 import { verdict } from './health.js';
@@ -27,6 +28,7 @@ let asked = false;
 
 const shards = new Shards();
 const nodes = new Nodes();
+const copies = new Copies();
 const gateway = new Gateway();
 const reshard = new Reshard();
 const rest = new Rest();
@@ -78,6 +80,7 @@ function render() {
   renderLink();
   renderVerdict();
   if (!status) return;
+  copies.render(status);
   renderCommands(status);
   renderFigures();
   nodes.render(status);
@@ -172,6 +175,7 @@ function renderFigures() {
     : `of ${number(identifies.total)}; resets ${left > 0 ? `in ${span(left)}` : 'now'}`);
   at('identifies-under').title = Number.isFinite(resets) ? `at ${moment(resets)}` : '';
 
+  at('kept').parentElement.hidden = !kept?.bytes;
   write(at('kept'), kept?.limit ? bytes(kept.bytes) : NONE);
   meter(at('kept-bar'), kept?.bytes, kept?.limit, (part) => part > 0.8);
   write(at('kept-under'), kept?.limit ? `${fill(kept)} of ${bytes(kept.limit)}` : '');

@@ -100,12 +100,9 @@ export class Nodes {
     this.nodes.fill(nodes.map((it) => (it.id === node.id
       ? { ...it, version: it.version ?? node.version, commit: node.commit, uptimeMs: it.uptimeMs ?? node.uptimeMs } : it)), (it) => it.id);
 
-    this.consumers.hidden = !consumers;
-    if (!consumers) return;
-    write(document.getElementById('consumers-under'), consumers.groups.length
-      ? `Consumers connect to ${consumers.url}.`
-      : `No consumer is connected to ${consumers.url}, and no events wait for one.`);
-    this.groups.body.parentElement.hidden = !consumers.groups.length;
+    this.consumers.hidden = !consumers?.groups.length;
+    if (this.consumers.hidden) return;
+    write(document.getElementById('consumers-under'), `Consumers connect to ${consumers.url}.`);
     this.groups.fill(consumers.groups, (group) => group.name);
   }
 }

@@ -17,6 +17,8 @@ pub(in crate::ports::proxy) enum BotPayload {
     Heartbeat,
     /// A heartbeat with `"ends":true`: the process ends on purpose, and has handled the events up to this sequence number.
     LastHeartbeat(u64),
+    /// Op 100: the bot's ready listeners have finished. Only a HELLO with `awaits_ready` allows it.
+    Ready,
     Identify(Box<Identify>),
     Resume(Resume),
     Command(Command),
@@ -167,6 +169,7 @@ impl BotPayload {
             2 => Self::Identify(serde_json::from_str(data).ok()?),
             3 => Self::Command(Command::Presence(serde_json::from_str(data).ok()?)),
             6 => Self::Resume(serde_json::from_str(data).ok()?),
+            100 if frame.d.is_none() => Self::Ready,
             0 | 7 | 9 | 10 | 11 => Self::UnknownOpcode,
             op => match serde_json::from_str(data) {
                 Ok(OfGuild { guild_id: Some(Id(guild)), .. }) => {

@@ -104,7 +104,7 @@ pub(in crate::ports::proxy) async fn listen(
 /// Fails if the connection has ended, or must end because of this frame.
 pub(in crate::ports::proxy) fn checked(frame: Option<BotFrame>) -> Result<BotFrame, BotDisconnect> {
     match frame {
-        Some(BotFrame::Payload(BotPayload::UnknownOpcode)) => {
+        Some(BotFrame::Payload(BotPayload::UnknownOpcode | BotPayload::Ready)) => {
             Err(BotDisconnect::Refused(4001, "an unknown opcode"))
         }
         Some(BotFrame::Malformed) => {
@@ -121,8 +121,15 @@ pub(in crate::ports::proxy) fn checked(frame: Option<BotFrame>) -> Result<BotFra
 pub(in crate::ports::proxy) const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis(20);
 
 /// For the cluster's gateway. With a short interval, libraries soon notice a node that has lost its power.
-pub(in crate::ports::proxy) const GATEWAY_HELLO: &str =
-    r#"{"t":null,"s":null,"op":10,"d":{"heartbeat_interval":10000,"_trace":["apolo"]}}"#;
+/// The scripts read the further fields, which must come last.
+pub(super) fn gateway_hello(awaits_ready: bool, dispatched: Option<&str>) -> String {
+    let ready = if awaits_ready { r#","awaits_ready":true"# } else { "" };
+    let file = dispatched.map(|it| format!(r#","dispatched":{}"#, serde_json::Value::from(it)));
+    let file = file.unwrap_or_default();
+    format!(
+        r#"{{"t":null,"s":null,"op":10,"d":{{"heartbeat_interval":10000,"_trace":["apolo"]{ready}{file}}}}}"#
+    )
+}
 
 /// For the per-node port. The interval is the same as Discord's. With a shorter one, libraries would close the connection while the answer to
 /// a heartbeat waits behind their guilds.

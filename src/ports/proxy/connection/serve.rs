@@ -18,8 +18,9 @@ use crate::base::model::{BotShard, SessionId};
 use crate::consensus::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
 use crate::ports::listener::Busy;
 use crate::ports::proxy::{
-    GatewayPort, LastRefusal,
+    GatewayPort, LastRefusal, StartId,
     session::{BotSession, LEASE_MISSED_MAX, SessionEnd},
+    supervised::DispatchFile,
     traffic,
 };
 use crate::ports::relay::OwnTicket;
@@ -55,6 +56,10 @@ pub(in crate::ports::proxy) struct Accepted<'a> {
     /// The URL at which the bot has reached the gateway.
     pub(in crate::ports::proxy) url: String,
     pub(in crate::ports::proxy) from: IpAddr,
+    /// Set if this node has started the process, and the process has said so.
+    pub(in crate::ports::proxy) start: Option<StartId>,
+    /// Whether the process will report when it is ready.
+    pub(in crate::ports::proxy) is_starting: bool,
     /// Keeps the connection from being closed in favour of a new one.
     pub(in crate::ports::proxy) busy: &'a Busy,
     pub(in crate::ports::proxy) stop: &'a CancellationToken,
@@ -66,6 +71,7 @@ pub(in crate::ports::proxy) struct GatewayConnection<'a> {
     pub(in crate::ports::proxy) gateway: &'a GatewayPort,
     pub(in crate::ports::proxy) socket: BotSocket,
     pub(in crate::ports::proxy) accepted: Accepted<'a>,
+    pub(in crate::ports::proxy) dispatched: Option<DispatchFile>,
     /// Commands that have come before the session.
     pub(in crate::ports::proxy) commands: Vec<Command>,
     /// The bot shard that the process has asked for, until it has the claim.
@@ -80,7 +86,9 @@ impl<'a> GatewayConnection<'a> {
         accepted: Accepted<'a>,
     ) {
         let (socket, io) = BotSocket::new(socket, accepted.compression);
-        let mut connection = Self { gateway, socket, accepted, commands: Vec::new(), wanted: None };
+        let dispatched = accepted.start.and_then(|_| DispatchFile::create());
+        let mut connection =
+            Self { gateway, socket, accepted, dispatched, commands: Vec::new(), wanted: None };
         // In this task, each write would wake the task itself, and tokio then wakes another thread too.
         let _io = AbortOnDropHandle::new(tokio::spawn(io));
         let Err(end) = Box::pin(connection.talk()).await;
@@ -88,7 +96,8 @@ impl<'a> GatewayConnection<'a> {
         if let Some(wanted) =
             connection.wanted.take().filter(|_| matches!(end, BotDisconnect::Stopping))
         {
-            drop(connection.until(|| !gateway.supervised.is_barred(wanted)).await);
+            let start = connection.accepted.start;
+            drop(connection.until(|| !gateway.supervised.is_barred(wanted, start)).await);
         }
         connection.close(&end).await;
     }
@@ -110,11 +119,14 @@ impl<'a> GatewayConnection<'a> {
 
     /// Serves one session after the other, until the connection ends.
     async fn talk(&mut self) -> Result<std::convert::Infallible, BotDisconnect> {
-        self.socket.write(frames::GATEWAY_HELLO.to_owned());
+        self.socket.is_starting = self.accepted.is_starting;
+        let file = self.dispatched.as_ref().and_then(DispatchFile::name);
+        self.socket.write(frames::gateway_hello(self.accepted.is_starting, file));
         let (mut within, mut working) = (TOKEN_WITHIN, None);
         loop {
             // 1. Let the process wait for its bot shard.
             let first = self.first_payload(Instant::now() + within).await?;
+            self.dispatched.iter_mut().for_each(DispatchFile::remove_name);
             let ticket = self.gateway.relay.ticket();
             let token = match &first {
                 Opening::Identify(identify) => &identify.token,
@@ -145,6 +157,8 @@ impl<'a> GatewayConnection<'a> {
                 }
             }
             self.socket.write(frames::INVALID_SESSION.to_owned());
+            // A process may have begun to hang while it waited. No event has the position 0.
+            self.socket.ping([0; 8]);
             within = IDENTIFIES_WITHIN;
         }
     }
@@ -197,7 +211,8 @@ impl<'a> GatewayConnection<'a> {
         };
         info!(%bot_shard, library = process.library, address = process.address, "a process of the bot has identified");
         self.commands.clear();
-        gateway.supervised.begin(bot_shard, &self.socket.answers);
+        self.dispatched.iter().for_each(DispatchFile::clear);
+        gateway.supervised.begin(&process, self.accepted.start, &self.socket.answers);
         self.wanted = Some(bot_shard);
         if uses_fields {
             self.meanwhile(gateway.relay.note_identify(fields)).await?;
@@ -212,7 +227,14 @@ impl<'a> GatewayConnection<'a> {
             };
             self.meanwhile(admitted).await?.map_err(|it| self.refused(it))?;
         }
-        let request = if gateway.has_spares { ClaimRequest::Spare } else { ClaimRequest::Takeover };
+        let claims = gateway.relay.claims();
+        let request = if gateway.has_spares {
+            ClaimRequest::Spare
+        } else if gateway.supervised.is_superseded(self.accepted.start, bot_shard, &claims) {
+            ClaimRequest::Fallback
+        } else {
+            ClaimRequest::Takeover
+        };
         self.wait(ticket, process, request).await?;
         // A spare displaces no process, and must keep its place while the one before it ends.
         self.wanted.take_if(|_| gateway.has_spares);
@@ -245,6 +267,7 @@ impl<'a> GatewayConnection<'a> {
         match claims.waiter(ticket.ticket) {
             // Without an answer, its library would connect again and again.
             Some(waiter) if waiter.request == ClaimRequest::Fallback => {
+                self.gateway.supervised.name(&waiter.process, self.accepted.start);
                 self.socket.write(frames::resumed(sequence.saturating_add(1)))
             }
             None if claims.with_ticket(ticket.ticket).is_none() => traffic::began("resume_refused"),
@@ -308,7 +331,10 @@ impl<'a> GatewayConnection<'a> {
         let (mut check_interval, mut had_lease) = (interval(CHECK_EVERY), Instant::now());
         check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            if self.wanted.is_some_and(|it| self.gateway.supervised.is_barred(it)) {
+            if self
+                .wanted
+                .is_some_and(|it| self.gateway.supervised.is_barred(it, self.accepted.start))
+            {
                 return Err(BotDisconnect::Stopping);
             }
             tokio::select! {

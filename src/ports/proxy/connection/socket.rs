@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, future::pending};
 
-use futures_util::{SinkExt as _, StreamExt as _, future::join, stream::SplitSink};
+use futures_util::{SinkExt as _, StreamExt as _, stream::SplitSink};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::mpsc,
@@ -20,6 +20,7 @@ use super::{
         Socket, checked, listen, packed,
     },
 };
+use crate::base::model::when_woken;
 use crate::ports::proxy::supervised::PingAnswers;
 
 /// A bot's connection.
@@ -36,6 +37,8 @@ pub(in crate::ports::proxy) struct BotSocket {
     pub(in crate::ports::proxy) received_at: Instant,
     /// The sequence number with which the process has announced its end.
     pub(in crate::ports::proxy) ends_after: Option<u64>,
+    /// Whether the process has yet to report that it is ready.
+    pub(in crate::ports::proxy) is_starting: bool,
     pub(in crate::ports::proxy) answers: PingAnswers,
 }
 
@@ -59,8 +62,7 @@ impl BotSocket {
         let answers = PingAnswers::default();
         let heard = answers.clone();
         let listening = listen(stream, frames, move |is_open| heard.heard(is_open));
-        let io =
-            disconnected.clone().run_until_cancelled_owned(join(listening, write(sink, to_write)));
+        let rare = when_woken(disconnected.clone().run_until_cancelled_owned(listening));
         let received_at = Instant::now();
         let socket = Self {
             outgoing,
@@ -70,10 +72,15 @@ impl BotSocket {
             answers_at: None,
             received_at,
             ends_after: None,
+            is_starting: false,
             answers,
         };
         (socket, async move {
-            io.await;
+            tokio::select! {
+                biased;
+                _ = rare => {}
+                never = write(sink, to_write) => match never {},
+            }
             pending().await
         })
     }
@@ -106,6 +113,10 @@ impl BotSocket {
             self.received_at = Instant::now();
             if self.ends_after.is_some() && matches!(frame, Some(BotFrame::Closed { .. })) {
                 return Err(BotDisconnect::Done);
+            }
+            if self.is_starting && matches!(frame, Some(BotFrame::Payload(BotPayload::Ready))) {
+                self.is_starting = false;
+                continue;
             }
             match checked(frame)? {
                 BotFrame::Payload(BotPayload::LastHeartbeat(sequence)) => {

@@ -13,7 +13,21 @@ use crate::base::model::GuildId;
 
 /// The guilds that a process has, and whether it considers each available.
 #[derive(Debug, Default)]
-pub(in crate::ports::proxy) struct KnownGuilds(BTreeMap<GuildId, bool>);
+pub(in crate::ports::proxy) struct KnownGuilds(BTreeMap<GuildId, KnownAs>);
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum KnownAs {
+    /// READY has named it. The library waits for the guild, or for its outage.
+    Awaited,
+    Available,
+    Unavailable,
+}
+
+impl KnownAs {
+    const fn of(is_available: bool) -> Self {
+        if is_available { Self::Available } else { Self::Unavailable }
+    }
+}
 
 /// What to send for a guild that Discord or the guild copy has shown.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -27,17 +41,46 @@ pub(in crate::ports::proxy) struct Showing {
 impl KnownGuilds {
     /// Records that the process has a guild.
     pub(in crate::ports::proxy) fn add(&mut self, guild: GuildId, is_available: bool) {
-        self.0.insert(guild, is_available);
+        self.0.insert(guild, KnownAs::of(is_available));
+    }
+
+    /// Records that the process's READY has named a guild.
+    pub(in crate::ports::proxy) fn add_awaited(&mut self, guild: GuildId) {
+        self.0.insert(guild, KnownAs::Awaited);
+    }
+
+    pub(in crate::ports::proxy) fn is_awaited(&self, guild: GuildId) -> bool {
+        self.0.get(&guild) == Some(&KnownAs::Awaited)
+    }
+
+    pub(in crate::ports::proxy) fn is_available(&self, guild: GuildId) -> bool {
+        self.0.get(&guild) == Some(&KnownAs::Available)
+    }
+
+    /// Makes those of the awaited guilds unavailable that are late, and returns them.
+    pub(in crate::ports::proxy) fn postpone(
+        &mut self,
+        is_late: impl Fn(GuildId) -> bool,
+    ) -> Vec<GuildId> {
+        let awaited = self.0.iter().filter(|(_, known)| **known == KnownAs::Awaited);
+        let late: Vec<_> = awaited.map(|(guild, _)| *guild).filter(|it| is_late(*it)).collect();
+        self.0.extend(late.iter().map(|guild| (*guild, KnownAs::Unavailable)));
+        late
     }
 
     /// Decides how to send the data of a GUILD_CREATE.
     pub(in crate::ports::proxy) fn show(&mut self, guild: GuildId, data: String) -> Showing {
         let is_available = availability(&data) != Availability::Unavailable;
-        match self.0.insert(guild, is_available) {
+        match self.0.insert(guild, KnownAs::of(is_available)) {
             None if is_available => Showing { has_outage: false, data: Some(as_join(data)) },
             None => Showing { has_outage: false, data: Some(data) },
+            Some(KnownAs::Awaited) => {
+                Showing { has_outage: !is_available, data: introduction(data) }
+            }
             // Most libraries ignore a guild that they have, or report a join.
-            Some(has_outage) => Showing { has_outage, data: introduction(data) },
+            Some(known) => {
+                Showing { has_outage: known == KnownAs::Available, data: introduction(data) }
+            }
         }
     }
 
@@ -46,7 +89,8 @@ impl KnownGuilds {
         if availability(data) != Availability::Unavailable {
             return self.0.remove(&guild).is_some();
         }
-        self.0.get_mut(&guild).is_some_and(std::mem::take)
+        let known = self.0.get_mut(&guild).map(|it| std::mem::replace(it, KnownAs::Unavailable));
+        known.is_some_and(|it| it != KnownAs::Unavailable)
     }
 
     /// Removes and returns the guilds that the bot has left: those of a shard that are not among its `present` ones.

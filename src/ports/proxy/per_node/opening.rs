@@ -235,6 +235,7 @@ impl Sources<'_> {
     /// have old ones.
     async fn ready(&self, shard: ShardId) -> Option<(String, bool)> {
         let reader = self.registry.guilds(shard)?;
+        reader.set_awaited(!reader.is_whole());
         let ready = timeout(POINTS_WITHIN, reader.ready()).await.ok().flatten()?;
         Some((ready, reader.is_whole()))
     }

@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use futures_util::{StreamExt as _, stream};
@@ -38,6 +41,7 @@ pub(super) struct CommandQueues {
     /// Divides the guilds among the queues. It stays the same through a resharding, which keeps a guild's commands in order.
     shards: ShardTotal,
     queues: Arc<Mutex<BTreeMap<ShardId, CommandQueue>>>,
+    has_asked: Arc<AtomicBool>,
 }
 
 /// Voice and presence have a queue of their own, so that they wait behind no request for members.
@@ -66,7 +70,17 @@ pub(super) struct ShownPresence {
 
 impl CommandQueues {
     pub(super) fn new(relay: Relay, shards: ShardTotal) -> Self {
-        Self { relay, shards, queues: Arc::default() }
+        Self { relay, shards, queues: Arc::default(), has_asked: Arc::default() }
+    }
+
+    /// Sends a command whose answer the process may wait for.
+    pub(super) fn ask(&self, target: CommandTarget, frame: String) {
+        self.has_asked.store(true, Relaxed);
+        self.send(target, frame);
+    }
+
+    pub(super) fn has_asked(&self) -> bool {
+        self.has_asked.load(Relaxed)
     }
 
     pub(super) fn send(&self, target: CommandTarget, frame: String) {
@@ -122,7 +136,7 @@ impl MemberAnswers {
         let task = tokio::spawn(async move {
             while let Some((guild, frame)) = asked.recv().await {
                 if !commands.relay.members(guild, &frame, &answers).await {
-                    commands.send(CommandTarget::Guild(guild), frame);
+                    commands.ask(CommandTarget::Guild(guild), frame);
                 }
             }
         });

@@ -13,10 +13,16 @@ use tokio::{
 };
 
 use super::BotSession;
+use crate::base::log::warn;
 use crate::base::model::SessionId;
+use crate::consensus::state::claims::ClaimRequest;
+use crate::shards::backlog::DropReason;
 
 /// How long a process may take to handle its last events. An event counts as handled a second after it was read.
 const HANDLED_WITHIN: Duration = Duration::from_secs(3);
+
+/// A process that ends after this long a silence has hung. The shortest `--hang-timeout` is a little longer.
+const HUNG_AFTER: Duration = Duration::from_secs(4);
 
 /// The sessions, each with whether it has handled all its events. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +45,11 @@ impl EndingSessions {
         held
     }
 
-    /// The same without the wait.
+    pub(super) fn changes(&self) -> watch::Receiver<HashMap<SessionId, bool>> {
+        self.0.subscribe()
+    }
+
+    /// Like [`Self::hold`], without the wait.
     pub(crate) fn hold_at_once(&self, sessions: Vec<SessionId>) -> HeldEvents {
         self.0.send_modify(|all| all.extend(sessions.iter().map(|it| (it.clone(), false))));
         HeldEvents { all: self.clone(), own: sessions }
@@ -59,6 +69,29 @@ impl BotSession<'_, '_> {
         self.is_ending = ending.borrow().contains_key(session);
         if self.is_ending && self.progress.has_handled_all(Instant::now()) {
             ending.send_modify(|all| all.get_mut(session).into_iter().for_each(|it| *it = true));
+        }
+    }
+
+    /// The last event that the process has begun, if it hangs. `None` during a deploy's trial too, because the old code
+    /// may well handle that event.
+    pub(super) fn hangs_after(&self) -> Option<u64> {
+        let (claims, own) = (self.gateway.relay.claims(), self.claim.process.bot_shard);
+        let mut displaced =
+            claims.waiting().iter().filter(|it| it.request == ClaimRequest::Fallback);
+        let hangs = self.progress.journal().unanswered_for(Instant::now()) >= HUNG_AFTER
+            && !displaced.any(|it| it.process.bot_shard.excludes(own));
+        self.connection.dispatched.as_ref().filter(|_| hangs)?.last_sequence()
+    }
+
+    /// Keeps the events up to that one from the next process, because any of their handlers may block it too.
+    pub(super) fn skip_begun_events(&mut self, sequence: u64) {
+        let unhandled = self.progress.journal().unhandled().count();
+        self.subscriptions.handle(self.progress.remove_through(sequence));
+        let events = (unhandled - self.progress.journal().unhandled().count()) as u64;
+        if events > 0 {
+            let bot_shard = self.claim.process.bot_shard;
+            warn!(%bot_shard, events, "the bot has hung within a second of these events, so they do not come again");
+            self.gateway.relay.backlogs().count_dropped(bot_shard, DropReason::Hang, events);
         }
     }
 

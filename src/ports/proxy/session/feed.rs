@@ -18,6 +18,8 @@ const ALIVE_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Feed {
     pub(super) channel: Option<Channel>,
+    /// The owner whose channel has ended after the guilds, and before the events had started.
+    pub(super) loaded_from: Option<Assignment>,
     /// What the next subscription must ask for.
     pub(super) needs: Needs,
     pub(super) stage: FeedStage,
@@ -32,6 +34,8 @@ pub(super) struct Feed {
     pub(super) singles: Vec<Checkpoint>,
     /// Whether events count as handled as soon as the process has read them.
     pub(super) needs_acknowledgement: bool,
+    /// Whether the owner lists the guilds only after a survey.
+    pub(super) awaits_survey: bool,
 }
 
 #[derive(Debug)]
@@ -76,6 +80,7 @@ impl Feed {
         let (early, singles) = Default::default();
         Self {
             channel: None,
+            loaded_from: None,
             needs,
             stage: FeedStage::Asked,
             written,
@@ -84,6 +89,7 @@ impl Feed {
             early,
             singles,
             needs_acknowledgement: false,
+            awaits_survey: false,
         }
     }
 

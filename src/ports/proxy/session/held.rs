@@ -26,6 +26,8 @@ pub(super) struct SessionCommands {
     has_settled: bool,
     /// Whether an owner was told that the process gets no more events.
     has_given_back: bool,
+    /// Whether the process has not answered a ping for a second. A command that is written to it would probably fail.
+    is_stalled: bool,
 }
 
 impl BotSession<'_, '_> {
@@ -44,13 +46,16 @@ impl BotSession<'_, '_> {
 
     /// Follows the process's start and end. Call it periodically.
     pub(super) fn follow_held(&mut self, now: Instant) {
-        if self.is_ending {
+        let can_hold = self.gateway.held.is_some() && self.is_ready();
+        self.held.is_stalled = can_hold && self.progress.journal().is_stalled(now);
+        if self.is_pausing() {
             self.give_back();
         } else if std::mem::take(&mut self.held.has_given_back) {
             // The process goes on after all, so it subscribes again.
             self.claim.process.bot_shard.shards(self.shards).for_each(|shard| self.detach(shard));
         }
-        self.held.loaded_at = self.has_all_guilds().then(|| self.held.loaded_at.unwrap_or(now));
+        let is_loaded = self.phase == Phase::Live && !self.subscriptions.lacks_guilds();
+        self.held.loaded_at = is_loaded.then(|| self.held.loaded_at.unwrap_or(now));
         if !self.held.has_settled && self.is_settled(now) {
             self.held.has_settled = true;
             if self.held.missed > 0 && self.gateway.runs_bot && self.gateway.held.is_none() {
@@ -61,6 +66,11 @@ impl BotSession<'_, '_> {
             }
         }
         self.finish_held();
+    }
+
+    /// Whether the process gets no events for now.
+    pub(super) const fn is_pausing(&self) -> bool {
+        self.is_ending || self.held.is_stalled
     }
 
     /// Tells the owners of the held commands that are done with.
@@ -99,7 +109,7 @@ impl BotSession<'_, '_> {
         {
             return;
         }
-        let (written, unwritten) = self.held.queue.close();
+        let (written, unwritten) = self.held.queue.close(Instant::now());
         self.subscriptions.handle(written);
         self.held.has_given_back |= self.subscriptions.give_back(unwritten);
     }
@@ -118,8 +128,8 @@ impl BotSession<'_, '_> {
             && interactions.age(data, waited, now) + interactions.clock().error() >= HELD_AFTER
     }
 
-    fn is_settled(&self, now: Instant) -> bool {
+    pub(super) fn is_settled(&self, now: Instant) -> bool {
         let has_waited = self.held.loaded_at.is_some_and(|at| now >= at + SETTLES_FOR);
-        has_waited && self.phase == Phase::Live && !self.is_ending
+        has_waited && self.phase == Phase::Live && self.ready_by.is_none() && !self.is_pausing()
     }
 }

@@ -10,6 +10,11 @@ use tokio::time::Instant;
 /// How often a ping is sent while events are sent.
 const PING_EVERY: Duration = Duration::from_millis(100);
 
+/// With this many pings unanswered, the next ones come only at this interval. A library that finds dozens of them after
+/// a block may give its connection up.
+const UNANSWERED_MAX: usize = 8;
+const BEHIND_PING_EVERY: Duration = Duration::from_secs(2);
+
 /// How long a process must stay alive after it has read an event. Most crashes happen sooner.
 pub(super) const LIVES_FOR: Duration = Duration::from_secs(1);
 
@@ -42,6 +47,8 @@ pub(in crate::ports::proxy) struct Journal<T> {
     /// The position in the last ping.
     asked: u64,
     asked_at: Instant,
+    /// The positions in the last pings, as far as they are unanswered.
+    unanswered: VecDeque<u64>,
     /// The time between two pings if there is nothing to read.
     idle_ping_every: Duration,
     /// The positions that the process has read, and when.
@@ -71,6 +78,7 @@ impl<T> Journal<T> {
             open: VecDeque::new(),
             asked: 0,
             asked_at: now,
+            unanswered: VecDeque::new(),
             idle_ping_every: IDLE_PING_EVERY,
             read: VecDeque::new(),
             handled: 0,
@@ -154,11 +162,13 @@ impl<T> Journal<T> {
 
     /// The payload of a ping, if one is due. With `hurry`, a ping for new events is due at once.
     pub(in crate::ports::proxy) fn ping(&mut self, now: Instant, hurry: bool) -> Option<[u8; 8]> {
-        let is_news = hurry && self.asked < self.position;
+        let is_news = hurry && self.asked < self.position && self.unanswered.len() < UNANSWERED_MAX;
         if !is_news && now < self.next_ping() {
             return None;
         }
         (self.asked, self.asked_at) = (self.position, now);
+        self.unanswered.truncate(UNANSWERED_MAX - 1);
+        self.unanswered.push_front(self.position);
         self.unanswered_since.get_or_insert(now);
         Some(self.position.to_be_bytes())
     }
@@ -171,6 +181,9 @@ impl<T> Journal<T> {
     /// When the next ping is due.
     pub(in crate::ports::proxy) fn next_ping(&self) -> Instant {
         let (asked, at) = (self.asked, self.asked_at);
+        if self.unanswered.len() >= UNANSWERED_MAX {
+            return at + BEHIND_PING_EVERY;
+        }
         if asked < self.position {
             return at + PING_EVERY;
         }
@@ -189,6 +202,7 @@ impl<T> Journal<T> {
             self.handled = position;
         }
         let Ok(position) = payload.try_into().map(u64::from_be_bytes) else { return };
+        self.unanswered.retain(|asked| *asked > position);
         let before = self.last_read();
         if (before + 1..=self.asked).contains(&position) {
             self.read.push_back((position, now));
@@ -275,9 +289,21 @@ impl<T> Journal<T> {
         self.open.is_empty()
     }
 
+    /// Whether the process has handled everything, and owes no answer.
+    pub(super) fn is_idle(&self) -> bool {
+        self.handled == self.position
+            && self.unanswered_since.is_none()
+            && self.idle_ping_every == IDLE_PING_EVERY
+    }
+
     /// Whether the process may have hung or ended before it has handled its last events.
     pub(super) fn is_stalled(&self, now: Instant) -> bool {
-        self.unanswered_since.is_some_and(|since| now >= since + LIVES_FOR)
+        self.unanswered_for(now) >= LIVES_FOR
+    }
+
+    /// For how long the process has owed the answer to a ping.
+    pub(super) fn unanswered_for(&self, now: Instant) -> Duration {
+        self.unanswered_since.map_or(Duration::ZERO, |since| now - since)
     }
 
     /// Whether the process has not answered for too long.

@@ -82,9 +82,35 @@ impl ProcessKnowledge {
         &mut self.calls
     }
 
-    /// Records a guild that the process has from its READY, or from before its RESUME.
+    /// Records a guild that the process's READY has named.
+    pub(super) fn await_guild(&mut self, guild: GuildId) {
+        self.guilds.add_awaited(guild);
+    }
+
+    /// Records a guild that the process has from before its RESUME.
     pub(super) fn add_guild(&mut self, guild: GuildId, is_available: bool) {
         self.guilds.add(guild, is_available);
+    }
+
+    /// Whether the process has only the id of this guild.
+    pub(super) fn awaits(&self, guild: GuildId) -> bool {
+        self.guilds.is_awaited(guild)
+    }
+
+    /// Whether the library would ignore this event, because it lacks the guild.
+    pub(super) fn ignores(&self, event: &WaitingEvent) -> bool {
+        let needs_guild =
+            !matches!(event.name.as_str(), "GUILD_CREATE" | "GUILD_DELETE" | "INTERACTION_CREATE");
+        needs_guild
+            && self.gets_guilds()
+            && event.guild.is_some_and(|it| !self.guilds.is_available(it))
+    }
+
+    /// Reports an outage of the guilds of the `late` shards. Otherwise discord.js would handle no event for 15 s.
+    pub(super) fn postpone_guilds(&mut self, late: &[ShardId], shards: ShardTotal) -> Vec<Effect> {
+        let guilds = self.guilds.postpone(|it| late.contains(&shard_for_guild(it, shards)));
+        let told = guilds.into_iter().filter(|_| self.gets_guilds());
+        told.map(|guild| write("GUILD_DELETE", unavailable(guild).to_string())).collect()
     }
 
     /// Tells the process that the bot has left those guilds of a shard that are not among the `present` ones.
@@ -106,14 +132,9 @@ impl ProcessKnowledge {
     }
 
     /// Gives the process a guild from the owner's copy.
-    pub(super) fn guild(
-        &mut self,
-        guild: GuildId,
-        data: String,
-        follows_ready: bool,
-    ) -> Vec<Effect> {
+    pub(super) fn guild(&mut self, guild: GuildId, data: String) -> Vec<Effect> {
         let mut effects = Vec::new();
-        if let Some(data) = self.show(guild, data, follows_ready, &mut effects) {
+        if let Some(data) = self.show(guild, data, &mut effects) {
             let deleted = self.follow_channels("GUILD_CREATE", guild, &data);
             effects.push(write("GUILD_CREATE", data));
             effects.extend(deleted);
@@ -181,7 +202,7 @@ impl ProcessKnowledge {
         }
         match (name, guild) {
             ("GUILD_CREATE", Some(guild)) => {
-                self.show(guild, data.to_owned(), false, before).map(Cow::Owned)
+                self.show(guild, data.to_owned(), before).map(Cow::Owned)
             }
             ("GUILD_DELETE", Some(guild)) if !self.guilds.delete(guild, data) => None,
             _ => {
@@ -192,18 +213,11 @@ impl ProcessKnowledge {
     }
 
     /// The data that the process gets for a GUILD_CREATE, if any.
-    fn show(
-        &mut self,
-        guild: GuildId,
-        data: String,
-        follows_ready: bool,
-        before: &mut Vec<Effect>,
-    ) -> Option<String> {
+    fn show(&mut self, guild: GuildId, data: String, before: &mut Vec<Effect>) -> Option<String> {
         let silent = self.calls.guild(guild, &data, &self.bot);
         before.extend(silent.is_some().then_some(Effect::LeaveCall(guild)));
         let Showing { has_outage, data } = self.guilds.show(guild, silent.unwrap_or(data));
-        // As at Discord, a guild that READY has named is followed by its outage, so that no library waits for it.
-        if has_outage || data.is_none() && follows_ready {
+        if has_outage {
             before.push(write("GUILD_DELETE", unavailable(guild).to_string()));
         }
         data
@@ -231,7 +245,7 @@ mod tests {
         let mut process =
             ProcessKnowledge::new(library, IntentFilter::new(u64::MAX, u64::MAX), Calls::default());
         process.set_bot("7".to_owned());
-        process.add_guild(GUILD, false);
+        process.await_guild(GUILD);
         process
     }
 
@@ -273,21 +287,31 @@ mod tests {
     fn a_guild_that_comes_anew_follows_an_outage_and_loses_its_deleted_channels() {
         let mut process = process(Library::Python);
 
-        let first = process.guild(GUILD, r#"{"channels":[{"id":"8"}]}"#.to_owned(), true);
-        let second = process.guild(GUILD, r#"{"channels":[]}"#.to_owned(), false);
+        let first = process.guild(GUILD, r#"{"channels":[{"id":"8"}]}"#.to_owned());
+        let second = process.guild(GUILD, r#"{"channels":[]}"#.to_owned());
 
         assert_eq!(names(&first), ["GUILD_CREATE"]);
         assert_eq!(names(&second), ["GUILD_DELETE", "GUILD_CREATE", "CHANNEL_DELETE"]);
     }
 
     #[test]
-    fn a_guild_that_stays_unavailable_is_reported_only_after_ready() {
+    fn a_guild_that_stays_unavailable_is_reported_once_however_late_its_shard_is() {
         let mut process = process(Library::Others);
 
-        let [first, later] =
-            [true, false].map(|it| process.guild(GUILD, unavailable(GUILD).to_string(), it));
+        let [first, later] = [(); 2].map(|()| process.guild(GUILD, unavailable(GUILD).to_string()));
 
         assert_eq!((names(&first), later), (vec!["GUILD_DELETE"], vec![]));
+    }
+
+    #[test]
+    fn an_outage_that_comes_as_an_event_ends_the_wait_for_a_guild_of_ready() {
+        let outage = unavailable(GUILD).to_string();
+
+        let [created, deleted] = ["GUILD_CREATE", "GUILD_DELETE"]
+            .map(|name| prepare(&mut process(Library::Others), name, &outage));
+
+        assert_eq!((names(&created.before), created.data), (vec!["GUILD_DELETE"], None));
+        assert_eq!(deleted.data.as_deref(), Some(&*outage));
     }
 
     #[test]

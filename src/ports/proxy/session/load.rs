@@ -1,6 +1,6 @@
 //! Sends a process its READY and its guilds. Later, it sends a shard's guilds anew if the process has missed changes.
 
-use std::{collections::VecDeque, fmt, future::pending, pin::Pin};
+use std::{collections::VecDeque, fmt, future::pending, pin::Pin, time::Duration};
 
 use futures_util::future::{BoxFuture, FutureExt as _, MaybeDone, maybe_done};
 use tokio::time::Instant;
@@ -16,6 +16,9 @@ use crate::shards::backlog::Needs;
 /// How many guilds are read at a time. This is about half a megabyte.
 const BATCH: usize = 32;
 
+/// How often the log says that a process still lacks guilds.
+const WARN_EVERY: Duration = Duration::from_secs(30);
+
 /// The data of each guild of a batch, unless the owner does not answer.
 type Reading = BoxFuture<'static, Option<Vec<Option<String>>>>;
 
@@ -25,6 +28,8 @@ pub(super) struct Loads {
     load: Option<Load>,
     /// The READY of any shard, for a process whose own shards have no guild copy.
     other_ready: Option<MaybeDone<BoxFuture<'static, String>>>,
+    /// When to warn next, while the process lacks guilds.
+    warns_at: Option<Instant>,
 }
 
 /// The guilds of one shard on their way from its owner.
@@ -47,6 +52,11 @@ impl fmt::Debug for Loads {
 }
 
 impl Loads {
+    /// Whether guilds wait to be written.
+    pub(super) fn has_guilds(&self) -> bool {
+        self.load.as_ref().is_some_and(|load| !load.read.is_empty())
+    }
+
     pub(super) fn forget(&mut self, shard: ShardId) {
         self.load.take_if(|load| load.shard == shard);
     }
@@ -63,6 +73,12 @@ impl Loads {
         let Some((guilds, future)) = reading.as_mut() else { return pending().await };
         let (data, guilds) = (future.await, std::mem::take(guilds));
         *reading = None;
+        if data.is_none() {
+            info!(
+                shard = shard.0,
+                "the shard's owner has not sent the next guilds, so the bot gets that shard's guilds from the start"
+            );
+        }
         read.extend(guilds.into_iter().zip(data.ok_or(*shard)?));
         Ok(())
     }
@@ -139,7 +155,8 @@ impl BotSession<'_, '_> {
             return;
         }
         self.phase = Phase::Live;
-        self.subscriptions.start_loaded();
+        self.begin_wait();
+        self.start_loaded();
         traffic::began("identified");
         let (bot_shard, took_ms) = (self.claim.process.bot_shard, self.began.elapsed().as_millis());
         info!(%bot_shard, library = self.claim.process.library, took_ms, "the bot has received its guilds");
@@ -148,11 +165,36 @@ impl BotSession<'_, '_> {
         }
     }
 
-    /// Sends READY once all owners have listed their guilds. If some are late, the cluster's counts name theirs.
+    /// Says what a process waits for, if it has lacked guilds for long.
+    pub(super) fn warn_of_slow_load(&mut self, now: Instant) {
+        let is_loaded = self.phase == Phase::Live && !self.subscriptions.lacks_guilds();
+        if self.phase == Phase::Assisting || is_loaded {
+            self.loads.warns_at = None;
+            return;
+        }
+        if now < *self.loads.warns_at.get_or_insert(now + WARN_EVERY) {
+            return;
+        }
+        self.loads.warns_at = Some(now + WARN_EVERY);
+        let waits_for = match self.phase {
+            Phase::Ready { .. } | Phase::Loaded { .. } => "the process",
+            _ if !self.progress.has_room() => "the process",
+            _ => "the shards' owners",
+        };
+        let bot_shard = self.claim.process.bot_shard;
+        let shards: Vec<_> = self.subscriptions.lacking_guilds().map(|it| it.0).collect();
+        warn!(%bot_shard, ?shards, waits_for, "a process of the bot has not received all its guilds yet");
+    }
+
+    /// Sends READY once all owners have listed their guilds. If some are late or need a survey, the cluster's counts name theirs.
     fn send_ready(&mut self, is_late: bool) -> Result<(), Interruption> {
         let listings: Vec<_> = self.subscriptions.listings().collect();
         let listed = || listings.iter().filter_map(|(_, listing)| *listing);
-        if listed().count() < if is_late { 1 } else { listings.len() } {
+        // discord.js holds back the events of all its bot shards until the last one is ready.
+        let has_siblings = self.claim.process.bot_shard.total.get() > 1 && self.shards.get() > 1;
+        let delays_others = has_siblings || listed().next().is_some();
+        let left_out = if delays_others { self.left_out().len() } else { 0 };
+        if listed().count() + left_out < if is_late { 1 } else { listings.len() } {
             return Ok(());
         }
         let own = listed().find(|it| !it.ready.is_empty()).map(|it| it.ready.clone());
@@ -175,16 +217,21 @@ impl BotSession<'_, '_> {
             )));
         };
         self.learn_bot(&discords);
-        guilds.into_iter().for_each(|guild| self.knowledge.add_guild(guild, false));
+        guilds.into_iter().for_each(|guild| self.knowledge.await_guild(guild));
         self.write_own("READY", &ready);
         // discord.js handles READY later than guilds that arrive with it, and then takes those for joins.
         self.phase = Phase::Ready { position: self.progress.journal().position() };
         Ok(())
     }
 
+    /// The shards whose surveys the start does not wait for. While an old process serves, waiting costs nothing.
+    fn left_out(&self) -> Vec<ShardId> {
+        self.subscriptions.surveyed().filter(|_| !self.has_predecessor()).collect()
+    }
+
     fn counted_guilds(&self, shard: ShardId, state: &State) -> Vec<GuildId> {
         let bot_shard = self.claim.process.bot_shard;
-        warn!(%bot_shard, shard = shard.0, "the shard's owner does not answer, so its guilds are unavailable to the bot until it does");
+        warn!(%bot_shard, shard = shard.0, "the shard's owner has not listed its guilds, so they are unavailable to the bot until it does");
         let counted = state.guild_counts().get(&shard).into_iter().flat_map(|it| it.guilds());
         counted.map(|size| size.guild).filter(|guild| bot_shard.has(*guild)).collect()
     }
@@ -214,7 +261,7 @@ impl BotSession<'_, '_> {
         let Some(load) = &mut self.loads.load else { return self.begin_load() };
         if let Some((guild, data)) = load.read.pop_front() {
             if let Some(data) = data {
-                let effects = self.knowledge.guild(guild, data, self.phase == Phase::Loading);
+                let effects = self.knowledge.guild(guild, data);
                 self.apply(effects);
             }
             return true;
@@ -227,7 +274,7 @@ impl BotSession<'_, '_> {
         let needs = if is_whole { Needs::Nothing } else { Needs::Guilds };
         self.subscriptions.loaded(shard, after, needs);
         if self.phase == Phase::Live {
-            self.subscriptions.start_loaded();
+            self.start_loaded();
             self.release_commands(|it| it == shard);
         }
         true
@@ -237,6 +284,9 @@ impl BotSession<'_, '_> {
     fn begin_load(&mut self) -> bool {
         let Some((shard, listing)) = self.subscriptions.next_listing() else {
             if self.phase == Phase::Loading {
+                let (left_out, shards) = (self.left_out(), self.shards);
+                let outages = self.knowledge.postpone_guilds(&left_out, shards);
+                self.apply(outages);
                 self.phase = Phase::Loaded { position: self.progress.journal().position() };
             }
             return false;

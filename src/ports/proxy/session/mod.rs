@@ -12,7 +12,7 @@
 //!
 //! 1. `subscribe` opens a channel to the owner of each shard that has guilds of the process, and again after each move.
 //! 2. `load` sends READY when all owners have listed their guilds, and then the guilds. A resumed session skips this.
-//! 3. `write` sends the events, and acknowledges those that the process has handled.
+//! 3. `ready` lets the events wait for the bot's ready listeners. Then `write` sends them, and acknowledges the handled ones.
 //! 4. `release` tells the owners what the process has, and lets the claim move.
 //!
 //! Meanwhile, `commands` sends the process's commands to Discord, and `calls` looks after its voice channels.
@@ -33,6 +33,7 @@ mod knowledge;
 mod load;
 pub(super) mod presence;
 mod progress;
+mod ready;
 mod release;
 mod subscribe;
 mod subscriptions;
@@ -57,7 +58,7 @@ use super::{
     traffic,
 };
 use crate::base::log::info;
-use crate::base::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild};
+use crate::base::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild, when_woken};
 use crate::consensus::lease::Fence;
 use crate::consensus::state::claims::{Claim, ClaimChange, ClaimOrigin, ClaimStatus, Demand};
 use crate::ports::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
@@ -83,6 +84,9 @@ const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often a session acknowledges events, and checks where its shards are.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The same while it is idle. Only a ping can become due then, because all other news wakes it.
+const IDLE_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// How many messages of owners are taken before their events are written.
 const BURST: usize = 64;
@@ -139,8 +143,11 @@ pub(super) struct BotSession<'a, 'c> {
     set: ShardSet,
     shards: ShardTotal,
     phase: Phase,
+    /// Set while the events wait for the process to be ready.
+    ready_by: Option<Instant>,
     began: Instant,
     check_interval: Interval,
+    is_idle: bool,
     /// Falls when the node loses its lease.
     fence: Fence,
     /// Whether the cluster counts this node as lost. The claim returns with the node, unless a process takes it first.
@@ -150,6 +157,8 @@ pub(super) struct BotSession<'a, 'c> {
     reports: ClaimReports,
     /// Whether the process is about to get a signal to end.
     is_ending: bool,
+    /// The last event that the process had begun, if it hung when the session was interrupted.
+    hung_after: Option<u64>,
     /// Since when a process with the same address waits.
     shared_since: Option<Instant>,
 
@@ -162,6 +171,8 @@ pub(super) struct BotSession<'a, 'c> {
     held: SessionCommands,
     knowledge: ProcessKnowledge,
     progress: ReadProgress,
+    /// The journal's position of the last event that an earlier process has had.
+    last_repeat: u64,
 
     old_calls: OldCallServers,
     commands: CommandQueues,
@@ -185,7 +196,11 @@ impl<'a, 'c> BotSession<'a, 'c> {
             _ => (Phase::Listing { late: now + LISTED_WITHIN }, Needs::Guilds),
         };
         let bot_shard = claim.process.bot_shard;
-        gateway.supervised.begin(bot_shard, &connection.socket.answers);
+        gateway.supervised.begin(
+            &claim.process,
+            connection.accepted.start,
+            &connection.socket.answers,
+        );
         let own_shards = bot_shard.shards(shards);
         let library = Library::of(&claim.process.library);
         let intents =
@@ -201,13 +216,16 @@ impl<'a, 'c> BotSession<'a, 'c> {
             set: state.resharding().live,
             shards,
             phase,
+            ready_by: None,
             began: now,
             check_interval,
+            is_idle: false,
             fence: gateway.lease.fence(),
             awaits_return: false,
             paused_at: None,
             reports: ClaimReports::default(),
             is_ending: false,
+            hung_after: None,
             shared_since: None,
             inbox,
             subscriptions: Subscriptions::new(bot_shard, claim.epoch, own_shards, needs, sender),
@@ -217,6 +235,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             held: SessionCommands::default(),
             knowledge: ProcessKnowledge::new(library, intents, Calls::new(&claim)),
             progress: ReadProgress::after(resumed_at.unwrap_or_default(), now),
+            last_repeat: 0,
             old_calls: OldCallServers::default(),
             members: MemberAnswers::new(commands.clone()),
             commands,
@@ -243,17 +262,23 @@ impl<'a, 'c> BotSession<'a, 'c> {
     async fn deliver(&mut self) -> Interruption {
         let mut changes = self.gateway.relay.claim_changes();
         changes.mark_changed();
-        let stopped = self.connection.accepted.stop.cancelled();
+        let (mut states, mut endings) =
+            (self.gateway.relay.state_changes(), self.gateway.ending.changes());
+        let stopped = when_woken(self.connection.accepted.stop.cancelled());
         tokio::pin!(stopped);
         loop {
             // 1. Wait for something to do.
             let gets_members = self.progress.has_room()
                 && !matches!(self.phase, Phase::Listing { .. } | Phase::Ready { .. });
+            let (was_idle, mut is_check) = (std::mem::take(&mut self.is_idle), false);
             let done = tokio::select! {
                 biased;
                 () = &mut stopped => Err(Interruption::Disconnected(BotDisconnect::Stopping)),
                 _ = changes.changed() => self.follow_claim(),
-                _ = self.check_interval.tick() => self.check_periodically(),
+                _ = self.check_interval.tick() => {
+                    is_check = true;
+                    self.check_periodically()
+                }
                 message = self.connection.socket.receive() => message.map(|it| self.take_from_bot(it)).map_err(Interruption::Disconnected),
                 read = self.loads.read() => {
                     read.unwrap_or_else(|shard| self.detach(shard));
@@ -273,9 +298,15 @@ impl<'a, 'c> BotSession<'a, 'c> {
                     Ok(())
                 }
                 true = self.reports.next(), if !self.reports.is_empty() => Ok(()),
+                Ok(()) = states.changed(), if was_idle => Ok(()),
+                Ok(()) = endings.changed(), if was_idle => Ok(()),
+                () = self.fence.fallen(), if was_idle => Ok(()),
             };
+            if was_idle && !is_check {
+                self.check_interval.reset_at(self.gateway.relay.beat().next(CHECK_EVERY));
+            }
             // 2. Write what may be written.
-            if let Err(interruption) = done.and_then(|()| self.write_if_leased()) {
+            if let Err(interruption) = done.and_then(|()| self.write_if_leased(is_check)) {
                 return interruption;
             }
         }
@@ -290,7 +321,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         Ok(())
     }
 
-    fn write_if_leased(&mut self) -> Result<(), Interruption> {
+    fn write_if_leased(&mut self, is_check: bool) -> Result<(), Interruption> {
         if self.fence.is_down() {
             // A new lease comes with a state that shows whether the claim was lost in between.
             let fence = self.gateway.lease.fence();
@@ -308,10 +339,13 @@ impl<'a, 'c> BotSession<'a, 'c> {
         self.write_waiting();
         // This notices at once if the process had no guilds to read.
         self.advance_phase()?;
-        self.ping(
-            self.needs_acknowledgement
-                || matches!(self.phase, Phase::Ready { .. } | Phase::Loaded { .. }),
-        );
+        // A node's sessions check together, so the answers to their pings wake it once.
+        if is_check
+            || self.needs_acknowledgement
+            || matches!(self.phase, Phase::Ready { .. } | Phase::Loaded { .. })
+        {
+            self.ping();
+        }
         if self.phase == Phase::Assisting && !self.keeps_assisting() {
             return Err(Interruption::Takeover);
         }
@@ -372,8 +406,11 @@ impl<'a, 'c> BotSession<'a, 'c> {
         if state.cluster_config().is_some_and(|config| config.total != self.shards) {
             return Err(Interruption::Invalid);
         }
+        self.follow_wait(now);
+        self.subscriptions.starts_later =
+            (self.phase != Phase::Live || self.ready_by.is_some()) && self.has_predecessor();
         self.follow_owners(&state);
-        self.progress.set_waiting(!self.has_all_guilds());
+        self.progress.set_waiting(!self.is_ready() || self.connection.socket.answers.owes_pong());
         self.acknowledge_news();
         self.follow_ending();
         self.follow_held(now);
@@ -385,7 +422,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         if self.reports.is_empty() {
             let is_resumable =
                 state.claims().of(self.claim.process.bot_shard).is_some_and(|it| it.is_resumable);
-            if !is_resumable && self.has_all_guilds() {
+            if !is_resumable && self.is_ready() {
                 self.report(ClaimChange::Resumable);
             }
             // Only a process that still answers shows that the other one is not its own next connection.
@@ -394,11 +431,25 @@ impl<'a, 'c> BotSession<'a, 'c> {
             }
             self.report_calls();
         }
+        self.is_idle = self.waits_for_nothing(now);
+        if self.is_idle {
+            self.check_interval.reset_at(self.gateway.relay.beat().next(IDLE_CHECK_EVERY));
+        }
         Ok(())
     }
 
-    fn has_all_guilds(&self) -> bool {
-        self.phase == Phase::Live && !self.subscriptions.lacks_guilds()
+    fn waits_for_nothing(&self, now: Instant) -> bool {
+        self.progress.journal().is_idle()
+            && self.is_settled(now)
+            && self.subscriptions.are_started()
+            && self.held.queue.is_empty()
+            && self.reports.is_empty()
+            && self.paused_at.or(self.shared_since).is_none()
+    }
+
+    /// Whether the process has all its guilds, and gets events.
+    fn is_ready(&self) -> bool {
+        self.phase == Phase::Live && self.ready_by.is_none() && !self.subscriptions.lacks_guilds()
     }
 
     fn report(&mut self, change: ClaimChange) {
@@ -453,7 +504,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
                 self.members
                     .take(guild, frame)
                     .into_iter()
-                    .for_each(|it| self.commands.send(target, it));
+                    .for_each(|it| self.commands.ask(target, it));
             }
             Command::Guilds { op, guilds } => {
                 // A frame must fit one shard, even if a resharding switches before it is sent.
@@ -461,7 +512,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
                 let totals = [self.shards, next.map_or(self.shards, |it| it.total)];
                 let shards_of = |guild| totals.map(|total| shard_for_guild(guild, total));
                 for (guild, frame) in split_guilds(op, guilds, shards_of) {
-                    self.commands.send(CommandTarget::Guild(guild), frame);
+                    self.commands.ask(CommandTarget::Guild(guild), frame);
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Numbers a session's payloads, and learns from pings how far its process has read. Pure.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
@@ -11,8 +11,13 @@ use crate::ports::proxy::connection::frames::{dispatch, resumed};
 /// How many bytes may be unread. The answer to a heartbeat waits behind them, and must come within its interval.
 const UNREAD_BYTES_MAX: u64 = 1024 * 1024;
 
-/// A ping follows at least after this many bytes, so that a fast reader never has to wait.
-const PING_AFTER_BYTES: u64 = UNREAD_BYTES_MAX / 4;
+/// The same for guilds, at first and for a slow process. It grows while the process reads them within [`READS_WITHIN`].
+/// A process that gives up on a heartbeat during its start has to get all guilds again, and would never finish.
+const GUILD_BYTES_MIN: u64 = 32 * 1024;
+const READS_WITHIN: Duration = Duration::from_secs(1);
+
+/// How many pings divide the unread bytes, so that a fast reader never has to wait.
+const PINGS_IN_WINDOW: u64 = 4;
 
 /// What a process has been sent, and how much of it the process has read.
 #[derive(Debug)]
@@ -20,6 +25,8 @@ pub(super) struct ReadProgress {
     journal: Journal<WrittenEvent>,
     written_bytes: u64,
     read_bytes: u64,
+    /// How many bytes may be unread before the next guild.
+    guild_window: u64,
     pings: VecDeque<UnansweredPing>,
     read_at: Instant,
     /// When the last event was written.
@@ -59,6 +66,7 @@ pub(super) struct Transmit {
 struct UnansweredPing {
     position: u64,
     written_bytes: u64,
+    at: Instant,
 }
 
 impl ReadProgress {
@@ -70,6 +78,7 @@ impl ReadProgress {
             journal,
             written_bytes: 0,
             read_bytes: 0,
+            guild_window: GUILD_BYTES_MIN,
             pings: VecDeque::new(),
             read_at: now,
             event_at: None,
@@ -91,6 +100,10 @@ impl ReadProgress {
         self.written_bytes - self.read_bytes < UNREAD_BYTES_MAX
     }
 
+    pub(super) const fn has_room_for_guilds(&self) -> bool {
+        self.written_bytes - self.read_bytes < self.guild_window
+    }
+
     /// The payload that answers a RESUME.
     pub(super) fn resumed(&mut self) -> String {
         resumed(self.journal.next_sequence())
@@ -99,7 +112,7 @@ impl ReadProgress {
     /// A payload that can't be sent again, so that the session can't be resumed before it.
     pub(super) fn own(&mut self, name: &str, data: &str, now: Instant) -> Transmit {
         let payload = dispatch(name, self.journal.next_own_sequence(), data);
-        self.transmit(payload, now)
+        self.transmit(payload, self.guild_window, now)
     }
 
     /// The payload of an event, which stays in the journal until it is handled.
@@ -113,7 +126,7 @@ impl ReadProgress {
         let payload = dispatch(name, self.journal.next_sequence(), data);
         self.journal.sent(event);
         self.event_at = Some(now);
-        self.transmit(payload, now)
+        self.transmit(payload, UNREAD_BYTES_MAX, now)
     }
 
     /// Records an event that the process does not get.
@@ -121,7 +134,7 @@ impl ReadProgress {
         self.journal.passed_over(event);
     }
 
-    /// Sets whether the process waits for guilds. It is then pinged more often.
+    /// Sets whether the process waits for guilds, or a deploy for its answer. It is then pinged more often.
     pub(super) const fn set_waiting(&mut self, is_waiting: bool) {
         self.journal.set_waiting(is_waiting);
     }
@@ -130,8 +143,10 @@ impl ReadProgress {
     pub(super) fn ping(&mut self, is_urgent: bool, now: Instant) -> Option<[u8; 8]> {
         let ping = self.journal.ping(now, is_urgent)?;
         let (position, written_bytes) = (self.journal.position(), self.written_bytes);
-        self.pings.pop_back_if(|last| last.written_bytes == written_bytes);
-        self.pings.push_back(UnansweredPing { position, written_bytes });
+        // A later ping after the same bytes can show no more room.
+        if self.pings.back().map_or(self.read_bytes, |last| last.written_bytes) < written_bytes {
+            self.pings.push_back(UnansweredPing { position, written_bytes, at: now });
+        }
         Some(ping)
     }
 
@@ -163,6 +178,9 @@ impl ReadProgress {
         self.read_at = now;
         self.journal.pong(payload, now);
         while let Some(ping) = self.pings.pop_front_if(|it| self.journal.has_read(it.position)) {
+            let grown = self.guild_window + ping.written_bytes - self.read_bytes;
+            let window = if now < ping.at + READS_WITHIN { grown } else { self.guild_window / 2 };
+            self.guild_window = window.clamp(GUILD_BYTES_MIN, UNREAD_BYTES_MAX);
             self.read_bytes = ping.written_bytes;
         }
         if let Some(probe) = self.probe.take_if(|it| self.journal.has_read(it.position)) {
@@ -210,18 +228,16 @@ impl ReadProgress {
         self.journal.remove_through(sequence)
     }
 
-    fn transmit(&mut self, payload: String, now: Instant) -> Transmit {
+    fn transmit(&mut self, payload: String, window: u64, now: Instant) -> Transmit {
         self.written_bytes += payload.len() as u64;
         let pinged_bytes = self.pings.back().map_or(self.read_bytes, |it| it.written_bytes);
-        let is_due = self.written_bytes - pinged_bytes >= PING_AFTER_BYTES;
+        let is_due = self.written_bytes - pinged_bytes >= window / PINGS_IN_WINDOW;
         Transmit { payload, ping: if is_due { self.ping(true, now) } else { None } }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::ports::proxy::session::fixtures::at;
 
@@ -231,7 +247,8 @@ mod tests {
 
     #[test]
     fn a_process_that_is_a_megabyte_behind_gets_more_when_it_answers_a_ping() {
-        let (now, data) = (Instant::now(), " ".repeat(PING_AFTER_BYTES as usize));
+        let (now, data) =
+            (Instant::now(), " ".repeat((UNREAD_BYTES_MAX / PINGS_IN_WINDOW) as usize));
         let mut progress = ReadProgress::after(0, now);
         let pings = [(); 4].map(|()| progress.own("GUILD_CREATE", &data, now).ping.unwrap());
 
@@ -249,10 +266,25 @@ mod tests {
             let mut progress = ReadProgress::after(0, began);
             progress.set_waiting(is_waiting);
             let checks = (1..=100).map(|nth| began + Duration::from_millis(100) * nth);
-            checks.filter_map(|now| progress.ping(false, now)).count()
+            checks
+                .filter_map(|now| progress.ping(false, now).map(|it| progress.pong(&it, now)))
+                .count()
         };
 
         assert_eq!((pings(true), pings(false)), (10, 1));
+    }
+
+    #[test]
+    fn a_process_that_blocks_for_fifteen_seconds_finds_few_pings() {
+        let began = Instant::now();
+        let mut progress = ReadProgress::after(0, began);
+
+        let pings = (1..=150).filter_map(|nth| {
+            progress.pass_over(written(nth));
+            progress.ping(true, began + Duration::from_millis(100 * nth))
+        });
+
+        assert_eq!(pings.count(), 15);
     }
 
     #[test]

@@ -37,6 +37,7 @@ impl BotSession<'_, '_> {
         mut self,
         interruption: Interruption,
     ) -> Result<SessionEnd, BotDisconnect> {
+        self.hung_after = self.hangs_after();
         if !self.held.queue.is_empty() {
             self.give_back();
         }
@@ -79,6 +80,11 @@ impl BotSession<'_, '_> {
             }
             BotDisconnect::Gone | BotDisconnect::Refused(..) => {
                 warn!(%bot_shard, address = self.claim.process.address, "the connection to a process of the bot has broken; its events wait for it, or for the next process");
+                if matches!(end, BotDisconnect::Gone)
+                    && self.progress.journal().has_open(0, self.last_repeat)
+                {
+                    self.gateway.supervised.note_crash_on_repeats(&self.claim.process);
+                }
                 self.connection.close(&end).await;
                 self.wait_for_resume().await;
             }
@@ -92,8 +98,7 @@ impl BotSession<'_, '_> {
         while !self.gateway.lease.holds()
             && stop.run_until_cancelled(leases.changed()).await.is_some()
         {}
-        let is_resumable =
-            self.has_all_guilds() && (is_read || self.progress.journal().has_read_own());
+        let is_resumable = self.is_ready() && (is_read || self.progress.journal().has_read_own());
         if is_read {
             self.count_read_as_handled();
         } else {
@@ -144,7 +149,7 @@ impl BotSession<'_, '_> {
 
     /// The process has connected again, and has the payloads up to `sequence`. It gets all later events again.
     async fn release_for_resume(&mut self, sequence: u64) {
-        let read = self.progress.read_through(sequence).filter(|_| self.has_all_guilds());
+        let read = self.progress.read_through(sequence).filter(|_| self.is_ready());
         let Some(read) = read else { return self.end_claim(LastMessage::Release).await };
         self.subscriptions.handle(read);
         // The process has not got these, so even interactions must come again.
@@ -155,6 +160,7 @@ impl BotSession<'_, '_> {
     }
 
     async fn end_claim(&mut self, last: LastMessage) {
+        self.hung_after.into_iter().for_each(|it| self.skip_begun_events(it));
         if last != LastMessage::Crashed {
             self.count_read_as_handled();
         }
@@ -180,8 +186,10 @@ impl BotSession<'_, '_> {
             return Err(end);
         }
         self.count_read_as_handled();
+        self.hangs_after().into_iter().for_each(|it| self.skip_begun_events(it));
         let is_live = std::mem::replace(&mut self.phase, Phase::Assisting) == Phase::Live;
-        let assists = is_live
+        let assists = self.ready_by.take().is_none()
+            && is_live
             && is_reading
             && (self.gateway.relay.state().format() >= Format::FORMER_PROCESSES
                 || !self.total_changes());
@@ -223,9 +231,9 @@ impl BotSession<'_, '_> {
 
     /// Waits until the process has read all that was written, and has gone on. [`BotDisconnect::Stopping`] means that it is too slow.
     async fn last_ping(&mut self) -> Result<(), BotDisconnect> {
-        self.ping(true);
         let read = async {
             while !self.progress.has_outlived_all() {
+                self.ping();
                 self.probe();
                 let message = self.connection.socket.receive().await?;
                 self.take_from_bot(message);

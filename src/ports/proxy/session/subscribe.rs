@@ -75,6 +75,7 @@ impl BotSession<'_, '_> {
         for detached in self.subscriptions.follow_owners(owner_of, open, Instant::now()) {
             self.loads.forget(detached);
         }
+        self.warn_of_slow_load(Instant::now());
     }
 
     /// Ends a shard's channel, and forgets what has come on it and is not written yet.
@@ -117,7 +118,7 @@ impl BotSession<'_, '_> {
         let Some(known) = self.subscriptions.listed(shard, listing) else { return };
         known.iter().for_each(|it| self.knowledge.add_guild(it.guild, it.before.is_some()));
         if self.phase == Phase::Live {
-            self.subscriptions.start_loaded();
+            self.start_loaded();
         }
     }
 

@@ -8,6 +8,7 @@ use super::{
     progress::{Transmit, WrittenEvent},
     subscriptions::ShardEvent,
 };
+use crate::discord::gateway::Interactions;
 use crate::ports::relay::CommandTarget;
 use crate::shards::backlog::DropReason;
 use crate::shards::bot::Event;
@@ -16,10 +17,13 @@ use crate::shards::held::with_interaction;
 impl BotSession<'_, '_> {
     /// Writes as much as the process has room for: interactions first, then guilds, then the other events.
     pub(super) fn write_waiting(&mut self) {
-        let gets_events = matches!(self.phase, Phase::Live | Phase::Assisting) && !self.is_ending;
+        let gets_events =
+            matches!(self.phase, Phase::Live | Phase::Assisting) && !self.is_pausing();
         while self.progress.has_room() {
             if gets_events && let Some(event) = self.subscriptions.next_early_event() {
                 self.write_event(event);
+            } else if self.loads.has_guilds() && !self.progress.has_room_for_guilds() {
+                break;
             } else if self.write_guild() {
                 continue;
             } else if gets_events && let Some(event) = self.subscriptions.next_event() {
@@ -30,9 +34,9 @@ impl BotSession<'_, '_> {
         }
     }
 
-    /// Sends a ping if one is due.
-    pub(super) fn ping(&mut self, is_urgent: bool) {
-        if let Some(ping) = self.progress.ping(is_urgent, Instant::now()) {
+    /// Sends a ping if something was written since the last one, or if one is due.
+    pub(super) fn ping(&mut self) {
+        if let Some(ping) = self.progress.ping(true, Instant::now()) {
             self.connection.socket.ping(ping);
         }
     }
@@ -46,6 +50,7 @@ impl BotSession<'_, '_> {
 
     /// Takes the answer to a ping.
     pub(super) fn pong(&mut self, payload: &[u8]) {
+        self.connection.socket.answers.ponged();
         self.subscriptions.handle(self.progress.pong(payload, Instant::now()));
         self.settle_read();
     }
@@ -100,7 +105,12 @@ impl BotSession<'_, '_> {
         {
             self.held.missed += 1;
             let backlogs = self.gateway.relay.backlogs();
-            backlogs.count_dropped(self.claim.process.bot_shard, DropReason::Interaction, 1);
+            let id = Interactions::id_in(&event.raw).unwrap_or_default();
+            backlogs.count_unless_answered(
+                self.claim.process.bot_shard,
+                DropReason::Interaction,
+                id,
+            );
             return self.progress.pass_over(written);
         }
         let PreparedEvent { before, data, after } =
@@ -109,11 +119,19 @@ impl BotSession<'_, '_> {
         let Some(mut data) = data else { return self.progress.pass_over(written) };
         if name == "INTERACTION_CREATE" {
             self.gateway.interactions.written(&data);
+            self.held.queue.note_live(&event.raw, now);
             if let Some(mended) = self.gateway.held.as_ref().and_then(|_| with_interaction(&data)) {
                 data = mended.into();
             }
         }
+        if self.subscriptions.needs_guilds(shard) && self.knowledge.ignores(&event) {
+            let backlogs = self.gateway.relay.backlogs();
+            backlogs.count_dropped(self.claim.process.bot_shard, DropReason::NoGuild, 1);
+        }
         let transmit = self.progress.event(written, name, &data, now);
+        if event.is_repeated {
+            self.last_repeat = self.progress.journal().position();
+        }
         self.write(transmit);
         self.apply(after);
     }

@@ -475,11 +475,12 @@ fn report_missed(event: &str, results: &Results) {
             IpcError::TimedOut { .. } | IpcError::OwnerLost { .. } | IpcError::Overloaded
         )
     };
-    let mut missed = results.values().filter_map(|it| it.as_ref().err()).filter(is_missed);
-    if let Some(error) = missed.next() {
+    let mut missed =
+        results.iter().filter_map(|(to, it)| Some((to, it.as_ref().err().filter(is_missed)?)));
+    if let Some((first, error)) = missed.next() {
         let receivers = 1 + missed.count();
         traffic::broadcast_missed(receivers);
-        warn!(event, receivers, %error, "a broadcast may not have reached all of its receivers");
+        warn!(event, receivers, %first, %error, "a broadcast may not have reached all of its receivers");
     }
 }
 

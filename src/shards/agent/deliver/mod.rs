@@ -53,7 +53,7 @@ use super::report::{
     live_guild_counts::LiveGuildCounts, uncommitted_guild_counts::UncommittedGuildCounts,
 };
 use crate::base::log::debug;
-use crate::base::model::{Checkpoint, Format, Sequence, Session, SessionNumber};
+use crate::base::model::{Checkpoint, Format, Sequence, Session, SessionNumber, when_woken};
 use crate::consensus::state::resharding::CallChanges;
 use crate::consensus::state::{State, claims::BacklogNote};
 use crate::discord::gateway::{
@@ -248,6 +248,7 @@ impl Deliverer {
         stop: CancellationToken,
         grace: Duration,
     ) -> Result<(), FenceClosed> {
+        let mut stopped = std::pin::pin!(when_woken(stop.cancelled()));
         let mut batch = Vec::with_capacity(BATCH);
         if self.window.is_unreported() {
             self.report_early.notify_one();
@@ -263,13 +264,13 @@ impl Deliverer {
             // 1. Wait for a finished handler, for new items, or for anything else to do.
             let taken = tokio::select! {
                 biased;
-                () = stop.cancelled() => break,
+                () = &mut stopped => break,
                 () = self.shared.lapsed.cancelled() => continue,
-                Some(done) = self.running.join_next() => {
+                Some(done) = self.running.join_next(), if !self.running.is_empty() => {
                     self.note_finished_handler(done);
                     0
                 }
-                Some(acknowledged) = self.unacknowledged.next() => {
+                Some(acknowledged) = self.unacknowledged.next(), if !self.unacknowledged.is_empty() => {
                     self.note_acknowledgements(acknowledged);
                     0
                 }
@@ -356,6 +357,17 @@ impl Deliverer {
         let note = backlog.final_note(checkpoint);
         if note.as_ref() != self.states.borrow().backlog_notes().get(&self.shared.shard) {
             self.log.note_backlog(note).await;
+        }
+        // The next owner would take the events that have only waited here for repeats, and drop them.
+        let Some(handled) = backlog.end_unread(checkpoint) else { return };
+        let shard = self.shared.shard;
+        let skips_them = |state: &Arc<State>| {
+            handled
+                .iter()
+                .all(|event| state.skipped_by(shard).is_some_and(|it| it.contains(*event)))
+        };
+        if self.states.wait_for(skips_them).await.is_ok() {
+            self.progress.limit_delivered(checkpoint);
         }
     }
 

@@ -67,6 +67,12 @@ impl ProgressPublisher {
         self.waits_for_copy = progress.kept() < progress.handled;
     }
 
+    /// The bot has got no event after `last` that the next owner will deliver.
+    pub(super) fn limit_delivered(&self, last: Sequence) {
+        let mut progress = self.shared.lock().unpoisoned();
+        progress.delivered = progress.delivered.min(last);
+    }
+
     /// Whether the published progress has handled events that the guild copy had not written by then.
     pub(super) const fn waits_for_copy(&self) -> bool {
         self.waits_for_copy

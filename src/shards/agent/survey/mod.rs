@@ -189,7 +189,13 @@ impl RunningShard {
         } else {
             surveyed.lacking_since = None;
         }
+        let guilds = &self.shared.guilds;
+        guilds.set_needs_survey(surveyed.lacking_since.is_some() && surveyed.fetching.is_none());
+        if guilds.is_whole() {
+            guilds.set_awaited(false);
+        }
         ShardObservation {
+            is_awaited: guilds.is_awaited(),
             lacking_since: surveyed.lacking_since,
             is_fetching: surveyed.fetching.is_some(),
             not_before: surveyed.not_before,

@@ -30,6 +30,8 @@ pub(super) struct SurveyBudget {
     pub(super) remaining: u32,
     /// Identifies allowed in a day.
     pub(super) total: u32,
+    /// Identifies that are kept for shards that lose their sessions.
+    pub(super) reserve: u32,
     pub(super) buckets: u32,
     /// Whether some shard has no session, and so needs the next identify.
     pub(super) is_starting: bool,
@@ -54,6 +56,8 @@ pub(super) struct ShardObservation {
     pub(super) lacking_since: Option<Instant>,
     /// Whether other nodes are still being asked for its guilds.
     pub(super) is_fetching: bool,
+    /// Whether a process of the bot waits for them.
+    pub(super) is_awaited: bool,
     pub(super) not_before: Option<Instant>,
     pub(super) stage: Stage,
 }
@@ -72,16 +76,19 @@ impl SurveyBudget {
         Self {
             remaining: limits.map_or(0, |limits| limits.remaining),
             total: limits.map_or(0, |limits| limits.total),
+            reserve: ledger.reserve(),
             buckets: limits.map_or(1, |limits| limits.max_concurrency),
             is_starting: state.shards().values().any(|shard| shard.session().is_none()),
             is_halted: ledger.halted().is_some() || !ledger.is_proven(),
         }
     }
 
-    /// Whether there are enough identifies for surveys. The leader can't distinguish a survey from a shard that has
-    /// lost its session, so surveys leave half of the day's identifies to the others.
-    const fn allows_surveys(&self) -> bool {
-        !self.is_starting && !self.is_halted && self.remaining > self.total / 2
+    /// Whether there are enough identifies for a survey. The leader can't distinguish a survey from a shard that has
+    /// lost its session, so surveys leave half of the day's identifies to the others. One that the bot waits for leaves
+    /// only the reserve: without apolo, the bot would have identified too.
+    const fn allows(&self, seen: &ShardObservation) -> bool {
+        let kept = if seen.is_awaited { self.reserve } else { self.total / 2 };
+        !self.is_starting && !self.is_halted && self.remaining > kept
     }
 }
 
@@ -92,17 +99,16 @@ pub(super) fn decide(
     shards: &BTreeMap<ShardId, ShardObservation>,
 ) -> Vec<Step> {
     let of_stage = |stage| shards.iter().filter(move |(_, seen)| seen.stage == stage);
-    if !budget.allows_surveys() {
-        return of_stage(Stage::Waits).map(|(shard, _)| Step::Withdraw(*shard)).collect();
-    }
+    let withdrawn = of_stage(Stage::Waits).filter(|(_, seen)| !budget.allows(seen));
     let running = shards.len() - of_stage(Stage::Idle).count();
     let most = AT_ONCE_MAX.min(budget.buckets.max(1) as usize);
     let is_due = |seen: &ShardObservation| {
         let lacks = seen.lacking_since.is_some_and(|since| now >= since + SETTLED_AFTER);
         lacks && !seen.is_fetching && seen.not_before.is_none_or(|at| now >= at)
     };
-    let due = of_stage(Stage::Idle).filter(|(_, seen)| is_due(seen));
-    due.take(most.saturating_sub(running)).map(|(shard, _)| Step::Begin(*shard)).collect()
+    let due = of_stage(Stage::Idle).filter(|(_, seen)| is_due(seen) && budget.allows(seen));
+    let begun = due.take(most.saturating_sub(running)).map(|(shard, _)| Step::Begin(*shard));
+    withdrawn.map(|(shard, _)| Step::Withdraw(*shard)).chain(begun).collect()
 }
 
 /// How long a shard waits after another failed survey. `failures` is the number of earlier failures in a row.
@@ -117,6 +123,7 @@ mod tests {
     const CALM: SurveyBudget = SurveyBudget {
         remaining: 501,
         total: 1_000,
+        reserve: 100,
         buckets: 16,
         is_starting: false,
         is_halted: false,
@@ -124,7 +131,13 @@ mod tests {
 
     fn lacking(since: Instant, count: u32) -> BTreeMap<ShardId, ShardObservation> {
         let (lacking_since, stage) = (Some(since), Stage::Idle);
-        let seen = ShardObservation { lacking_since, is_fetching: false, not_before: None, stage };
+        let seen = ShardObservation {
+            lacking_since,
+            is_fetching: false,
+            is_awaited: false,
+            not_before: None,
+            stage,
+        };
         (0..count).map(|shard| (ShardId(shard), seen)).collect()
     }
 
@@ -181,6 +194,19 @@ mod tests {
             let steps = decide(later, &budget, &shards);
             assert_eq!(steps, [Step::Withdraw(ShardId(0))], "{budget:?}");
         }
+    }
+
+    #[test]
+    fn a_survey_that_the_bot_waits_for_leaves_only_the_reserve() {
+        let now = Instant::now();
+        let mut shards = lacking(now, 2);
+        shards.get_mut(&ShardId(1)).unwrap().is_awaited = true;
+
+        let steps = [400, 100].map(|remaining| {
+            decide(now + SETTLED_AFTER, &SurveyBudget { remaining, ..CALM }, &shards)
+        });
+
+        assert_eq!(steps, [vec![Step::Begin(ShardId(1))], vec![]]);
     }
 
     #[test]

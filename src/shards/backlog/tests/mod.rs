@@ -8,7 +8,7 @@ use std::sync::mpsc;
 
 use super::{shard::REPLAYED_MAX, *};
 use crate::base::model::{GuildId, LogIndex, Sequence, SessionNumber};
-use crate::discord::gateway::EventName;
+use crate::discord::gateway::{EventName, Intents, InteractionStage};
 
 /// A guild of the first of two bot shards, and one of the second.
 const GUILDS: [GuildId; 2] = [GuildId(2 << 22), GuildId(3 << 22)];
@@ -57,12 +57,16 @@ impl Rig {
 
     fn push(&mut self, name: &str, guild: GuildId, count: usize) {
         for _ in 0..count {
-            self.taken += 1;
-            let raw = format!(r#"{{"t":"{name}","d":{{"id":"{guild}","guild_id":"{guild}"}}}}"#);
-            let (position, name, raw) = (at(self.taken), EventName::new(name), Arc::new(raw));
-            let arrival = Arrival { position, name, raw, is_repeated: false, at: self.now };
-            self.backlog.push(arrival, self.now);
+            self.push_data(name, &format!(r#"{{"id":"{guild}","guild_id":"{guild}"}}"#));
         }
+    }
+
+    fn push_data(&mut self, name: &str, data: &str) {
+        self.taken += 1;
+        let raw = format!(r#"{{"t":"{name}","d":{data}}}"#);
+        let (position, name, raw) = (at(self.taken), EventName::new(name), Arc::new(raw));
+        let arrival = Arrival { position, name, raw, is_repeated: false, at: self.now };
+        self.backlog.push(arrival, self.now);
     }
 
     /// Subscribes and starts a process that has got the events up to `written`.
@@ -112,7 +116,7 @@ impl Rig {
         let old = self.start(index, 5);
         let queue = self.backlog.queue(old.bot_shard).unwrap();
         let reader = queue.release(old.id, ShardId(0), false).unwrap();
-        queue.assist(reader, self.now);
+        queue.assist(reader, Intents::GUILDS | Intents::GUILD_MESSAGES, self.now);
         old
     }
 
@@ -134,7 +138,10 @@ impl Rig {
     }
 
     fn dropped(&self) -> Vec<(DropReason, u64)> {
-        self.backlog.queues.values().flat_map(|queue| queue.dropped.clone()).collect()
+        let queues = || self.backlog.queues.values();
+        let interactions =
+            queues().flat_map(|it| &it.maybe_answered).map(|(reason, _)| (*reason, 1));
+        queues().flat_map(|queue| queue.dropped.clone()).chain(interactions).collect()
     }
 }
 
@@ -147,6 +154,20 @@ impl Process {
         };
         self.deliveries.try_iter().filter_map(sequence).collect()
     }
+}
+
+#[test]
+fn a_guild_that_has_been_unavailable_since_ready_is_read_from_the_copy() {
+    let (mut rig, guild) = (Rig::new(), GUILDS[0]);
+    let outage = format!(r#"{{"id":"{guild}","unavailable":true}}"#);
+    let first = rig.start(0, 5);
+    rig.push_data("READY", &format!(r#"{{"guilds":[{outage}]}}"#));
+    rig.push_data("GUILD_DELETE", &outage);
+    rig.acknowledge(&first, 2, 2);
+
+    let listed = rig.start(0, 6).opening.list(vec![guild], [guild].into_iter());
+
+    assert_eq!(listed[0].before, Some(Sequence(3)));
 }
 
 #[test]
@@ -448,10 +469,7 @@ fn a_claim_that_returns_gets_exactly_the_interactions_that_it_has_not_written() 
 #[test]
 fn a_predecessor_that_is_relieved_early_leaves_later_events_to_its_successor() {
     let mut rig = Rig::new();
-    let old = rig.start(0, 5);
-    let queue = rig.backlog.queue(old.bot_shard).unwrap();
-    let reader = queue.release(old.id, ShardId(0), false).unwrap();
-    queue.assist(reader, rig.now);
+    let old = rig.predecessor(0);
     rig.push("MESSAGE_CREATE", GUILDS[0], 1);
 
     rig.backlog.queue(old.bot_shard).unwrap().relieve(old.id);
@@ -488,4 +506,24 @@ fn a_stopping_shard_waits_for_a_predecessor_that_still_acknowledges() {
 
     assert!(!rig.backlog.settle(rig.now));
     assert!(rig.backlog.settle(rig.now + Duration::from_secs(3)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interaction_that_a_crashed_process_has_answered_does_not_count_as_dropped() {
+    let (mut rig, interactions) = (Rig::new(), Interactions::default());
+    let backlogs = Backlogs::new(1 << 20, watch::Sender::default().subscribe());
+    backlogs.follow_answers(interactions.clone());
+    rig.start(0, 5);
+    (1..=3).for_each(|id| rig.push_data("INTERACTION_CREATE", &format!(r#"{{"id":"{id}"}}"#)));
+    interactions.note(1, InteractionStage::Accepted);
+
+    rig.start(0, 6);
+    backlogs.collect_dropped(&mut rig.backlog);
+    backlogs.tidy();
+    // Another node tells of this answer.
+    interactions.note(2, InteractionStage::Answered);
+    tokio::time::advance(ANSWER_KNOWN_WITHIN).await;
+    backlogs.tidy();
+
+    assert_eq!(backlogs.status()[&bot_shard(0)].dropped, 1);
 }

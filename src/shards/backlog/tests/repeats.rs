@@ -1,6 +1,7 @@
 //! Tests of a backlog under `--repeats off`.
 
 use super::*;
+use crate::base::model::BootEpoch;
 
 /// The backlog of an owner that has resumed after event 10.
 fn resumed() -> Rig {
@@ -116,4 +117,33 @@ fn another_number_of_bot_shards_gets_no_repeats_either() {
     rig.total = 1;
 
     assert_eq!(rig.start(0, 6).got(), [12]);
+}
+
+#[test]
+fn a_stopping_shard_calls_its_events_unread_only_if_all_that_were_sent_are_handled() {
+    for (handled, expected) in [(13, Some(vec![Sequence(12), Sequence(13)])), (12, None)] {
+        let mut rig = running();
+        let other = rig.start(1, 5);
+        rig.push("MESSAGE_CREATE", GUILDS[0], 1);
+        rig.push("MESSAGE_CREATE", GUILDS[1], 2);
+        rig.acknowledge(&other, 13, handled);
+
+        assert_eq!(rig.backlog.end_unread(Sequence(10), rig.now), expected);
+    }
+}
+
+#[test]
+fn a_mark_counts_only_for_the_next_process_and_in_its_own_session() {
+    let later = Checkpoint { session: SessionNumber(2), ..at(99) };
+    for (boot, replayed, expected) in
+        [(6, at(99), at(12)), (7, at(99), at(99)), (4, at(99), at(99)), (6, later, later)]
+    {
+        let folder = tempfile::tempdir().unwrap();
+        let open = |boot| Arc::new(SentMarks::open(folder.path().join("marks"), BootEpoch(boot)));
+        open(5).of(ShardId(1), at(10)).note_replay(at(12));
+
+        let mark = open(boot).of(ShardId(1), Checkpoint { sequence: Sequence(10), ..replayed });
+
+        assert_eq!(mark.note_replay(replayed), expected);
+    }
 }

@@ -99,3 +99,20 @@ fn events_that_were_handled_before_a_failover_stay_handled() {
 
     assert_eq!(rig.start(2, 7).got(), [11, 13]);
 }
+
+#[test]
+fn an_event_whose_intent_the_old_process_lacks_waits_for_the_new_one_of_any_total() {
+    for (total, index) in [(2, 0), (3, 2)] {
+        let mut rig = Rig::new();
+        let old = rig.predecessor(0);
+        rig.total = total;
+        let new = rig.open((index, 6), Needs::Guilds, 0).unwrap();
+
+        rig.push("TYPING_START", LAST[0], 1);
+        rig.push("MESSAGE_CREATE", LAST[0], 1);
+        rig.acknowledge_lent(&old, &[2]);
+        rig.backlog.queue(new.bot_shard).unwrap().start(new.id, rig.now);
+
+        assert_eq!((old.got(), new.got()), (vec![2], vec![1]));
+    }
+}

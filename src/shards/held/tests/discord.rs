@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use crate::base::config::HoldNotes;
 use crate::discord::gateway::DiscordClock;
-use crate::shards::held::{HeldCommands, body};
+use crate::shards::held::{HeldCommands, body, json::write_value};
 
 /// The public message with the button.
-const SOURCE: u64 = 1;
+pub(super) const SOURCE: u64 = 1;
 
 /// How long each answer takes.
 const LATENCY: Duration = Duration::from_millis(100);
@@ -75,12 +75,14 @@ impl FakeDiscord {
         let (head, bytes) = request.into_parts();
         let content_type = head.headers.get("content-type").map_or("", |it| it.to_str().unwrap());
         let (mut json, files) = body::read(content_type, bytes).await.unwrap();
-        json["files"] =
-            files.iter().map(|it| String::from_utf8_lossy(&it.1).into_owned()).collect();
+        json["files"] = files
+            .iter()
+            .map(|it| String::from_utf8_lossy(&it.1[..it.1.len().min(9)]).into_owned())
+            .collect();
         let segments: Vec<_> = head.uri.path().split('/').skip(3).collect();
         let (status, answer) = self.world().take(head.method.as_str(), &segments, &json);
         tokio::time::sleep(LATENCY).await;
-        let body = if answer.is_null() { String::new() } else { answer.to_string() };
+        let body = if answer.is_null() { String::new() } else { write_value(&answer) };
         let response = Response::builder().status(status).header("x-ratelimit-limit", "5");
         response.body(Bytes::from(body)).unwrap()
     }
@@ -91,7 +93,9 @@ impl FakeWorld {
     pub(super) fn edit(&mut self, id: u64, json: &Value) -> Option<Value> {
         assert!(json["tts"].is_null(), "an edit can't have this: {json}");
         let message = self.messages.get_mut(&id)?;
-        for key in ["content", "files"].into_iter().filter(|key| json.get(*key).is_some()) {
+        for key in
+            ["content", "components", "files"].into_iter().filter(|key| json.get(*key).is_some())
+        {
             message[key] = json[key].clone();
         }
         if !self.hides_edits {

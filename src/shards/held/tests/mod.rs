@@ -1,5 +1,6 @@
 //! Tests of notes and late answers, on a paused clock.
 
+mod clicks;
 mod discord;
 mod random;
 
@@ -262,4 +263,43 @@ async fn after_a_429_no_note_is_sent_for_ten_seconds() {
     }
 
     assert_eq!((discord.world().requests, held.total(HoldOutcome::Failed)), (2, 11));
+}
+
+#[tokio::test(start_paused = true)]
+async fn half_an_emoji_reaches_discord_unchanged_and_stays_private() {
+    let bot = LateBot::new(COMMAND).await;
+    let json = r#"{"type":4,"data":{"content":"cut \ud83d","flags":64}}"#;
+
+    let answer = bot.send(bot.request(CALLBACK, &json!({})).map(|_| Bytes::from(json))).await;
+
+    let answer = String::from_utf8_lossy(answer.body());
+    assert!(answer.contains(r#""content":"cut \ud83d""#), "{answer}");
+    assert!(bot.discord.world().published.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_files_of_nine_mebibytes_are_passed_on() {
+    let bot = LateBot::new(COMMAND).await;
+    let name = r#"form-data; name="files[0]"; filename="a.txt""#.parse().unwrap();
+    let headers = http::HeaderMap::from_iter([(http::header::CONTENT_DISPOSITION, name)]);
+    let files = vec![(headers, Bytes::from(vec![b'.'; 9 << 20])); 4];
+    let path = format!("interactions/7/{}/callback", bot.token);
+
+    bot.send(body::request(http::Method::POST, &path, &json!({ "type": 4 }), &files)).await;
+
+    assert_eq!(bot.call(READ, Value::Null).await["files"].as_array().map(Vec::len), Some(4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_poll_after_a_public_deferral_is_the_only_public_message_and_has_its_id() {
+    for line in [EDIT, FOLLOW_UP] {
+        let bot = LateBot::new(COMMAND).await;
+        let deferred = bot.call_back(5, json!({})).await;
+
+        bot.call(line, json!({ "content": "vote", "poll": {} })).await;
+
+        assert_eq!(bot.discord.shown(), ["(Done)", "vote"]);
+        let id = deferred["resource"]["message"]["id"].as_str().unwrap();
+        assert_eq!(bot.call(&READ.replace("@original", id), Value::Null).await["content"], "vote");
+    }
 }

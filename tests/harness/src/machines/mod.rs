@@ -4,6 +4,7 @@
 //! troubles to [`Machines::suffer`], and checks what the users have got.
 
 pub(crate) mod network;
+pub mod plan;
 mod troubles;
 
 use std::{
@@ -200,7 +201,11 @@ impl Machines {
 
     /// Checks that every message so far gets an answer, and that each shard has identified once. Returns their number.
     pub async fn assert_nothing_lost(&self) -> usize {
-        let sent: BTreeSet<_> = self.sent.borrow().iter().cloned().collect();
+        let mut sent: BTreeSet<_> = self.sent.borrow().iter().cloned().collect();
+        // A hang has stopped the handlers of these.
+        (0..3)
+            .flat_map(|nth| self.reported(nth, "interrupted "))
+            .for_each(|it| _ = sent.remove(&it));
         until("every message has an answer", async || self.answered().is_superset(&sent)).await;
         assert_eq!(self.nodes.identifies_spent(), 0);
         sent.len()

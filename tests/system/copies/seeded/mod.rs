@@ -3,30 +3,31 @@
 //! `plan` says what happens in a seed, this file makes it happen, and `record` judges what the users have got.
 //! `TRIAL_SEEDS`, such as `7` or `0..20,31`, chooses the seeds of the long test, and `TRIAL_AT_ONCE` how many run at once.
 
-mod plan;
 mod record;
 
 use std::{
     env, fs,
     io::{Write as _, stderr},
-    ops::Range,
     time::Duration,
 };
 
 use futures_util::{StreamExt as _, stream};
 use harness::{
     DEADLINE, http,
-    machines::{Machines, PendingTroubles, Trouble},
+    machines::{
+        Machines, PendingTroubles, Trouble,
+        plan::{FRAGILE_FOR, Habit, Plan, Role, Round, Step},
+    },
     nodes::name,
 };
-use plan::{FRAGILE_FOR, Habit, Plan, Role, Round, Step};
 use record::Record;
 use tokio::{
     process::Command,
     time::{Instant, sleep},
 };
 
-const LONG_SEEDS: Range<u64> = 0..100;
+/// Together they have each library and setting, and each habit with each kind of trouble.
+const LONG_SEEDS: [u64; 10] = [13, 16, 19, 22, 29, 30, 38, 52, 85, 92];
 const AT_ONCE: usize = 4;
 
 const WRITE_EVERY: Duration = Duration::from_millis(500);
@@ -40,13 +41,11 @@ const CATCHES_UP_WITHIN: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn discord_js_is_kept_up_in_the_first_round_of_a_seed() {
-    let _load = crate::LOAD.lock().await;
     run(46, 1).await;
 }
 
 #[tokio::test]
 async fn discord_py_is_kept_up_in_the_first_round_of_a_seed() {
-    let _load = crate::LOAD.lock().await;
     run(25, 1).await;
 }
 
@@ -54,7 +53,7 @@ async fn discord_py_is_kept_up_in_the_first_round_of_a_seed() {
 #[tokio::test]
 #[ignore = "long"]
 async fn the_bot_is_kept_up_in_every_seed() {
-    let seeds = env::var("TRIAL_SEEDS").map_or_else(|_| LONG_SEEDS.collect(), |it| parse(&it));
+    let seeds = env::var("TRIAL_SEEDS").map_or_else(|_| LONG_SEEDS.into(), |it| parse(&it));
     if let [seed] = seeds[..] {
         return run(seed, usize::MAX).await;
     }
@@ -94,6 +93,7 @@ async fn run(seed: u64, rounds: usize) {
     let began = Instant::now();
     let _named = NamedOnPanic(seed, &plan);
     (0..3).for_each(|nth| give(&machines, nth, "slow", plan.start));
+    (0..3).for_each(|nth| give(&machines, nth, "prepares", 2));
     machines.form(&plan.flags()).await;
     machines.keep_writing(WRITE_EVERY);
     let (record, pending) = (Record::new(&machines), PendingTroubles::default());
@@ -154,7 +154,7 @@ impl Trial<'_> {
             self.look().await?;
         }
         self.statuses().await;
-        self.record.judge()
+        self.record.judge(plan.rounds.len())
     }
 
     /// Chooses the leader, and gives the bot its habit. `places` has the machine of each role.

@@ -18,6 +18,9 @@ const DOWN_FROM: Duration = Duration::from_secs(15);
 /// A bot may have its guilds for this long before its first sign is seen.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
 
+/// Each of a round's two troubles may cost the messages of the 4 s for which a node without a lease keeps its bot.
+const CUT_SHORT_PER_ROUND_MAX: usize = 16;
+
 /// The pause between two questions for the status, while the bot answers and while it does not.
 const ASK_EVERY: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(1));
 
@@ -172,8 +175,8 @@ impl Record {
         self.written.iter().filter(|(id, _)| !self.answers.contains_key(*id))
     }
 
-    /// Checks that lost messages were counted, and that the status has told the truth.
-    pub(super) fn judge(&self) -> Result<(), String> {
+    /// Checks that lost messages were counted, that few handlers were cut short, and that the status has told the truth.
+    pub(super) fn judge(&self, rounds: usize) -> Result<(), String> {
         for &(at, nth) in &self.healthy_at {
             let is_down = |&(from, to): &(Instant, Instant)| {
                 from + DOWN_FROM <= at && at + ANSWERS_WITHIN < to
@@ -186,6 +189,10 @@ impl Record {
             }
         }
         let lost = self.lost();
+        let cut_short = self.unanswered().count() - lost.len();
+        if cut_short > rounds * CUT_SHORT_PER_ROUND_MAX {
+            return Err(format!("{cut_short} handlers were cut short in {rounds} rounds"));
+        }
         if lost.len() as u64 > self.counted {
             return Err(format!(
                 "{} events were counted, but these were lost: {lost:.1?}",

@@ -155,7 +155,6 @@ async fn a_discord_py_bot_with_all_intents_has_the_owners_of_other_nodes_guilds(
 /// The benchmark `gateway` measures how fast that is.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_discord_js_bot_gets_all_of_a_burst_on_one_shard() {
-    let _load = crate::LOAD.lock().await;
     if !DISCORD_JS.can_run() {
         return;
     }

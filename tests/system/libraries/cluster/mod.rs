@@ -2,6 +2,7 @@
 //! voice channels.
 
 mod deploys;
+mod harms;
 mod reshard;
 
 use std::collections::BTreeSet;

@@ -39,11 +39,12 @@ use crate::app::cli::{
     CommandFailure, ca,
     client::ApiClient,
     configure::configure,
-    launch::{Supervisor, beside, caught},
+    launch::{beside, caught},
     output::say,
 };
 use crate::app::node::SAME_SIGNAL_WITHIN;
 use crate::app::node::{NodeError, identify_time};
+use crate::app::supervisor::Supervisor;
 use crate::base::config::{Config, Origin};
 use crate::base::log::warn;
 use crate::base::model::{Sequence, Token};
@@ -181,7 +182,7 @@ async fn live(
 ) -> Result<(), CommandFailure> {
     run.come_up(arguments, stop).await?;
     let limit = arguments.run_for.map(|span| Instant::now() + span);
-    let last_call = own_bot.as_ref().map(Supervisor::last_call).unwrap_or_default();
+    let last_call = own_bot.as_ref().map(|it| it.last_call.clone()).unwrap_or_default();
     let started = run.panel.bot.clone();
     let watched = async {
         run.watch(stop, limit).await?;

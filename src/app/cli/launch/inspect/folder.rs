@@ -1,4 +1,5 @@
-//! Scans the bot's folder for the version of its code, and for data files that change. A scan blocks.
+//! Scans the bot's folder for the version of its code. Finds data files that the bot changes, there and elsewhere.
+//! A scan blocks.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -7,8 +8,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::names::{self, FileKind};
+use super::{
+    names::{self, FileKind},
+    written::WrittenFiles,
+};
 use crate::base::log::warn;
+use crate::base::model::UnixMillis;
 use crate::consensus::state::copies::CodeVersion;
 
 /// The most entries that a scan looks at. A bot has far fewer without its dependencies.
@@ -39,6 +44,12 @@ pub(super) struct BotFolder {
     /// Whether the scan has seen all code. `None` before the first one.
     is_complete: Option<bool>,
     data_file: Option<PathBuf>,
+    /// The data files that the bot has opened for writing. Those outside the folder have an absolute path.
+    written: BTreeMap<PathBuf, FileKind>,
+    /// Whether only these count.
+    knows_writes: bool,
+    /// A file that is seen for the first time has changed only if it is newer than this.
+    since: UnixMillis,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -56,12 +67,21 @@ struct SeenFile {
 }
 
 impl BotFolder {
-    pub(super) const fn new(root: PathBuf, data_dir: PathBuf) -> Self {
-        Self { root, data_dir, files: BTreeMap::new(), is_complete: None, data_file: None }
+    pub(super) fn new(root: PathBuf, data_dir: PathBuf) -> Self {
+        Self {
+            root,
+            data_dir,
+            files: BTreeMap::new(),
+            is_complete: None,
+            data_file: None,
+            written: BTreeMap::new(),
+            knows_writes: false,
+            since: UnixMillis::now(),
+        }
     }
 
     /// Looks at the folder again. `may_be_bot` says whether the bot may have caused the changes since the last scan.
-    pub(super) fn scan(&mut self, may_be_bot: bool) {
+    pub(super) fn scan(&mut self, may_be_bot: bool, written: impl FnOnce() -> WrittenFiles) {
         // 1. Find the files, and read the code that has changed.
         let old_code = self.code().map(|it| it.checksum);
         let old = std::mem::take(&mut self.files);
@@ -82,13 +102,18 @@ impl BotFolder {
             file.checksum = same.map_or_else(|| checksum(&self.root.join(path)), |it| it.checksum);
         }
         // 2. Count the changes of data. Those that come with new code are its owner's.
+        // The scripts report a file before they change it, so they are asked after the listing.
+        self.add_written(written());
         let is_bot =
             may_be_bot && was_complete.is_some() && old_code == self.code().map(|it| it.checksum);
-        for (path, file) in &mut self.files {
+        let is_own = |path: &PathBuf| !self.knows_writes || self.written.contains_key(path);
+        let since = (self.since.0 / 1_000).saturating_sub(WRITTEN_WITHIN_SECONDS).cast_signed();
+        for (path, file) in self.files.iter_mut().filter(|it| is_own(it.0)) {
             let old = old.get(path);
-            let is_written = old
-                .is_none_or(|old| (old.modified, old.bytes) != (file.modified, file.bytes))
-                && file.touched.0.abs_diff(file.modified.0) <= WRITTEN_WITHIN_SECONDS
+            let is_written = old.map_or(file.modified.0 >= since, |old| {
+                (old.modified, old.bytes) != (file.modified, file.bytes)
+            }) && file.touched.0.abs_diff(file.modified.0)
+                <= WRITTEN_WITHIN_SECONDS
                 && file.bytes > 0;
             file.changes =
                 old.map_or(0, |it| it.changes).saturating_add((is_bot && is_written).into());
@@ -134,6 +159,24 @@ impl BotFolder {
         })
     }
 
+    /// Adds the data files that the bot writes, wherever they are.
+    fn add_written(&mut self, WrittenFiles { paths, is_complete }: WrittenFiles) {
+        self.knows_writes |= is_complete;
+        let Ok(root) = fs::canonicalize(&self.root) else { return };
+        for path in paths.iter().flat_map(fs::canonicalize) {
+            if let Some(kind) = names::kind_of_written(&path, &root)
+                && self.written.len() < FOLDER_ENTRIES_MAX
+            {
+                self.written.insert(path.strip_prefix(&root).unwrap_or(&path).to_owned(), kind);
+            }
+        }
+        self.written.retain(|path, kind| {
+            let Ok(found) = fs::metadata(root.join(path)) else { return false };
+            self.files.extend(SeenFile::new(*kind, &found, false).map(|it| (path.clone(), it)));
+            true
+        });
+    }
+
     /// Notes the files, those near the top first, and follows no link. Returns whether it has seen all code.
     fn list(&mut self) -> bool {
         // Under a supervisor that sets no folder, this would be the whole machine.
@@ -155,7 +198,9 @@ impl BotFolder {
                 let found = entry.metadata().ok().filter(|_| !name.starts_with('.'));
                 let (Some(found), path) = (found, folder.join(&name)) else { continue };
                 if !found.is_dir() {
-                    self.files.extend(SeenFile::new(&path, &found, is_full).map(|it| (path, it)));
+                    let file =
+                        names::kind_of(&path).and_then(|kind| SeenFile::new(kind, &found, is_full));
+                    self.files.extend(file.map(|it| (path, it)));
                 } else if !is_full
                     && !names::is_skipped(&name, is_project)
                     && Some(identity(&found)) != data_dir
@@ -172,8 +217,8 @@ impl BotFolder {
 }
 
 impl SeenFile {
-    fn new(path: &Path, found: &Metadata, is_sample: bool) -> Option<Self> {
-        let (kind, bytes) = (names::kind_of(path)?, found.len());
+    fn new(kind: FileKind, found: &Metadata, is_sample: bool) -> Option<Self> {
+        let bytes = found.len();
         let may_be_code = !is_sample && bytes <= CODE_FILE_BYTES_MAX;
         let (modified, touched) =
             ((found.mtime(), found.mtime_nsec()), (found.ctime(), found.ctime_nsec()));

@@ -6,24 +6,35 @@
 //!  a deploy that was repeated ──────┘
 //! ```
 //!
-//! These are guesses, so they only warn. `names.rs` says which files are code, and which are data.
+//! These are guesses, so they only warn. `names.rs` says which files are code, and which are data. `written.rs` says
+//! which of them the bot writes.
 
 mod folder;
 mod names;
 #[cfg(test)]
 mod tests;
+mod written;
 
-use std::{convert::Infallible, future::pending, path::PathBuf, time::Duration};
+use std::{
+    convert::Infallible,
+    env, fs,
+    future::pending,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout},
 };
 
-use super::Supervisor;
+use super::{RunningReports, bot_folder};
 use crate::app::node::CopyHost;
+use crate::app::supervisor::Supervisor;
 use crate::base::config::Config;
+use crate::base::log::warn;
 use folder::BotFolder;
+use written::WrittenFiles;
 
 /// The shortest pause between two scans.
 const SCAN_EVERY: Duration = Duration::from_secs(5);
@@ -47,16 +58,13 @@ impl Inspector {
         Self { data_dir: config.data_dir.clone(), moves: config.bot_moves }
     }
 
-    pub(super) async fn run(&self, host: &CopyHost, supervisor: &Supervisor) -> Infallible {
-        supervisor.findings.send_modify(|it| it.keeps_copies = self.moves == Some(false));
-        tokio::select! {
-            never = host.describe(supervisor.findings.subscribe()) => never,
-            never = self.scan(host, supervisor) => never,
-        }
-    }
-
-    async fn scan(&self, host: &CopyHost, supervisor: &Supervisor) -> Infallible {
-        let mut folder = BotFolder::new(".".into(), self.data_dir.clone());
+    pub(in crate::app::cli) async fn run(
+        self,
+        host: CopyHost,
+        supervisor: Supervisor,
+        reports: RunningReports,
+    ) -> Infallible {
+        let mut folder = BotFolder::new(bot_folder().into(), self.data_dir.clone());
         let (mut last_deploy, mut had_copy) = (host.copies().deploy, false);
         loop {
             let (copies, began) = (host.copies(), Instant::now());
@@ -64,13 +72,15 @@ impl Inspector {
             let has_run = std::mem::replace(&mut had_copy, has_copy) || has_copy;
             // The owner changes files before a deploy, and the new code may keep its data elsewhere.
             let is_deployed = std::mem::replace(&mut last_deploy, copies.deploy) != copies.deploy;
-            let (running, is_alone) = (supervisor.reports.clone(), host.is_alone());
+            let (running, is_alone) = (reports.clone(), host.is_alone());
+            let data_dir = self.data_dir.clone();
             let scan = move || {
                 if !is_alone {
-                    folder.scan(has_run && !is_deployed);
+                    folder.scan(has_run && !is_deployed, || WrittenFiles::find(&running));
                 }
                 if is_deployed {
                     folder.forget_changes();
+                    warn_if_left_behind(&data_dir);
                 }
                 (folder, running.show_launcher())
             };
@@ -87,5 +97,16 @@ impl Inspector {
             let deploy = host.wait_for(|it| (it.deploy != last_deploy).then_some(()));
             let _ = timeout(pause, deploy).await;
         }
+    }
+}
+
+/// Tools that switch a link to a new release also delete the old ones.
+fn warn_if_left_behind(data_dir: &Path) {
+    let Ok(first) = env::current_dir() else { return };
+    if data_dir.starts_with(&first) && fs::canonicalize(bot_folder()).is_ok_and(|it| it != first) {
+        warn!(
+            "the data directory {} lies in an earlier release of the bot: before that is deleted, stop the node, move the directory, and set --data-dir",
+            data_dir.display()
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! Tells code from data by a file's path. Pure.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Folders with other people's code.
 const DEPENDENCIES: &str = "node_modules site-packages __pycache__ vendor";
@@ -45,6 +45,15 @@ pub(super) fn kind_of(path: &Path) -> Option<FileKind> {
     let is_data =
         is_among(extension, DATA) && !words.any(|it| is_among(it, NO_DATA) || it.contains("cache"));
     is_data.then(|| FileKind::Data(if name.contains("config") { CONFIG_CHANGES } else { 1 }))
+}
+
+/// The kind of a file that the bot writes, if it is data. The folders that lead to the bot's own say nothing about it.
+pub(super) fn kind_of_written(path: &Path, root: &Path) -> Option<FileKind> {
+    let shared = path.iter().zip(root).take_while(|(one, other)| one == other).count();
+    let rest: PathBuf = path.iter().skip(shared).collect();
+    let is_left_out =
+        rest.iter().any(|it| it == ".next" || is_skipped(&it.to_string_lossy(), false));
+    kind_of(&rest).filter(|kind| *kind != FileKind::Code && !is_left_out)
 }
 
 /// The name without its extension, if that is one of these.

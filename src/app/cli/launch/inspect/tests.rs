@@ -8,7 +8,10 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::folder::{BotFolder, FOLDER_ENTRIES_MAX};
+use super::{
+    folder::{BotFolder, FOLDER_ENTRIES_MAX},
+    written::WrittenFiles,
+};
 
 struct Checkout(TempDir, BotFolder);
 
@@ -21,7 +24,7 @@ impl Checkout {
         for path in ["bot.js", "src/pay.ts", "package.json", "levels.json", "env/pyvenv.cfg"] {
             this.add(path, "one\ntwo\n");
         }
-        this.1.scan(true);
+        this.1.scan(true, WrittenFiles::default);
         this
     }
 
@@ -38,13 +41,13 @@ impl Checkout {
     }
 
     fn checksum(&mut self) -> Option<u32> {
-        self.1.scan(true);
+        self.1.scan(true, WrittenFiles::default);
         self.1.code().map(|it| it.checksum)
     }
 
     fn data_after(&mut self, paths: &[&str]) -> Option<String> {
         paths.iter().for_each(|path| self.add(path, "more"));
-        self.1.scan(true);
+        self.1.scan(true, WrittenFiles::default);
         self.1.data_file()
     }
 }
@@ -85,7 +88,7 @@ fn changes_that_the_owner_has_made_are_not_the_bots() {
     checkout.backdate("levels.json");
     assert_eq!(checkout.data_after(&[]), None);
     checkout.add("levels.json", "while the bot is elsewhere");
-    checkout.1.scan(false);
+    checkout.1.scan(false, WrittenFiles::default);
 
     assert_eq!(checkout.data_after(&[]), None);
 }
@@ -162,4 +165,22 @@ fn code_that_was_not_seen_whole_is_not_compared() {
     (0..FOLDER_ENTRIES_MAX).for_each(|nth| checkout.add(&format!("{nth}.png"), ""));
 
     assert_eq!(checkout.checksum(), None);
+}
+
+#[test]
+fn only_what_the_bot_writes_counts_and_it_may_be_anywhere() {
+    let (mut checkout, home) = (
+        Checkout::new(),
+        tempfile::Builder::new().prefix("home").suffix("home").tempdir().unwrap(),
+    );
+    let [data, cache] = ["settings.json", "cache.json"].map(|it| home.path().join(it));
+    let mut named_after = |path: &std::path::Path| {
+        fs::write(path, "{}").unwrap();
+        checkout.add("locales/de.json", "pulled");
+        checkout.1.scan(true, || WrittenFiles { paths: vec![path.to_owned()], is_complete: true });
+        checkout.1.data_file()
+    };
+
+    assert_eq!(named_after(&cache), None);
+    assert!(named_after(&data).unwrap().ends_with("/settings.json"));
 }

@@ -1,66 +1,95 @@
-//! Keeps a bot running beside its node.
+//! Gives the supervisor real processes.
 //!
-//! A [`Supervisor`] starts copies of the bot, and returns a [`SupervisedBot`] for each. Behind it, `restart` starts the
-//! process again after a crash, and `deploy` replaces it. `readiness` reads from the claims how far a process has come.
-//! `process` watches it, and `life` decides whether it works. `tree` is a process with its children. Only `signals` catches
-//! signals. `output` and `lines` keep what a process writes, and `reports` has what its scripts say.
+//! `tree` is a process with its children. Only `signals` catches signals. `output`, `log_file` and `lines` keep what a
+//! process writes, `terminal` follows its terminal's modes, and `reports` has what its scripts say.
 
-mod deploy;
-mod handle;
-mod life;
+mod family;
 mod lines;
+mod log_file;
 mod output;
-mod process;
-mod readiness;
 mod reports;
-mod restart;
 mod signals;
+mod terminal;
 mod tree;
 
-pub(in crate::app::cli) use handle::{BotEnd, BotState, SupervisedBot};
-pub(in crate::app::cli) use life::HangRule;
 pub(in crate::app::cli) use output::flush_bot_output;
-pub(in crate::app::cli) use process::FINISHES_FOR;
-pub(in crate::app::cli) use signals::{BotSignals, TerminalWatch, caught, is_under_nohup};
+pub(super) use reports::RunningReports;
+pub(in crate::app::cli) use signals::{TerminalWatch, catch_bot_signals, caught, is_under_nohup};
 
-use std::{future::pending, sync::Arc};
+use std::io;
 
-use tokio::sync::watch;
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use super::BotCommand;
+use super::{BotCommand, silence};
 use crate::app::cli::CommandFailure;
-use crate::app::node::{ClaimBar, LastCall, Node, OwnBotLink};
-use crate::base::config::DeployOrder;
-use crate::base::log::info;
+use crate::app::node::OwnBotLink;
+use crate::app::supervisor::{
+    CopyOptions, LaunchedProcess, Launcher, ProcessStart, ProcessUsage, SupervisedBot, Supervisor,
+    SupervisorError,
+};
+use crate::base::config::{BOT_URL_VARIABLE, Environment};
 use crate::base::model::BotShard;
-use crate::consensus::state::copies::HostFindings;
-use reports::RunningReports;
+use output::OutputCapture;
+use terminal::TerminalUse;
+use tree::ProcessGroup;
 
-/// Starts copies of a bot.
-#[derive(Clone, Debug)]
-pub(in crate::app::cli) struct Supervisor {
-    command: Arc<BotCommand>,
-    /// Without its node, a bot never counts as ready.
-    node: Option<OwnBotLink>,
-    order: DeployOrder,
-    hang_rule: HangRule,
-    signals: BotSignals,
-    last_call: LastCall,
-    pub(super) reports: RunningReports,
-    /// What this machine has to tell the cluster about the bot.
-    pub(super) findings: watch::Sender<HostFindings>,
+/// The target by which operators filter the lines about a start.
+const START_TARGET: &str = "apolo::cli::launch::supervise::restart";
+
+impl Launcher for BotCommand {
+    fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>> {
+        let ProcessStart { id, shard, node } = start;
+        let mut process = self.process_with(&["--own-session"]);
+        process.env("APOLO_START_ID", id.0.to_string());
+        if Environment::of_process().raw(BOT_URL_VARIABLE).is_none() {
+            process.envs(node.and_then(OwnBotLink::websocket_url).map(|it| (BOT_URL_VARIABLE, it)));
+        }
+        if let Some(BotShard { index, total }) = shard {
+            process.envs([
+                ("SHARD_ID", index.to_string()),
+                ("SHARDS", format!("[{index}]")),
+                ("SHARD_COUNT", total.to_string()),
+                ("APOLO_BOT_SHARD", format!("{index}/{total}")),
+            ]);
+        }
+        let reports = self.processes.add().ok();
+        process.envs(reports.as_ref().map(|it| ("APOLO_PROCESS_REPORTS", it.path())));
+        let reads_input = shard.is_none_or(|it| it.index == 0);
+        let terminal = reads_input.then(TerminalUse::begin).flatten();
+        let capture = node.and_then(|node| {
+            let unkept = |error: &io::Error| tracing::warn!(target: START_TARGET, %error, "`apolo logs` will lack this process's output");
+            Some((OutputCapture::of(&mut process).inspect_err(unkept).ok()?, &node.output))
+        });
+        let group = ProcessGroup::start(process, reads_input, terminal, reports)?;
+        if let Some((capture, output)) = capture {
+            capture.start(output, group.id(), shard.map(|it| it.index))?;
+        }
+        Ok(Box::new(group))
+    }
+
+    fn usage(&self, id: u32) -> Option<ProcessUsage> {
+        family::usage(id)
+    }
+
+    fn listening_ports(&self, id: Option<u32>) -> Vec<u16> {
+        family::listening_ports(id)
+    }
+
+    fn explain_silence(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(silence::explain(self))
+    }
 }
 
-/// What sets one copy of the bot apart.
-#[derive(Clone, Debug, Default)]
-pub(in crate::app::cli) struct CopyOptions {
-    /// Further environment variables.
-    pub(in crate::app::cli) variables: Vec<(&'static str, String)>,
-    /// The bot shard that the copy has when it is ready. By default, it has all.
-    pub(in crate::app::cli) shard: Option<BotShard>,
-    /// Whether status 0 and a command that can't be run count as crashes.
-    pub(in crate::app::cli) always_restarts: bool,
+impl From<SupervisorError> for CommandFailure {
+    fn from(error: SupervisorError) -> Self {
+        match error {
+            SupervisorError::NotRunnable { reason, status } => {
+                Self::failed(reason).with_status(status)
+            }
+            SupervisorError::Node(error) => (*error).into(),
+        }
+    }
 }
 
 /// Runs `nodes` to their end, and the bot until then, or until its [`Supervisor::last_call`]. If the bot ends for good,
@@ -73,8 +102,8 @@ pub(in crate::app::cli) async fn beside<T>(
     nodes: impl Future<Output = Result<T, CommandFailure>>,
 ) -> Result<T, CommandFailure> {
     let Some(bot) = bot else { return nodes.await };
-    let signals = BotSignals::catch(stop)?;
-    let (bot, holding) = (bot.clone().with_signals(&signals), bot.last_call.hold());
+    let signals = catch_bot_signals(stop)?;
+    let (bot, holding) = (bot.clone().with_signals(signals.clone()), bot.last_call.hold());
     let nodes = async {
         let _ended = bot.last_call.begun.drop_guard_ref();
         nodes.await
@@ -83,7 +112,7 @@ pub(in crate::app::cli) async fn beside<T>(
         let _ended = (stop.drop_guard_ref(), holding);
         // Only the chat deploys, so SIGHUP ends the run.
         let hangup = async {
-            signals.deploy_requested().await;
+            signals.deploy.notified().await;
             if !is_under_nohup() {
                 stop.cancel();
             }
@@ -92,116 +121,6 @@ pub(in crate::app::cli) async fn beside<T>(
         started.run_until(&bot.last_call.begun, hangup).await
     };
     let (nodes, bot) = tokio::join!(nodes, Box::pin(running));
-    bot.and(nodes)
-}
-
-/// Runs `node` until `bot` has returned, so that the bot has REST until its end. `bot` must return after `stop`, which
-/// is also cancelled when the node ends by itself.
-pub(in crate::app::cli) async fn bot_then_node(
-    bot: impl Future<Output = Result<(), CommandFailure>>,
-    node: Node,
-    stop: &CancellationToken,
-) -> Result<(), CommandFailure> {
-    let last_call = node.own_bot_link().last_call;
-    let holding = last_call.hold();
-    let bot = async {
-        let _ended = (last_call.wanted.drop_guard_ref(), holding);
-        bot.await
-    };
-    let node = async {
-        let _ended = last_call.begun.drop_guard_ref();
-        Ok(node.run(last_call.wanted.clone()).await?)
-    };
-    let called = async {
-        last_call.begun.cancelled().await;
-        stop.cancel();
-    };
-    let (bot, node, ()) = tokio::join!(Box::pin(bot), Box::pin(node), called);
-    bot.and(node)
-}
-
-impl Supervisor {
-    pub(in crate::app::cli) fn new(command: BotCommand) -> Self {
-        Self {
-            command: Arc::new(command),
-            node: None,
-            // Only a node can tell when a new process has taken over.
-            order: DeployOrder::StopFirst,
-            hang_rule: HangRule::default(),
-            signals: BotSignals::default(),
-            last_call: LastCall::default(),
-            reports: RunningReports::default(),
-            findings: watch::Sender::default(),
-        }
-    }
-
-    /// Names the bot's node, which deploys need, and which sees the bot hang.
-    pub(in crate::app::cli) fn at(
-        self,
-        node: &Node,
-        order: DeployOrder,
-        hang_rule: HangRule,
-    ) -> Self {
-        let node = node.own_bot_link();
-        Self { last_call: node.last_call.clone(), node: Some(node), order, hang_rule, ..self }
-    }
-
-    /// Gives the bot the signals of this process.
-    pub(in crate::app::cli) fn with_signals(self, signals: &BotSignals) -> Self {
-        Self { signals: signals.clone(), ..self }
-    }
-
-    /// Stops the bot of [`beside`] while its nodes still run.
-    #[cfg(feature = "simulator")]
-    pub(in crate::app::cli) fn last_call(&self) -> LastCall {
-        self.last_call.clone()
-    }
-
-    /// Gives the copy with this bot shard no further claim.
-    pub(in crate::app::cli) fn bar(&self, shard: Option<BotShard>) -> Option<ClaimBar> {
-        Some(self.node.as_ref()?.connections.bar(shard))
-    }
-
-    /// Starts a copy of the bot.
-    pub(in crate::app::cli) fn start(&self, options: CopyOptions) -> SupervisedBot {
-        SupervisedBot::start(self.clone(), options)
-    }
-}
-
-impl SupervisedBot {
-    /// Runs until `stop`, or until the bot ends for good. SIGHUP deploys a new process.
-    pub(in crate::app::cli) async fn follow_signals(
-        &self,
-        signals: &BotSignals,
-        stop: &CancellationToken,
-    ) -> Result<(), CommandFailure> {
-        let deploys = async {
-            signals.deploy_requested().await;
-            loop {
-                tokio::select! {
-                    // The result is in the log.
-                    _ = self.deploy() => signals.deploy_requested().await,
-                    () = signals.deploy_requested() => {}
-                }
-            }
-        };
-        self.run_until(stop, deploys).await
-    }
-
-    async fn run_until(
-        &self,
-        stop: &CancellationToken,
-        meanwhile: impl Future<Output = ()>,
-    ) -> Result<(), CommandFailure> {
-        tokio::select! {
-            () = stop.cancelled() => self.stop().await,
-            _ = self.ended() => {}
-            () = async { meanwhile.await; pending().await } => {}
-        }
-        let end = self.ended().await;
-        if end == BotEnd::Exited {
-            info!("the bot has exited with status 0, so the node stops too");
-        }
-        end.into_result()
-    }
+    bot?;
+    nodes
 }

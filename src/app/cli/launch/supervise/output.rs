@@ -1,35 +1,44 @@
 //! Passes on what a process of the bot writes, and keeps its lines for `apolo logs`.
 //!
+//! The bot gets the kind of descriptor that apolo has, because runtimes buffer, block and colour by that kind.
+//!
 //! ```text
-//!  the bot ──▶ a pipe, or a pseudo-terminal ──▶ a thread ──┬─▶ apolo's own output, unchanged
-//!                                                          └─▶ lines.rs ──▶ the node
+//!  the bot ──▶ a pipe, socket or pseudo-terminal ──▶ a thread ──┬─▶ apolo's own output, unchanged
+//!                                                               └─▶ lines.rs ──▶ the node
+//!  the bot ──▶ apolo's own file ──▶ log_file.rs ──▶ lines.rs ──▶ the node
 //! ```
 //!
-//! Where apolo has a terminal, so has the bot, which thus keeps its colours and its line buffering. An output that blocks
-//! holds up the bot, as it would without apolo.
+//! An output that blocks holds up the bot, as it would without apolo.
 
 use std::{
     fs::File,
     io::{self, IsTerminal as _, Read as _},
     os::{
         fd::{AsFd as _, OwnedFd},
-        unix::fs::{FileTypeExt as _, MetadataExt as _},
+        unix::{
+            fs::{FileTypeExt as _, MetadataExt as _},
+            net::UnixStream,
+        },
     },
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, LazyLock, Mutex, Weak},
     thread,
     time::Duration,
 };
 
 use rustix::{
-    fs::{Mode, OFlags, open},
-    io::{FdFlags, fcntl_setfd},
-    pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
-    termios::{OptionalActions, OutputModes, tcgetattr, tcgetwinsize, tcsetattr, tcsetwinsize},
+    process::Pid,
+    termios::{Termios, tcgetattr, tcgetwinsize, tcsetwinsize},
 };
+use socket2::SockRef;
 use tokio::{process::Command, time::Instant};
 
-use super::lines::LineSplitter;
+use super::{
+    lines::LineSplitter,
+    log_file::{FileWriter, LogFile},
+    terminal::{mirror_modes, pseudo_terminal},
+};
 use crate::app::node::{BotOutput, ProcessOutput};
+use crate::base::config::Environment;
 use crate::base::model::{UnixMillis, Unpoisoned as _};
 use crate::base::telemetry::{count_dropped_line, write_line};
 
@@ -43,14 +52,24 @@ const PASSED_ON_EVERY: Duration = Duration::from_millis(5);
 /// The channels that are still being read.
 static CHANNELS: Mutex<Vec<Weak<OutputChannel>>> = Mutex::new(Vec::new());
 
-/// The channels of a process that is about to start.
-#[derive(Debug)]
-pub(super) struct OutputCapture(Vec<OutputChannel>);
+/// apolo's output and its errors, if they are files.
+static FILES: [LazyLock<io::Result<LogFile>>; 2] =
+    [LazyLock::new(|| LogFile::follow(1)), LazyLock::new(|| LogFile::follow(2))];
+
+/// The streams of a process that is about to start.
+#[derive(Debug, Default)]
+pub(super) struct OutputCapture {
+    channels: Vec<OutputChannel>,
+    /// Each with the process's descriptor and its offset.
+    files: Vec<(&'static LogFile, File, u64)>,
+}
 
 #[derive(Debug)]
 struct OutputChannel {
     source: File,
     destination: File,
+    /// Those with which a pseudo-terminal has begun.
+    modes: Option<Termios>,
 }
 
 impl OutputCapture {
@@ -58,22 +77,46 @@ impl OutputCapture {
     pub(super) fn of(command: &mut Command) -> io::Result<Self> {
         let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let errors = File::from(io::stderr().as_fd().try_clone_to_owned()?);
-        let (one, other) = (output.metadata()?, errors.metadata()?);
-        let (first, output) = OutputChannel::to(output)?;
-        let mut channels = vec![first];
-        if (one.dev(), one.ino()) == (other.dev(), other.ino()) {
-            command.stderr(output.try_clone()?);
+        let identity = |it: &File| it.metadata().map(|it| format!("{}:{}", it.dev(), it.ino()));
+        let (mut this, of_errors) = (Self::default(), identity(&errors)?);
+        let is_shared = identity(&output)? == of_errors;
+        let errors = this.add(errors, &FILES[1])?;
+        let output = if is_shared { errors.try_clone()? } else { this.add(output, &FILES[0])? };
+        // By this variable, a logger finds out that it writes to systemd's journal.
+        if Environment::of_process().raw("JOURNAL_STREAM").is_some_and(|it| *it == *of_errors) {
+            command.env("JOURNAL_STREAM", identity(&errors)?);
+        }
+        command.stdout(output).stderr(errors);
+        Ok(this)
+    }
+
+    /// Returns the bot's end of a stream.
+    fn add(
+        &mut self,
+        destination: File,
+        file: &'static LazyLock<io::Result<LogFile>>,
+    ) -> io::Result<File> {
+        let kind = destination.metadata()?.file_type();
+        if kind.is_file() {
+            let file = file
+                .as_ref()
+                .map_err(|it| io::Error::other(format!("can't read the log file: {it}")))?;
+            let (end, offset) = file.open(destination)?;
+            self.files.push((file, end.try_clone()?, offset));
+            return Ok(end);
+        }
+        let (source, end): (OwnedFd, OwnedFd) = if destination.is_terminal() {
+            pseudo_terminal(&destination)?
+        } else if kind.is_socket() {
+            socket_pair(&destination)?
         } else {
-            let (second, errors) = OutputChannel::to(errors)?;
-            command.stderr(errors);
-            channels.push(second);
-        }
-        // Node.js writes to a file at once, but drops at its exit what it has queued for a pipe.
-        if [one, other].iter().any(|it| it.is_file() || it.file_type().is_char_device()) {
-            command.env("APOLO_BLOCKING_OUTPUT", "1");
-        }
-        command.stdout(output);
-        Ok(Self(channels))
+            io::pipe().map(|(reader, writer)| (reader.into(), writer.into()))?
+        };
+        let channel =
+            OutputChannel { source: source.into(), destination, modes: tcgetattr(&end).ok() };
+        channel.resize();
+        self.channels.push(channel);
+        Ok(end.into())
     }
 
     /// Reads until the process and its children have ended.
@@ -85,7 +128,12 @@ impl OutputCapture {
     ) -> io::Result<()> {
         let (kept, mut channels) = (node.of_process(pid, bot_shard), CHANNELS.lock().unpoisoned());
         channels.retain(|it| it.strong_count() > 0);
-        for channel in self.0.into_iter().map(Arc::new) {
+        let group = Pid::from_raw(pid.cast_signed()).expect("no process has the id 0");
+        for (file, end, offset) in self.files {
+            let (kept, lines) = (kept.clone(), LineSplitter::new(Arc::clone(&node.secrets)));
+            file.add(FileWriter { group, end, offset, lines, kept });
+        }
+        for channel in self.channels.into_iter().map(Arc::new) {
             channels.push(Arc::downgrade(&channel));
             let (kept, lines) = (kept.clone(), LineSplitter::new(Arc::clone(&node.secrets)));
             thread::Builder::new()
@@ -111,25 +159,16 @@ pub(in crate::app::cli) fn flush_bot_output() {
 }
 
 impl OutputChannel {
-    /// Also returns the bot's end.
-    fn to(destination: File) -> io::Result<(Self, OwnedFd)> {
-        let (source, end): (OwnedFd, OwnedFd) = if destination.is_terminal() {
-            pseudo_terminal()?
-        } else {
-            io::pipe().map(|(reader, writer)| (reader.into(), writer.into()))?
-        };
-        let channel = Self { source: source.into(), destination };
-        channel.resize();
-        Ok((channel, end))
-    }
-
     fn resize(&self) {
         let _ = tcgetwinsize(&self.destination).and_then(|size| tcsetwinsize(&self.source, size));
     }
 
     fn pass_on(&self, mut lines: LineSplitter, kept: &ProcessOutput) {
-        let mut buffer = vec![0; READ_BYTES];
+        let (mut buffer, mut modes) = (vec![0; READ_BYTES], self.modes.clone());
         loop {
+            if let Some(known) = &mut modes {
+                mirror_modes(&self.source, known, &self.destination);
+            }
             let count = match (&self.source).read(&mut buffer) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 // A pseudo-terminal ends with an error.
@@ -150,17 +189,10 @@ impl OutputChannel {
     }
 }
 
-/// apolo's end and the bot's end of a terminal that changes no byte.
-fn pseudo_terminal() -> io::Result<(OwnedFd, OwnedFd)> {
-    let own = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY)?;
-    fcntl_setfd(&own, FdFlags::CLOEXEC)?;
-    grantpt(&own)?;
-    unlockpt(&own)?;
-    let name = ptsname(&own, Vec::<u8>::new())?;
-    let end =
-        open(name.as_c_str(), OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty())?;
-    let mut modes = tcgetattr(&end)?;
-    modes.output_modes.remove(OutputModes::OPOST);
-    tcsetattr(&end, OptionalActions::Now, &modes)?;
-    Ok((own, end))
+/// apolo's end and the bot's end of a socket that holds as much as `like`. At its exit, Node.js drops what has not fitted.
+fn socket_pair(like: &File) -> io::Result<(OwnedFd, OwnedFd)> {
+    let (own, end) = UnixStream::pair()?;
+    let size = SockRef::from(like).send_buffer_size();
+    let _ = size.and_then(|size| SockRef::from(&end).set_send_buffer_size(size));
+    Ok((own.into(), end.into()))
 }

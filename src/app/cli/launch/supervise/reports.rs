@@ -8,26 +8,28 @@
 //! | `refused-PORT` | has found the port in use |
 //! | `connects-PID` | has connected to the gateway, under `--bot-shards` |
 //! | `launched` | has done so, and the bot's own code has started it |
+//!
+//! The file `writes` appears when Node.js or Python has connected. From then on, each process adds a line with the path
+//! of each file that it writes.
 
 use std::{
     fs::{self, File},
-    io,
-    path::Path,
+    io::{self, BufRead as _, BufReader, Read as _},
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, Weak},
-    time::Duration,
 };
 
 use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
-use tokio::{task::spawn_blocking, time::sleep};
 
+use crate::app::supervisor::ProcessPorts;
 use crate::base::model::Unpoisoned as _;
 
 /// The most files that are read. A launcher whose child keeps crashing adds one each time.
 const FILES_MAX: usize = 1_024;
 
-/// How often a deploy looks for a port that is in use.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How much of `writes` is read.
+const WRITES_BYTES_MAX: u64 = 256 * 1024;
 
 /// The folder with the reports of one process. Dropping this removes it.
 #[derive(Debug)]
@@ -39,11 +41,7 @@ pub(super) struct ProcessReports {
 
 /// The reports of all processes that run. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(in crate::app::cli::launch) struct RunningReports(Arc<Mutex<Vec<Weak<ProcessReports>>>>);
-
-/// The reports of a deploy's old and new process.
-#[derive(Clone, Debug)]
-pub(super) struct PortConflict(pub(super) Option<(Arc<ProcessReports>, Arc<ProcessReports>)>);
+pub(in crate::app::cli) struct RunningReports(Arc<Mutex<Vec<Weak<ProcessReports>>>>);
 
 impl RunningReports {
     /// Creates the folder for a new process.
@@ -56,6 +54,16 @@ impl RunningReports {
         all.retain(|it| it.strong_count() > 0);
         all.push(Arc::downgrade(&reports));
         Ok(reports)
+    }
+
+    /// The files that the processes have written, or `None` if none reports them. This blocks.
+    pub(in crate::app::cli::launch) fn written_files(&self) -> Option<Vec<PathBuf>> {
+        let all: Vec<_> = self.0.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect();
+        let mut lists = all.iter().flat_map(|it| File::open(it.path().join("writes"))).peekable();
+        lists.peek()?;
+        let lines = lists
+            .flat_map(|it| BufReader::new(it.take(WRITES_BYTES_MAX)).lines().map_while(Result::ok));
+        Some(lines.map(PathBuf::from).collect())
     }
 
     /// Whether a copy has started the bot in further processes. This blocks.
@@ -75,6 +83,11 @@ impl ProcessReports {
         self.folder.path()
     }
 
+    pub(super) fn ports(&self) -> ProcessPorts {
+        let [bound, refused] = ["listens-", "refused-"].map(|it| self.numbers(it).collect());
+        ProcessPorts { bound, refused }
+    }
+
     fn has(&self, name: &str) -> bool {
         self.path().join(name).exists()
     }
@@ -82,25 +95,6 @@ impl ProcessReports {
     fn numbers<T: std::str::FromStr>(&self, prefix: &str) -> impl Iterator<Item = T> {
         let files = fs::read_dir(self.path()).into_iter().flatten().flatten().take(FILES_MAX);
         files.filter_map(move |it| it.file_name().to_str()?.strip_prefix(prefix)?.parse().ok())
-    }
-}
-
-impl PortConflict {
-    /// A port that the old process has bound, and that the new one has found in use.
-    pub(super) async fn port(&self) -> Option<u16> {
-        let (old, new) = self.0.clone()?;
-        let find = move || {
-            let refused: Vec<u16> = new.numbers("refused-").collect();
-            refused.into_iter().find(|port| old.has(&format!("listens-{port}")))
-        };
-        spawn_blocking(find).await.ok()?
-    }
-
-    /// Waits until there is such a port.
-    pub(super) async fn arises(&self) {
-        while self.port().await.is_none() {
-            sleep(LOOK_EVERY).await;
-        }
     }
 }
 
@@ -112,16 +106,6 @@ mod tests {
         let reports = running.add().unwrap();
         names.iter().for_each(|name| fs::write(reports.path().join(name), "").unwrap());
         reports
-    }
-
-    #[tokio::test]
-    async fn only_a_port_of_the_old_process_is_a_conflict() {
-        let running = RunningReports::default();
-        let old = with(&running, &["listens-80", "refused-81"]);
-        let conflict = |names: &[&str]| PortConflict(Some((old.clone(), with(&running, names))));
-
-        assert_eq!(conflict(&["refused-81", "refused-82", "listens-80"]).port().await, None);
-        assert_eq!(conflict(&["refused-81", "refused-80"]).port().await, Some(80));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock},
+    sync::{Arc, LazyLock, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -11,12 +11,12 @@ use futures_util::{Stream, StreamExt as _, stream};
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 use tokio::{
     signal::unix::{SignalKind, signal},
-    sync::{Notify, watch},
     time::sleep,
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::app::cli::{CommandFailure, launch::not_started};
+use crate::app::supervisor::ReceivedSignals;
 use crate::base::log::info;
 use crate::base::model::Unpoisoned as _;
 use crate::base::system;
@@ -29,19 +29,6 @@ const CLOSES_WITHIN: Duration = Duration::from_millis(500);
 
 /// How long after the terminal's end was noticed a SIGHUP may still come from it.
 const HANGUP_WITHIN: Duration = Duration::from_secs(2);
-
-/// What the signals of this process mean for its bots. The default gets none.
-#[derive(Clone, Debug, Default)]
-pub(in crate::app::cli) struct BotSignals(Arc<ReceivedSignals>);
-
-#[derive(Debug, Default)]
-struct ReceivedSignals {
-    ending: OnceLock<Signal>,
-    deploy: Notify,
-    hurry: watch::Sender<()>,
-    /// The process groups of the running bots.
-    groups: Mutex<Vec<Pid>>,
-}
 
 /// Tells the SIGHUP of a closed terminal from one that a person has sent.
 #[derive(Debug)]
@@ -67,73 +54,63 @@ pub(in crate::app::cli) fn caught(
     Ok(stream::select_all(streams))
 }
 
-impl BotSignals {
-    /// Catches the signals for the rest of the process's life. Those that mean its end cancel `stop`.
-    pub(in crate::app::cli) fn catch(stop: &CancellationToken) -> Result<Self, CommandFailure> {
-        let terminal = TerminalWatch::start();
-        let mut kinds = vec![Signal::INT, Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];
-        if terminal.is_some() {
-            kinds.extend([Signal::TSTP, Signal::CONT, Signal::WINCH]);
+/// Catches the signals for the rest of the process's life. Those that mean its end cancel `stop`.
+pub(in crate::app::cli) fn catch_bot_signals(
+    stop: &CancellationToken,
+) -> Result<Arc<ReceivedSignals>, CommandFailure> {
+    let terminal = TerminalWatch::start();
+    let mut kinds = vec![Signal::INT, Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];
+    if terminal.is_some() {
+        kinds.extend([Signal::TSTP, Signal::CONT, Signal::WINCH]);
+    }
+    let mut caught = caught(&kinds).map_err(|error| not_started(&error))?;
+    let signals = Arc::<ReceivedSignals>::default();
+    let (own, stop) = (signals.clone(), stop.clone());
+    tokio::spawn(async move {
+        while let Some(kind) = caught.next().await {
+            take(&own, kind, terminal.as_ref(), &stop).await;
         }
-        let mut caught = caught(&kinds).map_err(|error| not_started(&error))?;
-        let signals = Self::default();
-        let (own, stop) = (signals.clone(), stop.clone());
-        tokio::spawn(async move {
-            while let Some(kind) = caught.next().await {
-                own.take(kind, terminal.as_ref(), &stop).await;
-            }
-        });
-        Ok(signals)
-    }
+    });
+    Ok(signals)
+}
 
-    /// Waits for a SIGHUP that does not come from a closed terminal.
-    pub(in crate::app::cli) async fn deploy_requested(&self) {
-        self.0.deploy.notified().await;
-    }
+/// The process groups of the running bots.
+pub(super) fn bot_groups() -> MutexGuard<'static, Vec<Pid>> {
+    static GROUPS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+    GROUPS.lock().unpoisoned()
+}
 
-    /// Carries a second signal to the wait for the bot's successor.
-    pub(in crate::app::cli) fn hurry(&self) -> watch::Sender<()> {
-        self.0.hurry.clone()
-    }
-
-    /// The signal that has told this process to end.
-    pub(super) fn ending(&self) -> Option<Signal> {
-        self.0.ending.get().copied()
-    }
-
-    pub(super) fn groups(&self) -> MutexGuard<'_, Vec<Pid>> {
-        self.0.groups.lock().unpoisoned()
-    }
-
-    async fn take(&self, kind: Signal, terminal: Option<&TerminalWatch>, stop: &CancellationToken) {
-        match kind {
-            Signal::HUP if !TerminalWatch::has_hung_up(terminal).await => {
-                self.0.deploy.notify_one()
-            }
-            Signal::HUP if is_under_nohup() => {
-                info!("the terminal has closed, and the bot goes on")
-            }
-            Signal::HUP | Signal::INT | Signal::TERM => {
-                if self.0.ending.set(kind).is_ok() {
-                    info!("stopping the bot, and then the node");
-                }
-                stop.cancel();
-            }
-            Signal::TSTP => {
-                self.send(kill_process_group, Signal::STOP);
-                let _ = kill_process(getpid(), Signal::STOP);
-            }
-            Signal::CONT | Signal::WINCH => {
-                super::output::resize_terminals();
-                self.send(kill_process_group, kind);
-            }
-            _ => self.send(kill_process, kind),
+async fn take(
+    received: &ReceivedSignals,
+    kind: Signal,
+    terminal: Option<&TerminalWatch>,
+    stop: &CancellationToken,
+) {
+    match kind {
+        Signal::HUP if !TerminalWatch::has_hung_up(terminal).await => received.deploy.notify_one(),
+        Signal::HUP if is_under_nohup() => {
+            info!("the terminal has closed, and the bot goes on")
         }
+        Signal::HUP | Signal::INT | Signal::TERM => {
+            if received.ending.set(kind).is_ok() {
+                info!("stopping the bot, and then the node");
+            }
+            stop.cancel();
+        }
+        Signal::TSTP => {
+            send(kill_process_group, Signal::STOP);
+            let _ = kill_process(getpid(), Signal::STOP);
+        }
+        Signal::CONT | Signal::WINCH => {
+            super::output::resize_terminals();
+            send(kill_process_group, kind);
+        }
+        _ => send(kill_process, kind),
     }
+}
 
-    fn send(&self, kill: fn(Pid, Signal) -> rustix::io::Result<()>, kind: Signal) {
-        self.groups().iter().for_each(|group| _ = kill(*group, kind));
-    }
+fn send(kill: fn(Pid, Signal) -> rustix::io::Result<()>, kind: Signal) {
+    bot_groups().iter().for_each(|group| _ = kill(*group, kind));
 }
 
 impl TerminalWatch {

@@ -6,98 +6,95 @@
 use std::{
     io,
     process::{ExitStatus, Stdio},
-    time::Duration,
+    sync::Arc,
 };
 
-use rustix::{
-    process::{Pid, Signal, getpgrp, kill_process, kill_process_group, test_kill_process_group},
-    termios::tcgetpgrp,
-};
-use tokio::{
-    process::{Child, Command},
-    time::{sleep, timeout},
-};
+use futures_util::future::BoxFuture;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
+use tokio::process::{Child, Command};
 
-use super::BotSignals;
+use super::{
+    family::{ProcessEntry, family},
+    reports::ProcessReports,
+    signals::bot_groups,
+    terminal::{TerminalUse, is_in_background},
+};
 use crate::app::cli::tether::GroupTether;
-use crate::base::log::warn;
+use crate::app::supervisor::{LaunchedProcess, PortReader};
 
-/// How long a process may take to end after its signal, as in Docker.
-const ENDS_WITHIN: Duration = Duration::from_secs(10);
-
-/// How long it may then take after SIGTERM, if its signal was another one. A shell's background jobs ignore SIGINT.
-const TERMINATES_WITHIN: Duration = Duration::from_secs(2);
-
-/// How long a killed process may take to release its ports and locks.
-const DIES_WITHIN: Duration = Duration::from_secs(1);
-
-/// How often to check whether its child processes have ended too.
-const ENDED_EVERY: Duration = Duration::from_millis(50);
-
-/// The processes. Dropping this kills them all, and so does the end of apolo.
+/// The processes. The end of apolo kills them all.
 #[derive(Debug)]
-pub(super) struct ProcessTree {
+pub(super) struct ProcessGroup {
     child: Child,
     group: Pid,
-    is_signalled: bool,
-    signals: BotSignals,
+    /// Further processes that SIGKILL has to reach.
+    descendants: Vec<ProcessEntry>,
+    /// `None` if their folder could not be created. The bot works without it.
+    reports: Option<Arc<ProcessReports>>,
+    terminal: Option<TerminalUse>,
     _tether: GroupTether,
 }
 
-impl ProcessTree {
+impl ProcessGroup {
     /// Starts a command that begins a session.
     pub(super) fn start(
         mut command: Command,
         reads_input: bool,
-        signals: BotSignals,
+        terminal: Option<TerminalUse>,
+        reports: Option<Arc<ProcessReports>>,
     ) -> io::Result<Self> {
         // A job in the background must not take what is typed for the shell.
-        if !reads_input || tcgetpgrp(io::stdin()).is_ok_and(|front| front != getpgrp()) {
+        if !reads_input || is_in_background(io::stdin()) {
             command.stdin(Stdio::null());
         }
         let child = command.spawn()?;
         let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let group = group.expect("a process that was not waited for has an id");
-        signals.groups().push(group);
-        Ok(Self { child, group, is_signalled: false, signals, _tether: GroupTether::of(group) })
+        bot_groups().push(group);
+        Ok(Self {
+            child,
+            group,
+            descendants: Vec::new(),
+            reports,
+            terminal,
+            _tether: GroupTether::of(group),
+        })
     }
+}
 
-    pub(super) const fn id(&self) -> u32 {
+impl LaunchedProcess for ProcessGroup {
+    fn id(&self) -> u32 {
         self.group.as_raw_pid().unsigned_abs()
     }
 
-    /// Waits for the end of the first process.
-    pub(super) async fn wait(&mut self) -> io::Result<ExitStatus> {
-        self.child.wait().await
+    fn wait(&mut self) -> BoxFuture<'_, io::Result<ExitStatus>> {
+        Box::pin(self.child.wait())
     }
 
-    pub(super) async fn stop(&mut self, signal: Signal) {
-        // Many programs take a second signal as the wish to end at once.
-        if !std::mem::replace(&mut self.is_signalled, true) {
-            self.send(signal);
-        }
-        let mut ended = timeout(ENDS_WITHIN, self.all_ended()).await;
-        if ended.is_err() && signal != Signal::TERM {
-            self.send(Signal::TERM);
-            ended = timeout(TERMINATES_WITHIN, self.all_ended()).await;
-        }
-        if ended.is_err() {
-            let seconds = ENDS_WITHIN.as_secs();
-            warn!("the bot is still running {seconds} s after its signal to end, and is killed");
-            self.send(Signal::KILL);
-            let _ = timeout(DIES_WITHIN, self.all_ended()).await;
-        }
+    fn has_survivors(&self) -> bool {
+        test_kill_process_group(self.group).is_ok()
     }
 
-    async fn all_ended(&mut self) {
-        let _ = self.child.wait().await;
-        // A wrapper, such as `npm start`, ends before the bot that it has started.
-        while test_kill_process_group(self.group).is_ok() {
-            sleep(ENDED_EVERY).await;
-        }
+    fn ports(&self) -> Option<PortReader> {
+        let reports = self.reports.clone()?;
+        Some(Arc::new(move || reports.ports()))
     }
 
-    fn send(&self, signal: Signal) {
+    fn include_descendants(&mut self) {
+        self.descendants.extend(family(self.id()));
+    }
+
+    fn signal(&mut self, signal: Signal) {
+        if signal != Signal::KILL
+            && self.child.id().is_some()
+            && bot_groups().last() != Some(&self.group)
+        {
+            self.terminal.iter_mut().for_each(TerminalUse::keep_present_modes);
+        }
+        for known in self.descendants.extract_if(.., |_| signal == Signal::KILL) {
+            let same = ProcessEntry::read(known.id).filter(|it| it.started == known.started);
+            let _ = same.and_then(|it| Pid::from_raw(it.id)).map(|it| kill_process(it, signal));
+        }
         // A very young process has not begun its session yet.
         if kill_process_group(self.group, signal).is_err() && self.child.id().is_some() {
             let _ = kill_process(self.group, signal);
@@ -105,10 +102,8 @@ impl ProcessTree {
     }
 }
 
-impl Drop for ProcessTree {
-    /// Shards that outlive their sharding manager would run beside those of the next one.
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        self.signals.groups().retain(|group| *group != self.group);
-        self.send(Signal::KILL);
+        bot_groups().retain(|group| *group != self.group);
     }
 }

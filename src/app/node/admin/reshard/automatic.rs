@@ -39,7 +39,7 @@ struct AutoResharder {
 impl Resharder {
     /// Adds shards whenever the bot needs them, and no node objects. Returns when Raft has ended.
     pub(crate) async fn follow_growth(self) {
-        let (leadership, beat) = (self.raft().leadership(), self.raft().beat());
+        let (leadership, beat) = (self.raft().leadership(), self.raft().beat().clone());
         let mut auto = AutoResharder { resharder: self, retries: Retries::default(), begun: None };
         let (mut seen, mut due) = (None, Instant::now());
         while leadership.has_changed().is_ok() {

@@ -6,8 +6,12 @@ use tokio::time::Instant;
 
 use crate::base::model::whole_millis;
 
-/// How long the timer sleeps.
-pub(super) const TICK: Duration = Duration::from_millis(100);
+/// How long the timer sleeps at most while it is on time.
+pub(super) const CALM_TICK: Duration = Duration::from_millis(250);
+
+/// How long it sleeps while a recent tick was late by [`DOUBT_MIN`].
+const TICK: Duration = Duration::from_millis(100);
+const DOUBT_MIN: Duration = Duration::from_millis(20);
 
 /// A tick that is this late was a pause.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -25,17 +29,21 @@ const WAITING_PERCENT_MIN: u64 = 20;
 pub(super) struct Delays {
     /// When each tick came, and how late.
     ticks: VecDeque<(Instant, Duration)>,
+    due: Option<Instant>,
     last_pause: Option<(Instant, Duration)>,
 }
 
 impl Delays {
-    pub(super) fn tick(&mut self, now: Instant) {
+    /// Returns when the next tick is due, which is at `calm` unless ticks have been late.
+    pub(super) fn tick(&mut self, now: Instant, calm: Instant) -> Instant {
         let mut late = self.overdue(now);
         if late >= PAUSE_MIN {
             self.last_pause = Some((now, std::mem::take(&mut late)));
         }
         self.ticks.retain(|(at, _)| now.duration_since(*at) < SPAN);
         self.ticks.push_back((now, late));
+        let has_doubt = self.ticks.iter().any(|(_, late)| *late >= DOUBT_MIN);
+        *self.due.insert(if has_doubt { now + TICK } else { calm })
     }
 
     /// The length of a current or recent pause.
@@ -52,7 +60,7 @@ impl Delays {
     }
 
     fn overdue(&self, now: Instant) -> Duration {
-        self.ticks.back().map_or(Duration::ZERO, |(at, _)| now.duration_since(*at + TICK))
+        self.due.map_or(Duration::ZERO, |due| now.duration_since(due))
     }
 }
 
@@ -65,8 +73,8 @@ mod tests {
         let (mut delays, mut now) = (Delays::default(), Instant::now());
         let mut ticks = |count, late_ms| {
             for _ in 0..count {
-                now += TICK + Duration::from_millis(late_ms);
-                delays.tick(now);
+                now = delays.due.unwrap_or(now) + Duration::from_millis(late_ms);
+                delays.tick(now, now + CALM_TICK);
             }
             (delays.paused_ms(now), delays.starved_percent())
         };

@@ -5,6 +5,7 @@
 //! and `delays` measures this process. This informs people, and fails no probe. It moves nothing, but the deadline of a
 //! bot's start uses two of the signs.
 
+mod absence;
 mod commands;
 mod delays;
 mod rounds;
@@ -26,13 +27,14 @@ use crate::app::node::start::member::ClusterMember;
 use crate::base::model::{NodeId, Unpoisoned as _, whole_millis};
 use crate::consensus::placement::HostNews;
 use crate::consensus::raft::Beat;
+use crate::consensus::state::{State, claims::ClaimStatus};
 use crate::consensus::store::Pulse;
 use crate::discord::gateway::Interactions;
-use crate::ports::api::{CommandsView, StatusView, Trouble};
+use crate::ports::api::{CommandsView, CopiesView, StatusView, Trouble};
 use crate::ports::consumer::{Consumers, GROUP_DEFAULT};
 use crate::ports::proxy::SupervisedConnections;
 use crate::shards::agent::ShardRegistry;
-use delays::{Delays, TICK};
+use delays::{CALM_TICK, Delays};
 use troubles::{ObservedNode, SILENT_FROM};
 use wire::NodeSigns;
 
@@ -47,6 +49,7 @@ pub(in crate::app::node) struct HealthMonitor {
     me: NodeId,
     pulse: Pulse,
     boot: u64,
+    renews_sessions: bool,
     interactions: Interactions,
     groups: OwnGroups,
     connections: SupervisedConnections,
@@ -55,6 +58,7 @@ pub(in crate::app::node) struct HealthMonitor {
 
 #[derive(Debug, Default)]
 struct KnownHealth {
+    absence: absence::BotAbsence,
     delays: Delays,
     /// The last signs of the other nodes, and when they were measured.
     heard: BTreeMap<NodeId, (Instant, NodeSigns)>,
@@ -70,17 +74,46 @@ impl HealthMonitor {
         interactions: Interactions,
         groups: OwnGroups,
         connections: SupervisedConnections,
+        renews_sessions: bool,
     ) -> Self {
         let (me, pulse, boot) = (member.me, member.raft.pulse(), member.boot.0);
-        Self { me, pulse, boot, interactions, groups, connections, known: Arc::default() }
+        Self {
+            me,
+            pulse,
+            boot,
+            renews_sessions,
+            interactions,
+            groups,
+            connections,
+            known: Arc::default(),
+        }
     }
 
     /// Adds the findings of the last round to a view.
-    pub(in crate::app::node) fn add_to(&self, view: StatusView) -> StatusView {
+    pub(in crate::app::node) fn add_to(&self, view: StatusView, state: &State) -> StatusView {
         let known = self.known();
         let (bot_name, mut troubles) = (known.bot_name.clone(), known.troubles.clone());
+        // The last round may be a second older than the rest of the view.
+        let is_connected = state.claims().held().any(|it| it.status == ClaimStatus::Connected);
+        troubles.retain(|it| !is_connected || it.kind != troubles::NO_BOT);
         troubles.extend(troubles::of_the_log(crate::base::telemetry::dropped_log_lines()));
         StatusView { bot_name, commands: known.commands, troubles, ..view }
+    }
+
+    /// Adds what the nodes have measured.
+    pub(in crate::app::node) fn add_to_copies(&self, copies: &mut CopiesView, state: &State) {
+        let (own, known) = (self.connections.usages(), self.known());
+        copies.last_away_ms = known.absence.last.map(|(_, span)| whole_millis(span));
+        copies.back_for_ms = known.absence.last.map(|(at, _)| whole_millis(at.elapsed()));
+        let fresh = known.heard.iter().filter(|(_, (at, _))| at.elapsed() < SILENT_FROM);
+        for (id, usages) in fresh.map(|(id, (_, it))| (id, &it.copies)).chain([(&self.me, &own)]) {
+            let name = state.nodes().get(id).map(|it| &it.name);
+            for row in copies.rows.iter_mut().filter(|it| Some(&it.node) == name) {
+                row.usage = usages.iter().rfind(|it| it.0 == row.bot_shard).map(|it| it.1.clone());
+                let warning = row.usage.as_ref().and_then(|it| it.warning.as_ref());
+                copies.warnings.extend(warning.map(|it| format!("{} {it}", row.name())));
+            }
+        }
     }
 
     /// The answer to another node.
@@ -90,8 +123,10 @@ impl HealthMonitor {
         let (interactions, revision) = self.interactions.table().rows_after(revision, now);
         let own = (self.me, 0, self.own_signs(now));
         let known = self.known();
-        let others =
-            known.heard.iter().map(|(id, (at, signs))| (*id, whole_millis(now - *at), *signs));
+        let others = known
+            .heard
+            .iter()
+            .map(|(id, (at, signs))| (*id, whole_millis(now - *at), signs.clone()));
         HealthReport {
             cursor: HealthCursor { boot: self.boot, revision },
             interactions,
@@ -115,6 +150,11 @@ impl HealthMonitor {
         }
     }
 
+    /// Of how many other nodes this one has heard.
+    pub(in crate::app::node) fn node_count(&self) -> usize {
+        self.known().heard.len()
+    }
+
     /// Measures this process, and reads the bot's name. This belongs on the threads that carry the events.
     async fn measure(self, registry: ShardRegistry, beat: Beat) {
         tokio::select! {
@@ -126,8 +166,8 @@ impl HealthMonitor {
 
     async fn measure_delays(&self, beat: Beat) {
         loop {
-            self.known().delays.tick(Instant::now());
-            sleep_until(beat.near(TICK)).await;
+            let due = self.known().delays.tick(Instant::now(), beat.next(CALM_TICK));
+            sleep_until(due).await;
         }
     }
 
@@ -161,6 +201,7 @@ impl HealthMonitor {
         let groups: Vec<_> = groups.filter(|it| it.required || it.name == GROUP_DEFAULT).collect();
         let known = self.known();
         NodeSigns {
+            renews_sessions: self.renews_sessions,
             paused_ms: known.delays.paused_ms(now),
             starved_percent: known.delays.starved_percent(),
             has_bot: self.groups.0.is_none() || groups.iter().any(|group| group.consumers > 0),
@@ -168,6 +209,7 @@ impl HealthMonitor {
             bot_silent_ms: self.connections.longest_silence(now).map(whole_millis),
             bot_awaits_discord: self.connections.awaits_discord(now),
             bot_start_ms: known.bot_start.map(whole_millis),
+            copies: self.connections.usages(),
             ..NodeSigns::of_the_disk(&self.pulse)
         }
     }

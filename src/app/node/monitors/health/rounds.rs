@@ -8,11 +8,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     HealthCursor, HealthMonitor,
+    absence::bot_silence,
     commands::CommandHistory,
     troubles::{NO_BOT, ObservedCluster, ObservedNode, SILENT_FROM},
 };
 use crate::app::node::{
-    admin::{peer_status::PeerStatus, view::NodeView},
+    admin::{findings, peer_status::PeerStatus, view::NodeView},
     start::member::ClusterMember,
     threads::Threads,
 };
@@ -90,7 +91,7 @@ impl HealthMonitor {
         threads.spawn(stop.clone().run_until_cancelled_owned(asking));
         let measuring = vital(
             "the task that measures delays",
-            self.clone().measure(view.registry.clone(), member.raft.beat()),
+            self.clone().measure(view.registry.clone(), member.raft.beat().clone()),
         );
         tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
     }
@@ -116,7 +117,8 @@ impl HealthRounds {
                 self.listening.clear();
             }
             let commands = self.judge_commands(now).filter(|_| hears_all);
-            let troubles = self.observe(commands, hears_all, now).troubles();
+            let mut troubles = self.observe(commands, hears_all, now).troubles();
+            troubles.extend(findings::troubles(&self.state()));
             // 3. Tell.
             self.log(&troubles, now);
             self.show(commands, troubles);
@@ -158,6 +160,7 @@ impl HealthRounds {
         let state = self.state();
         let nodes = self.observe_nodes(&state, now);
         let (reach, has_lease) = (self.raft.reach(), self.lease.holds());
+        self.monitor.known().absence.observe(bot_silence(&state, &nodes), now);
         let leadership = *self.raft.leadership().borrow();
         let has_leader = match leadership {
             Leadership::Leading { .. } => true,
@@ -180,6 +183,7 @@ impl HealthRounds {
             leaderless_for: lasting(&mut self.leaderless_since, !has_leader, now),
             botless_for: lasting(&mut self.botless_since, is_botless, now),
             starts_bot: state.staying_hosts().next().is_some(),
+            is_stopped: state.bot_stop().is_stopped(),
             waits_for_host: state.nodes().keys().any(|id| state.is_waited_for(*id)),
             expected_nodes: self.expected_nodes,
             wanted_voters: self.wanted_voters,
@@ -194,14 +198,14 @@ impl HealthRounds {
         let voters = self.raft.members().borrow().voters.clone();
         let observed = state.nodes().iter().map(|(id, node)| {
             let since = *self.listening.entry(*id).or_insert(now);
-            let last = heard.get(id).copied();
+            let last = heard.get(id);
             let fresh = last.filter(|(at, _)| now - *at < SILENT_FROM);
             ObservedNode {
                 name: node.name.clone(),
                 is_voter: voters.contains(id),
                 is_lost: node.presence == NodePresence::Lost,
-                silent_for: now - last.map_or(since, |(at, _)| at.max(since)),
-                signs: fresh.map(|(_, signs)| signs).unwrap_or_default(),
+                silent_for: now - last.map_or(since, |(at, _)| since.max(*at)),
+                signs: fresh.map(|(_, signs)| signs.clone()).unwrap_or_default(),
             }
         });
         let mut nodes: Vec<_> = observed.collect();

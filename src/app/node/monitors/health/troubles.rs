@@ -13,7 +13,7 @@ pub(super) const SILENT_FROM: Duration = Duration::from_secs(5);
 const STALLED_FROM_MS: u64 = 2_000;
 
 /// A bot that has read nothing for this long misses commands.
-const BOT_SILENT_FROM_MS: u64 = 3_000;
+pub(super) const BOT_SILENT_FROM_MS: u64 = 3_000;
 
 /// A shorter time without a leader or without the bot is an election or a reconnect.
 const ABSENT_FROM: Duration = Duration::from_secs(3);
@@ -47,6 +47,8 @@ pub(super) struct ObservedCluster {
     pub(super) botless_for: Duration,
     /// Whether a node has the bot's command, so that the operator must not start the bot.
     pub(super) starts_bot: bool,
+    /// Whether the operator has stopped the bot.
+    pub(super) is_stopped: bool,
     /// Whether a copy waits for its machine.
     pub(super) waits_for_host: bool,
     /// The values of `--expect` and `--voters`.
@@ -72,6 +74,14 @@ impl ObservedCluster {
             trouble(NO_BOT, Critical, text.to_owned())
         });
         let fall = self.fall.clone().map(|text| trouble("commands", Degraded, text));
+        let stopped = || {
+            trouble(
+                "botStopped",
+                Degraded,
+                "the bot is stopped, and its events wait: run `apolo start`".to_owned(),
+            )
+        };
+        let (bot, fall) = if self.is_stopped { (Some(stopped()), None) } else { (bot, fall) };
         let whole = [self.of_the_voters(), self.of_the_members(), bot, fall].into_iter().flatten();
         whole.chain(self.nodes.iter().flat_map(ObservedNode::troubles)).collect()
     }
@@ -143,6 +153,7 @@ impl ObservedNode {
             self.of_its_bot(),
             self.of_starvation(),
             self.of_a_pause(),
+            self.of_its_flags(),
         ];
         let named = |trouble| Trouble { node: Some(self.name.clone()), ..trouble };
         found.into_iter().flatten().map(named).collect()
@@ -199,6 +210,14 @@ impl ObservedNode {
             "{name} was paused for {seconds:.1} s: it was frozen, or got no processor time"
         );
         Some(trouble("paused", Healthy, text))
+    }
+
+    fn of_its_flags(&self) -> Option<Trouble> {
+        let name = self.signs.renews_sessions.then_some(&self.name)?;
+        let text = format!(
+            "{name} was started with --new-sessions: remove the flag, or a start after a resharding may undo that and drop every session"
+        );
+        Some(trouble("newSessions", Healthy, text))
     }
 
     fn stalled_ms(&self) -> Option<u64> {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{NodeId, whole_millis};
+use crate::base::model::{CopyUsage, NodeId, whole_millis};
 use crate::consensus::store::Pulse;
 use crate::discord::gateway::InteractionRow;
 
@@ -26,7 +26,7 @@ pub(in crate::app::node) struct HealthReport {
 }
 
 /// What only a node itself can measure.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct NodeSigns {
     pub(super) write_under_way_ms: Option<u64>,
@@ -39,6 +39,9 @@ pub(super) struct NodeSigns {
     pub(super) has_bot: bool,
     /// Whether events wait for a bot there.
     pub(super) awaits_bot: bool,
+    /// Whether it was started with `--new-sessions`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) renews_sessions: bool,
     /// For how long a process of the bot that is connected there has answered nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bot_silent_ms: Option<u64>,
@@ -48,6 +51,9 @@ pub(super) struct NodeSigns {
     /// How long the bot's last start took, as far as the node knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bot_start_ms: Option<u64>,
+    /// Its copies of the bot, each with its bot shard.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) copies: Vec<(Option<u32>, CopyUsage)>,
 }
 
 impl NodeSigns {

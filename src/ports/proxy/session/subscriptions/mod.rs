@@ -16,7 +16,7 @@ use super::{
     feed::{Channel, Feed, FeedStage, LastAcknowledgement},
     progress::WrittenEvent,
 };
-use crate::base::model::{BotShard, Checkpoint, Epoch, NodeId, ShardId};
+use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, NodeId, ShardId};
 use crate::consensus::state::Assignment;
 use crate::ports::relay::{Listing, Outlet, Tagged, ToEntry, ToOwner};
 use crate::shards::backlog::{Delivery, ListedGuild, Needs, Subscribe, WaitingEvent};
@@ -52,6 +52,10 @@ pub(super) struct Subscriptions {
     early_events: VecDeque<ShardEvent>,
     /// Whether a feed may have a listing whose guilds are not being loaded yet.
     has_listings: bool,
+    /// Whether only interactions may be written.
+    pub(super) events_wait: bool,
+    /// Whether an old process should still get the events.
+    pub(super) starts_later: bool,
 }
 
 #[derive(Debug)]
@@ -107,6 +111,8 @@ impl Subscriptions {
             events: VecDeque::new(),
             early_events: VecDeque::new(),
             has_listings: false,
+            events_wait: false,
+            starts_later: false,
         }
     }
 
@@ -139,7 +145,14 @@ impl Subscriptions {
     ) -> Vec<ShardId> {
         let moved = self.feeds.iter().filter(|(shard, feed)| {
             let is_done = matches!(feed.stage, FeedStage::Released) && feed.channel.is_none();
-            !is_done && feed.channel.as_ref().is_none_or(|it| Some(it.owner) != owner_of(**shard))
+            // An owner starts such a subscription at once, and then lends the old process nothing more.
+            let waits = self.starts_later
+                && feed.channel.is_none()
+                && feed.needs == Needs::Nothing
+                && feed.loaded_from == owner_of(**shard);
+            !is_done
+                && !waits
+                && feed.channel.as_ref().is_none_or(|it| Some(it.owner) != owner_of(**shard))
         });
         let mut detached = Vec::new();
         for shard in moved.map(|(shard, _)| *shard).collect::<Vec<_>>() {
@@ -180,14 +193,17 @@ impl Subscriptions {
     /// Ends a shard's channel, and forgets the events that have come on it. Returns whether there was a channel.
     pub(super) fn detach(&mut self, shard: ShardId) -> bool {
         let Some(feed) = self.feeds.get_mut(&shard) else { return false };
-        if feed.channel.take().is_none() {
-            return false;
-        }
+        let Some(channel) = feed.channel.take() else { return false };
+        feed.loaded_from = matches!(feed.stage, FeedStage::Loaded).then_some(channel.owner);
         feed.stage = if feed.is_released() { FeedStage::Released } else { FeedStage::Asked };
-        feed.needs_acknowledgement = false;
+        (feed.needs_acknowledgement, feed.awaits_survey) = (false, false);
         self.events.retain(|it| it.shard != shard);
         self.early_events.retain(|it| it.shard != shard);
         true
+    }
+
+    pub(super) fn are_started(&self) -> bool {
+        self.feeds.values().all(|feed| matches!(feed.stage, FeedStage::Started))
     }
 
     pub(super) fn has_channels(&self) -> bool {
@@ -209,7 +225,7 @@ impl Subscriptions {
             ToEntry::Delivery(Delivery::BeginsAfter(start)) => feed.gone = start,
             _ if is_releasing => {}
             ToEntry::Delivery(Delivery::Event(mut event)) => {
-                event.is_early |= self.events.len() >= OVERTAKEN_FROM
+                event.is_early |= (self.events_wait || self.events.len() >= OVERTAKEN_FROM)
                     && event.name.as_str() == "INTERACTION_CREATE";
                 let queue = if event.is_early { &mut self.early_events } else { &mut self.events };
                 queue.push_back(ShardEvent { shard, event });
@@ -238,7 +254,8 @@ impl Subscriptions {
             }
             ToEntry::Moves => return Some(OwnerNews::Moves(shard)),
             ToEntry::Listed(listing) => return Some(OwnerNews::Listed(shard, listing)),
-            ToEntry::Done | ToEntry::Guilds(_) | ToEntry::Chunk(_) => {}
+            ToEntry::Guilds(_) => feed.awaits_survey = true,
+            ToEntry::Done | ToEntry::Chunk(_) => {}
         }
         None
     }
@@ -249,6 +266,7 @@ impl Subscriptions {
     /// Keeps a listing until its guilds are loaded. Returns them instead if the process has them already.
     pub(super) fn listed(&mut self, shard: ShardId, listing: Listing) -> Option<Vec<ListedGuild>> {
         let feed = self.feeds.get_mut(&shard)?;
+        feed.awaits_survey = false;
         if feed.needs == Needs::Guilds {
             (feed.stage, self.has_listings) = (FeedStage::Listed(listing), true);
             return None;
@@ -263,6 +281,16 @@ impl Subscriptions {
             FeedStage::Listed(listing) => (*shard, Some(listing)),
             _ => (*shard, None),
         })
+    }
+
+    /// The shards whose listings come only after a survey.
+    pub(super) fn surveyed(&self) -> impl Iterator<Item = ShardId> {
+        self.feeds.iter().filter(|(_, feed)| feed.awaits_survey).map(|(shard, _)| *shard)
+    }
+
+    /// Whether the process has not got a complete copy of this shard's guilds.
+    pub(super) fn needs_guilds(&self, shard: ShardId) -> bool {
+        self.feeds.get(&shard).is_some_and(|feed| feed.needs == Needs::Guilds)
     }
 
     /// Takes the next listing whose guilds must be loaded.
@@ -296,9 +324,14 @@ impl Subscriptions {
     }
 
     pub(super) fn lacks_guilds(&self) -> bool {
-        self.feeds
-            .values()
-            .any(|feed| feed.needs == Needs::Guilds && !matches!(feed.stage, FeedStage::Started))
+        self.lacking_guilds().next().is_some()
+    }
+
+    /// The shards whose guilds are not all written yet.
+    pub(super) fn lacking_guilds(&self) -> impl Iterator<Item = ShardId> {
+        let lacks =
+            |it: &Feed| it.needs == Needs::Guilds && !matches!(it.stage, FeedStage::Started);
+        self.feeds.iter().filter(move |(_, feed)| lacks(feed)).map(|(shard, _)| *shard)
     }
 }
 
@@ -310,7 +343,13 @@ impl Subscriptions {
     }
 
     pub(super) fn next_event(&mut self) -> Option<ShardEvent> {
-        self.events.pop_front()
+        self.events.pop_front_if(|_| !self.events_wait)
+    }
+
+    /// The guilds whose GUILD_CREATE is among the unwritten events.
+    pub(super) fn unwritten_guilds(&self) -> impl Iterator<Item = GuildId> {
+        let events = self.events.iter().map(|it| &it.event);
+        events.filter(|it| it.name.as_str() == "GUILD_CREATE").filter_map(|it| it.guild)
     }
 
     pub(super) fn forget_events(&mut self) {
@@ -400,6 +439,7 @@ impl Subscriptions {
         has_stopped: impl Fn(ShardId) -> bool,
         now: Instant,
     ) -> bool {
+        self.starts_later = false;
         let mut is_confirmed = true;
         for (shard, feed) in &mut self.feeds {
             feed.needs = Needs::Nothing;

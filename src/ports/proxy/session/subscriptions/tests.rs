@@ -206,3 +206,16 @@ fn a_backlog_that_overruns_while_events_flow_ends_the_session() {
 
     assert!(matches!(news, Some(OwnerNews::Overrun(SHARD))));
 }
+
+#[test]
+fn a_channel_that_ends_while_an_old_process_answers_returns_only_with_the_start() {
+    let (mut rig, owner) = Rig::new(Needs::Guilds);
+    rig.subscriptions.loaded(SHARD, at(1), Needs::Nothing);
+    rig.subscriptions.starts_later = true;
+
+    rig.deliver(&owner, Delivery::Ended);
+
+    assert!(rig.follow(1).is_none());
+    rig.subscriptions.starts_later = false;
+    assert_eq!(rig.follow(1).unwrap().subscribe.needs, Needs::Nothing);
+}

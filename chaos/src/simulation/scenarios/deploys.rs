@@ -1,0 +1,152 @@
+//! `apolo deploy`, with code that works and code that does not.
+
+use super::*;
+
+impl Run {
+    /// Checks that the deploy fails within `limit`, and that the old process goes on.
+    pub(super) fn deploy_blocking_code(&mut self, old: &Process, after: Duration, limit: u64) {
+        self.edit(old.machine(), |it| it.hangs_after = Some(after));
+        self.deploy();
+        assert!(self.deployed(limit).is_err(), "code that hangs is deployed");
+        assert_eq!(self.only_process(10).id, old.id);
+    }
+
+    /// Checks that a new session of the old process does not count for the new one. Returns that one.
+    pub(super) fn deploy_stuck_code(&mut self, old: &Process) -> &'static Process {
+        self.edit(old.machine(), |it| it.is_stuck = true);
+        let new = self.deploy();
+        old.identify_again();
+        self.pass(seconds(15));
+        assert!(old.is_alive(), "code that never logs in is deployed");
+        new
+    }
+}
+
+fn replace_a_deploy(run: &mut Run) {
+    run.edit(0..3, |it| it.is_stuck = true);
+    run.deploy();
+    run.pass(seconds(1));
+
+    let second = run.deploy();
+
+    assert_eq!((run.deployed(10), run.only_process(2).id), (Ok(()), second.id));
+    assert_eq!(logged("a newer deploy has replaced it"), 1);
+    run.loses_nothing(2);
+}
+
+scenarios!(
+    fn new_code_that_blocks_after_ready_fails_and_the_old_process_goes_on(stage: &mut Stage) {
+        let (run, old, _) = stage.hosts(1, "");
+
+        for after_ms in [0, 200, 4_000] {
+            run.deploy_blocking_code(old, Duration::from_millis(after_ms), 30);
+            run.loses_nothing(10);
+        }
+    }
+
+    fn new_code_that_never_logs_in_fails_although_the_old_process_identifies(stage: &mut Stage) {
+        let (run, old, _) = stage.hosts(1, "");
+        run.set_events_per_second(0.5);
+
+        run.deploy_stuck_code(old);
+
+        assert!(run.deployed(900).is_err_and(|it| it.contains("did not get ready")));
+        assert_eq!(run.only_process(5).id, old.id);
+        run.loses_nothing(1);
+    }
+
+    fn new_code_that_is_busy_for_a_while_passes(stage: &mut Stage) {
+        let (run, ..) = stage.hosts(1, "");
+        let new = run.deploy();
+        run.serves(5, new);
+
+        new.block(seconds(15));
+
+        assert_eq!((run.deployed(17), run.only_process(2).id), (Ok(()), new.id));
+    }
+
+    fn a_restarted_child_of_the_old_process_does_not_displace_the_new_one(stage: &mut Stage) {
+        stage.habits.has_manager = true;
+        let (run, old, _) = stage.hosts(1, "");
+        let new = run.deploy();
+        run.serves(5, new);
+
+        old.crash();
+
+        assert_eq!((run.deployed(10), old.count("READY")), (Ok(()), 0));
+    }
+
+    fn a_deploy_replaces_a_bot_that_hangs(stage: &mut Stage) {
+        let (run, old, _) = stage.hosts(3, "");
+        old.hang();
+        run.pass(seconds(4));
+
+        let new = run.deploy();
+
+        assert_eq!((run.deployed(15), run.only_process(2).id), (Ok(()), new.id));
+        run.loses_nothing(2);
+    }
+
+    fn a_new_deploy_replaces_one_that_hangs_after_the_old_process_has_ended(stage: &mut Stage) {
+        replace_a_deploy(stage.hosts(3, "--deploy stop-first").0);
+    }
+
+    fn a_new_deploy_replaces_one_that_hangs_beside_the_old_process(stage: &mut Stage) {
+        replace_a_deploy(stage.hosts(3, "--deploy start-first").0);
+    }
+
+    fn a_new_process_that_a_move_displaces_during_its_trial_finishes_its_handlers(
+        stage: &mut Stage,
+    ) {
+        stage.habits.handler = Duration::from_millis(600);
+        let (run, _, at) = stage.hosts(3, "");
+        run.set_events_per_second(20.0);
+        let new = run.deploy();
+        run.serves(5, new);
+
+        run.suffer([Drained(at)]);
+
+        run.logs(5, "has disconnected soon after it got ready");
+        assert_ne!(run.only_process(10).machine(), Some(at));
+        run.loses_nothing(2);
+    }
+
+    fn bot_shards_are_spread_outlast_a_failed_deploy_and_leave_a_node_before_it_stops(
+        stage: &mut Stage,
+    ) {
+        let run = stage.start(
+            3,
+            BotKind::Supervised(CopyPlacement::Cluster(ShardTotal::new(2).ok())),
+            "",
+        );
+        let places =
+            |run: &Run| run.serving().iter().filter_map(|it| it.machine()).collect::<Vec<_>>();
+        run.within(
+            20,
+            "the copies are spread",
+            |run| matches!(places(run)[..], [one, other] if one != other),
+        );
+        let (first, second) = (places(run)[0], places(run)[1]);
+        run.edit([first], |it| it.is_broken = true);
+
+        run.deploy();
+        assert!(run.deployed(5).is_err());
+        run.stop(&[first]);
+
+        assert_eq!((places(run), run.world.living().len()), (vec![3 - first - second, second], 2));
+        run.loses_nothing(2);
+    }
+
+    fn an_old_process_that_begins_to_hang_during_a_failed_deploy_is_restarted(stage: &mut Stage) {
+        let (run, old, _) = stage.hosts(3, "--hang-timeout 12s");
+        let new = run.deploy();
+        run.serves(5, new);
+        run.pass(seconds(2));
+
+        old.hang();
+        new.crash();
+
+        run.within(25, "the old process ends", |_| !old.is_alive());
+        run.loses_nothing(10);
+    }
+);

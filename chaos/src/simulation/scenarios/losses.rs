@@ -1,0 +1,74 @@
+//! Events that could be lost: those of a shard without guilds, and all under `--repeats off`.
+
+use super::*;
+
+/// Restarts a single node without the guilds of its first shard, and with so many identifies left.
+fn lose_guilds(stage: &mut Stage, identifies: u32) -> &mut Run {
+    let folder = stage.folder.clone();
+    let run = stage.nodes(1, "");
+    run.come_and_go();
+    run.stop(&[0]);
+    let file = folder.join(run.cluster.machines[0].name()).join("guilds/0");
+    std::fs::remove_file(file).expect("the node has written it");
+    run.world.discord.lock().foreign_identifies = 1_000 - identifies;
+    run.is_whole();
+    run
+}
+
+scenarios!(
+    fn a_node_that_restarts_during_a_stop_first_deploy_drops_nothing(stage: &mut Stage) {
+        (stage.habits.start, stage.habits.cleanup) = (seconds(12), seconds(1));
+        let (run, _, at) = stage.hosts(3, "--repeats off --deploy stop-first");
+        run.cluster.machines[at].deploy();
+        run.pass(Duration::from_millis(rand::random_range(0..8_000)));
+
+        run.stop(&[(at + 1) % 3]);
+        run.is_whole();
+
+        assert_eq!(run.deployed(60), Ok(()));
+        run.loses_nothing(5);
+        assert_eq!(dropped(), 0);
+    }
+
+    fn a_single_node_that_was_dead_drops_only_what_it_had_sent(stage: &mut Stage) {
+        let (run, ..) = stage.hosts(1, "--repeats off");
+        run.pass(seconds(3));
+        let last = run.write(run.guilds()[0]);
+        run.within(1, "the bot reads", |run| !run.unhandled().contains(&last));
+
+        run.kill(0);
+        let last = run.world.discord.lock().events;
+        run.pass(seconds(20));
+        run.is_whole();
+
+        run.within(30, "the later events come", |run| run.unhandled().iter().all(|it| *it <= last));
+        run.has_right_guilds();
+    }
+
+    fn a_survey_that_the_bot_waits_for_runs_with_few_identifies_left(stage: &mut Stage) {
+        let run = lose_guilds(stage, 400);
+        run.pass(seconds(15));
+        assert_eq!(run.identifies_spent(), 0);
+
+        run.launch(0, [0, 1]);
+
+        run.loses_nothing(10);
+        run.within(5, "the guilds are right", |run| run.guild_problem().is_none());
+        assert_eq!((run.identifies_spent(), dropped()), (1, 0));
+    }
+
+    fn a_shard_without_guilds_delays_no_other_and_its_events_are_counted(stage: &mut Stage) {
+        let run = lose_guilds(stage, 50);
+        let [lacking, _] = [3, 4].map(|nth| run.write(GuildId(nth << 22)));
+
+        let process = run.launch(0, [0, 1]);
+
+        run.within(6, "the other shards go on", |run| run.unhandled() == [lacking]);
+        assert_eq!(process.count("GUILD_DELETE"), 5);
+        run.within(35, "the event is counted", |_| dropped() == 1);
+        // Only a new session can bring the guilds today.
+        let session = run.world.discord.lock().sessions.iter().position(|it| it.shard.0 == 0);
+        run.world.discord.lock().end(session.expect("the shard has one"));
+        run.within(5, "the guilds are right", |run| run.guild_problem().is_none());
+    }
+);

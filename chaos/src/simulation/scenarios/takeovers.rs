@@ -1,0 +1,116 @@
+//! Each event reaches one process while processes replace each other.
+
+use super::*;
+
+/// Returns the old process, and a new one that has taken over and does not read its guilds.
+fn begin_takeover(
+    stage: &mut Stage,
+    nodes: usize,
+) -> (&mut Run, &'static Process, &'static Process) {
+    stage.habits.guild = Duration::from_millis(20);
+    let run = stage.nodes(nodes, "");
+    let old = run.connect(0, [0, 1]);
+    run.set_events_per_second(0.0);
+    run.loses_nothing(2);
+    let new = run.launch(nodes - 1, [0, 1]);
+    run.within(2, "the old process hands over", |_| new.count("READY") == 1);
+    new.block(FOREVER);
+    (run, old, new)
+}
+
+scenarios!(
+    fn any_number_of_bot_shards_gets_each_event_once_by_discords_formula(stage: &mut Stage) {
+        let run = stage.nodes(3, "");
+
+        for total in [1, 3, 5, 16] {
+            let all: Vec<_> =
+                (0..total).map(|it| run.launch(it as usize % 3, [it, total])).collect();
+
+            all.iter().for_each(|it| run.serves(10, it));
+            run.loses_nothing(2);
+            run.has_right_guilds();
+            assert_eq!(
+                all.iter().map(|it| it.count("GUILD_CREATE")).sum::<usize>(),
+                run.guilds().len()
+            );
+        }
+        assert_eq!(run.identifies_spent(), 0);
+    }
+
+    fn nothing_repeats_while_a_node_with_a_long_lease_is_frozen(stage: &mut Stage) {
+        let run = stage.nodes(3, "--profile wan");
+        let [leader, frozen, other] = run.leader_first();
+        run.connect(leader, [0, 1]);
+        run.loses_nothing(2);
+
+        run.suffer([Frozen(frozen)]);
+        run.connect(other, [0, 1]);
+
+        run.loses_nothing(10);
+    }
+
+    fn the_old_process_answers_while_the_new_one_loads_and_returns_if_that_one_ends(
+        stage: &mut Stage,
+    ) {
+        let (run, old, new) = begin_takeover(stage, 3);
+        let guild = run.guilds()[0];
+
+        let [message, role] = [false, true].map(|it| run.world.discord.lock().cause(guild, it));
+        run.world.discord.lock().interact(guild);
+
+        run.within(1, "the command comes", |_| old.count("INTERACTION_CREATE") == 1);
+        assert_eq!(old.got.lock().events.last(), Some(&message));
+        new.block(Duration::ZERO);
+        run.within(3, "the change comes", |_| new.got.lock().events == [role]);
+        assert_eq!(["INTERACTION_CREATE", "known role"].map(|it| new.count(it)), [0, 0]);
+        new.kill();
+        run.serves(5, old);
+    }
+
+    fn the_new_process_gets_the_events_that_the_old_one_hangs_with(stage: &mut Stage) {
+        let (run, old, new) = begin_takeover(stage, 1);
+        run.loses_nothing(1);
+
+        old.hang();
+        new.block(seconds(1));
+
+        run.loses_nothing(10);
+    }
+
+    fn with_spares_one_of_three_replicas_gets_ready_and_the_next_when_it_dies(stage: &mut Stage) {
+        let run = stage.nodes(3, "--spares true");
+        let replicas = [0, 1, 2].map(|machine| run.launch(machine, [0, 1]));
+        let ready = || replicas.iter().map(|it| it.count("READY")).sum::<usize>();
+        run.pass(seconds(5));
+        assert_eq!(ready(), 1);
+
+        run.serving()[0].kill();
+
+        run.loses_nothing(10);
+        assert_eq!(ready(), 2);
+    }
+
+    fn old_processes_serve_while_another_number_of_shards_starts_one_by_one(stage: &mut Stage) {
+        let run = stage.nodes(3, "");
+        (0..3).for_each(|index| _ = run.connect(0, [index, 3]));
+
+        for index in 0..4 {
+            run.connect(1, [index, 4]);
+            run.guilds().into_iter().for_each(|it| _ = run.world.discord.lock().cause(it, true));
+            run.loses_nothing(3);
+        }
+
+        run.has_right_guilds();
+    }
+
+    fn a_version_that_crashes_soon_after_it_is_ready_costs_no_event(stage: &mut Stage) {
+        stage.habits.handler = Duration::from_millis(800);
+        let run = stage.nodes(1, "");
+
+        (0..4).for_each(|_| run.connect(0, [0, 1]).kill());
+        run.connect(0, [0, 1]);
+
+        run.loses_nothing(30);
+        assert_eq!(logged("crashed three times"), 0);
+    }
+);

@@ -1,0 +1,86 @@
+//! Reads from Linux's `/proc` which processes a start of the bot has, and what they use. Other systems show none.
+
+use std::{collections::BTreeSet, fs};
+
+use crate::app::supervisor::ProcessUsage;
+
+/// Linux shows times in these ticks on all common architectures.
+const TICK_MS: u64 = 10;
+
+/// The state of a TCP socket that listens.
+const LISTENS: &str = "0A";
+
+/// A process.
+#[derive(Debug)]
+pub(super) struct ProcessEntry {
+    pub(super) id: i32,
+    parent: i32,
+    session: u32,
+    /// Tells it from a later process with the same id.
+    pub(super) started: u64,
+    /// Its processor time, with that of its ended children.
+    ticks: u64,
+}
+
+impl ProcessEntry {
+    pub(super) fn read(id: i32) -> Option<Self> {
+        let line = fs::read(format!("/proc/{id}/stat")).ok()?;
+        // The program's name comes before these fields, and may contain any byte.
+        let fields = str::from_utf8(line.rsplit(|it| *it == b')').next()?).ok()?;
+        let field = |nth| fields.split_whitespace().nth(nth);
+        let (parent, session) = (field(1)?.parse().ok()?, field(3)?.parse().ok()?);
+        let ticks = (11..15).filter_map(|nth| field(nth)?.parse::<u64>().ok()).sum();
+        Some(Self { id, parent, session, started: field(19)?.parse().ok()?, ticks })
+    }
+
+    /// Its own memory, also that in swap, and the files that it has mapped, in KiB.
+    fn memory(&self) -> (u64, u64) {
+        let status = fs::read(format!("/proc/{}/status", self.id)).unwrap_or_default();
+        let status = String::from_utf8_lossy(&status);
+        let read = |name| status.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
+        let sum = |names: [&'static str; 2]| names.into_iter().filter_map(read).sum();
+        (sum(["RssAnon:", "VmSwap:"]), sum(["RssFile:", "RssShmem:"]))
+    }
+}
+
+/// The processes of a session, and their descendants.
+pub(super) fn family(session: u32) -> Vec<ProcessEntry> {
+    let folders = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let all = folders.filter_map(|it| ProcessEntry::read(it.file_name().to_str()?.parse().ok()?));
+    let (mut next, mut others): (Vec<_>, Vec<_>) = all.partition(|it| it.session == session);
+    let mut family = Vec::new();
+    while let Some(parent) = next.pop() {
+        next.extend(others.extract_if(.., |it| it.parent == parent.id));
+        family.push(parent);
+    }
+    family
+}
+
+/// The children of a sharding manager map the same files, so those count once.
+pub(super) fn usage(session: u32) -> Option<ProcessUsage> {
+    let family = family(session);
+    let memory = family.iter().map(ProcessEntry::memory);
+    let (own, mapped) = memory.reduce(|sum, it| (sum.0 + it.0, sum.1.max(it.1)))?;
+    let processor_ms = family.iter().map(|it| it.ticks * TICK_MS).sum();
+    Some(ProcessUsage { memory_bytes: (own + mapped) << 10, processor_ms })
+}
+
+/// The TCP ports on which a session's family listens, or else any process.
+pub(super) fn listening_ports(session: Option<u32>) -> Vec<u16> {
+    let folders = session
+        .into_iter()
+        .flat_map(family)
+        .filter_map(|it| fs::read_dir(format!("/proc/{}/fd", it.id)).ok());
+    let files = folders.flatten().filter_map(|it| fs::read_link(it.ok()?.path()).ok());
+    let files: BTreeSet<_> = files.map(|it| it.display().to_string()).collect();
+    let tables =
+        ["/proc/net/tcp", "/proc/net/tcp6"].map(|it| fs::read_to_string(it).unwrap_or_default());
+    let ports = tables.iter().flat_map(|it| it.lines()).filter_map(|line| {
+        let field = |nth| line.split_whitespace().nth(nth);
+        let is_own = session.is_none() || files.contains(&format!("socket:[{}]", field(9)?));
+        let (_, port) =
+            field(1).filter(|_| is_own && field(3) == Some(LISTENS))?.split_once(':')?;
+        u16::from_str_radix(port, 16).ok()
+    });
+    ports.collect()
+}

@@ -1,0 +1,349 @@
+//! Runs the copies of the bot that the cluster gives to this node.
+//!
+//! No process waits for a commit to be restarted or stopped, so a stalled disk only delays what the status shows.
+
+use std::{convert::Infallible, future::pending, time::Duration};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    BotEnd, BotState, CopyOptions, SupervisedBot, Supervisor, SupervisorError,
+    process::FINISHES_FOR,
+};
+use crate::app::node::{CopyHost, Node};
+use crate::base::config::DeployOrder;
+use crate::base::log::{info, warn};
+use crate::base::model::ShardTotal;
+use crate::consensus::state::copies::{
+    BotCopy, Copies, CopyCommand, CopyId, CopyReport, HostCode, StartReason,
+};
+
+/// How often to warn while the cluster does not accept this node as a host.
+const WARN_EVERY: Duration = Duration::from_secs(30);
+
+/// How long a copy is paused while its node is cut off.
+const PAUSE_MAX: Duration = Duration::from_mins(2);
+
+/// The longest reason that gets into the replicated state.
+const REASON_BYTES_MAX: usize = 512;
+
+/// A node with the bot's command.
+#[derive(Debug)]
+pub struct CopyRunner {
+    supervisor: Supervisor,
+    host: CopyHost,
+}
+
+/// Who decides where the bot runs.
+#[derive(Clone, Copy, Debug)]
+pub enum CopyPlacement {
+    /// One copy runs on this node.
+    Here,
+    /// The cluster does. The number is that of `--bot-shards`.
+    Cluster(Option<ShardTotal>),
+}
+
+impl CopyRunner {
+    /// Runs the bot until `stop`, and the node until the bot has ended, so that the bot has REST until then. `stop` is also
+    /// cancelled when the node ends by itself. `inspect` adds to the supervisor's findings.
+    ///
+    /// # Errors
+    ///
+    /// [`SupervisorError`].
+    pub async fn run(
+        supervisor: Supervisor,
+        node: Node,
+        placement: CopyPlacement,
+        inspect: impl Future<Output = Infallible>,
+        stop: &CancellationToken,
+    ) -> Result<(), SupervisorError> {
+        let last_call = &supervisor.last_call.clone();
+        let (runner, holding) = (Self { supervisor, host: CopyHost::of(&node) }, last_call.hold());
+        // The runner holds the store open, so it must be dropped before the node ends.
+        let bot = async move {
+            let _ended = (last_call.wanted.drop_guard_ref(), holding);
+            let describe = runner.host.describe(runner.supervisor.findings.subscribe());
+            let is_host = matches!(placement, CopyPlacement::Cluster(_)) || runner.host.is_alone();
+            let running = async {
+                match placement {
+                    CopyPlacement::Here => return Box::pin(runner.run_here(stop)).await,
+                    CopyPlacement::Cluster(total) => runner.run_placed(total, stop).await,
+                }
+                Ok(())
+            };
+            tokio::select! {
+                end = Box::pin(running) => end,
+                never = describe, if is_host => match never {},
+                never = runner.host.describe_code(runner.supervisor.code.subscribe()), if is_host => match never {},
+                never = inspect, if is_host => match never {},
+            }
+        };
+        let node = async {
+            let _ended = last_call.begun.drop_guard_ref();
+            node.run(last_call.wanted.clone()).await
+        };
+        let called = async {
+            last_call.begun.cancelled().await;
+            stop.cancel();
+        };
+        let (bot, node, ()) = tokio::join!(Box::pin(bot), Box::pin(node), called);
+        bot?;
+        node.map_err(|error| SupervisorError::Node(Box::new(error)))
+    }
+
+    /// Runs until `stop`. Then it lets other hosts take over, and returns when all its processes have ended.
+    async fn run_placed(&self, bot_shards: Option<ShardTotal>, stop: &CancellationToken) {
+        let ending = CancellationToken::new();
+        let follow_signals = async {
+            stop.run_until_cancelled(self.deploy_on_request()).await;
+            self.host.hand_off(&self.supervisor.signals.hurry).await;
+            ending.cancel();
+        };
+        let follow_state = async {
+            let Some(()) = stop.run_until_cancelled(self.offer(bot_shards)).await else { return };
+            let (mut running, mut last) = (FuturesUnordered::new(), CopyId(0));
+            loop {
+                tokio::select! {
+                    (id, copy) = self.host.next_copy(last) => {
+                        last = id;
+                        running.push(self.keep(id, copy, &ending));
+                    }
+                    Some(()) = running.next() => {}
+                    () = ending.cancelled() => return running.collect().await,
+                }
+            }
+        };
+        tokio::join!(Box::pin(follow_signals), Box::pin(follow_state));
+    }
+
+    /// Runs one copy on this node, until `stop` or until it ends for good.
+    async fn run_here(&self, stop: &CancellationToken) -> Result<(), SupervisorError> {
+        let bot = self.supervisor.start(CopyOptions::default());
+        tokio::select! {
+            end = bot.follow_signals(&self.supervisor.signals, stop) => end,
+            never = self.adopt(&bot) => match never {},
+        }
+    }
+
+    /// Shows the bot of `apolo run` in the status, and lets `apolo deploy` reach it. That bot ignores the leader's
+    /// plan, so only a single node does this.
+    async fn adopt(&self, bot: &SupervisedBot) -> Infallible {
+        if !self.host.is_alone() {
+            return pending().await;
+        }
+        self.host.offer(None, self.stops_first(), self.code()).await;
+        let mut id = CopyId(0);
+        loop {
+            (id, _) = self.host.next_copy(id).await;
+            tokio::select! {
+                _ = self.dismissed(id) => self.host.commit(CopyCommand::Ended(id)).await,
+                never = self.report(id, bot) => match never {},
+                never = self.deploy_in_turn(id, bot) => match never {},
+            }
+        }
+    }
+
+    async fn deploy_on_request(&self) -> Infallible {
+        loop {
+            self.supervisor.signals.deploy.notified().await;
+            if let Err(reason) = self.host.deploy().await {
+                warn!(reason, "the deploy has not begun");
+            }
+        }
+    }
+
+    fn code(&self) -> HostCode {
+        self.supervisor.code.borrow().clone()
+    }
+
+    fn stops_first(&self) -> bool {
+        self.supervisor.rules.order == DeployOrder::StopFirst
+    }
+
+    async fn offer(&self, bot_shards: Option<ShardTotal>) {
+        while timeout(WARN_EVERY, self.host.offer(bot_shards, self.stops_first(), self.code()))
+            .await
+            .is_err()
+        {
+            warn!(
+                "this node can't run the bot until the cluster has a quorum and data format 10; `apolo status` says what is missing"
+            );
+        }
+        info!(
+            "this node runs the bot when the cluster chooses it; `apolo status` shows where the bot runs"
+        );
+    }
+
+    /// Runs one copy until the cluster takes it away, except while this node is cut off.
+    async fn keep(&self, id: CopyId, copy: BotCopy, ending: &CancellationToken) {
+        let (bot_shard, is_trial) = (copy.bot_shard, copy.reason == StartReason::Trial);
+        loop {
+            tokio::select! {
+                biased;
+                () = ending.cancelled() => return,
+                _ = self.dismissed(id) => break,
+                () = self.may_start(id, is_trial) => {}
+            }
+            let is_on_trial = is_trial && self.host.awaits_trial();
+            // `!restart` must not take a node out of the cluster.
+            let bot = self.supervisor.start(CopyOptions {
+                shard: bot_shard,
+                always_restarts: true,
+                is_on_trial,
+            });
+            let _bar;
+            tokio::select! {
+                () = ending.cancelled() => {}
+                has_moved = self.dismissed(id) => {
+                    _bar = self.supervisor.node.as_ref().map(|it| it.connections.bar(bot_shard, None));
+                    info!(has_moved, "this node's copy of the bot is no longer needed");
+                    if has_moved {
+                        sleep(FINISHES_FOR).await;
+                    }
+                }
+                BotEnd::FailedTrial(reason) = bot.ended() => {
+                    ending.run_until_cancelled(self.host.judge(id, Some(shortened(&reason)))).await;
+                    break;
+                }
+                () = self.pause_while_cut_off(id, &bot) => {}
+                never = self.report(id, &bot) => match never {},
+                never = self.deploy_in_turn(id, &bot) => match never {},
+            }
+            bot.stop().await;
+        }
+        ending.run_until_cancelled(self.host.commit(CopyCommand::Ended(id))).await;
+    }
+
+    async fn may_start(&self, id: CopyId, is_trial: bool) {
+        // Under `--deploy stop-first`, a trial is placed while the old copy still stops.
+        self.host
+            .until(|it| !is_trial || !it.copies().rivals(id).any(|(_, old)| old.is_stopping))
+            .await;
+        self.host.leased().await;
+    }
+
+    /// Keeps the copy's timers from running beside those of a successor. If the whole cluster has lost its quorum, there is
+    /// none, and the bot goes on without a restart. Returns when the process has to end.
+    async fn pause_while_cut_off(&self, id: CopyId, bot: &SupervisedBot) {
+        loop {
+            self.host.cut_off().await;
+            if self.host.keeps_copies() {
+                continue;
+            }
+            metrics::counter!("apolo_bot_copies_cut_off_total").increment(1);
+            // A paused process would keep its locks, and a deploy has two processes.
+            if self.stops_first()
+                || self.host.awaits_trial()
+                || self.host.copies().deploying() == Some(id)
+            {
+                return warn!(
+                    "this node is cut off from its cluster, so it stops its copy of the bot"
+                );
+            }
+            warn!("this node is cut off from its cluster, so it pauses its copy of the bot");
+            bot.is_paused.send_replace(true);
+            let is_back = timeout(PAUSE_MAX, self.host.leased()).await.is_ok();
+            let copies = self.host.copies();
+            let is_needed = copies.placed.get(&id).is_some_and(|it| !it.is_stopping);
+            if !is_back || !is_needed || copies.rivals(id).any(|(other, _)| other > id) {
+                return warn!(has_successor = is_back, "the paused copy of the bot is ended");
+            }
+            info!("this node is back in its cluster, and its copy of the bot goes on");
+            bot.is_paused.send_replace(false);
+        }
+    }
+
+    /// Waits until the copy has to stop. Returns whether a successor has just taken over from it.
+    async fn dismissed(&self, id: CopyId) -> bool {
+        let find = |copies: &Copies| {
+            let has_moved =
+                || copies.rivals(id).any(|(other, it)| other > id && it.report.is_ready);
+            copies.placed.get(&id).is_none_or(|copy| copy.is_stopping).then(has_moved)
+        };
+        self.host.wait_for(find).await
+    }
+
+    /// Commits what the copy does. Crashes are counted even while a commit hangs.
+    async fn report(&self, id: CopyId, bot: &SupervisedBot) -> Infallible {
+        let (mut states, (sender, mut reports)) =
+            (bot.states(), watch::channel(CopyReport::default()));
+        let count = async {
+            states.mark_changed();
+            while states.changed().await.is_ok() {
+                sender.send_modify(|report| note(report, &states.borrow_and_update()));
+            }
+        };
+        let commit = async {
+            loop {
+                let report = reports.borrow_and_update().clone();
+                // Comparing with the state also corrects an earlier report that was committed late.
+                let differs =
+                    |copies: &Copies| (copies.placed.get(&id)?.report != report).then_some(());
+                tokio::select! {
+                    () = self.host.wait_for(differs) => self.host.commit(CopyCommand::Report(id, report.clone())).await,
+                    _ = reports.changed() => {}
+                }
+            }
+        };
+        tokio::join!(count, commit, self.confirm(id, bot)).1
+    }
+
+    /// Tells the cluster that the copy works, or that it has stopped, for as long as that is so.
+    async fn confirm(&self, id: CopyId, bot: &SupervisedBot) {
+        let mut states = bot.states();
+        loop {
+            let state = states.borrow_and_update().clone();
+            let works = matches!(state, BotState::Ready { has_passed: true, .. });
+            tokio::select! {
+                biased;
+                changed = states.changed() => if changed.is_err() { return },
+                never = self.host.confirm(id), if works => match never {},
+                never = self.host.confirm_stop(id), if state == BotState::Stopped => match never {},
+            }
+        }
+    }
+
+    /// Replaces the copy's process whenever a deploy has come to it. A move ends first.
+    async fn deploy_in_turn(&self, id: CopyId, bot: &SupervisedBot) -> Infallible {
+        loop {
+            let turn = |copies: &Copies| {
+                (copies.deploying() == Some(id) && copies.rivals(id).next().is_none())
+                    .then_some(copies.deploy)
+            };
+            let number = self.host.wait_for(turn).await;
+            self.supervisor.findings.send_modify(|it| {
+                if std::mem::replace(&mut it.deploy, number) != number {
+                    it.taken_port = None;
+                }
+            });
+            let failure = tokio::select! {
+                deployed = bot.deploy() => deployed.err().map(|it| shortened(&it.to_string())),
+                () = self.host.wait_for(|it| (it.deploy != number).then_some(())) => continue,
+            };
+            self.host.commit_code(self.code()).await;
+            self.host.commit(CopyCommand::Deployed { copy: id, number, failure }).await;
+        }
+    }
+}
+
+fn note(report: &mut CopyReport, state: &BotState) {
+    report.is_ready = matches!(state, BotState::Ready { .. });
+    match state {
+        BotState::Ready { .. } | BotState::Stopped => report.ends_since_ready = 0,
+        BotState::Crashed { status, in_a_row } => {
+            report.restarts += 1;
+            report.ends_since_ready = *in_a_row;
+            report.last_end = Some(shortened(status));
+        }
+        BotState::Starting { .. } | BotState::Ended(_) => {}
+    }
+}
+
+fn shortened(reason: &str) -> String {
+    reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
+}

@@ -1,0 +1,112 @@
+//! Controls one running copy of the bot.
+
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{CopyOptions, Supervisor, deploy::DeployError, meter::measure, restart::Supervision};
+
+/// Asks for a deploy, and takes its result.
+pub(super) type DeployRequest = oneshot::Sender<Result<(), DeployError>>;
+
+/// A copy of the bot that is kept running. Dropping the last clone kills it.
+#[derive(Clone, Debug)]
+pub(crate) struct SupervisedBot {
+    states: watch::Receiver<BotState>,
+    deploys: mpsc::Sender<DeployRequest>,
+    stop: CancellationToken,
+    /// Freezes the process. If the copy ends meanwhile, it is killed, so that no timer runs any more.
+    pub(super) is_paused: watch::Sender<bool>,
+    _task: Arc<AbortOnDropHandle<()>>,
+}
+
+/// What a copy of the bot is doing.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum BotState {
+    Starting {
+        pid: u32,
+    },
+    /// The process has its bot shards at this node, with all their guilds.
+    Ready {
+        pid: u32,
+        /// Whether it has also passed a trial.
+        has_passed: bool,
+    },
+    /// It is started again after a pause.
+    Crashed {
+        status: String,
+        /// The ends since a process has proved itself, without those that apolo has caused.
+        in_a_row: u32,
+    },
+    /// It has no process until `apolo start`.
+    Stopped,
+    Ended(BotEnd),
+}
+
+/// Why a copy is not started again.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum BotEnd {
+    Stopped,
+    /// With status 0.
+    Exited,
+    FailedTrial(String),
+    NotRunnable {
+        reason: String,
+        status: u8,
+    },
+}
+
+impl SupervisedBot {
+    pub(super) fn start(supervisor: Supervisor, options: CopyOptions) -> Self {
+        let (state, states) = watch::channel(BotState::Ended(BotEnd::Stopped));
+        let (deploys, requests) = mpsc::channel(1);
+        let stop = CancellationToken::new();
+        let (is_paused, pauses) = watch::channel(false);
+        let measuring = measure(supervisor.clone(), options.shard, states.clone(), deploys.clone());
+        let running =
+            Supervision::start(supervisor, options, state, requests, pauses, stop.clone());
+        Self {
+            states,
+            deploys,
+            stop,
+            is_paused,
+            _task: Arc::new(AbortOnDropHandle::new(tokio::spawn(async {
+                tokio::join!(running, measuring).0
+            }))),
+        }
+    }
+
+    /// Replaces the process with a new one. The error says why that has failed. A later call ends this one's
+    /// process, unless it is ready by then.
+    pub(crate) async fn deploy(&self) -> Result<(), DeployError> {
+        request_deploy(&self.deploys).await
+    }
+
+    /// Asks all processes to end, and waits for that. Those that take too long are killed.
+    pub(crate) async fn stop(&self) {
+        self.stop.cancel();
+        self.ended().await;
+    }
+
+    pub(crate) fn states(&self) -> watch::Receiver<BotState> {
+        self.states.clone()
+    }
+
+    /// Waits until the copy has ended for good.
+    pub(crate) async fn ended(&self) -> BotEnd {
+        let mut states = self.states();
+        match states.wait_for(|it| matches!(it, BotState::Ended(_))).await.as_deref() {
+            Ok(BotState::Ended(end)) => end.clone(),
+            _ => BotEnd::Stopped,
+        }
+    }
+}
+
+pub(super) async fn request_deploy(
+    deploys: &mpsc::Sender<DeployRequest>,
+) -> Result<(), DeployError> {
+    let (request, result) = oneshot::channel();
+    let _ = deploys.send(request).await;
+    result.await.unwrap_or(Err(DeployError::Stopped))
+}

@@ -1,0 +1,93 @@
+//! What the supervisor needs of a machine: to start a process, signal it, wait for its end, and read its reports.
+
+use std::{fmt, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, sync::Arc};
+
+use futures_util::future::BoxFuture;
+
+use super::Signal;
+use crate::app::node::{OwnBotLink, StartId};
+use crate::base::model::BotShard;
+
+/// The exit statuses of shells for a command that can't be run, and for one that does not exist.
+pub(crate) const NOT_RUNNABLE: u8 = 126;
+pub(crate) const NOT_FOUND: u8 = 127;
+
+/// Starts the bot's command.
+pub trait Launcher: fmt::Debug + Send + Sync {
+    /// # Errors
+    ///
+    /// If no process could be created.
+    fn start(&self, start: ProcessStart<'_>) -> io::Result<Box<dyn LaunchedProcess>>;
+
+    /// What a process and its descendants use. `None` if this machine can't tell. It may block.
+    fn usage(&self, _id: u32) -> Option<ProcessUsage> {
+        None
+    }
+
+    /// The TCP ports on which they listen, or without an id, any process. It may block.
+    fn listening_ports(&self, _id: Option<u32>) -> Vec<u16> {
+        Vec::new()
+    }
+
+    /// Waits for the time in which a bot should connect. Returns the likely cause if it has not.
+    fn explain_silence(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { None })
+    }
+}
+
+/// What a new process is told.
+#[derive(Clone, Copy, Debug)]
+pub struct ProcessStart<'a> {
+    /// It names this when it connects.
+    pub id: StartId,
+    /// Set under `--bot-shards`.
+    pub shard: Option<BotShard>,
+    pub(crate) node: Option<&'a OwnBotLink>,
+}
+
+/// A process of the bot, with the processes that it starts.
+pub trait LaunchedProcess: fmt::Debug + Send + Sync {
+    fn id(&self) -> u32;
+
+    /// Sends a signal to all of them.
+    fn signal(&mut self, signal: Signal);
+
+    /// Waits for the end of the first one. Cancel safe.
+    fn wait(&mut self) -> BoxFuture<'_, io::Result<ExitStatus>>;
+
+    /// Lets SIGKILL also reach the present descendants that have a process group of their own, such as a browser.
+    fn include_descendants(&mut self) {}
+
+    /// Whether any has outlived the first one.
+    fn has_survivors(&self) -> bool {
+        false
+    }
+
+    /// `None` if they report no ports.
+    fn ports(&self) -> Option<PortReader> {
+        None
+    }
+}
+
+/// Reads which ports a process has reported, also after its end. It may block.
+pub type PortReader = Arc<dyn Fn() -> ProcessPorts + Send + Sync>;
+
+/// The TCP ports that a process has tried to bind.
+#[derive(Debug)]
+pub struct ProcessPorts {
+    pub bound: Vec<u16>,
+    pub refused: Vec<u16>,
+}
+
+/// What some processes use together.
+#[derive(Clone, Copy, Debug)]
+pub struct ProcessUsage {
+    pub memory_bytes: u64,
+    pub processor_ms: u64,
+}
+
+/// The exit status that a shell would report.
+pub(crate) fn shell_status(status: ExitStatus) -> u8 {
+    let status = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
+    status.and_then(|status| u8::try_from(status).ok()).unwrap_or(1)
+}

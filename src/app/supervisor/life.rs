@@ -1,0 +1,300 @@
+//! Decides whether a process of the bot works, and what its end means. Pure.
+//!
+//! ```text
+//!  Unproved ── a minute with its guilds, reading ──▶ Proved
+//!      └──────── answers nothing for the timeout ───────┴──▶ Hung
+//! ```
+//!
+//! Only time in which the node runs and has its lease counts. The ends go to the leader, which alone can move a copy
+//! (`placement/copies/progress.rs`).
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::base::config::{Config, Origin};
+
+/// How often to look at a process.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// The most time that counts between two looks. In a longer gap, the node was frozen.
+const GAP_MAX: Duration = Duration::from_secs(1);
+
+/// How long a process must work to prove itself.
+const PROVED_AFTER: Duration = Duration::from_secs(60);
+
+/// How long a deploy's new process may be silent by default. The old one could answer meanwhile.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long a process may lack a connection if repeated events have crashed it. They may have used up the restarts that its
+/// own manager allows.
+const RETURNS_WITHIN: Duration = Duration::from_secs(30);
+
+/// The first and the longest pause before a restart. It doubles with each end in a row.
+const RESTART_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
+
+/// When a process counts as hung, and what follows.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct HangRule {
+    timeout: Option<Duration>,
+    only_warns: bool,
+}
+
+/// What the node sees of a process at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ProcessSigns {
+    pub(super) has_lease: bool,
+    /// Whether it has all its guilds. A bot on the WebSocket API needs none.
+    pub(super) has_guilds: bool,
+    /// Whether it has identified, and the cluster lets it wait.
+    pub(super) is_kept_waiting: bool,
+    /// When the oldest ping was sent after which it has sent nothing.
+    pub(super) unanswered_since: Option<Instant>,
+    /// Whether it neither has nor awaits one of its bot shards.
+    pub(super) lacks_connection: bool,
+    /// Whether no other node could take over from it.
+    pub(super) is_alone: bool,
+    pub(super) has_crashed_on_repeats: bool,
+}
+
+/// How far a process has come.
+#[derive(Debug)]
+pub(super) struct ProcessLife {
+    pub(super) rule: HangRule,
+    phase: Phase,
+    looked_at: Instant,
+    /// The unanswered ping, and how much of the time since then counts.
+    silence: Option<(Instant, Duration)>,
+    /// When it last had all its connections.
+    connected_at: Option<Instant>,
+    /// Whether an end at this moment would probably be apolo's doing.
+    is_excused: bool,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Phase {
+    Unproved {
+        worked: Duration,
+    },
+    Proved,
+    /// The process has to be ended.
+    Hung {
+        was_proved: bool,
+    },
+}
+
+/// The ends of a copy's processes since one has proved itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EndsInARow {
+    all: u32,
+    /// Those that apolo has not caused.
+    pub(super) own: u32,
+}
+
+impl HangRule {
+    /// Where a person may use a debugger, whose breakpoints look like a hang, the default only warns.
+    pub(super) fn of(config: &Config, may_be_debugged: bool) -> Self {
+        let only_warns = may_be_debugged && config.origin("hang-timeout") == Origin::Default;
+        Self { timeout: config.hang_timeout, only_warns }
+    }
+
+    /// The rule for a new process, while the old one can still take over again.
+    pub(super) fn on_trial(config: &Config) -> Self {
+        let is_set = config.origin("hang-timeout") != Origin::Default;
+        let timeout = if is_set { config.hang_timeout } else { Some(TRIAL_TIMEOUT) };
+        Self { timeout, only_warns: false }
+    }
+}
+
+impl ProcessLife {
+    pub(super) const fn new(rule: HangRule, now: Instant) -> Self {
+        let phase = Phase::Unproved { worked: Duration::ZERO };
+        Self { rule, phase, looked_at: now, silence: None, connected_at: None, is_excused: false }
+    }
+
+    /// Takes the next look. Returns the timeout if the process's silence has just reached it.
+    pub(super) fn observe(&mut self, signs: ProcessSigns, now: Instant) -> Option<Duration> {
+        let gap = now - std::mem::replace(&mut self.looked_at, now);
+        let counted = if signs.has_lease { gap.min(GAP_MAX) } else { Duration::ZERO };
+        self.is_excused = !signs.has_lease || signs.is_kept_waiting;
+
+        self.note_connection(signs, now);
+        let is_away = signs.lacks_connection && signs.unanswered_since.is_none();
+        let is_taken_down = is_away && signs.has_crashed_on_repeats;
+        let away_since = self.connected_at.filter(|_| is_taken_down || is_away && signs.is_alone);
+        let since = signs.unanswered_since.or(away_since);
+        let mut rule = self.rule;
+        if is_taken_down {
+            rule = HangRule { timeout: Some(RETURNS_WITHIN), only_warns: false };
+        }
+
+        let before = self.silence.filter(|(ping, _)| Some(*ping) == since);
+        let was_silent = before.map_or(Duration::ZERO, |(_, span)| span);
+        let silent = before.map_or(Duration::ZERO, |(_, span)| span + counted);
+        self.silence = since.map(|ping| (ping, silent));
+        let reached = rule.timeout.filter(|it| was_silent < *it && *it <= silent);
+
+        self.phase = match self.phase {
+            Phase::Hung { .. } => self.phase,
+            _ if reached.is_some() && !rule.only_warns => {
+                Phase::Hung { was_proved: self.phase == Phase::Proved }
+            }
+            Phase::Unproved { worked } if signs.has_guilds && silent.is_zero() => {
+                let worked = worked + counted;
+                if worked < PROVED_AFTER { Phase::Unproved { worked } } else { Phase::Proved }
+            }
+            Phase::Unproved { .. } | Phase::Proved => self.phase,
+        };
+        reached
+    }
+
+    /// A process may get ready and lose its connection between two looks.
+    pub(super) const fn note_connection(&mut self, signs: ProcessSigns, now: Instant) {
+        if !signs.lacks_connection && (signs.has_guilds || self.connected_at.is_some()) {
+            self.connected_at = Some(now);
+        }
+    }
+
+    pub(super) const fn is_hung(&self) -> bool {
+        matches!(self.phase, Phase::Hung { .. })
+    }
+}
+
+impl EndsInARow {
+    /// Counts an end. `None` stands for a process that could not be started.
+    pub(super) fn count(&mut self, life: Option<&ProcessLife>) {
+        if life
+            .is_some_and(|it| matches!(it.phase, Phase::Proved | Phase::Hung { was_proved: true }))
+        {
+            *self = Self::default();
+        }
+        self.all = self.all.saturating_add(1);
+        self.own = self.own.saturating_add(life.is_none_or(|it| !it.is_excused).into());
+    }
+
+    /// How long to wait before the next start.
+    pub(super) fn pause(self) -> Duration {
+        let (first, longest) = RESTART_AFTER;
+        longest.min(first * 2_u32.saturating_pow(self.all.saturating_sub(1)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    const WORKS: ProcessSigns = ProcessSigns {
+        has_lease: true,
+        has_guilds: true,
+        is_kept_waiting: false,
+        unanswered_since: None,
+        lacks_connection: false,
+        is_alone: false,
+        has_crashed_on_repeats: false,
+    };
+
+    fn life(only_warns: bool) -> ProcessLife {
+        ProcessLife::new(HangRule { timeout: Some(TIMEOUT), only_warns }, Instant::now())
+    }
+
+    fn silent(life: &ProcessLife) -> ProcessSigns {
+        ProcessSigns { unanswered_since: Some(life.looked_at), ..WORKS }
+    }
+
+    /// Looks once a second. Returns how often the timeout was reached.
+    fn live(life: &mut ProcessLife, seconds: u32, signs: ProcessSigns) -> usize {
+        (0..seconds).filter_map(|_| life.observe(signs, life.looked_at + GAP_MAX)).count()
+    }
+
+    fn own_ends_after(life: &ProcessLife) -> u32 {
+        let mut ends = EndsInARow { all: 2, own: 2 };
+        ends.count(Some(life));
+        ends.own
+    }
+
+    #[test]
+    fn a_process_is_hung_once_a_ping_has_had_no_answer_for_the_timeout() {
+        let mut life = life(false);
+        let signs = silent(&life);
+
+        live(&mut life, 60, signs);
+        assert!(!life.is_hung());
+        live(&mut life, 1, signs);
+
+        assert!(life.is_hung());
+    }
+
+    #[test]
+    fn a_process_that_is_late_with_every_answer_is_not_hung() {
+        let mut life = life(false);
+
+        for _ in 0..10 {
+            let signs = silent(&life);
+            live(&mut life, 59, signs);
+        }
+
+        assert!(!life.is_hung());
+    }
+
+    #[test]
+    fn time_in_which_the_node_was_frozen_or_had_no_lease_does_not_count() {
+        let mut life = life(false);
+        let signs = silent(&life);
+        live(&mut life, 1, signs);
+
+        life.observe(signs, life.looked_at + 10 * TIMEOUT);
+        live(&mut life, 600, ProcessSigns { has_lease: false, ..signs });
+
+        assert!(!life.is_hung());
+    }
+
+    #[test]
+    fn under_a_debugger_each_hang_causes_one_warning_and_no_end() {
+        let mut life = life(true);
+
+        let warnings = [(); 2].map(|()| {
+            let signs = silent(&life);
+            live(&mut life, 600, signs)
+        });
+
+        assert_eq!((warnings, life.is_hung()), ([1, 1], false));
+    }
+
+    #[test]
+    fn only_a_minute_of_reading_with_all_guilds_ends_a_row_of_ends() {
+        let (mut hanging, mut life) = (life(false), life(false));
+        let signs = silent(&hanging);
+        live(&mut hanging, 600, signs);
+
+        live(&mut life, 600, ProcessSigns { has_guilds: false, ..WORKS });
+        live(&mut life, 59, WORKS);
+        assert_eq!([&hanging, &life].map(own_ends_after), [3, 3]);
+        live(&mut life, 1, WORKS);
+
+        assert_eq!(own_ends_after(&life), 1);
+    }
+
+    #[test]
+    fn an_end_without_a_lease_or_while_the_process_is_kept_waiting_is_not_its_own() {
+        for signs in [
+            ProcessSigns { has_lease: false, ..WORKS },
+            ProcessSigns { is_kept_waiting: true, ..WORKS },
+        ] {
+            let mut life = life(false);
+
+            live(&mut life, 1, signs);
+
+            assert_eq!(own_ends_after(&life), 2);
+        }
+    }
+
+    #[test]
+    fn the_pause_doubles_with_each_end_in_a_row_up_to_its_limit() {
+        let (first, longest) = RESTART_AFTER;
+
+        let pauses = [1, 2, u32::MAX].map(|all| EndsInARow { all, own: 0 }.pause());
+
+        assert_eq!(pauses, [first, 2 * first, longest]);
+    }
+}

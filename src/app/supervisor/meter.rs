@@ -1,0 +1,130 @@
+//! Measures a copy's processes, and renews them if they stay above `--bot-memory`.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, timeout},
+};
+
+use super::{
+    BotState, ProcessUsage, Supervisor,
+    handle::{DeployRequest, request_deploy},
+};
+use crate::base::hooks::spawn_blocking;
+use crate::base::log::warn;
+use crate::base::model::{BotShard, CopyUsage, whole_millis};
+
+/// Each measurement reads all of `/proc`.
+const MEASURE_EVERY: Duration = Duration::from_secs(5);
+
+/// A ready process still fills its caches for this long. If that takes it above the limit, it would take the next one too.
+const WARMS_UP_FOR: Duration = Duration::from_secs(30);
+
+/// A shorter time above the limit may end with the next garbage collection.
+const ABOVE_FOR: Duration = Duration::from_secs(10);
+
+/// The pause after a renewal that has failed, for example because the code on the disk is broken.
+const RETRY_AFTER: Duration = Duration::from_mins(10);
+
+/// The measurements of one process. Pure.
+#[derive(Debug, Default)]
+struct ProcessMeter {
+    pid: Option<u32>,
+    usage: CopyUsage,
+    ready_for: Duration,
+    above_for: Option<Duration>,
+    /// Whether it has been below the limit after it has warmed up.
+    has_fit: bool,
+}
+
+impl ProcessMeter {
+    /// Takes a measurement, `passed` after the last one.
+    fn take(&mut self, measured: Option<ProcessUsage>, is_ready: bool, passed: Duration) {
+        let usage = &mut self.usage;
+        let before = std::mem::replace(&mut usage.processor_ms, measured.map(|it| it.processor_ms));
+        let used = usage.processor_ms.zip(before).map(|(now, before)| now.saturating_sub(before));
+        usage.processor_percent = used.and_then(|ms| (100 * ms).checked_div(whole_millis(passed)));
+        usage.uptime_ms += whole_millis(passed);
+        usage.memory_bytes = measured.map(|it| it.memory_bytes);
+
+        self.ready_for += if is_ready { passed } else { Duration::ZERO };
+        if usage.memory_limit_bytes.is_none() || self.ready_for < WARMS_UP_FOR {
+            return;
+        }
+        let is_above = usage.memory_bytes > usage.memory_limit_bytes;
+        self.above_for = is_above.then(|| self.above_for.map_or(Duration::ZERO, |it| it + passed));
+        self.has_fit |= !is_above && measured.is_some();
+        if usage.memory_bytes.is_none() && before.is_none() {
+            usage.warning = Some("is not limited, because --bot-memory needs Linux".to_owned());
+        } else if !self.has_fit {
+            usage.warning = Some(
+                "is above --bot-memory from its start, so it is not renewed: raise the limit"
+                    .to_owned(),
+            );
+        } else if !is_above {
+            usage.warning = None;
+        }
+    }
+
+    fn needs_renewal(&self) -> bool {
+        self.has_fit && self.above_for >= Some(ABOVE_FOR)
+    }
+}
+
+/// Runs until the copy has ended.
+pub(super) async fn measure(
+    supervisor: Supervisor,
+    shard: Option<BotShard>,
+    mut states: watch::Receiver<BotState>,
+    deploys: mpsc::Sender<DeployRequest>,
+) {
+    let Some(node) = &supervisor.node else { return };
+    let (shown, memory_limit_bytes) = (node.connections.show_usage(shard), supervisor.rules.memory);
+    let (mut meter, mut at, mut retry_at) =
+        (ProcessMeter::default(), Instant::now(), Instant::now());
+    states.mark_changed();
+    while !matches!(timeout(MEASURE_EVERY, states.changed()).await, Ok(Err(_))) {
+        // 1. Measure the present process.
+        let (pid, is_ready) = match *states.borrow() {
+            // A bot on the WebSocket API never counts as ready.
+            BotState::Starting { pid } => (Some(pid), node.claims().total().is_none()),
+            BotState::Ready { pid, .. } => (Some(pid), true),
+            BotState::Crashed { .. } | BotState::Stopped | BotState::Ended(_) => (None, false),
+        };
+        if pid != meter.pid {
+            let usage = CopyUsage {
+                memory_limit_bytes,
+                renewals: meter.usage.renewals,
+                ..CopyUsage::default()
+            };
+            (meter, at) = (ProcessMeter { pid, usage, ..ProcessMeter::default() }, Instant::now());
+        }
+        let (launcher, had_warning) =
+            (Arc::clone(&supervisor.launcher), meter.usage.warning.is_some());
+        let measured = spawn_blocking(move || launcher.usage(pid?)).await.ok().flatten();
+        meter.take(measured, is_ready, std::mem::replace(&mut at, Instant::now()).elapsed());
+        if let Some(warning) = meter.usage.warning.as_ref().filter(|_| !had_warning) {
+            warn!("the bot {warning}");
+        }
+        shown.send_replace(pid.map(|_| meter.usage.clone()));
+        supervisor.check_lost_port().await;
+
+        // 2. Renew it, unless a deploy or a move does that anyway.
+        if meter.needs_renewal() && at >= retry_at && !node.replaces_copies() {
+            warn!(
+                mib = meter.usage.memory_bytes.map(|it| it >> 20),
+                "the bot stays above --bot-memory, so it is renewed"
+            );
+            metrics::counter!("apolo_bot_renewals_total").increment(1);
+            match request_deploy(&deploys).await {
+                Ok(()) => (meter.pid, meter.usage.renewals) = (None, meter.usage.renewals + 1),
+                Err(why) => {
+                    retry_at = Instant::now() + RETRY_AFTER;
+                    meter.usage.warning =
+                        Some(format!("is above --bot-memory, and its renewal has failed: {why}"));
+                }
+            }
+        }
+    }
+}

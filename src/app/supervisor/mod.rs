@@ -1,0 +1,200 @@
+//! Keeps a bot running beside its node. It starts no process itself, so it also runs in the simulation.
+//!
+//! ```text
+//!  copies ──▶ handle ──▶ restart, deploy ──▶ process ─┬─▶ tree ──▶ launcher: `cli/launch`, or the simulation
+//!                                                     ├─▶ readiness ──▶ the node's claims and connections
+//!                                                     └─▶ life
+//! ```
+//!
+//! `copies` runs the copies that the cluster gives to this node, and has a `handle` for each. Behind it, `restart` starts
+//! the process again after a crash, and `deploy` replaces it. `process` watches one process: `readiness` says how far it
+//! has come, `life` decides whether it works, and `tree` ends it. `meter` measures it.
+
+mod copies;
+mod deploy;
+mod handle;
+mod launcher;
+mod life;
+mod meter;
+mod process;
+mod readiness;
+mod restart;
+mod tree;
+
+pub use copies::{CopyPlacement, CopyRunner};
+pub(crate) use handle::{BotEnd, BotState, SupervisedBot};
+pub use launcher::{
+    LaunchedProcess, Launcher, PortReader, ProcessPorts, ProcessStart, ProcessUsage,
+};
+pub(crate) use launcher::{NOT_FOUND, NOT_RUNNABLE, shell_status};
+pub use rustix::process::Signal;
+
+use std::{
+    future::pending,
+    sync::{Arc, OnceLock},
+};
+
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::app::node::{LastCall, Node, NodeError, OwnBotLink};
+use crate::base::config::{Config, DeployOrder};
+use crate::base::log::info;
+use crate::base::model::BotShard;
+use crate::consensus::state::copies::{HostCode, HostFindings};
+use life::HangRule;
+
+/// Starts copies of a bot.
+#[derive(Clone, Debug)]
+pub struct Supervisor {
+    launcher: Arc<dyn Launcher>,
+    /// Without its node, a bot never counts as ready.
+    node: Option<OwnBotLink>,
+    rules: BotRules,
+    signals: Arc<ReceivedSignals>,
+    /// Stops the bot while its nodes still run.
+    pub(crate) last_call: LastCall,
+    /// What this machine has to tell the cluster about the bot.
+    pub(crate) findings: watch::Sender<HostFindings>,
+    code: watch::Sender<HostCode>,
+}
+
+/// The settings that a supervisor follows.
+#[derive(Clone, Debug, Default)]
+pub struct BotRules {
+    order: DeployOrder,
+    hangs: HangRule,
+    trial: HangRule,
+    /// Set under `--bot-moves never`.
+    keeps_copies: bool,
+    memory: Option<u64>,
+    /// Set under `--restart always`.
+    restarts_after_success: bool,
+    release: Option<String>,
+}
+
+/// What signals have asked of this program.
+#[derive(Debug, Default)]
+pub(crate) struct ReceivedSignals {
+    /// The signal that has told it to end.
+    pub(crate) ending: OnceLock<Signal>,
+    pub(crate) deploy: Notify,
+    /// Carries a second signal to the wait for the bot's successor.
+    pub(crate) hurry: watch::Sender<()>,
+}
+
+/// What sets one copy of the bot apart.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CopyOptions {
+    /// The bot shard that the copy has when it is ready. By default, it has all.
+    shard: Option<BotShard>,
+    /// Whether status 0 and a command that can't be run count as crashes.
+    always_restarts: bool,
+    /// Whether the copy ends unless its first process passes a trial.
+    is_on_trial: bool,
+}
+
+/// Why a bot or its node has ended for good.
+#[derive(Debug, thiserror::Error)]
+pub enum SupervisorError {
+    /// The bot's first process could not run. `status` is the one that a shell would report.
+    #[error("{reason}")]
+    NotRunnable { reason: String, status: u8 },
+    #[error(transparent)]
+    Node(Box<NodeError>),
+}
+
+impl BotRules {
+    /// `may_be_debugged` says whether a person may stop the bot in a debugger.
+    #[must_use]
+    pub fn of(config: &Config, may_be_debugged: bool) -> Self {
+        let (hangs, trial) = (HangRule::of(config, may_be_debugged), HangRule::on_trial(config));
+        Self {
+            order: config.deploy,
+            hangs,
+            trial,
+            keeps_copies: config.bot_moves == Some(false),
+            restarts_after_success: config.always_restarts == Some(true),
+            memory: config.bot_memory,
+            release: config.bot_release.clone(),
+        }
+    }
+}
+
+impl Supervisor {
+    pub fn new(launcher: impl Launcher + 'static) -> Self {
+        // Only a node can tell when a new process has taken over.
+        let rules = BotRules { order: DeployOrder::StopFirst, ..BotRules::default() };
+        Self {
+            launcher: Arc::new(launcher),
+            node: None,
+            rules,
+            signals: Arc::default(),
+            last_call: LastCall::default(),
+            findings: watch::Sender::default(),
+            code: watch::Sender::default(),
+        }
+    }
+
+    /// Names the bot's node, which deploys need, and which sees the bot hang.
+    #[must_use]
+    pub fn at(self, node: &Node, rules: BotRules) -> Self {
+        let node = node.own_bot_link();
+        self.findings.send_modify(|it| it.keeps_copies = rules.keeps_copies);
+        self.code.send_modify(|it| it.release.clone_from(&rules.release));
+        Self { last_call: node.last_call.clone(), node: Some(node), rules, ..self }
+    }
+
+    /// Gives the bot the signals of this program.
+    pub(crate) fn with_signals(self, signals: Arc<ReceivedSignals>) -> Self {
+        Self { signals, ..self }
+    }
+
+    /// Starts a copy of the bot.
+    pub(crate) fn start(&self, options: CopyOptions) -> SupervisedBot {
+        SupervisedBot::start(self.clone(), options)
+    }
+}
+
+impl SupervisedBot {
+    /// Runs until `stop`, or until the bot ends for good. SIGHUP deploys a new process.
+    async fn follow_signals(
+        &self,
+        signals: &ReceivedSignals,
+        stop: &CancellationToken,
+    ) -> Result<(), SupervisorError> {
+        let deploys = async {
+            signals.deploy.notified().await;
+            loop {
+                tokio::select! {
+                    // The result is in the log.
+                    _ = self.deploy() => signals.deploy.notified().await,
+                    () = signals.deploy.notified() => {}
+                }
+            }
+        };
+        self.run_until(stop, deploys).await
+    }
+
+    pub(crate) async fn run_until(
+        &self,
+        stop: &CancellationToken,
+        meanwhile: impl Future<Output = ()>,
+    ) -> Result<(), SupervisorError> {
+        tokio::select! {
+            () = stop.cancelled() => self.stop().await,
+            _ = self.ended() => {}
+            () = async { meanwhile.await; pending().await } => {}
+        }
+        match self.ended().await {
+            BotEnd::Stopped | BotEnd::FailedTrial(_) => {}
+            BotEnd::Exited => info!(
+                "the bot has exited with status 0, so the node stops too; `--restart always` would start the bot again"
+            ),
+            BotEnd::NotRunnable { reason, status } => {
+                return Err(SupervisorError::NotRunnable { reason, status });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! Watches one process of the bot, and ends it if it hangs.
+
+use std::{fmt, io, process::ExitStatus, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Signal,
+    life::{LOOK_EVERY, ProcessLife},
+    readiness::ProcessClaims,
+    tree::ProcessTree,
+};
+use crate::app::node::{ClaimBar, HeldEvents};
+use crate::base::log::warn;
+
+/// How long a process that another one has displaced may finish its handlers. Its timers run meanwhile, so this is short.
+pub(super) const FINISHES_FOR: Duration = Duration::from_secs(2);
+
+/// A process of the bot.
+#[derive(Debug)]
+pub(super) struct StartedProcess {
+    pub(super) tree: ProcessTree,
+    pub(super) claims: ProcessClaims,
+    pub(super) life: ProcessLife,
+    pub(super) has_passed: bool,
+    /// Set once the process is told to end.
+    pub(super) bar: Option<Arc<ClaimBar>>,
+}
+
+/// How a process has ended without being asked to.
+#[derive(Debug)]
+pub(crate) enum ProcessEnd {
+    Exited(io::Result<ExitStatus>),
+    Hung,
+}
+
+impl StartedProcess {
+    /// Waits until the condition holds, or the process has ended. It may be cancelled.
+    pub(super) async fn until(
+        &mut self,
+        holds: impl Fn(&ProcessClaims) -> bool,
+    ) -> Result<(), ProcessEnd> {
+        while !self.life.is_hung() {
+            let status = tokio::select! {
+                biased;
+                status = self.tree.process.wait() => Some(status),
+                () = self.claims.until(&holds) => {
+                    self.life.note_connection(self.claims.signs(), Instant::now());
+                    return Ok(());
+                }
+                () = sleep(LOOK_EVERY) => None,
+            };
+            let silent_for = self.life.observe(self.claims.signs(), Instant::now());
+            if let Some(status) = status {
+                return Err(ProcessEnd::Exited(status));
+            }
+            if let Some(silent_for) = silent_for {
+                let outcome = if self.life.is_hung() {
+                    "so it is ended"
+                } else {
+                    "or a debugger has stopped it; with --hang-timeout, apolo restarts it"
+                };
+                let is_connected = !self.claims.signs().lacks_connection;
+                warn!(?silent_for, is_connected, "the bot hangs, {outcome}");
+            }
+        }
+        self.end(Signal::TERM).await;
+        Err(ProcessEnd::Hung)
+    }
+
+    /// Lets the process handle the events that it has, and then ends it. So the next one repeats none of them.
+    pub(super) async fn stop(&mut self, signal: Signal) {
+        self.bar = self.claims.bar();
+        let _held = self.claims.hold_events().await;
+        self.end(signal).await;
+    }
+
+    /// Ends a process that has failed its trial.
+    pub(super) async fn discard(&mut self) {
+        let _held = self.finish_lent_events().await;
+        self.end(Signal::TERM).await;
+    }
+
+    /// If another process has displaced this one, waits until it has finished the events that it was lent. They count as
+    /// handled already. It gets no more until the result is dropped.
+    pub(super) async fn finish_lent_events(&mut self) -> Option<HeldEvents> {
+        let held = self.claims.hold_lent_events();
+        self.bar = self.claims.bar();
+        if held.is_some() {
+            sleep(FINISHES_FOR).await;
+        }
+        held
+    }
+
+    /// Ends a process that has no events to finish, or can't finish them.
+    pub(super) async fn end(&mut self, signal: Signal) {
+        self.bar = self.claims.bar();
+        // A blocked process can't end its own children.
+        let silent_since = self.claims.signs().unanswered_since;
+        if self.life.is_hung() || silent_since.is_some_and(|it| it.elapsed() >= FINISHES_FOR) {
+            self.tree.process.include_descendants();
+        }
+        self.tree.stop(signal).await;
+    }
+}
+
+impl fmt::Display for ProcessEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(Ok(status)) => write!(f, "{status}"),
+            Self::Exited(Err(error)) => write!(f, "{error}"),
+            Self::Hung => f.write_str("it hung"),
+        }
+    }
+}

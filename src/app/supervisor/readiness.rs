@@ -1,0 +1,134 @@
+//! Reads from the claims how far a process of the bot has come.
+
+use std::{future::pending, sync::Arc};
+
+use super::life::ProcessSigns;
+use crate::app::node::{BotStart, ClaimBar, HeldEvents, OwnBotLink};
+use crate::base::model::{BotShard, NodeId, SessionId};
+use crate::consensus::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
+
+/// The claims of a process: those at its node that count for its start.
+#[derive(Debug)]
+pub(super) struct ProcessClaims {
+    node: Option<OwnBotLink>,
+    pub(super) start: Arc<BotStart>,
+}
+
+impl ProcessClaims {
+    /// For a process that is about to start.
+    pub(super) fn from_now(node: Option<OwnBotLink>, shard: Option<BotShard>) -> Self {
+        let start = BotStart::new(shard);
+        node.iter().for_each(|it| it.connections.add_start(&start, &it.claims()));
+        Self { node, start }
+    }
+
+    pub(super) fn signs(&self) -> ProcessSigns {
+        let node = self.node.as_ref();
+        let claims = self.all();
+        let waiting =
+            claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process)).count();
+        ProcessSigns {
+            lacks_connection: self
+                .needed(&claims)
+                .is_none_or(|it| self.connections() + waiting < it),
+            is_alone: node.is_some_and(OwnBotLink::is_alone),
+            has_crashed_on_repeats: self.start.has_crashed_on_repeats(),
+            has_lease: node.is_none_or(|it| it.lease.holds()),
+            has_guilds: self.is_ready() || !self.uses_gateway(),
+            is_kept_waiting: self.is_spare() || self.waits_for(ClaimRequest::Guilds),
+            unanswered_since: node.and_then(|it| it.connections.unanswered_since(&self.start)),
+        }
+    }
+
+    /// Whether it has its bot shards, with all their guilds.
+    pub(super) fn is_ready(&self) -> bool {
+        let claims = self.all();
+        let is_loaded = |it: &&Arc<Claim>| it.status == ClaimStatus::Connected && it.is_resumable;
+        Some(self.held(&claims).filter(is_loaded).count()) == self.needed(&claims)
+    }
+
+    /// How many bot shards it should have. `None` unless the bot uses the cluster's gateway.
+    fn needed(&self, claims: &Claims) -> Option<usize> {
+        claims.total().map(|it| if self.start.shard.is_some() { 1 } else { it.get() as usize })
+    }
+
+    /// How many of its claims have a connection.
+    pub(super) fn connections(&self) -> usize {
+        self.held(&self.all()).filter(|it| it.status == ClaimStatus::Connected).count()
+    }
+
+    /// Whether it waits for the end of another process.
+    pub(super) fn is_spare(&self) -> bool {
+        self.waits_for(ClaimRequest::Spare)
+    }
+
+    fn waits_for(&self, request: ClaimRequest) -> bool {
+        let claims = self.all();
+        let mut own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
+        own.any(|it| claims.request_of(it) == request)
+    }
+
+    /// Whether any process of the bot has used the cluster's gateway.
+    pub(super) fn uses_gateway(&self) -> bool {
+        self.all().total().is_some()
+    }
+
+    pub(super) fn sessions(&self) -> Vec<SessionId> {
+        self.held(&self.all()).map(|it| it.process.session.clone()).collect()
+    }
+
+    /// Has the process pinged. The result says whether it has answered on all its connections.
+    pub(super) fn ask_for_pongs(&self) -> impl Fn() -> bool + use<> {
+        let asked = self.node.as_ref().map(|it| it.connections.ask_for_pongs(&self.sessions()));
+        move || asked.as_ref().is_none_or(|has_answered| has_answered())
+    }
+
+    /// Waits until the condition holds.
+    pub(super) async fn until(&self, holds: impl Fn(&Self) -> bool) {
+        if holds(self) {
+            return;
+        }
+        let Some(node) = &self.node else { return pending().await };
+        let mut states = node.states();
+        while !holds(self) {
+            if states.changed().await.is_err() {
+                return pending().await;
+            }
+        }
+    }
+
+    /// Gives the process no further claim.
+    pub(super) fn bar(&self) -> Option<Arc<ClaimBar>> {
+        Some(self.node.as_ref()?.connections.bar(self.start.shard, Some(self.start.id)))
+    }
+
+    /// Gives the process no more events, and waits until it has handled those that it has.
+    pub(super) async fn hold_events(&self) -> Option<HeldEvents> {
+        let claims = self.all();
+        let connected = self.held(&claims).filter(|it| it.status == ClaimStatus::Connected);
+        let sessions = connected.map(|it| it.process.session.clone()).collect();
+        Some(self.node.as_ref()?.ending.hold(sessions).await)
+    }
+
+    /// Lends the process no more events. `None` if no other process has displaced it.
+    pub(super) fn hold_lent_events(&self) -> Option<HeldEvents> {
+        let claims = self.all();
+        let own = claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process));
+        let displaced = own.filter(|it| it.request == ClaimRequest::Fallback);
+        let sessions: Vec<_> = displaced.map(|it| it.process.session.clone()).collect();
+        let node = self.node.as_ref().filter(|_| !sessions.is_empty())?;
+        Some(node.ending.hold_at_once(sessions))
+    }
+
+    fn all(&self) -> Arc<Claims> {
+        self.node.as_ref().map(OwnBotLink::claims).unwrap_or_default()
+    }
+
+    fn held<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = &'a Arc<Claim>> {
+        claims.held().filter(|it| self.is_own(it.node, &it.process))
+    }
+
+    fn is_own(&self, node: NodeId, process: &BotProcess) -> bool {
+        self.node.as_ref().is_some_and(|own| own.id == node) && self.start.has(process)
+    }
+}

@@ -1,0 +1,67 @@
+//! Ends a process of the bot, with the processes that it has started.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::{LaunchedProcess, Signal};
+use crate::base::log::warn;
+
+/// How long a process may take to end after its signal, as in Docker.
+const ENDS_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long it may then take after SIGTERM, if its signal was another one. A shell's background jobs ignore SIGINT.
+const TERMINATES_WITHIN: Duration = Duration::from_secs(2);
+
+/// How long a killed process may take to release its ports and locks.
+const DIES_WITHIN: Duration = Duration::from_secs(1);
+
+/// How often to check whether its child processes have ended too.
+const ENDED_EVERY: Duration = Duration::from_millis(50);
+
+/// The processes. Dropping this kills them all.
+#[derive(Debug)]
+pub(super) struct ProcessTree {
+    pub(super) process: Box<dyn LaunchedProcess>,
+    is_signalled: bool,
+}
+
+impl ProcessTree {
+    pub(super) const fn new(process: Box<dyn LaunchedProcess>) -> Self {
+        Self { process, is_signalled: false }
+    }
+
+    pub(super) async fn stop(&mut self, signal: Signal) {
+        // Many programs take a second signal as the wish to end at once.
+        if !std::mem::replace(&mut self.is_signalled, true) {
+            self.process.signal(signal);
+        }
+        let mut ended = timeout(ENDS_WITHIN, self.all_ended()).await;
+        if ended.is_err() && signal != Signal::TERM {
+            self.process.signal(Signal::TERM);
+            ended = timeout(TERMINATES_WITHIN, self.all_ended()).await;
+        }
+        if ended.is_err() {
+            let seconds = ENDS_WITHIN.as_secs();
+            warn!("the bot is still running {seconds} s after its signal to end, and is killed");
+            self.process.include_descendants();
+            self.process.signal(Signal::KILL);
+            let _ = timeout(DIES_WITHIN, self.all_ended()).await;
+        }
+    }
+
+    async fn all_ended(&mut self) {
+        let _ = self.process.wait().await;
+        // A wrapper, such as `npm start`, ends before the bot that it has started.
+        while self.process.has_survivors() {
+            sleep(ENDED_EVERY).await;
+        }
+    }
+}
+
+impl Drop for ProcessTree {
+    /// Shards that outlive their sharding manager would run beside those of the next one.
+    fn drop(&mut self) {
+        self.process.signal(Signal::KILL);
+    }
+}

@@ -1,0 +1,98 @@
+//! The rows of the table of settings that say how the bot's command is replaced and moved.
+
+use super::{DeployOrder, Invalid, Scope, Setting, value};
+
+pub(super) const DEPLOY: Setting = Setting {
+    key: "deploy",
+    env: &["APOLO_DEPLOY"],
+    placeholder: "ORDER",
+    help: "start-first, or stop-first for a bot's command that can't run twice; auto tries start-first, and stops first if the bot holds a port",
+    expected: "auto, start-first or stop-first",
+    default: Some("auto"),
+    scope: Scope::Node,
+    set: |config, text| DeployOrder::parse(text).map(|order| config.deploy = order),
+    show: |config| Some(config.deploy.as_str().to_owned()),
+};
+
+pub(super) const MOVES: Setting = Setting {
+    key: "bot-moves",
+    env: &["APOLO_BOT_MOVES"],
+    placeholder: "WHEN",
+    help: "never lets a bot's command wait for its machine; always lets it move without its files [default: it moves, and changed data files cause a warning]",
+    expected: "never or always",
+    default: None,
+    scope: Scope::Node,
+    set: |config, text| {
+        let moves = ["never", "always"].iter().position(|it| text.eq_ignore_ascii_case(it));
+        let moves = moves.ok_or_else(|| Invalid::new("is not a rule for moving the bot"));
+        moves.map(|nth| config.bot_moves = Some(nth == 1))
+    },
+    show: |config| config.bot_moves.map(|it| if it { "always" } else { "never" }.to_owned()),
+};
+
+pub(super) const RELEASE: Setting = Setting {
+    key: "bot-release",
+    env: &["APOLO_BOT_RELEASE"],
+    placeholder: "NAME",
+    help: "A name for the bot's code on this node, such as its commit; a new name has to pass a trial",
+    expected: "a name of at most 255 bytes",
+    default: None,
+    scope: Scope::Node,
+    set: |config, text| {
+        let name = (text.len() <= 255).then(|| text.to_owned());
+        name.map(|it| config.bot_release = Some(it)).ok_or_else(|| Invalid::new("is too long"))
+    },
+    show: |config| config.bot_release.clone(),
+};
+
+pub(super) const RESTART: Setting = Setting {
+    key: "restart",
+    env: &["APOLO_RESTART"],
+    placeholder: "WHEN",
+    help: "always also restarts a bot's command that exits with status 0 [default: on-failure, but join always restarts it]",
+    expected: "on-failure or always",
+    default: None,
+    scope: Scope::Node,
+    set: |config, text| {
+        let rule = ["on-failure", "always"].iter().position(|it| text.eq_ignore_ascii_case(it));
+        let rule = rule.ok_or_else(|| Invalid::new("is not a rule for restarting the bot"));
+        rule.map(|nth| config.always_restarts = Some(nth == 1))
+    },
+    show: |config| {
+        config.always_restarts.map(|it| if it { "always" } else { "on-failure" }.to_owned())
+    },
+};
+
+pub(super) const MEMORY: Setting = Setting {
+    key: "bot-memory",
+    env: &["APOLO_BOT_MEMORY"],
+    placeholder: "SIZE",
+    help: "Replace a bot's command whose processes stay above this much memory, as a deploy does",
+    expected: "none, or a size such as 2GiB, from 16MiB",
+    default: None,
+    scope: Scope::Node,
+    set: |config, text| {
+        value::or_none(text, |text: &str| value::size(text, 16 << 20..=1 << 50))
+            .map(|it| config.bot_memory = it)
+    },
+    show: |config| config.bot_memory.map(value::shown_size),
+};
+
+pub(super) const WEB_FORWARD: Setting = Setting {
+    key: "web-forward",
+    env: &["APOLO_WEB_FORWARD"],
+    placeholder: "FROM:TO",
+    help: "Forward TCP port FROM, on all addresses, to port TO of a bot's command, wherever the cluster runs it",
+    expected: "two different ports, such as 7480:3000",
+    default: None,
+    scope: Scope::Node,
+    set: |config, text| {
+        let port = |text: &str| text.parse::<u16>().ok().filter(|it| *it > 0);
+        let ports = text.split_once(':').and_then(|(from, to)| port(from).zip(port(to)));
+        let ports = ports.filter(|(from, to)| from != to);
+        ports
+            .map(|it| config.web_forward = Some(it))
+            .ok_or_else(|| Invalid::new("is not a pair of different ports"))
+    },
+    show: |config| config.web_forward.map(|(from, to)| format!("{from}:{to}")),
+};

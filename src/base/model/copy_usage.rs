@@ -1,0 +1,25 @@
+//! What a copy of the bot uses, as its node measures it and tells the others.
+
+use serde::{Deserialize, Serialize};
+
+/// A copy's present process, with its descendants.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct CopyUsage {
+    /// How long it has run, in milliseconds.
+    pub uptime_ms: u64,
+    /// Its memory. Only Linux shows this, and the processor time.
+    pub memory_bytes: Option<u64>,
+    /// Its node's `--bot-memory`.
+    pub memory_limit_bytes: Option<u64>,
+    /// Its processor time since its start, in milliseconds.
+    pub processor_ms: Option<u64>,
+    /// The percentage of one core that it has used in the last seconds.
+    pub processor_percent: Option<u64>,
+    /// How often the copy was replaced because of its memory.
+    pub renewals: u32,
+    /// Why the limit has no effect.
+    pub warning: Option<String>,
+}

@@ -1,0 +1,296 @@
+//! What the gateway and the supervisor of a bot on the same node tell each other about the bot's connections.
+
+mod dispatched;
+mod starts;
+
+pub(super) use dispatched::DispatchFile;
+pub(crate) use starts::BotStart;
+pub use starts::StartId;
+
+use std::{
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::{sync::watch, time::Instant};
+
+use crate::base::model::{BotShard, CopyUsage, SessionId, Unpoisoned as _};
+use crate::consensus::state::claims::BotProcess;
+
+/// The connections of this node's gateway, as a supervisor sees them. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SupervisedConnections {
+    /// The open ones, and the last closed one of each bot shard.
+    known: Arc<Mutex<Vec<KnownConnection>>>,
+    starts: Arc<Mutex<Vec<Weak<BotStart>>>>,
+    bars: Arc<Mutex<Vec<Weak<ClaimBar>>>>,
+    usages: Arc<Mutex<Vec<MeasuredCopy>>>,
+    /// Each REST request that waits for its permit or its answer has a weak reference.
+    requests: Arc<()>,
+    /// Until when a process that has not connected yet waits to repeat a request.
+    retries_at: Arc<Mutex<Option<Instant>>>,
+}
+
+type MeasuredCopy = (Option<BotShard>, watch::Receiver<Option<CopyUsage>>);
+
+/// Until it is dropped, a start gets no claim on a bot shard. `None` stands for all of them.
+#[derive(Debug)]
+pub(crate) struct ClaimBar {
+    shard: Option<BotShard>,
+    start: Option<StartId>,
+}
+
+#[derive(Debug)]
+struct KnownConnection {
+    bot_shard: BotShard,
+    session: SessionId,
+    start: Option<StartId>,
+    began: Instant,
+    answers: PingAnswers,
+}
+
+/// Whether a connection's process owes an answer. Any frame counts as one, such as a heartbeat. Clones share this.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PingAnswers {
+    state: Arc<Mutex<PingState>>,
+    /// Whether a deploy waits for a pong. No other frame will do, because libraries send those from other threads too.
+    owes_pong: Arc<AtomicBool>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum PingState {
+    #[default]
+    Answered,
+    Unanswered(Instant),
+    /// If the node has closed the connection, the process may still hang with an unanswered ping.
+    Closed(Option<Instant>),
+}
+
+impl SupervisedConnections {
+    /// When the oldest unanswered ping was sent, on the connections of this start.
+    pub(crate) fn unanswered_since(&self, start: &BotStart) -> Option<Instant> {
+        let known = self.known.lock().unpoisoned();
+        let own = known.iter().filter(|it| start.has_connection(it));
+        own.filter_map(|it| it.answers.state().unanswered_since()).min()
+    }
+
+    /// Has these sessions pinged. The result says whether all have answered since.
+    pub(crate) fn ask_for_pongs(&self, sessions: &[SessionId]) -> impl Fn() -> bool + use<> {
+        let known = self.known.lock().unpoisoned();
+        let own = known.iter().filter(|it| sessions.contains(&it.session));
+        let asked: Vec<_> = own.map(|it| it.answers.clone()).collect();
+        asked.iter().for_each(|it| it.owes_pong.store(true, Relaxed));
+        move || !asked.iter().any(PingAnswers::owes_pong)
+    }
+
+    /// For how long a process that is still connected has owed an answer.
+    pub(crate) fn longest_silence(&self, now: Instant) -> Option<Duration> {
+        let known = self.known.lock().unpoisoned();
+        let open = known.iter().map(|it| it.answers.state()).filter(|it| it.is_open());
+        Some(now - open.filter_map(PingState::unanswered_since).min()?)
+    }
+
+    /// Whether a process that is starting waits for Discord's REST API. Requests can't be told apart by their process,
+    /// so none counts while any process is connected here.
+    pub(crate) fn awaits_discord(&self, now: Instant) -> bool {
+        let will_retry = self.retries_at.lock().unpoisoned().is_some_and(|at| now < at);
+        (will_retry || Arc::weak_count(&self.requests) > 0) && !self.has_process()
+    }
+
+    /// Shows what a copy uses, until the result is dropped.
+    pub(crate) fn show_usage(&self, shard: Option<BotShard>) -> watch::Sender<Option<CopyUsage>> {
+        let (sender, usage) = watch::channel(None);
+        self.usages.lock().unpoisoned().push((shard, usage));
+        sender
+    }
+
+    /// What this node's copies use, each with its bot shard.
+    pub(crate) fn usages(&self) -> Vec<(Option<u32>, CopyUsage)> {
+        let mut all = self.usages.lock().unpoisoned();
+        all.retain(|(_, usage)| usage.has_changed().is_ok());
+        all.iter()
+            .filter_map(|(shard, it)| Some((shard.map(|it| it.index), it.borrow().clone()?)))
+            .collect()
+    }
+
+    /// Counts a REST request until the result is dropped.
+    pub(super) fn request(&self) -> Weak<()> {
+        Arc::downgrade(&self.requests)
+    }
+
+    /// A request has got an answer after which libraries wait for this long.
+    pub(super) fn will_retry(&self, after: Duration) {
+        if !self.has_process() {
+            let mut at = self.retries_at.lock().unpoisoned();
+            *at = (*at).max(Instant::now().checked_add(after));
+        }
+    }
+
+    fn has_process(&self) -> bool {
+        self.known.lock().unpoisoned().iter().any(|it| it.answers.state().is_open())
+    }
+
+    /// Keeps a process that has to end from displacing its successor. Connections without an id wait too.
+    #[must_use]
+    pub(crate) fn bar(&self, shard: Option<BotShard>, start: Option<StartId>) -> Arc<ClaimBar> {
+        let (bar, mut bars) = (Arc::new(ClaimBar { shard, start }), self.bars.lock().unpoisoned());
+        bars.retain(|it| it.strong_count() > 0);
+        bars.push(Arc::downgrade(&bar));
+        bar
+    }
+
+    pub(super) fn is_barred(&self, wanted: BotShard, start: Option<StartId>) -> bool {
+        self.bars.lock().unpoisoned().iter().filter_map(Weak::upgrade).any(|bar| {
+            bar.shard.is_none_or(|it| it == wanted)
+                && bar.start.zip(start).is_none_or(|(barred, own)| barred == own)
+        })
+    }
+
+    /// A connection asks for a bot shard. It may be the next one of a process that was only slow.
+    pub(super) fn begin(
+        &self,
+        process: &BotProcess,
+        start: Option<StartId>,
+        answers: &PingAnswers,
+    ) {
+        self.name(process, start);
+        let (bot_shard, session) = (process.bot_shard, process.session.clone());
+        let mut known = self.known.lock().unpoisoned();
+        known.retain(|it| match it.answers.state() {
+            PingState::Closed(_) => !it.bot_shard.excludes(bot_shard),
+            _ => it.session != session && !Arc::ptr_eq(&it.answers.state, &answers.state),
+        });
+        let (began, answers) = (Instant::now(), answers.clone());
+        known.push(KnownConnection { bot_shard, session, start, began, answers });
+    }
+}
+
+impl PingAnswers {
+    pub(super) fn pinged(&self) {
+        let mut state = self.state.lock().unpoisoned();
+        if *state == PingState::Answered {
+            *state = PingState::Unanswered(Instant::now());
+        }
+    }
+
+    pub(super) fn owes_pong(&self) -> bool {
+        self.owes_pong.load(Relaxed)
+    }
+
+    pub(super) fn ponged(&self) {
+        self.owes_pong.store(false, Relaxed);
+    }
+
+    /// The process has sent a frame, or its end of the connection has closed.
+    pub(super) fn heard(&self, is_open: bool) {
+        let mut state = self.state.lock().unpoisoned();
+        let is_open = is_open && state.is_open();
+        *state = if is_open { PingState::Answered } else { PingState::Closed(None) };
+    }
+
+    /// The node has closed the connection.
+    pub(super) fn closed(&self) {
+        let mut state = self.state.lock().unpoisoned();
+        *state = PingState::Closed(state.unanswered_since());
+    }
+
+    fn state(&self) -> PingState {
+        *self.state.lock().unpoisoned()
+    }
+}
+
+impl PingState {
+    const fn is_open(self) -> bool {
+        !matches!(self, Self::Closed(_))
+    }
+
+    const fn unanswered_since(self) -> Option<Instant> {
+        match self {
+            Self::Answered => None,
+            Self::Unanswered(since) => Some(since),
+            Self::Closed(since) => since,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pinged_connection(all: &SupervisedConnections) -> PingAnswers {
+        let answers = PingAnswers::default();
+        let (address, library, intents, presence) = Default::default();
+        let (bot_shard, session) = (BotShard::ONLY, SessionId(rand::random::<u64>().to_string()));
+        all.begin(
+            &BotProcess { bot_shard, session, address, library, intents, presence },
+            None,
+            &answers,
+        );
+        answers.pinged();
+        answers
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_the_node_has_disconnected_is_silent_until_it_connects_again() {
+        let (all, now) = (SupervisedConnections::default(), Instant::now());
+        let (start, answers) = (BotStart::new(None), pinged_connection(&all));
+        assert_eq!(all.longest_silence(now), Some(Duration::ZERO));
+
+        answers.closed();
+
+        assert_eq!(all.longest_silence(now), None, "the status says that it is disconnected");
+        assert_eq!(all.unanswered_since(&start), Some(now));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(all.unanswered_since(&BotStart::new(None)), None, "a later process");
+        pinged_connection(&all).heard(true);
+        assert_eq!(all.unanswered_since(&start), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_process_that_is_starting_waits_for_discord() {
+        let (all, now) = (SupervisedConnections::default(), Instant::now());
+        let (request, minute) = (all.request(), Duration::from_secs(60));
+        assert!(all.awaits_discord(now));
+        drop(request);
+        assert!(!all.awaits_discord(now));
+        all.will_retry(minute);
+        assert_eq!([now, now + minute].map(|at| all.awaits_discord(at)), [true, false]);
+        all.add_start(&BotStart::new(None), &Default::default());
+
+        let (connection, request) = (pinged_connection(&all), all.request());
+        all.will_retry(minute);
+
+        assert!(!all.awaits_discord(now));
+        connection.closed();
+        drop(request);
+        assert!(!all.awaits_discord(now));
+    }
+
+    #[test]
+    fn a_bar_holds_back_only_its_own_bot_shard_and_start_and_only_until_it_is_dropped() {
+        let all = SupervisedConnections::default();
+        let [own, other] = [0, 1].map(|index| BotShard::new(index, 2).unwrap());
+
+        let bar = all.bar(Some(own), Some(StartId(1)));
+
+        assert_eq!([own, other].map(|it| all.is_barred(it, None)), [true, false]);
+        assert_eq!([1, 2].map(|it| all.is_barred(own, Some(StartId(it)))), [true, false]);
+        drop(bar);
+        assert!(!all.is_barred(own, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_has_answered_or_disconnected_is_not_silent() {
+        let (all, start) = (SupervisedConnections::default(), BotStart::new(None));
+        let [answering, gone] = [(); 2].map(|()| pinged_connection(&all));
+
+        answering.heard(true);
+        gone.heard(false);
+        gone.pinged();
+
+        assert_eq!(all.unanswered_since(&start), None);
+    }
+}

@@ -1,0 +1,121 @@
+//! Tells the connections of one start of the bot's command from those of another.
+//!
+//! The scripts put their start's id into the gateway's URL. A connection without a known id may belong to any start that
+//! is older than its session.
+
+use std::{
+    collections::HashSet,
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use tokio::time::Instant;
+
+use super::{KnownConnection, SupervisedConnections};
+use crate::base::hooks::{PlantedFault, is_planted};
+use crate::base::model::{BotShard, SessionId, Unpoisoned as _};
+use crate::consensus::state::claims::{BotProcess, ClaimRequest, Claims};
+
+/// Names a start. It is random, because a process may outlive the node that has started it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct StartId(pub u64);
+
+/// One start of the bot's command, with its children. The gateway knows it until it is dropped.
+#[derive(Debug)]
+pub(crate) struct BotStart {
+    pub(crate) id: StartId,
+    /// `None` stands for all bot shards.
+    pub(crate) shard: Option<BotShard>,
+    began: Instant,
+    /// The sessions of other processes. Some are added only while a deploy runs two starts.
+    foreign: Mutex<HashSet<SessionId>>,
+    has_crashed_on_repeats: AtomicBool,
+}
+
+impl BotStart {
+    pub(crate) fn new(shard: Option<BotShard>) -> Arc<Self> {
+        let id = StartId(rand::random());
+        let (foreign, has_crashed_on_repeats) = Default::default();
+        Arc::new(Self { id, shard, began: Instant::now(), foreign, has_crashed_on_repeats })
+    }
+
+    /// Whether one of its processes has crashed on events that Discord would not have sent again.
+    pub(crate) fn has_crashed_on_repeats(&self) -> bool {
+        self.has_crashed_on_repeats.load(Relaxed)
+    }
+
+    /// Whether a process at this node counts as one of this start.
+    pub(crate) fn has(&self, process: &BotProcess) -> bool {
+        self.may_have(process.bot_shard)
+            && !self.foreign.lock().unpoisoned().contains(&process.session)
+    }
+
+    pub(super) fn has_connection(&self, connection: &KnownConnection) -> bool {
+        self.may_have(connection.bot_shard)
+            && connection.start.map_or(connection.began >= self.began, |id| id == self.id)
+    }
+
+    fn may_have(&self, bot_shard: BotShard) -> bool {
+        self.shard.is_none_or(|own| own == bot_shard)
+    }
+}
+
+impl SupervisedConnections {
+    /// Call this before the process starts.
+    pub(crate) fn add_start(&self, start: &Arc<BotStart>, claims: &Claims) {
+        let waiting = claims.waiting().iter().map(|it| &it.process);
+        let processes = claims.held().map(|it| &it.process).chain(waiting);
+        let mut older: HashSet<_> = processes.map(|it| it.session.clone()).collect();
+        // These may not be committed yet.
+        older.extend(self.known.lock().unpoisoned().iter().map(|it| it.session.clone()));
+        *start.foreign.lock().unpoisoned() = older;
+        // A new process does not wait to repeat the requests of an earlier one.
+        *self.retries_at.lock().unpoisoned() = None;
+        let mut starts = self.starts.lock().unpoisoned();
+        starts.retain(|it| it.strong_count() > 0);
+        starts.push(Arc::downgrade(start));
+    }
+
+    pub(in crate::ports::proxy) fn knows(&self, id: StartId) -> bool {
+        self.starts().iter().any(|it| it.id == id) && !is_planted(PlantedFault::UnnamedProcess)
+    }
+
+    /// The session of a named connection counts for no other start.
+    pub(in crate::ports::proxy) fn name(&self, process: &BotProcess, start: Option<StartId>) {
+        for other in self.starts() {
+            if start.is_some_and(|id| id != other.id) && other.may_have(process.bot_shard) {
+                other.foreign.lock().unpoisoned().insert(process.session.clone());
+            }
+        }
+    }
+
+    pub(in crate::ports::proxy) fn note_crash_on_repeats(&self, process: &BotProcess) {
+        for start in self.starts().iter().filter(|it| it.has(process)) {
+            start.has_crashed_on_repeats.store(true, Relaxed);
+        }
+    }
+
+    /// Whether a later start has this bot shard, or is about to take it.
+    pub(in crate::ports::proxy) fn is_superseded(
+        &self,
+        start: Option<StartId>,
+        wanted: BotShard,
+        claims: &Claims,
+    ) -> bool {
+        let later = self.starts().into_iter().map(|it| Some(it.id)).skip_while(|it| *it != start);
+        let later: Vec<_> = later.skip(1).filter(|it| !self.is_barred(wanted, *it)).collect();
+        let taking = claims.waiting().iter().filter(|it| it.request == ClaimRequest::Takeover);
+        let taking = taking.map(|it| &it.process).filter(|it| it.bot_shard.excludes(wanted));
+        let known = self.known.lock().unpoisoned();
+        claims.rivals(wanted).map(|it| &it.process).chain(taking).any(|rival| {
+            known.iter().any(|it| later.contains(&it.start) && it.session == rival.session)
+        })
+    }
+
+    /// The oldest comes first.
+    fn starts(&self) -> Vec<Arc<BotStart>> {
+        self.starts.lock().unpoisoned().iter().filter_map(Weak::upgrade).collect()
+    }
+}

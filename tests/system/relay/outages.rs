@@ -1,0 +1,74 @@
+//! Tests what a process sees when its shard begins a new session at Discord.
+
+use apolo::{
+    GuildId, ShardId, shard_for_guild,
+    simulator::{self, Fault, Injection, world::EventKind},
+};
+use harness::{
+    discord::{happen, quiet_discord},
+    nodes::Nodes,
+    process::Process,
+    until,
+};
+
+use super::{Port, on_both_ports};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_session_at_discord_is_an_outage_with_the_joins_and_leaves_in_between() {
+    let nodes = Nodes::start(1, &[]).await;
+    let process = Process::start(nodes.gateway(0), [0, 1]).await;
+    let left = nodes.guilds()[0];
+    let shard = shard_for_guild(left, nodes.shards);
+    let joined = GuildId(left.0 + (u64::from(nodes.shards.get()) << 42));
+
+    nodes.discord.inject(Injection::from(Fault::Expire).on([shard.0])).expect("it has a session");
+    nodes.discord.happen(left, EventKind::GuildDelete).expect("the bot is in it");
+    nodes.discord.happen(joined, EventKind::GuildCreate).expect("the bot is not in it");
+
+    let staying = nodes.discord.guild_ids(shard, nodes.shards).len() - 1;
+    process.until("the guilds have returned", |got| got.count("outage") == staying).await;
+    nodes.is_known_to(&process, [0, 1]).await;
+    assert_eq!(["join", "leave", "READY", "op 9"].map(|it| process.count(it)), [1, 1, 1, 0]);
+}
+
+async fn counts_from_zero(port: Port) {
+    let discord =
+        simulator::Options { ready_at_zero: true, omit_unavailable: true, ..quiet_discord() };
+    let mut nodes = Nodes::start_with(discord, 1, &[]).await;
+    let chats = async |nodes: &Nodes| {
+        let process = Process::start(port.of(nodes), [0, 1]).await;
+        let row = async || nodes.view(0).await.expect("it answers").shards.remove(0);
+        let before = row().await.sequence;
+        let message = happen(&nodes.discord, nodes.guilds()[0], EventKind::MessageCreate);
+        process.until("the message", |got| got.messages.contains(&message)).await;
+        let is_acknowledged = async || {
+            let row = row().await;
+            row.checkpoint > before && row.checkpoint == row.sequence
+        };
+        until("the message is acknowledged", is_acknowledged).await;
+        assert_eq!(process.got().guilds.len(), nodes.guilds().len());
+        assert_eq!(process.got().messages, [message], "nothing comes twice: {port:?}");
+        process
+    };
+
+    chats(&nodes).await.close().await;
+    nodes.stop(0).await;
+    nodes.run(0);
+    nodes.are_whole().await;
+    let process = chats(&nodes).await;
+    let truth = nodes.discord.truth();
+    assert_eq!((nodes.identifies_spent(), truth.resumes_accepted), (0, nodes.shards.get().into()));
+    assert!(truth.broken.is_empty(), "{:?}", truth.broken);
+
+    nodes.discord.inject(Injection::from(Fault::Expire).on([0])).expect("it has a session");
+
+    let guilds = nodes.discord.guild_ids(ShardId(0), nodes.shards).len();
+    process.until("the guilds have returned", |got| got.count("outage") == guilds).await;
+    nodes.is_known_to(&process, [0, 1]).await;
+    assert_eq!(process.count("join"), 0, "{port:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_counts_from_zero_and_omits_unavailable_causes_no_repeat_and_no_join() {
+    on_both_ports(counts_from_zero).await;
+}
