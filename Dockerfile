@@ -32,9 +32,14 @@ COPY . .
 # The context has no .git. To have nodes show their commit: --build-arg APOLO_COMMIT="$(git rev-parse HEAD)".
 ARG APOLO_COMMIT=
 # cargo goes by times, and what stood in was younger than the sources.
+# apolo itself is linked statically, because Kubernetes pods copy it into the bot's image, whatever C library that has.
 RUN find . -type f ! -path './deploy/patches/*' -exec touch {} + && \
     bin=${BIN:-$(sed -n '0,/^name *= *"\(.*\)"/s//\1/p' "$BOT_DIR/Cargo.toml")} && \
-    cargo build --release --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin "$bin" && \
+    if [ "$bin" = apolo ]; then \
+        cargo rustc --release --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin apolo -- -C target-feature=+crt-static; \
+    else \
+        cargo build --release --locked --manifest-path "$BOT_DIR/Cargo.toml" --bin "$bin"; \
+    fi && \
     mkdir -p /image/usr/local/bin /image/var/lib/apolo && \
     cp "/target/release/$bin" /image/usr/local/bin/apolo
 

@@ -13,6 +13,9 @@ services:
     # The node has its machine's name and addresses, and the other nodes reach it on UDP 7400.
     network_mode: host
     env_file: .env
+    environment:
+      # The first machine with a new name tries the bot, and `apolo status` says whether the update may go on.
+      APOLO_BOT_RELEASE: ${BOT_RELEASE:-${BOT_IMAGE:-my-bot}}
     volumes: ["apolo:/var/lib/apolo", "./ca:/etc/apolo/ca:ro"]
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

@@ -51,6 +51,26 @@ secrets:
   apiToken: ""
   botToken: ""
 
+# Your unchanged Node.js or Python bot. Its image becomes that of the nodes' pods, and the cluster runs it in one of them.
+hosted:
+  # Include the tag. The image needs no apolo.
+  image: ""
+  # Such as [node, bot.js]. It replaces the image's ENTRYPOINT and CMD.
+  command: []
+  # The bot's token, for --set-file. With it, the chart creates the token's Secret, and the other two if they are
+  # missing. Leave it empty under `helm template` and Argo CD, which can't see what exists and would replace the CA.
+  token: ""
+  env: []
+  envFrom: []
+  # The port of the bot's web server, if any. Port 80 of the Service apolo-bot-web then leads to it.
+  webPort: 0
+  # Changes to the container's security context, such as { runAsUser: 1000, readOnlyRootFilesystem: false }.
+  securityContext: {}
+  # For a node and the bot together, in place of `resources`.
+  resources:
+    requests: { cpu: 500m, memory: 1Gi }
+    limits: { memory: 2Gi }
+
 # Your discord.js, discord.py or other bot, as a Deployment of its own. It finds the nodes' addresses in DISCORD_API_URL
 # and DISCORD_GATEWAY_URL, and its token in DISCORD_TOKEN. It shares `image.pullPolicy`, `image.pullSecrets`,
 # `nodeSelector`, `tolerations` and `priorityClassName` with the nodes.
@@ -58,6 +78,11 @@ app:
   enabled: false
   # Include the tag.
   image: ""
+  # For Node.js and Python, such as [node, bot.js]. The bot then runs unchanged under `apolo exec`, which leaves a silent
+  # node, and has a liveness probe that notices a hang.
+  command: []
+  # A liveness probe of your own.
+  livenessProbe: {}
   env: []
   # More than one needs `settings.APOLO_SPARES: "on"`. The others then stand by.
   replicas: 1
@@ -112,6 +137,9 @@ networkPolicy:
   # Port 7420 admits the pods of this namespace that have the label `apolo-gateway-client: "true"`, as those of `app`
   # do. These are more pods that may connect, as NetworkPolicy peers.
   gatewayClients: []
+  # Pods that may connect to the Service of `hosted.webPort`, besides those with the label `apolo-web-client: "true"`
+  # and those of `ingress.controllerNamespace`, as NetworkPolicy peers.
+  webClients: []
   # Lets your bot join voice channels: opens UDP and TCP from port 1024 on, outside of private networks.
   voice: false
   # More destinations for the nodes and your bot, as egress rules. By default, they reach only the nodes, DNS, and TCP

@@ -13,12 +13,15 @@ OVERLAYS = [
     "base",
     "overlays/development",
     "overlays/production",
+    "overlays/hosted",
     "overlays/app",
     "overlays/consumer",
     "checks/everything",
     "checks/everything-app",
     "checks/namespaced",
     "checks/spares",
+    "checks/exec",
+    "checks/web",
 ]
 
 # The rules whose broken manifests patch checks/everything-app. The others patch checks/everything, which has sidecars.

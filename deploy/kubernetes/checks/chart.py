@@ -17,6 +17,7 @@ from .manifests import Loader, Manifests, Object, title
 Held = Callable[[Callable[[], str]], Iterator[str]]
 
 APP = ["--set", "app.enabled=true,app.image=your-bot:1.0.0"]
+HOSTED = ["--set", "hosted.image=your-bot:1.0.0,hosted.command={npm,start}"]
 SIDECAR = ["--set", "bot.enabled=true,bot.image=your-bot:1.0.0"]
 SPARES = ["--set", "settings.APOLO_SPARES=on,app.replicas=2"]
 PROBE = ["--set", "app.readinessProbe.httpGet.port=8080"]
@@ -28,6 +29,9 @@ PRODUCTION = [
 # The overlays that the chart must equal, with the values for each.
 SAME = {
     "base": [],
+    "overlays/hosted": HOSTED,
+    "checks/web": [*HOSTED, "--set", "hosted.webPort=3000"],
+    "checks/exec": [*PRODUCTION, *APP, "--set", "app.command={npm,start}"],
     "overlays/app": [*PRODUCTION, *APP],
     "overlays/consumer": [*PRODUCTION, *SIDECAR],
     "checks/spares": [*PRODUCTION, *APP, *SPARES],
@@ -42,6 +46,9 @@ REFUSED = {
     "a bot without an image": (["--set", "bot.enabled=true"], "bot.image"),
     "an app without an image": (["--set", "app.enabled=true"], "app.image"),
     "an app together with sidecars": ([*APP, *SIDECAR], "exclude each other"),
+    "a hosted bot without a command": (["--set", "hosted.image=your-bot:1.0.0"], "hosted.command"),
+    "a hosted bot without an image": (["--set", "hosted.command={npm,start}"], "hosted.image"),
+    "a hosted bot together with an app": ([*HOSTED, *APP], "run twice"),
     "two processes without spares": ([*APP, "--set", "app.replicas=2"], "APOLO_SPARES"),
     "a probe that a spare never passes": ([*APP, *SPARES, *PROBE], "app.readinessProbe"),
     "secrets of nothing": (["--set", "secrets.create=true"], "secrets.discordToken"),
@@ -69,13 +76,14 @@ def checks(here: Path, found: dict[str, str], held: Held) -> Iterator[tuple[str,
     yield "chart: as it is", held(render)
     yield "chart: everything", held(lambda: render(*everything))
     yield "chart: everything for an app", held(lambda: render(*app))
+    yield "chart: a hosted bot with its token", held(lambda: render(*HOSTED, "--set", "hosted.token=a"))
     yield "chart: an app with a probe", held(lambda: render(*APP, *PROBE))
     yield "chart: voice for a sidecar", rules_bot.voice_ports_closed(Manifests(render(*everything)))
     yield "chart: voice for an app", rules_bot.voice_ports_closed(Manifests(render(*app)))
     for overlay, options in SAME.items():
         built = Manifests(kustomize.build(found["kubectl"], here / overlay))
         yield f"chart: the same as {overlay}", differences(Manifests(render(*options)), built)
-    for name, options in {"sidecars": SIDECAR, "an app": APP}.items():
+    for name, options in {"sidecars": SIDECAR, "an app": APP, "a hosted bot": HOSTED}.items():
         yield (
             f"chart: {name} with the values of an older chart",
             held(lambda options=options: with_older_values(found["helm"], chart, options)),
@@ -97,7 +105,7 @@ def checks(here: Path, found: dict[str, str], held: Held) -> Iterator[tuple[str,
 def with_older_values(helm: str, chart: Path, options: list[str]) -> str:
     """Renders the chart as `helm upgrade --reuse-values` does: with the defaults of one that had no gateway."""
     values = yaml.load((chart / "values.yaml").read_text(), Loader)
-    del values["app"], values["settings"]["APOLO_GATEWAY_ADDR"]
+    del values["app"], values["hosted"], values["settings"]["APOLO_GATEWAY_ADDR"]
     del values["networkPolicy"]["gatewayClients"], values["networkPolicy"]["voice"]
     with tempfile.TemporaryDirectory() as directory:
         copy = shutil.copytree(chart, Path(directory) / "apolo")

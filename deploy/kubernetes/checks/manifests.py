@@ -52,6 +52,15 @@ class Manifests:
         containers = [*self.pod.get("initContainers", []), *self.pod["containers"]]
         return next((it for it in containers if it["name"] == BOT), None)
 
+    @property
+    def is_hosted(self) -> bool:
+        """Whether the nodes start the bot."""
+        return "--" in self.node.get("command", [])
+
+    @property
+    def http_port(self) -> int:
+        return 7430 if self.is_hosted else 3000
+
     def pods(self) -> Iterator[tuple[str, Object]]:
         """Every pod that is asked for, the nodes' and others."""
         for it in self.objects:

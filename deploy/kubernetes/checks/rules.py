@@ -14,6 +14,7 @@ OF_ANY_POD: set[str] = set()
 HTTP_PORT = 3000
 QUIC_PORT = 7400
 GATEWAY_PORT = 7420
+WEB_PORT = 7480
 WEBSOCKET_API_PORT = 3001
 # Where the pod is scaled away and its node leaves.
 DRAIN_SECONDS_MAX = 50

@@ -34,6 +34,9 @@ def bots_reach_the_gateway(m: Manifests) -> Iterator[str]:
         urls = {it["name"]: urlsplit(it["value"]) for it in container["env"] if it["name"] in ADDRESSES}
         if "DISCORD_API_URL" not in urls or urls["DISCORD_API_URL"].path != "/api":
             yield f"{title(bot)} has no DISCORD_API_URL that ends with /api"
+        if "exec" in container.get("command", []):
+            # `apolo exec` redirects these two to the pods.
+            del urls["DISCORD_API_URL"], urls["DISCORD_GATEWAY_URL"]
         for name, url in urls.items():
             service = services.get(url.hostname, {}).get("spec", {})
             targets = [port_of(m.node, it["targetPort"]) for it in service.get("ports", []) if it["port"] == url.port]

@@ -4,37 +4,13 @@ from collections.abc import Iterator
 
 from .manifests import Manifests, labels_of, port_of, selects, title
 from .network import matches
-from .rules import EXPECT_MAX, GATEWAY_PORT, HTTP_PORT, QUIC_PORT, WEBSOCKET_API_PORT, rule
-
-
-@rule
-def pods_start_in_parallel(m: Manifests) -> Iterator[str]:
-    """A first pod that has to be ready before there is a second never forms a cluster with it."""
-    if m.spec.get("podManagementPolicy") != "Parallel":
-        yield "podManagementPolicy is not Parallel"
-
-
-@rule
-def peers_are_found_before_they_are_ready(m: Manifests) -> Iterator[str]:
-    """Nodes are ready once they are members, so they must find each other before."""
-    name = m.spec["serviceName"]
-    service = next((it for it in m.of("Service") if it["metadata"]["name"] == name), None)
-    if service is None:
-        yield f"there is no Service {name}, the StatefulSet's serviceName"
-        return
-    if service["spec"].get("clusterIP") != "None":
-        yield f"{title(service)} has an address of its own, so DNS does not name the pods"
-    if service["spec"].get("publishNotReadyAddresses") is not True:
-        yield f"{title(service)} hides pods that are not ready"
-    discover = m.settings().get("APOLO_DISCOVER", "")
-    if m.replicas() > 1 and discover.removeprefix("dns:").split(".")[0] != name:
-        yield f"APOLO_DISCOVER is {discover}, and the pods are found by {name}"
+from .rules import EXPECT_MAX, GATEWAY_PORT, QUIC_PORT, WEB_PORT, WEBSOCKET_API_PORT, rule
 
 
 @rule
 def nodes_listen_on_ipv4_and_ipv6(m: Manifests) -> Iterator[str]:
     """On 0.0.0.0 a pod of an IPv6-only network is reached by nobody: no probe, no peer."""
-    ports = {"APOLO_HTTP_ADDR": HTTP_PORT, "APOLO_QUIC_ADDR": QUIC_PORT, "APOLO_GATEWAY_ADDR": GATEWAY_PORT}
+    ports = {"APOLO_HTTP_ADDR": m.http_port, "APOLO_QUIC_ADDR": QUIC_PORT, "APOLO_GATEWAY_ADDR": GATEWAY_PORT}
     for name, port in ports.items():
         if m.settings().get(name) != f"[::]:{port}":
             yield f"{name} is {m.settings().get(name)} and not [::]:{port}"
@@ -155,7 +131,7 @@ def selectors_select_the_pods(m: Manifests) -> Iterator[str]:
 @rule
 def services_reach_the_ports(m: Manifests) -> Iterator[str]:
     """Port 7400 is UDP and the others are TCP; a Service of the other protocol reaches nobody."""
-    wanted = {HTTP_PORT: "TCP", QUIC_PORT: "UDP", GATEWAY_PORT: "TCP", WEBSOCKET_API_PORT: "TCP"}
+    wanted = {m.http_port: "TCP", WEB_PORT: "TCP", QUIC_PORT: "UDP", GATEWAY_PORT: "TCP", WEBSOCKET_API_PORT: "TCP"}
     for service in m.of("Service"):
         for port in service["spec"]["ports"]:
             found = port_of(m.node, port["targetPort"])

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 
 from .manifests import NODE, Manifests, port_of
-from .rules import DRAIN_SECONDS_MAX, HTTP_PORT, rule, rule_of_any_pod
+from .rules import DRAIN_SECONDS_MAX, rule, rule_of_any_pod
 
 # By which the binary takes its secrets, and which its --help has not: they are no flags.
 SECRETS = ("DISCORD_TOKEN", "APOLO_API_TOKEN", "APOLO_BOT_TOKEN")
@@ -25,14 +25,14 @@ def probes_ask_the_node(m: Manifests) -> Iterator[str]:
     """Each question has its own path: /health for readiness would send people to a node without a quorum, /ready for
     liveness would kill nodes for Discord's outage. Plain /ready waits for a bot. That stops the rollout of a broken
     sidecar, but a bot behind the Service would never get in."""
-    ready = "/ready" if m.sidecar else "/ready?for=gateway"
+    ready = "/ready" if m.sidecar else "/ready?for=update" if m.is_hosted else "/ready?for=gateway"
     paths = {"startupProbe": "/startup", "readinessProbe": ready, "livenessProbe": "/health"}
     for probe, path in paths.items():
         asked = m.node.get(probe, {}).get("httpGet", {})
         if asked.get("path") != path:
             yield f"{probe} asks {asked.get('path')} and not {path}"
-        elif port_of(m.node, asked["port"]) != (HTTP_PORT, "TCP"):
-            yield f"{probe} asks port {asked['port']}, which is not {HTTP_PORT}"
+        elif port_of(m.node, asked["port"]) != (m.http_port, "TCP"):
+            yield f"{probe} asks port {asked['port']}, which is not {m.http_port}"
 
 
 @rule
@@ -73,7 +73,7 @@ def bots_outlive_their_node(m: Manifests) -> Iterator[str]:
         if container["name"] != NODE:
             yield f"container {container['name']} ends with the node; make it an initContainer with restartPolicy: Always"
     for container in m.pod.get("initContainers", []):
-        if container.get("restartPolicy") != "Always":
+        if container["name"] != "install-apolo" and container.get("restartPolicy") != "Always":
             yield f"initContainer {container['name']} is no sidecar, so the node waits for its end"
 
 
@@ -104,5 +104,5 @@ def images_are_of_a_version(m: Manifests) -> Iterator[str]:
 def settings_exist(m: Manifests) -> Iterator[str]:
     """A setting with a slip of the pen is one that is not set."""
     if KNOWN:
-        for name in sorted(set(m.settings()) - KNOWN):
+        for name in sorted(set(m.settings()) - KNOWN - {"PYTHONUNBUFFERED"}):
             yield f"{name} is no setting of apolo"

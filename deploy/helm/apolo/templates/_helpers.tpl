@@ -35,6 +35,33 @@ securityContext:
   capabilities: { drop: [ALL] }
 {{- end -}}
 
+{{- define "apolo.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end -}}
+
+{{/* The init container that brings the binary into a pod with the bot's image, and the mount that puts it on the PATH. */}}
+{{- define "apolo.install" -}}
+- name: install-apolo
+  image: {{ include "apolo.image" . }}
+  imagePullPolicy: {{ .Values.image.pullPolicy }}
+  command: [apolo, install, /opt/apolo/apolo]
+  resources:
+    requests: { cpu: 100m, memory: 64Mi }
+    limits: { memory: 256Mi }
+  {{- include "apolo.container" . | nindent 2 }}
+  volumeMounts:
+    - { name: binary, mountPath: /opt/apolo }
+{{- end -}}
+
+{{- define "apolo.binary" -}}
+- { name: binary, mountPath: /usr/local/bin/apolo, subPath: apolo, readOnly: true }
+{{- end -}}
+
+{{/* Many bots listen on port 3000, so a node in the bot's pod leaves it free. */}}
+{{- define "apolo.httpPort" -}}
+{{- if (.Values.hosted).image }}7430{{ else }}3000{{ end -}}
+{{- end -}}
+
 {{/*
 `helm upgrade --reuse-values` takes the defaults of the installed chart, which may have no `app`. So the templates read
 `(.Values.app).enabled`, and have defaults of their own for its other values.
@@ -113,6 +140,19 @@ cluster to ask, as in `helm template`, an autoscaler's number is not known and n
 {{- end -}}
 {{- if and .Values.bot.enabled (not .Values.bot.image) -}}
 {{- fail "bot.enabled needs bot.image" -}}
+{{- end -}}
+{{- if (.Values.hosted).image -}}
+{{- if not .Values.hosted.command -}}
+{{- fail "hosted.image needs hosted.command, such as --set 'hosted.command={node,bot.js}'" -}}
+{{- end -}}
+{{- if or .Values.bot.enabled (.Values.app).enabled -}}
+{{- fail "hosted.image excludes app.enabled and bot.enabled: the bot would run twice" -}}
+{{- end -}}
+{{- if and .Values.hosted.token .Values.secrets.create -}}
+{{- fail "hosted.token and secrets.create exclude each other: both create the token's Secret" -}}
+{{- end -}}
+{{- else if or (.Values.hosted).command (.Values.hosted).webPort (.Values.hosted).token -}}
+{{- fail "the values under hosted need hosted.image" -}}
 {{- end -}}
 {{- if (.Values.app).enabled -}}
 {{- if not .Values.app.image -}}

@@ -56,13 +56,31 @@ spec:
           labelSelector:
             matchLabels: {{- include "apolo.appPods" . | nindent 14 }}
       {{- end }}
+      {{- if .Values.app.command }}
+      initContainers: {{- include "apolo.install" . | nindent 8 }}
+      {{- end }}
       containers:
         - name: bot
           image: {{ .Values.app.image }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- with .Values.app.command }}
+          command: [/usr/local/bin/apolo, exec, --]
+          args: {{- toYaml . | nindent 12 }}
+          {{- end }}
           env:
+            {{- if .Values.app.command }}
+            {{- $nodes := list }}
+            {{- range until (include "apolo.first" . | int | max 1 | int) }}
+            {{- $nodes = append $nodes (printf "%s-%d.%s-peers" (include "apolo.bot" $) . (include "apolo.bot" $)) }}
+            {{- end }}
+            - { name: APOLO_GATEWAY_URL, value: {{ join "," $nodes | quote }} }
+            - { name: APOLO_ALIVE_DIR, value: /tmp/apolo-alive }
+            - { name: DISCORD_API_URL, value: "https://discord.com/api" }
+            - { name: DISCORD_GATEWAY_URL, value: "wss://gateway.discord.gg" }
+            {{- else }}
             - { name: DISCORD_API_URL, value: "http://{{ $gateway }}:7420/api" }
             - { name: DISCORD_GATEWAY_URL, value: "ws://{{ $gateway }}:7420" }
+            {{- end }}
             - name: DISCORD_TOKEN
               valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord }}, key: token } }
             {{- if include "apolo.websocketApi" . }}
@@ -76,10 +94,26 @@ spec:
           {{- with .Values.app.readinessProbe }}
           readinessProbe: {{- toYaml . | nindent 12 }}
           {{- end }}
+          {{- if .Values.app.livenessProbe }}
+          livenessProbe: {{- toYaml .Values.app.livenessProbe | nindent 12 }}
+          {{- else if .Values.app.command }}
+          livenessProbe:
+            exec: { command: [/usr/local/bin/apolo, health, --bot] }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 4
+            terminationGracePeriodSeconds: 10
+          {{- end }}
           resources: {{- .Values.app.resources | default .Values.bot.resources | toYaml | nindent 12 }}
           {{- include "apolo.container" . | nindent 10 }}
           volumeMounts:
+            {{- if .Values.app.command }}
+            {{- include "apolo.binary" . | nindent 12 }}
+            {{- end }}
             - { name: bot-tmp, mountPath: /tmp }
       volumes:
+        {{- if .Values.app.command }}
+        - { name: binary, emptyDir: {} }
+        {{- end }}
         - { name: bot-tmp, emptyDir: {} }
 {{- end }}

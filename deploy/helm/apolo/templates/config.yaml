@@ -14,7 +14,15 @@ data:
   {{- if and (include "apolo.websocketApi" .) (not .Values.settings.APOLO_BOT_ADDR) }}
   APOLO_BOT_ADDR: "[::]:3001"
   {{- end }}
-  {{- range $name, $value := .Values.settings }}
+  {{- $settings := deepCopy .Values.settings }}
+  {{- if (.Values.hosted).image }}
+  {{- $_ := set $settings "APOLO_HTTP_ADDR" (printf "[::]:%s" (include "apolo.httpPort" .)) }}
+  {{- $_ := set $settings "APOLO_HOLD_COMMANDS" ($settings.APOLO_HOLD_COMMANDS | default "60s") }}
+  {{- with .Values.hosted.webPort }}
+  {{- $_ := set $settings "APOLO_WEB_FORWARD" (printf "7480:%d" (int .)) }}
+  {{- end }}
+  {{- end }}
+  {{- range $name, $value := $settings }}
   {{- if not (kindIs "invalid" $value) }}
   {{ $name }}: {{ $value | toString | quote }}
   {{- end }}

@@ -17,7 +17,7 @@ spec:
     {{- with .Values.networkPolicy.readers }}
     - from: {{- toYaml . | nindent 8 }}
       ports:
-        - { port: 3000, protocol: TCP }
+        - { port: {{ include "apolo.httpPort" $ }}, protocol: TCP }
     {{- end }}
     - from:
         - podSelector:
@@ -35,7 +35,7 @@ spec:
         - namespaceSelector:
             matchLabels: { kubernetes.io/metadata.name: {{ .Values.ingress.controllerNamespace }} }
       ports:
-        - { port: 3000, protocol: TCP }
+        - { port: {{ include "apolo.httpPort" $ }}, protocol: TCP }
     {{- end }}
   egress:
     - to:

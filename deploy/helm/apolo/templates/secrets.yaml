@@ -6,7 +6,7 @@ metadata:
   name: {{ .discord }}
   labels: {{- include "apolo.labels" $ | nindent 4 }}
 stringData:
-  token: {{ required "secrets.create needs secrets.discordToken" .discordToken | quote }}
+  token: {{ required "secrets.create needs secrets.discordToken" .discordToken | trim | quote }}
 ---
 apiVersion: v1
 kind: Secret

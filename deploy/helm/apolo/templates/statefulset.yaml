@@ -1,3 +1,4 @@
+{{- $hosted := .Values.hosted | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -36,7 +37,7 @@ spec:
       serviceAccountName: {{ include "apolo.bot" . }}
       automountServiceAccountToken: {{ .Values.scaleInOrder }}
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: {{ if $hosted.image }}90{{ else }}60{{ end }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
@@ -77,7 +78,9 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{- include "apolo.pods" . | nindent 14 }}
-      {{- if .Values.bot.enabled }}
+      {{- if $hosted.image }}
+      initContainers: {{- include "apolo.install" . | nindent 8 }}
+      {{- else if .Values.bot.enabled }}
       initContainers:
         - name: bot
           image: {{ .Values.bot.image }}
@@ -99,27 +102,53 @@ spec:
       {{- end }}
       containers:
         - name: apolo
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          image: {{ $hosted.image | default (include "apolo.image" .) }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if $hosted.image }}
+          command: [/usr/local/bin/apolo, join, --]
+          args: {{- toYaml $hosted.command | nindent 12 }}
+          {{- else }}
           command: {{- toYaml .Values.command | nindent 12 }}
+          {{- end }}
           envFrom:
             - configMapRef: { name: {{ .Values.name }}-config }
+            {{- with $hosted.envFrom }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           env:
+            {{- if $hosted.image }}
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: APOLO_BOT_RELEASE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['controller-revision-hash']" } }
+            - name: DISCORD_TOKEN
+              valueFrom: { secretKeyRef: { name: {{ .Values.secrets.discord }}, key: token } }
+            - { name: PYTHONUNBUFFERED, value: "1" }
+            {{- else }}
             - name: SHARD_ID
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_ORDINAL
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            {{- end }}
             - { name: APOLO_DATA_DIR, value: /var/lib/apolo }
             - { name: APOLO_CA_DIR, value: /etc/apolo/ca }
+            {{- if not $hosted.image }}
             - { name: DISCORD_TOKEN_FILE, value: /etc/apolo/secrets/discord-token }
+            {{- end }}
             - { name: APOLO_API_TOKEN_FILE, value: /etc/apolo/secrets/api-token }
             - { name: APOLO_BOT_TOKEN_FILE, value: /etc/apolo/secrets/bot-token }
+            {{- with $hosted.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
-            - { name: http, containerPort: 3000, protocol: TCP }
+            - { name: http, containerPort: {{ include "apolo.httpPort" . }}, protocol: TCP }
             - { name: quic, containerPort: 7400, protocol: UDP }
             - { name: gateway, containerPort: 7420, protocol: TCP }
             {{- if include "apolo.websocketApi" . }}
             - { name: websocket-api, containerPort: 3001, protocol: TCP }
+            {{- end }}
+            {{- if $hosted.webPort }}
+            - { name: web, containerPort: 7480, protocol: TCP }
             {{- end }}
           startupProbe:
             httpGet: { path: /startup, port: http }
@@ -129,6 +158,8 @@ spec:
           readinessProbe:
             {{- if .Values.bot.enabled }}
             httpGet: { path: /ready, port: http }
+            {{- else if $hosted.image }}
+            httpGet: { path: "/ready?for=update", port: http }
             {{- else }}
             httpGet: { path: "/ready?for=gateway", port: http }
             {{- end }}
@@ -141,13 +172,22 @@ spec:
             timeoutSeconds: 3
             failureThreshold: 6
             terminationGracePeriodSeconds: 30
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          {{- include "apolo.container" . | nindent 10 }}
+          resources: {{- and $hosted.image $hosted.resources | default .Values.resources | toYaml | nindent 12 }}
+          {{- $context := (include "apolo.container" . | fromYaml).securityContext }}
+          securityContext: {{- mergeOverwrite $context ($hosted.securityContext | default dict) | toYaml | nindent 12 }}
           volumeMounts:
+            {{- if $hosted.image }}
+            {{- include "apolo.binary" . | nindent 12 }}
+            - { name: bot-tmp, mountPath: /tmp }
+            {{- end }}
             - { name: data, mountPath: /var/lib/apolo }
             - { name: ca, mountPath: /etc/apolo/ca, readOnly: true }
             - { name: secrets, mountPath: /etc/apolo/secrets, readOnly: true }
       volumes:
+        {{- if $hosted.image }}
+        - { name: binary, emptyDir: {} }
+        - { name: bot-tmp, emptyDir: {} }
+        {{- end }}
         - name: ca
           secret: { secretName: {{ .Values.secrets.authority }}, defaultMode: 0440 }
         - name: secrets

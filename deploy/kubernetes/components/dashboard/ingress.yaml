@@ -34,3 +34,5 @@ spec:
             matchLabels: { kubernetes.io/metadata.name: ingress-nginx }
       ports:
         - { port: 3000, protocol: TCP }
+        # The same port under components/hosted.
+        - { port: 7430, protocol: TCP }
