@@ -122,7 +122,7 @@ async fn the_same_process_answers_after_thirty_seconds_without_a_quorum() {
         machines.suffer(&others.map(|it| (0, Trouble::PowerOff(it)))).await;
         machines.suffer(&[(30, Trouble::Return(others[0]))]).await;
         let (answers, started) =
-            (machines.reported(at, "answered ").len(), std::time::Instant::now());
+            (machines.reported(at, "answered ").len(), tokio::time::Instant::now());
         until("an answer", async || machines.reported(at, "answered ").len() > answers).await;
         eprintln!("the first answer came {:.1?} after the second node's start", started.elapsed());
         machines.suffer(&[(0, Trouble::Return(others[1]))]).await;
