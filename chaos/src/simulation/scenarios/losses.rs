@@ -57,6 +57,27 @@ scenarios!(
         assert_eq!((run.identifies_spent(), dropped()), (1, 0));
     }
 
+    fn a_bot_gets_every_event_after_two_of_five_machines_took_its_guilds_along(stage: &mut Stage) {
+        let folder = stage.folder.clone();
+        stage.foreign_identifies = 600;
+        let (run, bot, _) = stage.hosts(5, "");
+        let has_copy = |run: &Run, it: usize| {
+            folder.join(run.cluster.machines[it].name()).join("guilds/0").exists()
+        };
+        let holders = |run: &Run| (0..5).filter(|it| has_copy(run, *it)).collect::<Vec<_>>();
+        run.within(30, "two machines have the guilds", |run| holders(run).len() == 2);
+        run.allow_repeats();
+
+        holders(run).into_iter().for_each(|it| run.kill(it));
+        bot.kill();
+
+        run.only_process(20);
+        run.loses_nothing(15);
+        run.within(5, "the guilds are right", |run| run.guild_problem().is_none());
+        assert_eq!(dropped(), 0);
+        assert!(run.identifies_spent() > 0, "a survey has run");
+    }
+
     fn a_shard_without_guilds_delays_no_other_and_its_events_are_counted(stage: &mut Stage) {
         let run = lose_guilds(stage, 50);
         let [lacking, _] = [3, 4].map(|nth| run.write(GuildId(nth << 22)));

@@ -81,13 +81,16 @@ pub(crate) struct Stage {
     folder: PathBuf,
     habits: Habits,
     guilds_per_shard: u32,
+    /// How many of the day's identifies are gone before the cluster starts.
+    foreign_identifies: u32,
     run: Option<&'static mut Run>,
 }
 
 impl Stage {
     pub(crate) fn play(play: fn(&mut Self), seed: u64, choices: Choices, folder: PathBuf) {
-        let habits = Habits::default();
-        let mut stage = Self { seed, choices, folder, habits, guilds_per_shard: 5, run: None };
+        let (habits, foreign_identifies, run) = Default::default();
+        let mut stage =
+            Self { seed, choices, folder, habits, guilds_per_shard: 5, foreign_identifies, run };
         play(&mut stage);
         stage.run.expect("each scenario has a cluster").finish();
     }
@@ -112,9 +115,11 @@ impl Stage {
             habits,
             flags,
             guilds_per_shard,
+            voters: nodes,
             ..Plan::calm(nodes, bot, self.choices.planted)
         };
         let run = self.run.insert(Run::start(self.seed, plan, &self.folder));
+        run.world.discord.lock().foreign_identifies = self.foreign_identifies;
         run.is_whole();
         run
     }
