@@ -61,14 +61,17 @@ scenarios!(
         let folder = stage.folder.clone();
         stage.foreign_identifies = 600;
         let (run, bot, _) = stage.hosts(5, "");
-        let has_copy = |run: &Run, it: usize| {
-            folder.join(run.cluster.machines[it].name()).join("guilds/0").exists()
+        let folders: Vec<_> =
+            run.cluster.machines.iter().map(|it| folder.join(it.name())).collect();
+        let holders = |shard| {
+            let has_copy = |it: &usize| folders[*it].join(format!("guilds/{shard}")).exists();
+            (0..5).filter(has_copy).collect::<Vec<_>>()
         };
-        let holders = |run: &Run| (0..5).filter(|it| has_copy(run, *it)).collect::<Vec<_>>();
-        run.within(30, "two machines have the guilds", |run| holders(run).len() == 2);
+        let pair = || (0..3).map(holders).find(|it| it.len() == 2);
+        run.within(30, "only two machines have a shard's guilds", |_| pair().is_some());
         run.allow_repeats();
 
-        holders(run).into_iter().for_each(|it| run.kill(it));
+        pair().into_iter().flatten().for_each(|it| run.kill(it));
         bot.kill();
 
         run.only_process(20);
