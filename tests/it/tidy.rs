@@ -78,7 +78,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
         "data_dir model vital config telemetry state placement store raft ipc lookup kubernetes \
          kv jobs gateway identify guilds bot control agent api http consumer listener proxy \
          groups backlog held reshard relay rest_limit backup paths cluster lease promises transport \
-         invite simulator timeline",
+         invite simulator timeline standby",
     ),
     (
         "fuzz",

@@ -82,6 +82,7 @@ use crate::shards::agent::{ShardRegistry, TokenStanding};
 use crate::shards::bot::DynBot;
 use crate::shards::control::AdminServer;
 use crate::shards::lookup::GuildLookup;
+use crate::shards::standby::CopyHandover;
 
 use endpoint::Endpoints;
 use host::RealHost;
@@ -153,6 +154,8 @@ pub struct Node {
     /// This node's pod, if it may run on Kubernetes.
     pod: Option<Pod>,
     stop: Stops,
+    /// `None` if the node keeps no copies of guilds.
+    handover: Option<CopyHandover>,
     agent: JoinHandle<()>,
     control: JoinHandle<()>,
     discord: JoinHandle<Option<ClusterConfigError>>,

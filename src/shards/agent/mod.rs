@@ -47,6 +47,7 @@ pub(crate) use {
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::OptionFuture;
 use tokio::{
     runtime,
     sync::{Notify, mpsc, watch},
@@ -249,8 +250,8 @@ impl Agent {
             }
         }
         let jobs = self.options.jobs.clone();
-        let lingering = self.linger();
-        tokio::join!(self.stop(), jobs.close(JOBS_WITHIN), lingering);
+        let fetched = OptionFuture::from(self.handover().map(|it| it.wait(&states.borrow())));
+        tokio::join!(self.stop(), jobs.close(JOBS_WITHIN), fetched);
         // The lease is renewed up to here, because handlers may only finish while the node may run shards.
         kept.cancel();
         let _ = renewing.await;

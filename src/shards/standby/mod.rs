@@ -14,7 +14,7 @@
 //!
 //! Order of calls: [`Copies::new`] starts to serve other nodes. [`Copies::arrange`] is called with every report, and
 //! chooses the standbys. [`Copies::fetch`] is called when a shard has come here and its copy is incomplete.
-//! [`Copies::linger`] is called when the node stops.
+//! [`CopyHandover::wait`] is called before the node stops or leaves.
 //!
 //! A new owner resumes at once, so its checkpoint soon passes every other copy. If it stopped too before it had the
 //! guilds, no copy would fit any more, and the shard would need a survey.
@@ -22,26 +22,26 @@
 mod choose;
 mod fetch;
 mod give;
+mod handover;
 mod intake;
 mod keep;
 mod message;
 mod sending;
 
+pub(crate) use handover::CopyHandover;
 #[cfg(any(test, fuzzing))]
 pub(crate) use message::fuzz;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
-use futures_util::future::join_all;
 use metrics::gauge;
 use tokio::{
     runtime,
     sync::{Semaphore, watch},
-    time::{Instant, sleep, timeout},
+    time::Instant,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -49,9 +49,9 @@ use crate::base::model::{NodeId, SessionId, ShardId};
 use crate::base::vital::vital;
 use crate::consensus::state::{Drain, NodePresence, State};
 use crate::consensus::transport::Transport;
-use crate::discord::guilds::{CopyPosition, GuildReader, Guilds};
+use crate::discord::guilds::{GuildReader, Guilds};
 use choose::standby;
-use fetch::{CopyFetcher, ask_reaches};
+use fetch::CopyFetcher;
 use give::CopySender;
 
 /// How many copies are fetched at the same time. Two are enough, because a copy takes a fraction of a second, and there
@@ -79,12 +79,6 @@ struct Standby {
     _sending: AbortOnDropHandle<()>,
 }
 
-/// How long a stop waits. A fetch usually takes a fraction of a second.
-const LINGER_MAX: Duration = Duration::from_secs(3);
-
-/// How often an owner is asked whether it has its copies.
-const ASK_EVERY: Duration = Duration::from_millis(50);
-
 impl Copies {
     /// Also starts to serve the requests of other nodes.
     pub(crate) fn new(
@@ -101,7 +95,7 @@ impl Copies {
 
     /// Chooses a standby for each shard that runs here.
     pub(crate) fn arrange(&mut self, state: &State, running: impl Iterator<Item = ShardId>) {
-        let others = self.others(state);
+        let others = others(state, self.me);
         self.standbys.retain(|node, _| others.contains(node));
         let serves = |node: &NodeId| {
             let until = self.standbys.get(node).and_then(|it| *it.unserved_until.borrow());
@@ -160,52 +154,15 @@ impl Copies {
         AbortOnDropHandle::new(self.bots.spawn(fetcher.fetch()))
     }
 
-    /// The other nodes that are running. This includes nodes that are draining, because they may still have the copy.
-    fn others(&self, state: &State) -> Vec<NodeId> {
-        let present =
-            state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
-        present.map(|(id, _)| *id).filter(|id| *id != self.me).collect()
-    }
-
-    /// Waits until no other node needs a copy from this one.
-    pub(crate) fn linger(&self) -> impl Future<Output = ()> + use<> {
-        let state = Arc::clone(&self.states.borrow());
-        let owners = self.others(&state).into_iter().map(|owner| {
-            wait_for_owner(self.guilds.clone(), self.transport.clone(), owner, needs(&state, owner))
-        });
-        let owners = join_all(owners.collect::<Vec<_>>());
-        async move { drop(timeout(LINGER_MAX, owners).await) }
+    /// For the end of this node.
+    pub(crate) fn handover(&self) -> CopyHandover {
+        let (guilds, transport) = (self.guilds.clone(), self.transport.clone());
+        CopyHandover { me: self.me, guilds, transport }
     }
 }
 
-/// How far the copies of a node's shards have to reach.
-fn needs(state: &State, owner: NodeId) -> Vec<(ShardId, CopyPosition)> {
-    let needs = state.all_owned_by(owner).filter_map(|(id, shard)| {
-        let (session, position) = (shard.session()?.id.clone(), shard.checkpoint().sequence);
-        Some((state.key_of(id), CopyPosition { session, position }))
-    });
-    needs.collect()
-}
-
-async fn wait_for_owner(
-    guilds: Guilds,
-    transport: Transport,
-    owner: NodeId,
-    mut needs: Vec<(ShardId, CopyPosition)>,
-) {
-    while !needs.is_empty() && transport.connected().iter().any(|peer| peer.node == owner) {
-        let shards = needs.iter().map(|(shard, _)| *shard).collect();
-        let Some(reaches) = ask_reaches(&transport, owner, shards).await else { return };
-        for (shard, need) in std::mem::take(&mut needs) {
-            let has_it = reaches.iter().any(|(id, reach)| {
-                *id == shard && reach.session == need.session && reach.position >= need.position
-            });
-            if !has_it && guilds.held(shard).await.is_some_and(|own| own.session == need.session) {
-                needs.push((shard, need));
-            }
-        }
-        if !needs.is_empty() {
-            sleep(ASK_EVERY).await;
-        }
-    }
+/// The other nodes that are running. This includes nodes that are draining, because they may still have the copy.
+fn others(state: &State, me: NodeId) -> Vec<NodeId> {
+    let present = state.nodes().iter().filter(|(_, node)| node.presence == NodePresence::Present);
+    present.map(|(id, _)| *id).filter(|id| *id != me).collect()
 }

@@ -1,5 +1,7 @@
 //! Events that could be lost: those of a shard without guilds, and all under `--repeats off`.
 
+use std::path::Path;
+
 use super::*;
 
 /// Restarts a single node without the guilds of its first shard, and with so many identifies left.
@@ -13,6 +15,18 @@ fn lose_guilds(stage: &mut Stage, identifies: u32) -> &mut Run {
     run.world.discord.lock().foreign_identifies = 1_000 - identifies;
     run.is_whole();
     run
+}
+
+/// The two of five machines that alone have some shard's guilds: its owner and its standby.
+fn only_holders(run: &mut Run, folder: &Path) -> Vec<usize> {
+    let folders: Vec<_> = run.cluster.machines.iter().map(|it| folder.join(it.name())).collect();
+    let holders = |shard| {
+        let has_copy = |it: &usize| folders[*it].join(format!("guilds/{shard}")).exists();
+        (0..5).filter(has_copy).collect::<Vec<_>>()
+    };
+    let pair = || (0..3).map(holders).find(|it| it.len() == 2);
+    run.within(30, "only two machines have a shard's guilds", |_| pair().is_some());
+    pair().expect("no time has passed")
 }
 
 scenarios!(
@@ -61,17 +75,10 @@ scenarios!(
         let folder = stage.folder.clone();
         stage.foreign_identifies = 600;
         let (run, bot, _) = stage.hosts(5, "");
-        let folders: Vec<_> =
-            run.cluster.machines.iter().map(|it| folder.join(it.name())).collect();
-        let holders = |shard| {
-            let has_copy = |it: &usize| folders[*it].join(format!("guilds/{shard}")).exists();
-            (0..5).filter(has_copy).collect::<Vec<_>>()
-        };
-        let pair = || (0..3).map(holders).find(|it| it.len() == 2);
-        run.within(30, "only two machines have a shard's guilds", |_| pair().is_some());
+        let holders = only_holders(run, &folder);
         run.allow_repeats();
 
-        pair().into_iter().flatten().for_each(|it| run.kill(it));
+        holders.into_iter().for_each(|it| run.kill(it));
         bot.kill();
 
         run.only_process(20);
@@ -79,6 +86,24 @@ scenarios!(
         run.within(5, "the guilds are right", |run| run.guild_problem().is_none());
         assert_eq!(dropped(), 0);
         assert!(run.identifies_spent() > 0, "a survey has run");
+    }
+
+    fn nodes_that_leave_together_pass_their_guilds_on(stage: &mut Stage) {
+        let folder = stage.folder.clone();
+        let run = stage.nodes(5, "");
+        run.connect(0, [0, 1]);
+        let holders = only_holders(run, &folder);
+        run.allow_repeats();
+
+        for machine in holders {
+            run.cluster.machines[machine].is_leaving = true;
+            run.world.node(machine).expect("it runs").probe.leave.notify_one();
+        }
+
+        run.within(30, "both have left", |run| run.states.newest.nodes().len() == 3);
+        run.pass(seconds(30));
+        assert_eq!(run.identifies_spent(), 0);
+        run.is_whole();
     }
 
     fn a_shard_without_guilds_delays_no_other_and_its_events_are_counted(stage: &mut Stage) {

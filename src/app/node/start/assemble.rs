@@ -199,6 +199,7 @@ impl Parts {
             http: self.http,
             http_addr: self.http_addr,
             endpoints: self.endpoints,
+            handover: agent.handover(),
             agent: self.threads.spawn(agent.run(stop.agent.clone())),
             control,
             discord: tokio::spawn(vital("the task that asks Discord", watching)),

@@ -13,6 +13,7 @@ use crate::ports::api::ChangeResult;
 use crate::services::jobs::Jobs;
 use crate::shards::agent::JOBS_WITHIN;
 use crate::shards::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
+use crate::shards::standby::CopyHandover;
 
 /// How long the other nodes may take to take the shards over. Handlers run for at most 8 s, but a drain moves all
 /// shards.
@@ -22,7 +23,7 @@ const HANDED_OFF_WITHIN: Duration = Duration::from_secs(60);
 /// another, and the leader may change.
 ///
 /// The last request may take 12 s longer. It is not cancelled, because it may still succeed. Together with 9 s for the
-/// handoff and the jobs, and 13 s for the rest of the stop, this fits into the 60 s that a pod has to stop.
+/// handoff and the jobs, 3 s for the guilds, and 13 s for the rest of the stop, this fits into the 60 s that a pod has to stop.
 const LET_GO_WITHIN: Duration = Duration::from_secs(15);
 
 /// How long to try to remove a node from the state if Raft has already removed it from the members.
@@ -63,10 +64,11 @@ pub(in crate::app::node) async fn leave(
     raft: &RaftHandle,
     admin: &AdminServer,
     jobs: &Jobs,
+    handover: Option<&CopyHandover>,
     me: NodeId,
 ) -> Result<(), String> {
     info!("leaving the cluster: handing off shards");
-    let done = give_all_away(raft, admin, jobs, me).await;
+    let done = give_all_away(raft, admin, jobs, handover, me).await;
     if done.is_err() {
         jobs.reopen();
         stay(raft, me).await;
@@ -85,6 +87,7 @@ async fn give_all_away(
     raft: &RaftHandle,
     admin: &AdminServer,
     jobs: &Jobs,
+    handover: Option<&CopyHandover>,
     me: NodeId,
 ) -> Result<(), String> {
     let drain = Command::DrainNode { node: me, wanted: true };
@@ -97,7 +100,7 @@ async fn give_all_away(
     copies::moved_away(raft).await;
     // The jobs of a removed node count as lost, and their results are refused.
     jobs.close(JOBS_WITHIN).await;
-    let_go(raft, admin, me).await.map_err(|stays| stays.reason)
+    let_go(raft, admin, handover, me).await.map_err(|stays| stays.reason)
 }
 
 /// Whether this node owns no shards, or another node can take them over.
@@ -117,8 +120,14 @@ pub(super) struct RemovalFailure {
 pub(super) async fn let_go(
     raft: &RaftHandle,
     admin: &AdminServer,
+    handover: Option<&CopyHandover>,
     me: NodeId,
 ) -> Result<(), RemovalFailure> {
+    // The others talk to no removed node, so they must have its guilds first.
+    if let Some(handover) = handover {
+        let state = raft.states().borrow().clone();
+        handover.wait(&state).await;
+    }
     let until = Instant::now() + LET_GO_WITHIN;
     let asked = async {
         let mut in_doubt = false;

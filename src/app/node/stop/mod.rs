@@ -54,7 +54,7 @@ impl Node {
     pub(super) async fn leave(&self, stop: &CancellationToken) -> bool {
         let raft = &self.member.raft;
         let left = tokio::select! {
-            left = leave::leave(raft, &self.admin, &self.services.jobs, self.member.me) => left,
+            left = leave::leave(raft, &self.admin, &self.services.jobs, self.handover.as_ref(), self.member.me) => left,
             () = stop.cancelled() => {
                 leave::stay(raft, self.member.me).await;
                 Err("the node was told to stop in the meantime".to_owned())
@@ -112,7 +112,9 @@ impl Node {
             warn!(%error, "could not write the departure marker, so this node stays a member");
             return false;
         }
-        match leave::let_go(&self.member.raft, &self.admin, self.member.me).await {
+        match leave::let_go(&self.member.raft, &self.admin, self.handover.as_ref(), self.member.me)
+            .await
+        {
             Ok(()) => true,
             Err(RemovalFailure { reason, in_doubt }) => {
                 if !in_doubt {
@@ -147,6 +149,7 @@ impl Node {
     async fn end(self) {
         // 1. Stop the shards and the jobs, and then a bot that runs beside the node.
         self.draining.cancel();
+        drop(self.handover);
         self.member.make_room_for_the_stop();
         self.services.queries.messages.send_processes_away().await;
         Box::pin(close_mailboxes(&self.member)).await;

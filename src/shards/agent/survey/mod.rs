@@ -12,7 +12,7 @@ mod when;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures_util::future::{FutureExt as _, OptionFuture};
+use futures_util::future::FutureExt as _;
 use metrics::{counter, gauge};
 use tokio::{
     task::JoinHandle,
@@ -25,7 +25,7 @@ use crate::base::log::{info, warn};
 use crate::base::model::{Session, SessionNumber, ShardId, Unpoisoned as _};
 use crate::consensus::state::State;
 use crate::discord::gateway::{ConnectionPhase, Supervisor};
-use crate::shards::standby::Copies;
+use crate::shards::standby::{Copies, CopyHandover};
 
 use session::{Permit, Survey, SurveyEnd};
 use when::{ShardObservation, Stage, Step, SurveyBudget, decide, waits_after};
@@ -87,9 +87,9 @@ impl Agent {
         }
     }
 
-    /// Waits until no other node needs guilds from this one.
-    pub(super) fn linger(&self) -> impl Future<Output = ()> + use<> {
-        OptionFuture::from(self.copies.as_ref().map(Copies::linger)).map(drop)
+    /// The guilds that other nodes may need from this one before it ends.
+    pub(crate) fn handover(&self) -> Option<CopyHandover> {
+        self.copies.as_ref().map(Copies::handover)
     }
 
     /// Starts the surveys that are due, and handles those that have ended.
