@@ -100,7 +100,9 @@ scenarios!(
             run.world.node(machine).expect("it runs").probe.leave.notify_one();
         }
 
-        run.within(30, "both have left", |run| run.states.newest.nodes().len() == 3);
+        run.within(30, "both have left", |run| {
+            !run.cluster.machines.iter().any(|it| it.is_leaving)
+        });
         run.pass(seconds(30));
         assert_eq!(run.identifies_spent(), 0);
         run.is_whole();
