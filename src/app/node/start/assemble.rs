@@ -179,11 +179,8 @@ impl Parts {
             draining: CancellationToken::new(),
             leave: Arc::default(),
         };
-        self.show(
-            self.view(&member, &discord, &services, admin.clone(), &links),
-            &member,
-            &stop.rest,
-        );
+        let view = self.view(&member, &discord, &services, admin.clone(), &links);
+        self.show(view, &member, &stop.rest);
         self.threads.spawn(self.endpoints.rest.share(&member, &stop.rest));
         self.let_bots_in(&member, bot_token, &services, links);
         // 5. Start the node's tasks.
