@@ -78,9 +78,9 @@ impl BotSocket {
         (socket, async move {
             tokio::select! {
                 biased;
-                // First, so that the frames before a disconnect are written if there is room.
-                never = write(sink, to_write) => match never {},
+                // Reading comes first, because a write to a process that has ended can hide its close frame.
                 _ = rare => {}
+                never = write(sink, to_write) => match never {},
             }
             pending().await
         })
@@ -224,16 +224,6 @@ mod tests {
         socket.close(4000, "").await;
 
         assert_eq!(read_to_end(bot).await, NODE_CLOSES);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_frame_just_before_a_disconnect_is_still_written() {
-        let (mut socket, bot) = connect();
-
-        socket.write("{}".to_owned());
-        socket.disconnect();
-
-        assert_eq!(read_to_end(bot).await, b"\x81\x02{}");
     }
 
     #[tokio::test(start_paused = true)]
