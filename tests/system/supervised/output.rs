@@ -93,6 +93,17 @@ async fn a_bot_keeps_its_terminal_and_every_byte_that_it_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_line_about_a_bots_end_follows_its_last_lines() {
+    let bot = BotFolder::new().await;
+
+    bot.start("$APOLO run -- seq 2000 2>&1 | cat >printed").status().await;
+
+    let printed = fs::read_to_string(bot.folder.path().join("printed")).unwrap();
+    let (before, _) = printed.split_once("the bot has exited").unwrap();
+    assert!(before.lines().any(|line| line == "2000"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn output_and_errors_stay_apart_and_whole_at_an_exit() {
     for way in BOTH_WAYS.into_iter().filter(|_| works("node -v")) {
         let bot = BotFolder::new().await;

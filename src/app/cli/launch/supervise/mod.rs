@@ -61,9 +61,9 @@ impl Launcher for BotCommand {
             let unkept = |error: &io::Error| tracing::warn!(target: START_TARGET, %error, "`apolo logs` will lack this process's output");
             Some((OutputCapture::of(&mut process).inspect_err(unkept).ok()?, &node.output))
         });
-        let group = ProcessGroup::start(process, reads_input, terminal, reports)?;
+        let mut group = ProcessGroup::start(process, reads_input, terminal, reports)?;
         if let Some((capture, output)) = capture {
-            capture.start(output, group.id(), shard.map(|it| it.index))?;
+            group.output = capture.start(output, group.id(), shard.map(|it| it.index))?;
         }
         Ok(Box::new(group))
     }

@@ -20,17 +20,25 @@ use std::{
             net::UnixStream,
         },
     },
-    sync::{Arc, LazyLock, Mutex, Weak},
+    sync::{
+        Arc, LazyLock, Mutex, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::Duration,
 };
 
 use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
     process::Pid,
     termios::{Termios, tcgetattr, tcgetwinsize, tcsetwinsize},
 };
 use socket2::SockRef;
-use tokio::{process::Command, time::Instant};
+use tokio::{
+    process::Command,
+    time::{Instant, sleep},
+};
 
 use super::{
     lines::LineSplitter,
@@ -45,7 +53,7 @@ use crate::base::telemetry::{count_dropped_line, write_line};
 /// As much as a pipe holds, so that a read ends where a write has ended.
 const READ_BYTES: usize = 64 * 1024;
 
-/// How long apolo waits at its end for the bot's last output, and how often it looks.
+/// How long apolo waits for a process's last output, and how often it looks. Only a blocked output takes that long.
 const PASSED_ON_WITHIN: Duration = Duration::from_secs(2);
 const PASSED_ON_EVERY: Duration = Duration::from_millis(5);
 
@@ -70,6 +78,15 @@ struct OutputChannel {
     destination: File,
     /// Those with which a pseudo-terminal has begun.
     modes: Option<Termios>,
+    /// Set from before a read until its bytes are written.
+    is_busy: AtomicBool,
+}
+
+/// The streams of a process that has started.
+#[derive(Debug, Default)]
+pub(super) struct PassedOutput {
+    channels: Vec<Weak<OutputChannel>>,
+    deadline: Option<Instant>,
 }
 
 impl OutputCapture {
@@ -112,8 +129,8 @@ impl OutputCapture {
         } else {
             io::pipe().map(|(reader, writer)| (reader.into(), writer.into()))?
         };
-        let channel =
-            OutputChannel { source: source.into(), destination, modes: tcgetattr(&end).ok() };
+        let (modes, is_busy) = (tcgetattr(&end).ok(), AtomicBool::new(false));
+        let channel = OutputChannel { source: source.into(), destination, modes, is_busy };
         channel.resize();
         self.channels.push(channel);
         Ok(end.into())
@@ -125,7 +142,7 @@ impl OutputCapture {
         node: &BotOutput,
         pid: u32,
         bot_shard: Option<u32>,
-    ) -> io::Result<()> {
+    ) -> io::Result<PassedOutput> {
         let (kept, mut channels) = (node.of_process(pid, bot_shard), CHANNELS.lock().unpoisoned());
         channels.retain(|it| it.strong_count() > 0);
         let group = Pid::from_raw(pid.cast_signed()).expect("no process has the id 0");
@@ -133,14 +150,27 @@ impl OutputCapture {
             let (kept, lines) = (kept.clone(), LineSplitter::new(Arc::clone(&node.secrets)));
             file.add(FileWriter { group, end, offset, lines, kept });
         }
+        let mut passed = PassedOutput::default();
         for channel in self.channels.into_iter().map(Arc::new) {
             channels.push(Arc::downgrade(&channel));
+            passed.channels.push(Arc::downgrade(&channel));
             let (kept, lines) = (kept.clone(), LineSplitter::new(Arc::clone(&node.secrets)));
             thread::Builder::new()
                 .name("bot-output".to_owned())
                 .spawn(move || channel.pass_on(lines, &kept))?;
         }
-        Ok(())
+        Ok(passed)
+    }
+}
+
+impl PassedOutput {
+    /// Waits until all that the ended process wrote has been passed on. Cancel safe.
+    pub(super) async fn catch_up(&mut self) {
+        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + PASSED_ON_WITHIN);
+        let is_behind = || self.channels.iter().filter_map(Weak::upgrade).any(|it| it.is_behind());
+        while is_behind() && Instant::now() < deadline {
+            sleep(PASSED_ON_EVERY).await;
+        }
     }
 }
 
@@ -163,12 +193,23 @@ impl OutputChannel {
         let _ = tcgetwinsize(&self.destination).and_then(|size| tcsetwinsize(&self.source, size));
     }
 
+    /// Whether bytes wait to be read, or else to be written. They move that way, so the order of the checks matters.
+    fn is_behind(&self) -> bool {
+        poll(&mut [PollFd::new(&self.source, PollFlags::IN)], Some(&Timespec::default())) != Ok(0)
+            || self.is_busy.load(Ordering::SeqCst)
+    }
+
     fn pass_on(&self, mut lines: LineSplitter, kept: &ProcessOutput) {
         let (mut buffer, mut modes) = (vec![0; READ_BYTES], self.modes.clone());
         loop {
+            self.is_busy.store(false, Ordering::SeqCst);
             if let Some(known) = &mut modes {
                 mirror_modes(&self.source, known, &self.destination);
             }
+            if poll(&mut [PollFd::new(&self.source, PollFlags::IN)], None) == Err(Errno::INTR) {
+                continue;
+            }
+            self.is_busy.store(true, Ordering::SeqCst);
             let count = match (&self.source).read(&mut buffer) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 // A pseudo-terminal ends with an error.

@@ -15,6 +15,7 @@ use tokio::process::{Child, Command};
 
 use super::{
     family::{ProcessEntry, family},
+    output::PassedOutput,
     reports::ProcessReports,
     signals::bot_groups,
     terminal::{TerminalUse, is_in_background},
@@ -32,6 +33,7 @@ pub(super) struct ProcessGroup {
     /// `None` if their folder could not be created. The bot works without it.
     reports: Option<Arc<ProcessReports>>,
     terminal: Option<TerminalUse>,
+    pub(super) output: PassedOutput,
     _tether: GroupTether,
 }
 
@@ -57,6 +59,7 @@ impl ProcessGroup {
             descendants: Vec::new(),
             reports,
             terminal,
+            output: PassedOutput::default(),
             _tether: GroupTether::of(group),
         })
     }
@@ -68,7 +71,12 @@ impl LaunchedProcess for ProcessGroup {
     }
 
     fn wait(&mut self) -> BoxFuture<'_, io::Result<ExitStatus>> {
-        Box::pin(self.child.wait())
+        Box::pin(async {
+            let status = self.child.wait().await;
+            // So the line about its end follows its last lines.
+            self.output.catch_up().await;
+            status
+        })
     }
 
     fn has_survivors(&self) -> bool {
