@@ -11,7 +11,7 @@ use super::{
     GatewayReach, MOVES_MAX, NodeGroups, balance::balance, groups, load::Load, nodes, reach,
 };
 use crate::base::model::{NodeId, ShardId, ShardStatus};
-use crate::consensus::state::{Drain, NodeRecord, Shard, ShardMove, State, claims::ClaimRequest};
+use crate::consensus::state::{Drain, NodeRecord, Shard, ShardMove, State, claims::ClaimStatus};
 
 /// How many handoffs may be in progress before no others are started, except for drains. Each interrupts a shard until
 /// it has resumed.
@@ -82,16 +82,16 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
     if moves.is_empty() {
         moves = groups::moves(state, &seen.groups, &takers, &avoided, room);
     }
-    if moves.is_empty() && seen.since_handoffs >= COOL_DOWN && !old_process_assists(state) {
+    if moves.is_empty() && seen.since_handoffs >= COOL_DOWN && !process_is_starting(state) {
         moves = balance(state, load, room);
     }
     moves
 }
 
-/// Whether an old process answers while its successor starts. It would get no events of a shard that has moved.
-fn old_process_assists(state: &State) -> bool {
-    state.claims().held().any(|it| !it.is_resumable)
-        && state.claims().waiting().iter().any(|it| it.request == ClaimRequest::Fallback)
+/// Whether a connected process of the bot is not ready yet. A handoff would give it its events too early. In a deploy, the old
+/// process would get no events of a shard that has moved.
+fn process_is_starting(state: &State) -> bool {
+    state.claims().held().any(|it| it.status == ClaimStatus::Connected && !it.is_resumable)
 }
 
 /// Moves all shards of nodes that are being drained. If no other node accepts shards, they stay.

@@ -181,6 +181,10 @@ impl Run {
         self.world.discord.lock().sessions.len() - self.world.plan.shards as usize
     }
 
+    fn id(&self, machine: usize) -> apolo::NodeId {
+        self.world.node(machine).expect("it runs").probe.raft.id()
+    }
+
     fn guilds(&self) -> Vec<GuildId> {
         self.world.discord.lock().guilds.keys().copied().collect()
     }

@@ -13,10 +13,6 @@ impl Stage {
 }
 
 impl Run {
-    fn id(&self, machine: usize) -> apolo::NodeId {
-        self.world.node(machine).expect("it runs").probe.raft.id()
-    }
-
     /// Restarts a node with other code. Returns the process that has run meanwhile.
     fn update(&mut self, machine: usize, code: Habits) -> &'static Process {
         self.stop(&[machine]);
