@@ -11,7 +11,7 @@ use super::{
     GatewayReach, MOVES_MAX, NodeGroups, balance::balance, groups, load::Load, nodes, reach,
 };
 use crate::base::model::{NodeId, ShardId, ShardStatus};
-use crate::consensus::state::{Drain, NodeRecord, Shard, ShardMove, State, claims::ClaimStatus};
+use crate::consensus::state::{Drain, NodeRecord, Shard, ShardMove, State};
 
 /// How many handoffs may be in progress before no others are started, except for drains. Each interrupts a shard until
 /// it has resumed.
@@ -88,10 +88,10 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
     moves
 }
 
-/// Whether a connected process of the bot is not ready yet. A handoff would give it its events too early. In a deploy, the old
-/// process would get no events of a shard that has moved.
+/// Whether a process of the bot has a claim, but is not ready yet. A handoff would give it its events too early. In a deploy,
+/// the old process would get no events of a shard that has moved, also just after the new one's end.
 fn process_is_starting(state: &State) -> bool {
-    state.claims().held().any(|it| it.status == ClaimStatus::Connected && !it.is_resumable)
+    state.claims().held().any(|it| !it.is_resumable)
 }
 
 /// Moves all shards of nodes that are being drained. If no other node accepts shards, they stay.

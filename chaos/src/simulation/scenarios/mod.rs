@@ -185,6 +185,11 @@ impl Run {
         self.world.node(machine).expect("it runs").probe.raft.id()
     }
 
+    fn has_shards(&self, machine: usize) -> bool {
+        let shards = self.states.newest.shards();
+        shards.values().filter_map(|it| it.assignment()).any(|it| it.node == self.id(machine))
+    }
+
     fn guilds(&self) -> Vec<GuildId> {
         self.world.discord.lock().guilds.keys().copied().collect()
     }

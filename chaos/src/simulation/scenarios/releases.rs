@@ -126,6 +126,8 @@ scenarios!(
             run.loses_nothing(1);
             run.pass(seconds(1));
         }
-        run.fails_on(at, 20);
+        run.within(30, "the shards are balanced", |run| run.has_shards(at));
+        assert!(run.states.newest.claims().held().all(|it| it.is_resumable), "too early");
+        run.fails_on(at, 1);
     }
 );

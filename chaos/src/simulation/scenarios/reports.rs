@@ -74,20 +74,16 @@ scenarios!(
     fn shards_are_balanced_only_after_a_restarted_process_is_ready(stage: &mut Stage) {
         (stage.habits.prepares, stage.habits.ignores) = (Some(seconds(4)), true);
         let (run, bot, at) = stage.hosts(3, "");
-        let emptied = run.id((at + 1) % 3);
-        let has_shards = |run: &Run| {
-            let shards = run.states.newest.shards();
-            shards.values().filter_map(|it| it.assignment()).any(|it| it.node == emptied)
-        };
-        run.suffer([Drained((at + 1) % 3)]);
-        run.within(5, "its shards have moved", |run| !has_shards(run));
+        let emptied = (at + 1) % 3;
+        run.suffer([Drained(emptied)]);
+        run.within(5, "its shards have moved", |run| !run.has_shards(emptied));
         run.suffer([]);
         // They are due to move back 30 s later.
         run.pass(seconds(26));
 
         bot.crash();
 
-        run.within(10, "the shards are balanced", has_shards);
+        run.within(10, "the shards are balanced", |run| run.has_shards(emptied));
         run.loses_nothing(5);
     }
 
