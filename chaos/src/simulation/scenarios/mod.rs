@@ -25,7 +25,7 @@ mod trial;
 
 use std::{path::PathBuf, time::Duration};
 
-use apolo::{GuildId, ShardTotal, supervisor::CopyPlacement};
+use apolo::{GuildId, ShardTotal, control::AdminRequest, supervisor::CopyPlacement};
 
 use super::checks::events::dropped;
 use super::cluster::Effect::{self, Down, Drained, Frozen};
@@ -183,6 +183,14 @@ impl Run {
 
     fn id(&self, machine: usize) -> apolo::NodeId {
         self.world.node(machine).expect("it runs").probe.raft.id()
+    }
+
+    fn let_lead(&mut self, machine: usize) {
+        let node = self.world.node(machine).expect("it runs");
+        let request = AdminRequest::TransferLeader { to: Some(node.probe.raft.id()) };
+        self.cluster.machines[machine]
+            .spawn(async move { drop(node.probe.admin.ask(request).await) });
+        self.pass(seconds(1));
     }
 
     fn has_shards(&self, machine: usize) -> bool {

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::simulation::plan::millis;
-use apolo::control::AdminRequest;
 use harness::machines::plan::{FRAGILE_FOR, Habit, Plan as TrialPlan, Role, Round, Step};
 
 /// A process that has been ready for this long is not fragile.
@@ -12,11 +11,7 @@ impl Run {
     /// `places` has the machine of each role.
     fn play_round(&mut self, round: &Round, places: [usize; 3]) {
         let place = |role: Role| places[role as usize];
-        let node = self.world.node(place(round.leader)).expect("the cluster is whole");
-        let request = AdminRequest::TransferLeader { to: Some(node.probe.raft.id()) };
-        self.cluster.machines[place(round.leader)]
-            .spawn(async move { drop(node.probe.admin.ask(request).await) });
-        self.pass(seconds(1));
+        self.let_lead(place(round.leader));
         if let Some((habit, roles)) = &round.habit {
             self.edit(roles.iter().copied().map(place), |it| match *habit {
                 Habit::Slow(more) => it.start += seconds(more),
@@ -86,7 +81,7 @@ scenarios!(
             run.edit(0..3, |it| *it = run.world.plan.habits);
             run.is_whole();
             bot = run.only_process(90);
-            let is_fair = logged("the bot hangs") == hangs || round.has(|it| it == Step::Hang);
+            let is_fair = logged("the bot hangs") == hangs || plan.may_end_as_hung(round);
             assert!(is_fair, "a bot that was merely slow was ended as hung");
         }
 

@@ -10,6 +10,9 @@ const STARTS_WITHIN: u64 = 45;
 /// The time between SIGTERM and SIGKILL.
 const ENDS_WITHIN: u64 = 10;
 
+/// How long a manager may lack a child that has crashed on events that may be repeats.
+const CHILD_RETURNS_WITHIN: u64 = 30;
+
 /// A failover, and the start of a library, on a busy machine.
 const FAILOVER_MAX: u64 = 25;
 
@@ -114,9 +117,25 @@ impl Plan {
             }
             Step::Hang => self.hang_timeout + ENDS_WITHIN,
             Step::Deploy(_) => start + ENDS_WITHIN,
+            Step::Crash if self.may_miss_child(round) => CHILD_RETURNS_WITHIN,
             _ => 0,
         };
         FAILOVER_MAX + start + round.steps.iter().map(of_step).sum::<u64>() + self.cost(nth, start)
+    }
+
+    /// Whether the documented rules can end a process as hung in this round.
+    pub fn may_end_as_hung(&self, round: &Round) -> bool {
+        round.has(|it| it == Step::Hang || it == Step::Crash && self.may_miss_child(round))
+    }
+
+    /// Whether a manager's crashed child can stay away for too long.
+    fn may_miss_child(&self, round: &Round) -> bool {
+        self.has_manager()
+            && match round.habit {
+                Some((Habit::Slow(more), _)) => self.start + more >= CHILD_RETURNS_WITHIN,
+                Some((Habit::Stuck | Habit::Broken, _)) => true,
+                Some((Habit::Fragile, _)) | None => false,
+            }
     }
 
     /// How long the cluster may need to get past the machines with the round's habit.

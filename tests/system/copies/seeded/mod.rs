@@ -143,7 +143,7 @@ impl Trial<'_> {
                 self.machines.cause(Trouble::Return(machine), &mut self.pending);
             }
             home = self.settle().await?;
-            if self.record.hangs > hangs && !round.has(|it| it == Step::Hang) {
+            if self.record.hangs > hangs && !plan.may_end_as_hung(round) {
                 return Err("a bot that was merely slow was ended as hung".to_owned());
             }
         }
