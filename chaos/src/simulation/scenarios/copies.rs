@@ -58,6 +58,22 @@ scenarios!(
         assert_eq!([bot, run.only_process(15)].map(|it| it.count("READY")), [1, 1]);
     }
 
+    fn a_manager_whose_child_crashed_during_a_cut_does_not_end_its_successor(stage: &mut Stage) {
+        stage.habits.has_manager = true;
+        let (run, bot, at) = stage.hosts(3, "");
+        run.let_lead((at + 1) % 3);
+        run.edit(0..3, |it| it.start = seconds(8));
+        run.edit([at], |it| it.is_stuck = true);
+        run.allow_repeats();
+        run.suffer(run.faults.isolate(at));
+        bot.crash();
+        run.pass(seconds(4));
+
+        run.is_whole();
+
+        assert_ne!(run.only_process(10).machine(), Some(at));
+    }
+
     fn the_bot_is_paused_without_a_quorum_and_answers_soon_after_its_return(stage: &mut Stage) {
         let (run, bot, _) = stage.hosts(3, "");
         run.suffer(no_links(run.world));

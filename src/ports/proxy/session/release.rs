@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::{BotSession, Interruption, Phase, SessionEnd, subscriptions::LastMessage};
 use crate::base::log::{info, warn};
 use crate::base::model::{Format, ShardId};
-use crate::consensus::state::claims::{ClaimChange, ClaimRequest, Demand};
+use crate::consensus::state::claims::{ClaimChange, ClaimRequest, ClaimStatus, Demand};
 use crate::ports::proxy::connection::frames::BotDisconnect;
 use crate::shards::backlog::DropReason;
 
@@ -138,12 +138,22 @@ impl BotSession<'_, '_> {
                     self.follow_owners(&self.gateway.relay.state());
                     self.give_back();
                     self.acknowledge_news();
+                    self.report_broken_again();
                     false
                 }
             };
             if is_over {
                 return self.end_claim(LastMessage::Crashed).await;
             }
+        }
+    }
+
+    /// The cluster ignores the first report while it counts this node as lost, and then returns the claim as connected.
+    fn report_broken_again(&mut self) {
+        let claims = self.gateway.relay.claims();
+        let claim = claims.with_ticket(self.ticket.ticket);
+        if self.reports.is_empty() && claim.is_some_and(|it| it.status == ClaimStatus::Connected) {
+            self.report(ClaimChange::Broken);
         }
     }
 
