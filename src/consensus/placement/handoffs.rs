@@ -88,8 +88,8 @@ pub fn handoffs(state: &State, seen: &LeaderObservations) -> Vec<ShardMove> {
     moves
 }
 
-/// Whether a process of the bot has a claim, but is not ready yet. A handoff would give it its events too early. In a deploy,
-/// the old process would get no events of a shard that has moved, also just after the new one's end.
+/// Whether a process of the bot has a claim, but is not ready yet. A handoff would wait for it, and so would the shard's
+/// commands. In a deploy, the old process would get no events of a shard that has moved, also just after the new one's end.
 fn process_is_starting(state: &State) -> bool {
     state.claims().held().any(|it| !it.is_resumable)
 }

@@ -71,6 +71,17 @@ scenarios!(
         run.loses_nothing(2);
     }
 
+    fn a_drain_gives_no_message_to_a_restarted_process_that_is_not_ready(stage: &mut Stage) {
+        (stage.habits.prepares, stage.habits.ignores) = (Some(seconds(2)), true);
+        let (run, bot, at) = stage.hosts(3, "");
+        bot.crash();
+        run.logs(5, "the bot has received its guilds");
+
+        run.suffer([Drained((at + 1) % 3)]);
+
+        run.loses_nothing(4);
+    }
+
     fn shards_are_balanced_only_after_a_restarted_process_is_ready(stage: &mut Stage) {
         (stage.habits.prepares, stage.habits.ignores) = (Some(seconds(4)), true);
         let (run, bot, at) = stage.hosts(3, "");

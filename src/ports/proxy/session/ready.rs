@@ -2,7 +2,8 @@
 //! a ready listener, and would ignore earlier events, or crash on them.
 //!
 //! While an old process assists, the owners are not told to start, and so go on lending it events. Otherwise only
-//! interactions are written. The wait ends early if the process needs something that comes among the events.
+//! interactions are written. The wait ends early if the process needs something that comes among the events. A shard that
+//! stops waits too, within its handlers' time limit.
 
 use std::time::Duration;
 
@@ -28,8 +29,6 @@ impl BotSession<'_, '_> {
         // A blocked process would only take the events from one that still answers.
         let is_late = now >= late && !self.progress.journal().is_stalled(now);
         let is_needed = self.commands.has_asked()
-            // A shard that stops does not wait for a process that it has not started.
-|| self.subscriptions.any_needs_acknowledgement() && !self.has_predecessor()
             || self.subscriptions.unwritten_guilds().any(|it| self.knowledge.awaits(it));
         let is_starting = self.connection.socket.is_starting;
         if !is_starting || is_late || is_needed {
