@@ -170,6 +170,10 @@ impl Backlogs {
         let _ = self.0.without_repeats.set(without_repeats);
     }
 
+    pub(crate) fn forbids_repeats(&self) -> bool {
+        self.0.without_repeats.get().is_some()
+    }
+
     /// Removes the file that says how far events were sent. A node that stops in good order does not need it.
     pub(crate) fn remove_marks(&self) {
         if let Some(without_repeats) = self.0.without_repeats.get() {

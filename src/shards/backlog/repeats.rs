@@ -76,11 +76,11 @@ impl ShardBacklog {
 }
 
 impl EventQueue {
-    /// Drops the events that an earlier process may have read, unless the subscription continues a session.
+    /// Drops the events that an earlier process may have read, unless the subscription continues a session with its guilds.
     pub(super) fn drop_repeats(&mut self, subscribe: Subscribe) -> Result<(), SubscribeRefusal> {
         let Some(earlier) = self.without_repeats else { return Ok(()) };
         let Subscribe { claim, needs, written, .. } = subscribe;
-        if needs == Needs::Nothing || written != Checkpoint::default() {
+        if needs == Needs::Nothing || needs == Needs::List && written != Checkpoint::default() {
             self.note_written(written);
             return Ok(());
         }
@@ -97,7 +97,7 @@ impl EventQueue {
         {
             return Err(SubscribeRefusal::Gap);
         }
-        for at in 0..self.entries.len() {
+        for at in self.after(written)..self.entries.len() {
             if is_repeat(&self.entries[at]) {
                 self.discard(at, DropReason::Repeat);
             }

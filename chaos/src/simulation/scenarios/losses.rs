@@ -44,6 +44,20 @@ scenarios!(
         assert_eq!(dropped(), 0);
     }
 
+    fn a_failover_during_a_deploy_repeats_no_event_of_the_old_process(stage: &mut Stage) {
+        stage.habits.prepares = Some(seconds(4));
+        let (run, _, at) = stage.hosts(3, "--repeats off");
+        run.set_events_per_second(50.0);
+        let new = run.deploy();
+        run.within(5, "it has its guilds", |_| new.got.lock().ready_at.is_some());
+        run.pass(seconds(1));
+
+        run.kill((at + 1) % 3);
+
+        assert_eq!(run.deployed(15), Ok(()));
+        assert_eq!(run.only_process(5).id, new.id);
+    }
+
     fn a_single_node_that_was_dead_drops_only_what_it_had_sent(stage: &mut Stage) {
         let (run, ..) = stage.hosts(1, "--repeats off");
         run.pass(seconds(3));

@@ -36,6 +36,8 @@ pub(super) struct Feed {
     pub(super) needs_acknowledgement: bool,
     /// Whether the owner lists the guilds only after a survey.
     pub(super) awaits_survey: bool,
+    /// Under `--repeats off`, whether an old process may have got events after `written`. Only their owner knows which.
+    pub(super) may_be_lent: bool,
 }
 
 #[derive(Debug)]
@@ -90,6 +92,7 @@ impl Feed {
             singles,
             needs_acknowledgement: false,
             awaits_survey: false,
+            may_be_lent: false,
         }
     }
 

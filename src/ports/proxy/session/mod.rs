@@ -409,6 +409,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
         self.follow_wait(now);
         self.subscriptions.starts_later =
             (self.phase != Phase::Live || self.ready_by.is_some()) && self.has_predecessor();
+        if self.subscriptions.starts_later && self.gateway.relay.backlogs().forbids_repeats() {
+            self.subscriptions.guard_lent_events();
+        }
         self.follow_owners(&state);
         self.progress.set_waiting(!self.is_ready() || self.connection.socket.answers.owes_pong());
         self.acknowledge_news();

@@ -82,6 +82,17 @@ fn a_process_that_outlives_a_failover_loses_nothing() {
 }
 
 #[test]
+fn a_process_that_asks_for_its_guilds_anew_after_a_failover_gets_none_of_the_replay() {
+    let mut rig = resumed();
+    rig.push("MESSAGE_CREATE", GUILDS[0], 4);
+    rig.backlog.note_replay(at(13));
+
+    let process = rig.subscribe((0, 5), Needs::Guilds, 11).unwrap();
+
+    assert_eq!((process.got(), rig.dropped()), (vec![14], vec![(DropReason::Repeat, 2)]));
+}
+
+#[test]
 fn a_crash_during_a_failover_costs_only_what_the_entry_node_has_written() {
     let mut rig = resumed();
     let old = rig.subscribe((0, 5), Needs::Nothing, 12).unwrap();

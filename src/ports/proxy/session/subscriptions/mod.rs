@@ -197,9 +197,18 @@ impl Subscriptions {
         feed.loaded_from = matches!(feed.stage, FeedStage::Loaded).then_some(channel.owner);
         feed.stage = if feed.is_released() { FeedStage::Released } else { FeedStage::Asked };
         (feed.needs_acknowledgement, feed.awaits_survey) = (false, false);
+        // After a failover, the next owner then drops Discord's replay, and sends guilds that contain it.
+        if feed.may_be_lent && feed.needs == Needs::Nothing {
+            feed.needs = Needs::Guilds;
+        }
         self.events.retain(|it| it.shard != shard);
         self.early_events.retain(|it| it.shard != shard);
         true
+    }
+
+    /// Keeps the events that an old process gets from coming again after a failover.
+    pub(super) fn guard_lent_events(&mut self) {
+        self.feeds.values_mut().for_each(|feed| feed.may_be_lent = true);
     }
 
     pub(super) fn are_started(&self) -> bool {
@@ -360,6 +369,8 @@ impl Subscriptions {
     pub(super) fn write(&mut self, shard: ShardId, event: &WaitingEvent, now: Instant) -> bool {
         let Some(feed) = self.feeds.get_mut(&shard) else { return false };
         let is_new = feed.write(event.position, event.is_early);
+        // An event that has not waited has come after the start, and so after all lent ones.
+        feed.may_be_lent &= event.is_early || event.waited_ms > 0;
         if let Some(channel) = &mut feed.channel {
             channel.credit = channel.credit.saturating_add(event.bytes());
             if channel.credit >= self.window / 2 {
@@ -442,7 +453,7 @@ impl Subscriptions {
         self.starts_later = false;
         let mut is_confirmed = true;
         for (shard, feed) in &mut self.feeds {
-            feed.needs = Needs::Nothing;
+            (feed.needs, feed.may_be_lent) = (Needs::Nothing, false);
             match feed.stage {
                 FeedStage::Released | FeedStage::Relieved(_) => continue,
                 FeedStage::Asked

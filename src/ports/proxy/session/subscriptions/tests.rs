@@ -219,3 +219,17 @@ fn a_channel_that_ends_while_an_old_process_answers_returns_only_with_the_start(
     rig.subscriptions.starts_later = false;
     assert_eq!(rig.follow(1).unwrap().subscribe.needs, Needs::Nothing);
 }
+
+#[test]
+fn after_lending_a_new_owner_is_asked_for_guilds_until_an_event_has_come_without_waiting() {
+    let needs = [1, 0].map(|waited_ms| {
+        let (mut rig, _owner) = Rig::new(Needs::Nothing);
+        rig.subscriptions.guard_lent_events();
+
+        rig.subscriptions.write(SHARD, &WaitingEvent { waited_ms, ..message(1) }, rig.now);
+
+        rig.follow(2).unwrap().subscribe.needs
+    });
+
+    assert_eq!(needs, [Needs::Guilds, Needs::Nothing]);
+}
