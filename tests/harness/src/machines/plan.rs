@@ -115,6 +115,10 @@ impl Plan {
             Step::Hang if round.may_hang_unconnected() => {
                 self.hang_timeout.max(STARTS_WITHIN) + ENDS_WITHIN
             }
+            // The old process hangs too, which shows only when it has to take over again.
+            Step::Hang if !self.stops_first && matches!(round.steps[0].1, Step::Deploy(_)) => {
+                2 * (self.hang_timeout + ENDS_WITHIN)
+            }
             Step::Hang => self.hang_timeout + ENDS_WITHIN,
             Step::Deploy(_) => start + ENDS_WITHIN,
             Step::Crash if self.may_miss_child(round) => CHILD_RETURNS_WITHIN,
