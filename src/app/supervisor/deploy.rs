@@ -142,7 +142,7 @@ impl Supervision {
             pass_trial(new).await
         };
         if let Err(reason) = trial.await {
-            new.discard().await;
+            new.discard(matches!(reason, DeployError::Replaced)).await;
             return Err(failed("the bot keeps its old release", reason));
         }
         new.life.rule = self.supervisor.rules.hangs;
@@ -180,6 +180,7 @@ impl Supervision {
             return self.make_way_for_spare(later).await;
         }
         if let Err(reason) = tried {
+            let works = matches!(reason, DeployError::Replaced);
             let ports = self.other.as_ref().and_then(|it| it.tree.process.ports());
             let refused = spawn_blocking(move || ports?().refused.pop()).await.ok().flatten();
             let reason = old_goes_on(if later.next.is_some() || refused.is_none() {
@@ -187,7 +188,7 @@ impl Supervision {
             } else {
                 DeployError::BesideOld(Box::new(reason))
             });
-            self.fall_back().await;
+            self.fall_back(works).await;
             return Err(reason);
         }
         // 3. Stop the old one, which gets no events any more.
@@ -220,10 +221,10 @@ impl Supervision {
     }
 
     /// Ends the new process, and waits until the old one has its bot shards back.
-    async fn fall_back(&mut self) {
+    async fn fall_back(&mut self, new_works: bool) {
         let (Some(old), Some(new)) = (&mut self.running, &mut self.other) else { return };
         let taken = new.claims.sessions();
-        new.discard().await;
+        new.discard(new_works).await;
         self.other = None;
         let is_back = |it: &ProcessClaims| {
             it.is_ready() && !it.sessions().iter().any(|session| taken.contains(session))

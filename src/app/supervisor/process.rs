@@ -75,10 +75,10 @@ impl StartedProcess {
         self.end(signal).await;
     }
 
-    /// Ends a process that has failed its trial.
-    pub(super) async fn discard(&mut self) {
+    /// Ends a process that has not passed its trial. One that `works` would otherwise get events while it cleans up.
+    pub(super) async fn discard(&mut self, works: bool) {
         let _held = self.finish_lent_events().await;
-        self.end(Signal::TERM).await;
+        if works { self.stop(Signal::TERM).await } else { self.end(Signal::TERM).await }
     }
 
     /// If another process has displaced this one, waits until it has finished the events that it was lent. They count as

@@ -95,6 +95,19 @@ scenarios!(
         replace_a_deploy(stage.hosts(3, "--deploy start-first").0);
     }
 
+    fn a_process_whose_deploy_is_replaced_gets_no_event_while_it_cleans_up(stage: &mut Stage) {
+        (stage.habits.prepares, stage.habits.cleanup) = (Some(seconds(1)), seconds(3));
+        let (run, ..) = stage.hosts(3, "");
+        run.set_events_per_second(20.0);
+        let first = run.deploy();
+        run.within(5, "it has its guilds", |_| first.got.lock().ready_at.is_some());
+
+        let second = run.deploy();
+
+        assert_eq!((run.deployed(15), run.only_process(5).id), (Ok(()), second.id));
+        run.loses_nothing(2);
+    }
+
     fn a_new_process_that_a_move_displaces_during_its_trial_finishes_its_handlers(
         stage: &mut Stage,
     ) {
