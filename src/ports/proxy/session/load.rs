@@ -178,7 +178,7 @@ impl BotSession<'_, '_> {
         self.loads.warns_at = Some(now + WARN_EVERY);
         let waits_for = match self.phase {
             Phase::Ready { .. } | Phase::Loaded { .. } => "the process",
-            _ if !self.progress.has_room() => "the process",
+            _ if !self.progress.has_room_for_guilds() => "the process",
             _ => "the shards' owners",
         };
         let bot_shard = self.claim.process.bot_shard;
