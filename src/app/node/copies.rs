@@ -15,7 +15,8 @@ use crate::base::model::{BootEpoch, Format, NodeId, ShardTotal, escaped};
 use crate::consensus::lease::OwnLease;
 use crate::consensus::raft::RaftHandle;
 use crate::consensus::state::copies::{
-    BotCopy, ControlCommand, Copies, CopyCommand, CopyId, HostCode, HostFindings, HostOffer,
+    BotCopy, ControlCommand, Copies, CopyCommand, CopyId, CopyStep, HostCode, HostFindings,
+    HostOffer,
 };
 use crate::consensus::state::{Command, State};
 
@@ -26,6 +27,9 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
 /// How long a node that stops waits for the successors of its copies. A bot may build when it starts. The node's whole
 /// stop should fit into 90 s, which systemd allows by default.
 const MOVES_WITHIN: Duration = Duration::from_secs(45);
+
+/// How long a node that leaves waits for the end of its copies. Their last events take up to 3 s, and SIGTERM 10 s.
+const ENDS_WITHIN: Duration = Duration::from_secs(15);
 
 /// How often to look at the lease, and to repeat a proposal.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -266,6 +270,29 @@ pub(super) async fn moved_away(raft: &RaftHandle) {
         () = raft.quorum_missed() => {}
         _ = raft.fatal() => {}
     }
+}
+
+/// Ends the copies that could have moved, and have not. After its removal, this node could not tell the shards' owners
+/// which events they have handled.
+pub(super) async fn end_remaining(raft: &RaftHandle) {
+    let latest = || raft.cluster_states().borrow().clone();
+    let (first, me) = (latest(), raft.id());
+    let own = first.copies().placed.iter().filter(|(_, it)| it.node == me && can_move(&first, me));
+    let mut own: Vec<CopyId> = own.map(|(id, _)| *id).collect();
+    let ended = async {
+        while !own.is_empty() {
+            let state = latest();
+            let Copies { placed, revision, .. } = &**state.copies();
+            own.retain(|id| placed.contains_key(id));
+            let running = own.iter().filter(|id| !placed[id].is_stopping);
+            let steps: Vec<_> = running.copied().map(CopyStep::Stop).collect();
+            if !steps.is_empty() {
+                drop(raft.propose(Command::Copies(CopyCommand::Plan(*revision, steps))).await);
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    drop(timeout(ENDS_WITHIN, ended).await);
 }
 
 fn can_move(state: &State, me: NodeId) -> bool {

@@ -206,6 +206,19 @@ scenarios!(
         run.moves_from(second, 10);
     }
 
+    fn a_node_ends_its_bot_before_it_leaves_if_the_successor_is_late(stage: &mut Stage) {
+        let (run, bot, at) = stage.hosts(3, "");
+        run.set_events_per_second(20.0);
+        run.edit(0..3, |it| it.start = seconds(55));
+        run.world.votes.lock().forget_quorum();
+        run.cluster.machines[at].is_leaving = true;
+
+        run.logs(55, "left the cluster");
+
+        assert!(!bot.is_alive());
+        run.loses_nothing(60);
+    }
+
     fn the_bot_answers_after_a_restart_of_its_node_a_crash_and_a_power_cut(stage: &mut Stage) {
         let (run, _, first) = stage.hosts(3, "");
 

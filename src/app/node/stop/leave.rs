@@ -98,6 +98,7 @@ async fn give_all_away(
         return Err("the other nodes did not take every shard in time".to_owned());
     }
     copies::moved_away(raft).await;
+    copies::end_remaining(raft).await;
     // The jobs of a removed node count as lost, and their results are refused.
     jobs.close(JOBS_WITHIN).await;
     let_go(raft, admin, handover, me).await.map_err(|stays| stays.reason)
