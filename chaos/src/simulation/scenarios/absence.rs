@@ -14,6 +14,16 @@ impl Run {
         process.quit.notify_one();
     }
 
+    /// The machine that has this guild's shard.
+    fn owner_of(&self, guild: GuildId) -> usize {
+        let shards = self.states.newest.shards();
+        let shard = &shards[&shard_of(guild, shards.len())];
+        let owns = |it: &usize| {
+            self.world.node(*it).is_some_and(|it| shard.is_owned_by(it.probe.raft.id()))
+        };
+        (0..self.world.plan.nodes).find(owns).expect("the shard runs")
+    }
+
     /// Causes 2,000 messages of 1 kB a second, with a new role among each hundred, and no other events.
     fn flood(&mut self, count: usize) -> Vec<u64> {
         self.set_events_per_second(0.0);
@@ -47,10 +57,7 @@ impl Run {
 
 fn move_a_long_backlog(stage: &mut Stage, take_away: fn(&mut Run, usize)) {
     let run = stage.nodes(3, "");
-    let shard = &run.states.newest.shards()[&shard_of(FLOODED, 3)];
-    let owns =
-        |it: &usize| run.world.node(*it).is_some_and(|it| shard.is_owned_by(it.probe.raft.id()));
-    let owner = (0..3).find(owns).expect("the shard runs");
+    let owner = run.owner_of(FLOODED);
     (1..5).for_each(|index| _ = run.connect((owner + 1) % 3, [index, 5]));
     let events = run.flood(5_000);
     run.pass(seconds(2));
@@ -171,5 +178,32 @@ scenarios!(
 
         run.serves(60, process);
         assert_eq!(process.count("closed"), 0);
+    }
+
+    fn a_loading_process_gets_a_new_sessions_guilds_although_it_misses_an_owner(stage: &mut Stage) {
+        (stage.guilds_per_shard, stage.habits.guild) = (20, Duration::from_millis(400));
+        let run = stage.nodes(5, "");
+        let of_first_shard = GuildId(3 << 22);
+        let owner = run.owner_of(of_first_shard);
+        let entry = (owner + 1) % 5;
+        let process = run.launch(entry, [0, 1]);
+        run.within(15, "it has the first shard", |_| process.count("GUILD_CREATE") > 20);
+        run.world.discord.lock().end_a_session(owner);
+        run.world.discord.lock().cause(of_first_shard, true);
+        run.pass(seconds(2));
+
+        run.suffer([Effect::StalledBot(entry)]);
+        run.kill(owner);
+        run.pass(seconds(6));
+        let missed = run.owner_of(of_first_shard);
+        if missed != entry {
+            run.kill(missed);
+        }
+        run.pass(seconds(4));
+        run.cluster.effects.remove(&Effect::StalledBot(entry));
+        run.suffer(run.cluster.effects.clone());
+
+        run.serves(90, process);
+        run.within(30, "the guilds are right", |run| run.guild_problem().is_none());
     }
 );

@@ -38,6 +38,8 @@ pub(super) struct Feed {
     pub(super) awaits_survey: bool,
     /// Under `--repeats off`, whether an old process may have got events after `written`. Only their owner knows which.
     pub(super) may_be_lent: bool,
+    /// Whether an owner may have dropped events after `written`, without a note for the next one.
+    pub(super) may_have_gap: bool,
 }
 
 #[derive(Debug)]
@@ -93,6 +95,7 @@ impl Feed {
             needs_acknowledgement: false,
             awaits_survey: false,
             may_be_lent: false,
+            may_have_gap: false,
         }
     }
 

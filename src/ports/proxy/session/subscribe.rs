@@ -75,6 +75,9 @@ impl BotSession<'_, '_> {
         for detached in self.subscriptions.follow_owners(owner_of, open, Instant::now()) {
             self.loads.forget(detached);
         }
+        // Only now, because a shard may have moved before the claim became resumable.
+        self.subscriptions.are_kept =
+            state.claims().of(self.claim.process.bot_shard).is_some_and(|it| it.is_resumable);
         self.warn_of_slow_load(Instant::now());
     }
 

@@ -56,6 +56,8 @@ pub(super) struct Subscriptions {
     pub(super) events_wait: bool,
     /// Whether an old process should still get the events.
     pub(super) starts_later: bool,
+    /// Whether the owners keep the events while there is no channel. They do so only for a claim that can be resumed.
+    pub(super) are_kept: bool,
 }
 
 #[derive(Debug)]
@@ -113,6 +115,7 @@ impl Subscriptions {
             has_listings: false,
             events_wait: false,
             starts_later: false,
+            are_kept: false,
         }
     }
 
@@ -197,6 +200,7 @@ impl Subscriptions {
         feed.loaded_from = matches!(feed.stage, FeedStage::Loaded).then_some(channel.owner);
         feed.stage = if feed.is_released() { FeedStage::Released } else { FeedStage::Asked };
         (feed.needs_acknowledgement, feed.awaits_survey) = (false, false);
+        feed.may_have_gap |= !self.are_kept;
         // After a failover, the next owner then drops Discord's replay, and sends guilds that contain it.
         if feed.may_be_lent && feed.needs == Needs::Nothing {
             feed.needs = Needs::Guilds;
@@ -231,9 +235,15 @@ impl Subscriptions {
                 return Some(OwnerNews::Detached(shard));
             }
             ToEntry::Done | ToEntry::Outdated if is_releasing => feed.stage = FeedStage::Released,
-            ToEntry::Delivery(Delivery::BeginsAfter(start)) => feed.gone = start,
+            ToEntry::Delivery(Delivery::BeginsAfter(start)) => {
+                feed.gone = start;
+                if feed.may_have_gap && feed.written < start && !is_releasing {
+                    return Some(self.outdate(shard));
+                }
+            }
             _ if is_releasing => {}
             ToEntry::Delivery(Delivery::Event(mut event)) => {
+                feed.may_have_gap = false;
                 event.is_early |= (self.events_wait || self.events.len() >= OVERTAKEN_FROM)
                     && event.name.as_str() == "INTERACTION_CREATE";
                 let queue = if event.is_early { &mut self.early_events } else { &mut self.events };
@@ -256,17 +266,19 @@ impl Subscriptions {
             ToEntry::Delivery(Delivery::Overrun) => return Some(OwnerNews::Overrun(shard)),
             // Without the guilds that the process has, joins and leaves can't be told apart.
             ToEntry::Outdated if feed.needs == Needs::List => return Some(OwnerNews::Unresumable),
-            ToEntry::Outdated => {
-                feed.needs = Needs::Guilds;
-                self.detach(shard);
-                return Some(OwnerNews::Outdated(shard));
-            }
+            ToEntry::Outdated => return Some(self.outdate(shard)),
             ToEntry::Moves => return Some(OwnerNews::Moves(shard)),
             ToEntry::Listed(listing) => return Some(OwnerNews::Listed(shard, listing)),
             ToEntry::Guilds(_) => feed.awaits_survey = true,
             ToEntry::Done | ToEntry::Chunk(_) => {}
         }
         None
+    }
+
+    fn outdate(&mut self, shard: ShardId) -> OwnerNews {
+        self.feeds.entry(shard).and_modify(|feed| feed.needs = Needs::Guilds);
+        self.detach(shard);
+        OwnerNews::Outdated(shard)
     }
 }
 
@@ -320,7 +332,7 @@ impl Subscriptions {
     pub(super) fn loaded(&mut self, shard: ShardId, after: Checkpoint, needs: Needs) {
         if let Some(feed) = self.feeds.get_mut(&shard) {
             feed.begin_after(after);
-            (feed.needs, feed.stage) = (needs, FeedStage::Loaded);
+            (feed.needs, feed.stage, feed.may_have_gap) = (needs, FeedStage::Loaded, false);
         }
     }
 
@@ -453,7 +465,7 @@ impl Subscriptions {
         self.starts_later = false;
         let mut is_confirmed = true;
         for (shard, feed) in &mut self.feeds {
-            (feed.needs, feed.may_be_lent) = (Needs::Nothing, false);
+            (feed.needs, feed.may_be_lent, feed.may_have_gap) = (Needs::Nothing, false, false);
             match feed.stage {
                 FeedStage::Released | FeedStage::Relieved(_) => continue,
                 FeedStage::Asked

@@ -233,3 +233,19 @@ fn after_lending_a_new_owner_is_asked_for_guilds_until_an_event_has_come_without
 
     assert_eq!(needs, [Needs::Guilds, Needs::Nothing]);
 }
+
+#[test]
+fn a_process_gets_its_guilds_anew_if_a_move_has_passed_events_that_no_owner_had_to_keep() {
+    let is_outdated = [(false, 3), (false, 2), (true, 3)].map(|(are_kept, start)| {
+        let (mut rig, _owner) = Rig::new(Needs::Nothing);
+        rig.subscriptions.are_kept = are_kept;
+        rig.write_two_and_handle_one();
+
+        let new = rig.follow(2).unwrap();
+        rig.deliver(&new, Delivery::BeginsAfter(at(start)));
+
+        rig.follow(2).is_some_and(|again| again.subscribe.needs == Needs::Guilds)
+    });
+
+    assert_eq!(is_outdated, [true, false, false]);
+}
