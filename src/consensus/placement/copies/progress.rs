@@ -79,6 +79,8 @@ pub(super) struct StartHistory {
 pub(super) struct CopyProgress {
     process: (Option<BootEpoch>, u32, Option<u32>),
     phase: Phase,
+    /// Whether the last start was known at the last look.
+    knows_start: bool,
     /// How much of the time in this phase counts.
     spent: Duration,
     /// The sessions with which this process last got ready.
@@ -118,6 +120,7 @@ impl CopyProgress {
         Self {
             process: signs.process,
             phase: Phase::Starting { deadline: history.deadline(signs.stops_first) },
+            knows_start: history.last_start.is_some(),
             spent: Duration::ZERO,
             sessions: None,
             unready: None,
@@ -140,6 +143,11 @@ impl CopyProgress {
         if std::mem::replace(&mut self.process, signs.process) != signs.process {
             self.enter(Phase::Starting { deadline });
             self.forget_sessions();
+        }
+        // A node that has just started hears of the last start only after its first looks.
+        let knew_start = std::mem::replace(&mut self.knows_start, history.last_start.is_some());
+        if self.knows_start && !knew_start && matches!(self.phase, Phase::Starting { .. }) {
+            self.phase = Phase::Starting { deadline };
         }
         // A child that crashes in its ready listener never gets ready.
         let both = self.unready.zip(signs.unready).filter(|_| signs.has_deadline);

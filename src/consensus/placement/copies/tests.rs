@@ -366,6 +366,17 @@ fn a_leader_that_has_restarted_learns_the_last_start_from_the_others() {
 }
 
 #[test]
+fn the_last_start_also_counts_for_a_copy_that_the_leader_has_seen_before_it_heard_of_it() {
+    let mut rig = Rig { memory: HostMemory::default(), ..Rig::new(0, true) };
+    rig.report(false);
+    rig.wait(2);
+
+    rig.memory.hear(HostNews { last_start: Some(Duration::from_secs(20)), ..HostNews::default() });
+
+    assert_eq!([57, 3].map(|seconds| rig.wait(seconds)), [[1], [2]]);
+}
+
+#[test]
 fn a_restarted_node_keeps_its_copy_only_if_it_offers_again() {
     for (offers, expected) in [(true, 1), (false, 2)] {
         let mut rig = Rig::new(0, false);
