@@ -44,6 +44,23 @@ scenarios!(
         }
     }
 
+    fn an_old_process_that_takes_over_again_gets_none_of_its_last_events_twice(stage: &mut Stage) {
+        stage.habits.prepares = Some(seconds(2));
+        let (run, old, _) = stage.hosts(1, "--hang-timeout 12s");
+        run.set_events_per_second(0.0);
+        run.edit(old.machine(), |it| it.hangs_after = Some(Duration::ZERO));
+        let new = run.deploy();
+        run.within(20, "the new process is ended", |_| !new.is_alive());
+
+        for _ in 0..1_000 {
+            run.write(run.guilds()[0]);
+            run.pass(Duration::from_millis(4));
+        }
+
+        run.loses_nothing(10);
+        assert_eq!(old.count("READY"), 2);
+    }
+
     fn new_code_that_never_logs_in_fails_although_the_old_process_identifies(stage: &mut Stage) {
         let (run, old, _) = stage.hosts(1, "");
         run.set_events_per_second(0.5);

@@ -206,7 +206,14 @@ impl BotSession<'_, '_> {
         self.confirm(if assists { LastMessage::Assist } else { LastMessage::Release }).await;
         self.commit(ClaimChange::HandOver).await;
         self.needs_acknowledgement = true;
-        let assisted = self.deliver().await;
+        let mut assisted = self.deliver().await;
+        // If the new process has ended, this one takes over again, and must not get its last events twice.
+        if matches!(assisted, Interruption::ClaimLost)
+            && self.progress.journal().unhandled().next().is_some()
+            && let Err(end @ (BotDisconnect::Done | BotDisconnect::Gone)) = self.last_ping().await
+        {
+            assisted = Interruption::Disconnected(end);
+        }
         self.count_read_as_handled();
         self.acknowledge_news();
         match assisted {
