@@ -60,6 +60,8 @@ impl Format {
     pub(crate) const HOST_FINDINGS: Self = Self(11);
     /// The first format with the releases of the bot's code, and with `apolo stop`.
     pub(crate) const BOT_CONTROL: Self = Self(12);
+    /// The first format in which an entry node understands that an old process has got some of the waiting events.
+    pub(crate) const LENT_EVENTS: Self = Self(12);
 
     /// The first format in which the shards are replaced after close code 4010.
     pub(crate) const REFUSED_TOTALS: Self = Self(11);

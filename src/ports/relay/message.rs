@@ -65,6 +65,8 @@ pub(crate) enum ToEntry {
     Done,
     /// The channel of a predecessor is about to lose its connection, and must be opened anew. Needs format 11.
     Moves,
+    /// Under `--repeats off`, an old process has got some of the events after the listing. Needs format 12.
+    Lent,
 }
 
 /// The guilds that a shard has for a bot shard.
@@ -102,6 +104,11 @@ mod tests {
 
         assert_eq!(recorded(&ToOwner::Open(ShardId(4), request)), "0100040503010109\n");
         assert_eq!(recorded(&ToEntry::Moves), "0106\n");
+    }
+
+    #[test]
+    fn the_message_about_lent_events_has_the_bytes_that_other_versions_read() {
+        assert_eq!(recorded(&ToEntry::Lent), "0107\n");
     }
 
     #[test]

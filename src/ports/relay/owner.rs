@@ -15,7 +15,7 @@ use super::{
     predecessor::{MovingSubscriptions, OwnerChannel},
 };
 use crate::base::log::warn;
-use crate::base::model::{BotShard, GuildId, Sequence, ShardId};
+use crate::base::model::{BotShard, Format, GuildId, Sequence, ShardId};
 use crate::consensus::state::State;
 use crate::discord::gateway::{CommandError, Commands};
 use crate::discord::guilds::{GuildReader, MemberRequest};
@@ -118,6 +118,9 @@ impl Owner {
             reader.ready_or_empty().await?;
             is_whole = listed.is_some() && listed == reader.revision();
             let guilds = opening.list(held, self.unavailable(shard, is_whole).into_iter());
+            if opening.has_lent && self.states.borrow().format() >= Format::LENT_EVENTS {
+                replies.send(ToEntry::Lent);
+            }
             replies.send(ToEntry::Listed(Listing {
                 ready,
                 guilds,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{
     Acknowledgement, Delivery, ListedGuild, Needs, Subscribe,
-    entry::{EntryKind, Stage},
+    entry::{Entry, EntryKind, Stage},
     queue::{DropReason, EventQueue},
     send::{Careful, Reader, ReaderId, Sink},
 };
@@ -36,6 +36,8 @@ pub(crate) struct Opening {
     pub(crate) taken: Checkpoint,
     /// The event before the first one that waits.
     pub(crate) after: Checkpoint,
+    /// Under `--repeats off`, whether an old process has got a later one. The next owner would not know that.
+    pub(crate) has_lent: bool,
     /// Each guild's first waiting change, and whether that is a join.
     firsts: BTreeMap<GuildId, (Sequence, bool)>,
     /// The guilds that the bot leaves with a waiting event.
@@ -192,6 +194,9 @@ impl EventQueue {
         let first = self.entries.range(from..).find(|entry| entry.is_open());
         let after =
             first.map_or(taken, |first| Checkpoint { sequence: first.previous, ..first.position });
-        Opening { bot_shard: self.bot_shard, taken, after, firsts, left, awaited: BTreeSet::new() }
+        let is_lent = |it: &Entry| it.stage != Stage::Waiting && it.position > after;
+        let has_lent = self.without_repeats.is_some() && self.entries.iter().any(is_lent);
+        let (bot_shard, awaited) = (self.bot_shard, BTreeSet::new());
+        Opening { bot_shard, taken, after, has_lent, firsts, left, awaited }
     }
 }

@@ -58,6 +58,23 @@ scenarios!(
         assert_eq!(run.only_process(5).id, new.id);
     }
 
+    fn a_failover_repeats_no_event_of_an_old_process_that_crashed_in_a_deploy(stage: &mut Stage) {
+        stage.habits.prepares = Some(seconds(6));
+        let (run, old, at) = stage.hosts(3, "--repeats off");
+        run.set_events_per_second(50.0);
+        let new = run.deploy();
+        run.within(5, "it has its guilds", |_| new.got.lock().ready_at.is_some());
+        run.pass(seconds(3));
+        [old, new].iter().for_each(|it| it.kill());
+        let is_loaded = |it: &&Process| it.id > new.id && it.got.lock().ready_at.is_some();
+        run.within(10, "the next has its guilds", |run| run.world.living().iter().any(is_loaded));
+
+        run.kill((at + 1) % 3);
+
+        run.only_process(20);
+        run.pass(seconds(5));
+    }
+
     fn a_single_node_that_was_dead_drops_only_what_it_had_sent(stage: &mut Stage) {
         let (run, ..) = stage.hosts(1, "--repeats off");
         run.pass(seconds(3));

@@ -158,3 +158,18 @@ fn a_mark_counts_only_for_the_next_process_and_in_its_own_session() {
         assert_eq!(mark.note_replay(replayed), expected);
     }
 }
+
+#[test]
+fn a_new_process_learns_that_an_old_one_has_got_an_event_behind_a_waiting_change() {
+    let has_lent = [GUILDS[0], GuildId(GUILDS[0].0 + 1)].map(|guild| {
+        let mut rig = running();
+        let old = rig.predecessor(0);
+        rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+        rig.push("MESSAGE_CREATE", guild, 1);
+        rig.acknowledge_lent(&old, &old.got());
+
+        rig.open((0, 6), Needs::Guilds, 0).unwrap().opening.has_lent
+    });
+
+    assert_eq!(has_lent, [false, true]);
+}

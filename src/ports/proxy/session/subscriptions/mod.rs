@@ -268,6 +268,7 @@ impl Subscriptions {
             ToEntry::Outdated if feed.needs == Needs::List => return Some(OwnerNews::Unresumable),
             ToEntry::Outdated => return Some(self.outdate(shard)),
             ToEntry::Moves => return Some(OwnerNews::Moves(shard)),
+            ToEntry::Lent => feed.may_be_lent = true,
             ToEntry::Listed(listing) => return Some(OwnerNews::Listed(shard, listing)),
             ToEntry::Guilds(_) => feed.awaits_survey = true,
             ToEntry::Done | ToEntry::Chunk(_) => {}
