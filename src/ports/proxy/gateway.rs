@@ -1,9 +1,9 @@
 //! What the connections of the cluster's gateway share.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Mutex};
 
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::IntentVerdict;
 use crate::base::model::{Format, ShardTotal, Token};
@@ -24,6 +24,8 @@ pub(crate) struct GatewayPort {
     pub(crate) held: Option<HeldCommands>,
     pub(crate) ending: super::EndingSessions,
     pub(crate) supervised: super::SupervisedConnections,
+    /// When a process that will report that it is ready was last loading guilds.
+    pub(crate) loading_at: Mutex<Option<Instant>>,
     /// Events are sent only while the node has a lease, because its claims may move without one.
     pub(crate) lease: OwnLease,
     /// The bot's token. Bots use the same one here as at Discord.

@@ -33,6 +33,20 @@ scenarios!(
         run.loses_nothing(2);
     }
 
+    fn messages_wait_while_another_connection_loads_its_guilds(stage: &mut Stage) {
+        (stage.habits.prepares, stage.habits.ignores) = (Some(seconds(20)), true);
+        let run = stage.nodes(1, "");
+        run.launch(0, [0, 2]);
+        let slow =
+            Habits { guild: seconds(1) / 50, prepares: Some(seconds(2)), ..Habits::default() };
+        let slow = Process::start(run.world, [1, 2], None, slow);
+        run.within(5, "it begins to load", |_| slow.count("READY") == 1);
+
+        slow.block(seconds(15));
+
+        run.loses_nothing(22);
+    }
+
     fn the_old_process_answers_for_as_long_as_a_ready_listener_blocks(stage: &mut Stage) {
         stage.habits.prepares = Some(seconds(2));
         let (run, ..) = stage.hosts(1, "");

@@ -430,6 +430,7 @@ impl Parts {
             held: self.endpoints.rest.held.clone(),
             ending: self.endpoints.ending.clone(),
             supervised: self.endpoints.supervised.clone(),
+            loading_at: Default::default(),
             runs_bot: self.config.runs_bot,
             has_spares: self.config.spares,
             presence: presence.clone(),

@@ -130,6 +130,6 @@ impl BotSession<'_, '_> {
 
     pub(super) fn is_settled(&self, now: Instant) -> bool {
         let has_waited = self.held.loaded_at.is_some_and(|at| now >= at + SETTLES_FOR);
-        has_waited && self.phase == Phase::Live && self.ready_by.is_none() && !self.is_pausing()
+        has_waited && self.phase == Phase::Live && self.waits_since.is_none() && !self.is_pausing()
     }
 }

@@ -144,7 +144,7 @@ pub(super) struct BotSession<'a, 'c> {
     shards: ShardTotal,
     phase: Phase,
     /// Set while the events wait for the process to be ready.
-    ready_by: Option<Instant>,
+    waits_since: Option<Instant>,
     began: Instant,
     check_interval: Interval,
     is_idle: bool,
@@ -216,7 +216,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             set: state.resharding().live,
             shards,
             phase,
-            ready_by: None,
+            waits_since: None,
             began: now,
             check_interval,
             is_idle: false,
@@ -408,7 +408,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         }
         self.follow_wait(now);
         self.subscriptions.starts_later =
-            (self.phase != Phase::Live || self.ready_by.is_some()) && self.has_predecessor();
+            (self.phase != Phase::Live || self.waits_since.is_some()) && self.has_predecessor();
         if self.subscriptions.starts_later && self.gateway.relay.backlogs().forbids_repeats() {
             self.subscriptions.guard_lent_events();
         }
@@ -452,7 +452,9 @@ impl<'a, 'c> BotSession<'a, 'c> {
 
     /// Whether the process has all its guilds, and gets events.
     fn is_ready(&self) -> bool {
-        self.phase == Phase::Live && self.ready_by.is_none() && !self.subscriptions.lacks_guilds()
+        self.phase == Phase::Live
+            && self.waits_since.is_none()
+            && !self.subscriptions.lacks_guilds()
     }
 
     fn report(&mut self, change: ClaimChange) {

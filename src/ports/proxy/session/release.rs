@@ -198,7 +198,7 @@ impl BotSession<'_, '_> {
         self.count_read_as_handled();
         self.hangs_after().into_iter().for_each(|it| self.skip_begun_events(it));
         let is_live = std::mem::replace(&mut self.phase, Phase::Assisting) == Phase::Live;
-        let assists = self.ready_by.take().is_none()
+        let assists = self.waits_since.take().is_none()
             && is_live
             && is_reading
             && (self.gateway.relay.state().format() >= Format::FORMER_PROCESSES
