@@ -41,8 +41,8 @@ const USE_EVERY: Duration = Duration::from_millis(100);
 /// Users begin this long before a trouble, so that it meets events that are not handled yet.
 const USED_BEFORE: Duration = Duration::from_secs(3);
 
-/// How long the last messages and commands may take.
-const SETTLES_FOR: Duration = Duration::from_secs(4);
+/// How long a bot that has caught up may take for a message.
+const HANDLED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The time limit for a bot to handle messages again, once it has been mended.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -103,8 +103,6 @@ async fn suffer_all(setup: &mut Setup, begin: Instant, rounds: u32) -> Result<Ve
             "  {name}, {kind}: {answered_percent:.1} % answered, {lost_messages} lost, {repeated_handlers} twice, silent for {silence:.1?}"
         );
         all.push(felt);
-        setup.mend(trouble).await?;
-        is_served(setup).await?;
     }
     Ok(all)
 }
@@ -114,7 +112,9 @@ async fn suffer(setup: &mut Setup, trouble: Trouble) -> Result<Felt, Failure> {
     let (before, began) = (use_bot(&discord, USED_BEFORE).await?, UnixMillis::now());
     let (caused, sent) = tokio::join!(setup.cause(trouble), use_bot(&discord, WATCHED_FOR));
     let (sent, ended) = (caused.and(sent)?, UnixMillis::now());
-    sleep(SETTLES_FOR).await;
+    setup.mend(trouble).await?;
+    // Earlier messages that are not handled by then will never be.
+    is_served(setup).await?;
 
     let notes = Notes::read(setup.notes())?;
     let is_answered =
@@ -159,7 +159,7 @@ async fn is_served(setup: &Setup) -> Result<(), Failure> {
     let (discord, deadline) = (setup.discord(), Instant::now() + PATIENCE);
     while Instant::now() < deadline {
         let sent = use_bot(&discord, USED_BEFORE).await?;
-        sleep(SETTLES_FOR / 4).await;
+        sleep(HANDLED_WITHIN).await;
         let notes = Notes::read(setup.notes())?;
         let is_handled =
             !sent.messages.is_empty() && sent.messages.iter().all(|it| notes.runs(it) > 0);
