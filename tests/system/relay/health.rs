@@ -1,6 +1,6 @@
 //! Tests what every node says about the bot's commands, and about the other nodes.
 
-use apolo::simulator::world::EventKind;
+use apolo::{Format, simulator::world::EventKind};
 use harness::{
     discord::happen,
     nodes::{Nodes, PATIENT},
@@ -55,6 +55,9 @@ async fn commands_count_wherever_they_arrive_are_delivered_and_are_answered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_names_paused_nodes_and_the_missing_quorum() {
     let nodes = Nodes::start(3, &[]).await;
+    // A cluster begins in an older format, in which nodes do not ask for each other's health.
+    let is_newest = async || nodes.view(0).await.is_some_and(|it| it.format == Format::MAX);
+    until("the newest format", is_newest).await;
 
     (1..3).for_each(|nth| nodes.signal(nth, "STOP"));
     notes(&nodes, 0, "no quorum: this node reaches 1 of 3").await;
