@@ -33,7 +33,8 @@ impl States {
             }
             if let Some(first) = self.seen.get(&index) {
                 check(Condition::EqualStates, *first == state, || {
-                    format!("node{machine} differs from another node at index {}", index.0)
+                    let difference = first_difference(&state, first);
+                    format!("node{machine} differs from another at index {}: {difference}", index.0)
                 });
                 continue;
             }
@@ -136,6 +137,20 @@ impl States {
             });
         }
     }
+}
+
+/// The first line in which two states print differently, after the fields that lead to it.
+fn first_difference(ours: &State, theirs: &State) -> String {
+    let (ours, theirs) = (format!("{ours:#?}"), format!("{theirs:#?}"));
+    let mut path = Vec::new();
+    for (our, their) in ours.lines().zip(theirs.lines()) {
+        path.truncate((our.len() - our.trim_start().len()) / 4);
+        path.push(our.trim());
+        if our != their {
+            return format!("`{}` against `{}`", path.join(" "), their.trim());
+        }
+    }
+    "they print the same".to_owned()
 }
 
 /// Discord's id of a shard's committed session.
