@@ -113,6 +113,10 @@ impl Tail {
         last.or_else(|| self.purged.as_ref().map(position))
     }
 
+    pub(super) fn is_purged(&self, index: u64) -> bool {
+        self.purged.is_some_and(|purged| index <= purged.index)
+    }
+
     /// The last index that may be purged after a snapshot that covers the log up to `covered`. About `kept` bytes of
     /// the covered entries remain, for peers that lag.
     pub(super) fn purgeable(&self, covered: u64, kept: usize) -> Option<u64> {
@@ -206,20 +210,24 @@ impl RaftLogReader<Types> for RaftLog {
         Ok(self.tail().entries.range(bounds).map(|(_, held)| held.entry.clone()).collect())
     }
 
-    /// Returns as many entries as fit in one request to a peer, and at least one.
+    /// Returns as many entries as fit in one request to a peer, and at least one. Returns none if `start` is purged,
+    /// because openraft would send later entries in its place.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
+        let tail = self.tail();
+        if tail.is_purged(start) {
+            return Ok(Vec::new());
+        }
         let mut bytes = 0;
         let fits = |(_, held): &(&u64, &HeldEntry)| {
             let first = bytes == 0;
             bytes += held.bytes;
             first || bytes <= READ_BYTES_MAX
         };
-        Ok(self
-            .tail()
+        Ok(tail
             .entries
             .range(start..end)
             .take_while(fits)

@@ -94,7 +94,7 @@ impl RaftHandle {
         let (states, cluster, appends) = (machine.states(), machine.cluster(), log.appends.clone());
         // 2. Start openraft, and let the transport report this node's log position.
         let config = config(profile).map_err(|error| RaftStartError::Raft(error.to_string()))?;
-        let network = PeerNetwork::new(transport.clone());
+        let network = PeerNetwork::new(transport.clone(), log.reading());
         let raft = Raft::new(node, Arc::new(config), network.clone(), log, machine)
             .await
             .map_err(|error| RaftStartError::Raft(error.to_string()))?;

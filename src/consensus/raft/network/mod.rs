@@ -14,6 +14,7 @@ pub(crate) use wire::fuzz;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
+    sync::{Mutex, Weak},
     time::Duration,
 };
 
@@ -34,6 +35,7 @@ use crate::consensus::state::{Command, Outcome};
 use crate::consensus::transport::{Protocol, Transport};
 
 use super::{
+    log::Tail,
     machine::SnapshotState,
     types::{Proposal, Snapshot, Types, Vote},
 };
@@ -69,14 +71,15 @@ pub(super) const FOR_GOOD: u64 = u64::MAX;
 #[derive(Clone, Debug)]
 pub(super) struct PeerNetwork {
     transport: Option<Transport>,
+    log: Weak<Mutex<Tail>>,
     /// The index of a membership without this node, if a peer has reported one. [`FOR_GOOD`] if this node was removed
     /// for good.
     removed: watch::Sender<Option<u64>>,
 }
 
 impl PeerNetwork {
-    pub(super) fn new(transport: Option<Transport>) -> Self {
-        Self { transport, removed: watch::Sender::new(None) }
+    pub(super) fn new(transport: Option<Transport>, log: Weak<Mutex<Tail>>) -> Self {
+        Self { transport, log, removed: watch::Sender::new(None) }
     }
 
     pub(super) const fn has_peers(&self) -> bool {

@@ -10,6 +10,7 @@ use futures_util::{
     stream::{self, BoxStream, FuturesOrdered},
 };
 use openraft::{
+    LogIdOptionExt as _,
     errors::RPCError,
     raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult},
 };
@@ -20,10 +21,10 @@ use super::super::{
 };
 use super::{
     RaftPeer,
-    server::malformed,
+    server::{malformed, refuse_gap},
     wire::{self, RaftReply, RaftRequest},
 };
-use crate::base::model::NodeId;
+use crate::base::model::{NodeId, Unpoisoned as _};
 use crate::consensus::transport::{Protocol, Stream, StreamError, StreamRefused};
 
 /// How many bytes may wait for a follower's disk. The checkpoints of a small cluster fill this in about 20 minutes.
@@ -101,15 +102,24 @@ impl Pipeline<'_> {
                 // openraft goes on with a new stream.
                 () = self.stream.retired.cancelled() => return None,
                 request = self.requests.next(), if may_send => {
-                    if let Some(request) = request
-                        && let Err(error) = self.write(request).await
-                    {
+                    let Some(request) = request else { continue };
+                    if self.is_outdated(&request) {
+                        return Some(Err(self.peer.unreachable("it needs a snapshot").into()));
+                    }
+                    if let Err(error) = self.write(request).await {
                         return Some(Err(self.peer.unreachable(error).into()));
                     }
                 }
             }
         }
         None
+    }
+
+    /// When a stream ends without an answer, openraft may take up an earlier plan, whose entries are purged by now. It
+    /// would send empty requests for ever, unless one of them fails.
+    fn is_outdated(&self, request: &AppendEntriesRequest<Types>) -> bool {
+        let (log, next) = (self.peer.network.log.upgrade(), request.prev_log_id.next_index());
+        log.is_some_and(|log| log.lock().unpoisoned().is_purged(next))
     }
 
     async fn write(&mut self, request: AppendEntriesRequest<Types>) -> Result<(), StreamError> {
@@ -168,6 +178,7 @@ async fn append_all(
                 let (RaftRequest::Append(request), true) = (request, is_allowed) else {
                     return Err(StreamRefused::NotAllowed);
                 };
+                refuse_gap(leader, &request)?;
                 if unanswered_bytes > UNANSWERED_BYTES_MAX {
                     return Err(StreamRefused::Busy);
                 }

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use openraft::{Raft, raft::VoteRequest};
+use openraft::{
+    LogIdOptionExt as _, Raft,
+    raft::{AppendEntriesRequest, VoteRequest},
+};
 use tokio::time::timeout;
 
 use crate::base::hooks::spawn_blocking;
@@ -88,6 +91,7 @@ impl RaftServer {
         }
         match ask {
             RaftRequest::Append(request) => {
+                refuse_gap(node, &request)?;
                 let within = append_within(&request);
                 let appended = async {
                     self.handle.hear_leader(&request.vote).await;
@@ -240,6 +244,18 @@ pub(super) fn malformed(node: NodeId, error: &dyn std::fmt::Display) -> StreamRe
     StreamRefused::Failed
 }
 
+/// A leader before 0.4.0 may leave out entries that it has purged, and openraft would append the others.
+pub(super) fn refuse_gap(
+    leader: NodeId,
+    request: &AppendEntriesRequest<Types>,
+) -> Result<(), StreamRefused> {
+    let next = request.prev_log_id.next_index();
+    if request.entries.first().is_some_and(|first| first.log_id.index != next) {
+        return Err(malformed(leader, &format_args!("entry {next} is missing")));
+    }
+    Ok(())
+}
+
 async fn propose(handle: &RaftHandle, request: &[u8]) -> Result<Forwarded, StreamRefused> {
     let Proposal(command) = wire::decode(request).map_err(|error| {
         warn!(%error, "received a malformed forwarded command");
@@ -258,8 +274,6 @@ async fn propose(handle: &RaftHandle, request: &[u8]) -> Result<Forwarded, Strea
 
 #[cfg(test)]
 mod tests {
-    use openraft::raft::AppendEntriesRequest;
-
     use super::*;
     use crate::{
         base::model::{BootEpoch, ClusterId, Profile},

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod durable;
+mod gaps;
 
 use std::{
     io,
