@@ -180,6 +180,19 @@ scenarios!(
         assert_eq!(process.count("closed"), 0);
     }
 
+    fn a_process_that_reads_a_new_sessions_guilds_slowly_keeps_its_connection(stage: &mut Stage) {
+        (stage.guilds_per_shard, stage.habits.guild) = (40, Duration::from_millis(700));
+        let run = stage.nodes(1, "");
+        let process = run.launch(0, [0, 1]);
+        run.serves(100, process);
+        let before = process.count("GUILD_CREATE");
+
+        run.world.discord.lock().end_a_session(0);
+
+        run.within(45, "it has them again", |_| process.count("GUILD_CREATE") >= before + 40);
+        assert_eq!(process.count("closed"), 0);
+    }
+
     fn a_loading_process_gets_a_new_sessions_guilds_although_it_misses_an_owner(stage: &mut Stage) {
         (stage.guilds_per_shard, stage.habits.guild) = (20, Duration::from_millis(400));
         let run = stage.nodes(5, "");

@@ -11,7 +11,8 @@ use crate::ports::proxy::connection::frames::{dispatch, resumed};
 /// How many bytes may be unread. The answer to a heartbeat waits behind them, and must come within its interval.
 const UNREAD_BYTES_MAX: u64 = 1024 * 1024;
 
-/// The same for guilds, at first and for a slow process. It grows while the process reads them within [`READS_WITHIN`].
+/// The same while guilds are unread, which take longer than other events. It grows while the process reads them within
+/// [`READS_WITHIN`].
 /// A process that gives up on a heartbeat during its start has to get all guilds again, and would never finish.
 const GUILD_BYTES_MIN: u64 = 32 * 1024;
 const READS_WITHIN: Duration = Duration::from_secs(1);
@@ -27,6 +28,8 @@ pub(super) struct ReadProgress {
     read_bytes: u64,
     /// How many bytes may be unread before the next guild.
     guild_window: u64,
+    /// How many bytes were written up to the end of the last guild.
+    guilds_end: u64,
     pings: VecDeque<UnansweredPing>,
     read_at: Instant,
     /// When the last event was written.
@@ -66,6 +69,8 @@ pub(super) struct Transmit {
 struct UnansweredPing {
     position: u64,
     written_bytes: u64,
+    /// Whether a guild was written since the ping before it.
+    follows_guild: bool,
     at: Instant,
 }
 
@@ -79,6 +84,7 @@ impl ReadProgress {
             written_bytes: 0,
             read_bytes: 0,
             guild_window: GUILD_BYTES_MIN,
+            guilds_end: 0,
             pings: VecDeque::new(),
             read_at: now,
             event_at: None,
@@ -104,6 +110,10 @@ impl ReadProgress {
         self.written_bytes - self.read_bytes < self.guild_window
     }
 
+    pub(super) const fn has_unread_guilds(&self) -> bool {
+        self.read_bytes < self.guilds_end
+    }
+
     /// The payload that answers a RESUME.
     pub(super) fn resumed(&mut self) -> String {
         resumed(self.journal.next_sequence())
@@ -112,7 +122,7 @@ impl ReadProgress {
     /// A payload that can't be sent again, so that the session can't be resumed before it.
     pub(super) fn own(&mut self, name: &str, data: &str, now: Instant) -> Transmit {
         let payload = dispatch(name, self.journal.next_own_sequence(), data);
-        self.transmit(payload, self.guild_window, now)
+        self.transmit(name, payload, now)
     }
 
     /// The payload of an event, which stays in the journal until it is handled.
@@ -126,7 +136,7 @@ impl ReadProgress {
         let payload = dispatch(name, self.journal.next_sequence(), data);
         self.journal.sent(event);
         self.event_at = Some(now);
-        self.transmit(payload, UNREAD_BYTES_MAX, now)
+        self.transmit(name, payload, now)
     }
 
     /// Records an event that the process does not get.
@@ -144,8 +154,14 @@ impl ReadProgress {
         let ping = self.journal.ping(now, is_urgent)?;
         let (position, written_bytes) = (self.journal.position(), self.written_bytes);
         // A later ping after the same bytes can show no more room.
-        if self.pings.back().map_or(self.read_bytes, |last| last.written_bytes) < written_bytes {
-            self.pings.push_back(UnansweredPing { position, written_bytes, at: now });
+        if self.pinged_bytes() < written_bytes {
+            let follows_guild = self.pinged_bytes() < self.guilds_end;
+            self.pings.push_back(UnansweredPing {
+                position,
+                written_bytes,
+                follows_guild,
+                at: now,
+            });
         }
         Some(ping)
     }
@@ -178,7 +194,8 @@ impl ReadProgress {
         self.read_at = now;
         self.journal.pong(payload, now);
         while let Some(ping) = self.pings.pop_front_if(|it| self.journal.has_read(it.position)) {
-            let grown = self.guild_window + ping.written_bytes - self.read_bytes;
+            let growth = if ping.follows_guild { ping.written_bytes - self.read_bytes } else { 0 };
+            let grown = self.guild_window + growth;
             let window = if now < ping.at + READS_WITHIN { grown } else { self.guild_window / 2 };
             self.guild_window = window.clamp(GUILD_BYTES_MIN, UNREAD_BYTES_MAX);
             self.read_bytes = ping.written_bytes;
@@ -228,10 +245,17 @@ impl ReadProgress {
         self.journal.remove_through(sequence)
     }
 
-    fn transmit(&mut self, payload: String, window: u64, now: Instant) -> Transmit {
+    fn pinged_bytes(&self) -> u64 {
+        self.pings.back().map_or(self.read_bytes, |it| it.written_bytes)
+    }
+
+    fn transmit(&mut self, name: &str, payload: String, now: Instant) -> Transmit {
         self.written_bytes += payload.len() as u64;
-        let pinged_bytes = self.pings.back().map_or(self.read_bytes, |it| it.written_bytes);
-        let is_due = self.written_bytes - pinged_bytes >= window / PINGS_IN_WINDOW;
+        if name == "GUILD_CREATE" {
+            self.guilds_end = self.written_bytes;
+        }
+        let window = if self.has_unread_guilds() { self.guild_window } else { UNREAD_BYTES_MAX };
+        let is_due = self.written_bytes - self.pinged_bytes() >= window / PINGS_IN_WINDOW;
         Transmit { payload, ping: if is_due { self.ping(true, now) } else { None } }
     }
 }
@@ -257,6 +281,21 @@ mod tests {
         progress.pong(&pings[0], now);
 
         assert!(progress.has_room());
+    }
+
+    #[test]
+    fn only_guilds_that_are_read_quickly_make_room_for_more_guilds() {
+        let has_room_after = |name| {
+            let (now, data) = (Instant::now(), " ".repeat(GUILD_BYTES_MIN as usize));
+            let mut progress = ReadProgress::after(0, now);
+            let ping = progress.event(written(1), name, &data, now).ping;
+            let ping = ping.or_else(|| progress.ping(true, now)).unwrap();
+            progress.pong(&ping, now);
+            drop(progress.event(written(2), "GUILD_CREATE", &data, now));
+            progress.has_room_for_guilds()
+        };
+
+        assert_eq!(["GUILD_CREATE", "MESSAGE_CREATE"].map(has_room_after), [true, false]);
     }
 
     #[test]

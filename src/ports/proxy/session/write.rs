@@ -22,7 +22,9 @@ impl BotSession<'_, '_> {
         while self.progress.has_room() {
             if gets_events && let Some(event) = self.subscriptions.next_early_event() {
                 self.write_event(event);
-            } else if self.loads.has_guilds() && !self.progress.has_room_for_guilds() {
+            } else if (self.loads.has_guilds() || self.progress.has_unread_guilds())
+                && !self.progress.has_room_for_guilds()
+            {
                 break;
             } else if self.write_guild() {
                 continue;
