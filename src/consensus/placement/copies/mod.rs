@@ -4,7 +4,7 @@
 //!
 //! - Each bot shard, or the whole bot, has a copy as long as there is a host. It has a second one only during a move.
 //! - A copy that gets events is stopped only when its successor is ready, unless its host stops first.
-//! - A lost node that returns before the successor has the claim keeps its copy, once that is connected.
+//! - A lost node that returns before the successor asks for the claim keeps its copy, once that is connected.
 //! - A bot that does not work on one host is tried on the others in turn, without end.
 //! - A copy that is only late goes on while another host tries, unless its host stops first.
 //! - A new release gets one copy, beside the old one. After a failure there, a copy that works does not move to it.
@@ -24,8 +24,9 @@ use std::collections::BTreeMap;
 
 use super::MOVES_MAX;
 use crate::base::model::{BotShard, Format, NodeId};
+use crate::consensus::state::claims::{ClaimRequest, ClaimStatus};
 use crate::consensus::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
-use crate::consensus::state::{NodeRecord, State, claims::ClaimStatus};
+use crate::consensus::state::{NodeRecord, State};
 use progress::Verdict;
 
 type Placed<'a> = (CopyId, &'a BotCopy);
@@ -177,7 +178,8 @@ impl<'a> CopyPlan<'a> {
             // The old copy may have ended or hung while its node was lost.
             let is_back = old.report.is_ready && !self.memory.has_just_returned(old.node);
             let is_connected = self.claims_of(old).any(|it| it == ClaimStatus::Connected);
-            (new.reason == StartReason::Loss && is_back && is_connected).then_some(new_id)
+            let is_needless = new.reason == StartReason::Loss && !self.asks_for_claim(new);
+            (is_needless && is_back && is_connected).then_some(new_id)
         } else {
             Some(old_id)
         }
@@ -296,6 +298,14 @@ impl<'a> CopyPlan<'a> {
 
     fn has_claim(&self, copy: &BotCopy) -> bool {
         self.claims_of(copy).any(|it| it != ClaimStatus::Lost)
+    }
+
+    /// The old process then hands over. If its successor were stopped, it would have to load its guilds again.
+    fn asks_for_claim(&self, copy: &BotCopy) -> bool {
+        let claims = self.state.claims();
+        let there = claims.waiting().iter().filter(|it| it.node == copy.node);
+        let mut own = there.filter(|it| copy.overlaps(Some(it.process.bot_shard)));
+        own.any(|it| claims.request_of(it) == ClaimRequest::Takeover)
     }
 
     fn claims_of(&self, copy: &BotCopy) -> impl Iterator<Item = ClaimStatus> {

@@ -205,6 +205,20 @@ fn a_node_that_returns_before_the_successor_has_the_claim_keeps_its_copy() {
 }
 
 #[test]
+fn a_successor_that_has_asked_for_the_claim_goes_on_although_the_lost_node_is_back() {
+    let mut rig = Rig::new(0, false);
+    rig.hosts.lose(1);
+    rig.plan();
+
+    rig.bring_back(1);
+    rig.hosts.identify(NodeId(2), BotShard::ONLY);
+
+    assert_eq!(rig.hosts.0.claims().waiting().len(), 1);
+    assert_eq!(rig.wait(3), [1, 2]);
+    assert_eq!(rig.settle(), [2]);
+}
+
+#[test]
 fn a_successor_goes_on_until_the_copy_of_a_node_that_was_long_lost_is_connected_again() {
     for (is_connected, expected) in [(true, vec![1]), (false, vec![1, 2])] {
         let mut rig = Rig::new(0, false);
