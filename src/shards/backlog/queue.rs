@@ -49,6 +49,8 @@ pub(super) struct EventQueue {
     pub(super) predecessor: Option<Predecessor>,
     /// The claim of the last subscription.
     pub(super) last_claim: Epoch,
+    /// The latest claim that the state has shown.
+    pub(super) committed_claim: Epoch,
     /// The last subscription that has asked for the guilds.
     pub(super) last_shown: ReaderId,
     /// Events up to this one are handled, even if Discord has not repeated them here yet.
@@ -105,6 +107,7 @@ impl EventQueue {
             reader: None,
             predecessor: None,
             last_claim: Epoch::default(),
+            committed_claim: Epoch::default(),
             last_shown: ReaderId(0),
             handled: Checkpoint::default(),
             missed: VecDeque::new(),

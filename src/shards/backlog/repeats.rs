@@ -17,7 +17,7 @@ use super::{
     queue::{DropReason, EventQueue},
     shard::{Run, ShardBacklog},
 };
-use crate::base::model::{Checkpoint, Sequence};
+use crate::base::model::{Checkpoint, Epoch, Sequence};
 
 /// What a node's backlogs need under `--repeats off`.
 pub(crate) struct WithoutRepeats {
@@ -81,7 +81,7 @@ impl EventQueue {
         let Some(earlier) = self.without_repeats else { return Ok(()) };
         let Subscribe { claim, needs, written, .. } = subscribe;
         if needs == Needs::Nothing || needs == Needs::List && written != Checkpoint::default() {
-            self.note_written(written);
+            self.note_written(claim, written);
             return Ok(());
         }
         if claim == self.last_claim {
@@ -114,9 +114,11 @@ impl EventQueue {
         })
     }
 
-    /// An entry node has written no event after this one.
-    pub(super) fn note_written(&mut self, written: Checkpoint) {
-        self.without_repeats.iter_mut().for_each(|it| it.written = Some(written));
+    /// The entry node of a claim has written no event after this one. That says nothing of a later claim's process.
+    pub(super) fn note_written(&mut self, claim: Epoch, written: Checkpoint) {
+        if claim >= self.committed_claim {
+            self.without_repeats.iter_mut().for_each(|it| it.written = Some(written));
+        }
     }
 
     /// Takes back an event that an old process has not acknowledged. Call [`Self::pop_closed`] afterwards.

@@ -236,7 +236,7 @@ impl EventQueue {
     ) -> Option<Reader> {
         let reader = self.reader.take_if(|reader| reader.id == id)?;
         let unwritten = self.after(self.written);
-        self.note_written(self.written);
+        self.note_written(self.last_claim, self.written);
         self.written = Checkpoint::default();
         if has_crashed {
             let unhandled = self.entries.range(..unwritten).filter(|entry| entry.is_open());

@@ -360,6 +360,7 @@ impl ShardBacklog {
         for queue in self.queues.values_mut() {
             let claim = claims.of(queue.bot_shard);
             queue.is_claimed = claim.is_some_and(|claim| claim.is_resumable);
+            queue.committed_claim = claim.map_or(queue.committed_claim, |claim| claim.epoch);
             let is_over = claim.is_some_and(|claim| {
                 claim.epoch > queue.last_claim
                     || claim.epoch == queue.last_claim && claim.status == ClaimStatus::Lost

@@ -105,6 +105,19 @@ fn a_crash_during_a_failover_costs_only_what_the_entry_node_has_written() {
 }
 
 #[test]
+fn the_late_report_of_a_replaced_claim_saves_none_of_the_replay() {
+    let mut rig = resumed();
+    rig.backlog.queue(bot_shard(0)).unwrap().committed_claim = epoch(6);
+    let replaced = rig.subscribe((0, 5), Needs::Nothing, 12).unwrap();
+    crash(&mut rig, &replaced);
+
+    rig.push("MESSAGE_CREATE", GUILDS[0], 5);
+    rig.backlog.note_replay(at(14));
+
+    assert_eq!(rig.start(0, 7).got(), [15]);
+}
+
+#[test]
 fn events_that_an_old_process_has_not_acknowledged_in_a_deploy_do_not_come_back() {
     let mut rig = running();
     let old = rig.predecessor(0);
