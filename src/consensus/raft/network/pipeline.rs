@@ -36,6 +36,10 @@ const REQUEST_BYTES: usize = 512;
 /// How long a peer may take to connect. openraft tries again.
 const OPEN_WITHIN: Duration = Duration::from_secs(1);
 
+/// The pause after a stream could not be opened. openraft only backs off once it is asked for a request, so it would
+/// keep a core busy with a peer that the transport refuses at once.
+const REOPEN_AFTER: Duration = Duration::from_millis(50);
+
 /// How long a peer may leave the stream unread.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
@@ -67,12 +71,13 @@ pub(super) async fn send(
     peer: &RaftPeer,
     requests: Requests,
 ) -> Result<Answers<'_>, RPCError<Types>> {
-    let transport =
-        peer.network.transport.as_ref().ok_or_else(|| peer.unreachable("no transport"))?;
-    let stream = transport.open(peer.node, Protocol::Appends, OPEN_WITHIN).await;
+    let stream = open(peer).await;
+    if stream.is_err() {
+        tokio::time::sleep(REOPEN_AFTER).await;
+    }
     let pipeline = Pipeline {
         peer,
-        stream: stream.map_err(|error| peer.unreachable(error))?,
+        stream: stream?,
         requests: requests.fuse(),
         unanswered: VecDeque::new(),
         unanswered_bytes: 0,
@@ -85,6 +90,13 @@ pub(super) async fn send(
         Some((answer, rest))
     });
     Ok(answers.boxed())
+}
+
+async fn open(peer: &RaftPeer) -> Result<Stream, RPCError<Types>> {
+    let transport =
+        peer.network.transport.as_ref().ok_or_else(|| peer.unreachable("no transport"))?;
+    let stream = transport.open(peer.node, Protocol::Appends, OPEN_WITHIN).await;
+    stream.map_err(|error| peer.unreachable(error).into())
 }
 
 impl Pipeline<'_> {

@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 mod durable;
 mod gaps;
+mod streams;
 
 use std::{
     io,
