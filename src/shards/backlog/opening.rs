@@ -83,25 +83,32 @@ impl EventQueue {
             return Err(SubscribeRefusal::NotNow);
         }
         self.acknowledge(&Acknowledgement { handled, ..Acknowledgement::default() });
+        let is_new = claim != self.last_claim;
         let has_gap = match needs {
             Needs::Guilds => false,
             // The process may or may not have the guilds of the new session.
             Needs::List => {
                 self.gap.is_some() || self.entries.iter().any(|it| it.kind == EntryKind::Ready)
             }
-            Needs::Nothing => self.gap.is_some_and(|gap| written < gap),
+            // After a move, a replaced claim may come first, and acknowledge changes that this process's guilds lack.
+            Needs::Nothing => {
+                self.gap.is_some_and(|gap| written < gap) || is_new && written < self.handled
+            }
         };
         if has_gap {
             return Err(SubscribeRefusal::Gap);
         }
         self.drop_repeats(subscribe)?;
         self.end_reader(Delivery::Ended);
-        let is_new = std::mem::replace(&mut self.last_claim, claim) != claim;
+        self.last_claim = claim;
         let from = self.after(written);
         self.take_back(from, is_new, needs);
         if needs == Needs::Guilds {
             self.supersede(from, taken);
-            (self.gap, self.last_shown) = (Some(taken), id);
+            self.gap = Some(taken);
+        }
+        if needs == Needs::Guilds || is_new && needs == Needs::Nothing {
+            self.last_shown = id;
         }
         let careful = if is_new { self.skip_condemned(shard, now) } else { None };
         let opening = self.opening(from, taken);

@@ -51,7 +51,7 @@ pub(super) struct EventQueue {
     pub(super) last_claim: Epoch,
     /// The latest claim that the state has shown.
     pub(super) committed_claim: Epoch,
-    /// The last subscription that has asked for the guilds.
+    /// The last subscription that has asked for the guilds, or whose claim has got them from an earlier owner.
     pub(super) last_shown: ReaderId,
     /// Events up to this one are handled, even if Discord has not repeated them here yet.
     pub(super) handled: Checkpoint,

@@ -92,7 +92,8 @@ impl Rig {
         let (claim, window) = (epoch(claim), u32::MAX);
         // A new session knows no position yet.
         let written = if written == 0 { Checkpoint::default() } else { at(written) };
-        let subscribe = Subscribe { bot_shard, claim, needs, written, handled: at(0), window };
+        let handled = written.min(at(0));
+        let subscribe = Subscribe { bot_shard, claim, needs, written, handled, window };
         let (sender, deliveries) = mpsc::channel();
         let sink = Box::new(move |delivery| drop(sender.send(delivery)));
         let (id, opening) = self.backlog.subscribe(subscribe, sink, self.now)?;
@@ -309,6 +310,28 @@ fn a_late_acknowledgement_takes_no_change_from_a_process_that_is_getting_its_gui
 
     rig.backlog.queue(new.bot_shard).unwrap().start(new.id, rig.now);
     assert_eq!(new.got(), [1]);
+}
+
+#[test]
+fn after_a_move_a_process_gets_its_guilds_anew_if_a_replaced_one_has_handled_later_events() {
+    let mut rig = Rig::after(1, None);
+    let old = rig.subscribe((0, 5), Needs::Nothing, 3).unwrap();
+    rig.acknowledge(&old, 3, 2);
+
+    assert_eq!(rig.subscribe((0, 6), Needs::Nothing, 1).err(), Some(SubscribeRefusal::Gap));
+    assert!(rig.subscribe((0, 6), Needs::Nothing, 2).is_ok());
+}
+
+#[test]
+fn after_a_move_a_late_acknowledgement_takes_no_change_from_the_next_process() {
+    let mut rig = Rig::after(1, None);
+    let old = rig.subscribe((0, 5), Needs::Nothing, 2).unwrap();
+    let new = rig.subscribe((0, 6), Needs::Nothing, 1).unwrap();
+
+    rig.acknowledge(&old, 2, 2);
+    rig.push("GUILD_ROLE_CREATE", GUILDS[0], 1);
+
+    assert_eq!(new.got(), [2]);
 }
 
 #[test]
