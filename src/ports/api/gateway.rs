@@ -158,8 +158,16 @@ impl GatewayView {
         self.unconnected() > 0
             || !self.bypassed_by.is_empty()
             || self.backlog.is_behind()
-            || self.bot_shards.iter().any(BotShardRow::loads_late)
+            || self.bot_shards.iter().any(|row| self.loads_late(row))
             || self.copies.iter().flat_map(|it| &it.rows).any(|row| row.crash().is_some())
+    }
+
+    /// Whether a process still lacks guilds, although events have long waited. A shard's move hides their age, so any
+    /// wait counts while the bot lacks a ready copy.
+    pub(super) fn loads_late(&self, row: &BotShardRow) -> bool {
+        let lacks_copy = self.copies.as_ref().is_some_and(|it| it.ready < it.wanted);
+        let late_from_ms = if lacks_copy { 0 } else { LOADS_LATE_FROM_MS };
+        row.status == BotShardStatus::Loading && row.backlog.oldest_ms >= Some(late_from_ms)
     }
 
     /// Keeps at most `rows_max` bot shards and as many waiting processes, preferably those that need attention. The
@@ -176,13 +184,6 @@ impl GatewayView {
             self.waiting.sort_by_key(|waiter| waiter.reason == WaitReason::Spare);
             self.waiting.truncate(rows_max);
         }
-    }
-}
-
-impl BotShardRow {
-    /// Whether its process still lacks guilds, although events have long waited.
-    pub(super) fn loads_late(&self) -> bool {
-        self.status == BotShardStatus::Loading && self.backlog.oldest_ms >= Some(LOADS_LATE_FROM_MS)
     }
 }
 
@@ -278,6 +279,20 @@ pub(super) mod tests {
         view.bot_shards[0].backlog.oldest_ms = Some(LOADS_LATE_FROM_MS);
 
         assert!(view.is_degraded());
+    }
+
+    #[test]
+    fn a_bot_that_loads_without_a_ready_copy_is_not_healthy_however_new_its_events_are() {
+        let mut view = gateway(1);
+        view.bot_shards[0].status = BotShardStatus::Loading;
+        view.bot_shards[0].backlog.oldest_ms = Some(100);
+
+        let verdicts = [1, 0].map(|ready| {
+            view.copies = Some(CopiesView { wanted: 1, ready, ..CopiesView::default() });
+            view.is_degraded()
+        });
+
+        assert_eq!(verdicts, [false, true]);
     }
 
     #[test]

@@ -61,12 +61,12 @@ pub(super) fn notes(view: &StatusView) -> Vec<String> {
 
 /// The reasons why events don't reach the bot's processes on the cluster's gateway.
 fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
-    let named = |is_so: fn(&BotShardRow) -> bool| {
+    let named = |is_so: &dyn Fn(&BotShardRow) -> bool| {
         let found = || gateway.bot_shards.iter().filter(|row| is_so(row)).map(|row| row.bot_shard);
         let noun = if found().count() == 1 { "bot shard" } else { "bot shards" };
         list_numbers(found()).map(|list| format!("{noun} {list}"))
     };
-    let unconnected = named(|row| !row.status.is_connected()).map(|list| {
+    let unconnected = named(&|row| !row.status.is_connected()).map(|list| {
         let advice = if gateway.copies.is_some() { "" } else { ": start the bot's processes" };
         format!("no process is connected for {list}, so events wait{advice}")
     });
@@ -77,12 +77,12 @@ fn of_the_gateway(gateway: &GatewayView) -> Vec<String> {
             gateway.bypassed_by.join(", ")
         )
     });
-    let behind = named(|row| row.status.is_connected() && row.backlog.is_behind()).map(|list| {
+    let behind = named(&|row| row.status.is_connected() && row.backlog.is_behind()).map(|list| {
         format!("events of {list} have waited for over a minute: a process hangs or is too slow")
     });
-    let loading = named(BotShardRow::loads_late)
+    let loading = named(&|row| gateway.loads_late(row))
         .map(|list| format!("events of {list} wait until the process has its guilds"));
-    let dropped = named(|row| row.backlog.dropped > 0).map(|list| {
+    let dropped = named(&|row| row.backlog.dropped > 0).map(|list| {
         format!(
             "{} events of {list} were dropped since the nodes started; their logs say why",
             gateway.backlog.dropped
