@@ -1,12 +1,17 @@
-//! Measures how long the bot was last away: from its last sign of life until all its shards get events again. Pure.
+//! Tells whether the bot is back, and how long it was away: from its last sign of life until all its shards get events
+//! again. Pure.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
 use super::troubles::{BOT_SILENT_FROM_MS, ObservedNode};
+use crate::base::model::Epoch;
 use crate::consensus::state::State;
 use crate::consensus::state::claims::{ClaimRequest, ClaimStatus};
+
+/// A node that returns gets its claims back, and needs a commit to end those whose process is gone.
+const DOUBTED_FOR: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct BotAbsence {
@@ -24,6 +29,34 @@ impl BotAbsence {
         let before = std::mem::replace(&mut self.alive_at, now.checked_sub(silence));
         self.last = before.filter(|_| was_away).map(|since| (now, now - since)).or(self.last);
     }
+}
+
+/// The claims that were lost with their node while the bot was missed, and when each was last seen so.
+#[derive(Debug, Default)]
+pub(super) struct DoubtedClaims(BTreeMap<Epoch, Instant>);
+
+impl DoubtedClaims {
+    pub(super) fn observe(
+        &mut self,
+        claims: &[(Epoch, ClaimStatus)],
+        is_missed: bool,
+        now: Instant,
+    ) {
+        let lost = claims.iter().filter(|(_, status)| *status == ClaimStatus::Lost);
+        self.0.extend(lost.map(|(epoch, _)| (*epoch, now)));
+        self.0.retain(|_, at| is_missed && now - *at < DOUBTED_FOR);
+    }
+
+    /// Whether a claim that is not in doubt is connected.
+    pub(super) fn has_process(&self, claims: &[(Epoch, ClaimStatus)]) -> bool {
+        let mut connected = claims.iter().filter(|(_, status)| *status == ClaimStatus::Connected);
+        connected.any(|(epoch, _)| !self.0.contains_key(epoch))
+    }
+}
+
+/// The fencing number and the status of each claim.
+pub(super) fn claim_statuses(state: &State) -> Vec<(Epoch, ClaimStatus)> {
+    state.claims().held().map(|claim| (claim.epoch, claim.status)).collect()
 }
 
 /// The age of the bot's last sign of life. `None` while one of its shards gets no events.
@@ -47,6 +80,7 @@ pub(super) fn bot_silence(state: &State, nodes: &[ObservedNode]) -> Option<Durat
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::model::LogIndex;
 
     #[test]
     fn an_absence_counts_from_the_last_sign_of_life_and_the_first_start_is_none() {
@@ -60,5 +94,31 @@ mod tests {
         });
 
         assert_eq!(spans, [None, None, None, None, Some(11), Some(11)]);
+    }
+
+    /// Whether a process is shown in each of some seconds, each with a claim's number and status.
+    fn shown<const N: usize>(is_missed: bool, claims: [(u64, ClaimStatus); N]) -> [bool; N] {
+        let (mut doubted, mut now) = (DoubtedClaims::default(), Instant::now());
+        claims.map(|(index, status)| {
+            now += Duration::from_secs(1);
+            let claims = [(Epoch { generation: 1, index: LogIndex(index) }, status)];
+            doubted.observe(&claims, is_missed, now);
+            doubted.has_process(&claims)
+        })
+    }
+
+    #[test]
+    fn a_claim_that_returns_with_its_node_shows_a_missed_bot_only_if_it_lasts() {
+        let (lost, back) = ((1, ClaimStatus::Lost), (1, ClaimStatus::Connected));
+
+        assert_eq!(shown(true, [lost, back, back, back]), [false, false, false, true]);
+        assert_eq!(shown(false, [lost, back]), [false, true]);
+    }
+
+    #[test]
+    fn a_new_claim_shows_a_missed_bot_at_once() {
+        let claims = [(1, ClaimStatus::Lost), (2, ClaimStatus::Connected)];
+
+        assert_eq!(shown(true, claims), [false, true]);
     }
 }

@@ -27,7 +27,7 @@ use crate::app::node::start::member::ClusterMember;
 use crate::base::model::{NodeId, Unpoisoned as _, whole_millis};
 use crate::consensus::placement::HostNews;
 use crate::consensus::raft::Beat;
-use crate::consensus::state::{State, claims::ClaimStatus};
+use crate::consensus::state::State;
 use crate::consensus::store::Pulse;
 use crate::discord::gateway::Interactions;
 use crate::ports::api::{CommandsView, CopiesView, StatusView, Trouble};
@@ -59,6 +59,7 @@ pub(in crate::app::node) struct HealthMonitor {
 #[derive(Debug, Default)]
 struct KnownHealth {
     absence: absence::BotAbsence,
+    doubted: absence::DoubtedClaims,
     delays: Delays,
     /// The last signs of the other nodes, and when they were measured.
     heard: BTreeMap<NodeId, (Instant, NodeSigns)>,
@@ -94,7 +95,7 @@ impl HealthMonitor {
         let known = self.known();
         let (bot_name, mut troubles) = (known.bot_name.clone(), known.troubles.clone());
         // The last round may be a second older than the rest of the view.
-        let is_connected = state.claims().held().any(|it| it.status == ClaimStatus::Connected);
+        let is_connected = known.doubted.has_process(&absence::claim_statuses(state));
         troubles.retain(|it| !is_connected || it.kind != troubles::NO_BOT);
         troubles.extend(troubles::of_the_log(crate::base::telemetry::dropped_log_lines()));
         StatusView { bot_name, commands: known.commands, troubles, ..view }

@@ -8,9 +8,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     HealthCursor, HealthMonitor,
-    absence::bot_silence,
+    absence::{bot_silence, claim_statuses},
     commands::CommandHistory,
-    troubles::{NO_BOT, ObservedCluster, ObservedNode, SILENT_FROM},
+    troubles::{ABSENT_FROM, NO_BOT, ObservedCluster, ObservedNode, SILENT_FROM},
 };
 use crate::app::node::{
     admin::{findings, peer_status::PeerStatus, view::NodeView},
@@ -23,7 +23,7 @@ use crate::base::model::{Format, NodeId, UnixMillis};
 use crate::base::vital::vital;
 use crate::consensus::lease::OwnLease;
 use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::state::{NodePresence, State, claims::ClaimStatus};
+use crate::consensus::state::{NodePresence, State};
 use crate::consensus::transport::Transport;
 use crate::ports::api::{CommandsView, Trouble};
 use crate::ports::timeline::{Fact, Timeline};
@@ -171,8 +171,11 @@ impl HealthRounds {
         };
         let awaits_bot =
             self.uses_gateway() || hears_all && nodes.iter().any(|node| node.signs.awaits_bot);
+        let is_missed = self.botless_since.is_some_and(|since| now - since >= ABSENT_FROM);
+        let claims = claim_statuses(&state);
+        self.monitor.known().doubted.observe(&claims, is_missed, now);
         let has_bot = nodes.iter().any(|node| node.signs.has_bot)
-            || state.claims().held().any(|claim| claim.status == ClaimStatus::Connected);
+            || self.monitor.known().doubted.has_process(&claims);
         // Without a lease, the node can't know that the bot is gone everywhere.
         let is_botless = !has_bot && (awaits_bot && has_lease || self.botless_since.is_some());
         ObservedCluster {

@@ -16,7 +16,7 @@ const STALLED_FROM_MS: u64 = 2_000;
 pub(super) const BOT_SILENT_FROM_MS: u64 = 3_000;
 
 /// A shorter time without a leader or without the bot is an election or a reconnect.
-const ABSENT_FROM: Duration = Duration::from_secs(3);
+pub(super) const ABSENT_FROM: Duration = Duration::from_secs(3);
 
 /// Fewer voters survive no loss.
 const VOTERS_SAFE: usize = 3;
