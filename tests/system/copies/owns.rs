@@ -269,7 +269,13 @@ async fn a_launcher_is_named(library: Library, file: &str, launcher: &str) {
         it.replace(library.command(), &format!("{program} {file}"))
     });
 
-    machines.nodes.signal(0, "HUP");
+    if program == "sh" {
+        // Its two processes displace each other, which can fail a deploy.
+        machines.stop(0, "TERM").await;
+        machines.nodes.run(0);
+    } else {
+        machines.nodes.signal(0, "HUP");
+    }
 
     let status = warns(&machines, 0, "launcher").await;
     assert!(status.contains("--bot-shards") && status.contains("broadcastEval"), "{status}");
