@@ -84,9 +84,10 @@ impl OwnBotLink {
         }
     }
 
-    /// Whether this is the cluster's only node.
+    /// Whether no other node could take over this node's copies.
     pub(crate) fn is_alone(&self) -> bool {
-        self.raft.members().borrow().all().count() == 1
+        let keeps_copies = self.states.borrow().keeps_copies(self.id);
+        keeps_copies || self.raft.members().borrow().all().count() == 1
     }
 
     /// Where the HTTP port is now.

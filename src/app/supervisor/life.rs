@@ -30,6 +30,9 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// own manager allows.
 const RETURNS_WITHIN: Duration = Duration::from_secs(30);
 
+/// How much longer a process may be without any connection if other nodes can try meanwhile. They may all fail.
+const OTHERS_TRY_FOR: Duration = Duration::from_secs(60);
+
 /// The first and the longest pause before a restart. It doubles with each end in a row.
 const RESTART_AFTER: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
 
@@ -52,6 +55,8 @@ pub(super) struct ProcessSigns {
     pub(super) unanswered_since: Option<Instant>,
     /// Whether it neither has nor awaits one of its bot shards.
     pub(super) lacks_connection: bool,
+    /// Whether that is so for all of them.
+    pub(super) lacks_all_connections: bool,
     /// Whether no other node could take over from it.
     pub(super) is_alone: bool,
     pub(super) has_crashed_on_repeats: bool,
@@ -104,6 +109,20 @@ impl HangRule {
         let timeout = if is_set { config.hang_timeout } else { Some(TRIAL_TIMEOUT) };
         Self { timeout, only_warns: false }
     }
+
+    /// The rule for a process that owes no answer, if its lack of a connection counts as silence.
+    fn while_away(self, signs: ProcessSigns) -> Option<Self> {
+        if !signs.lacks_connection || signs.unanswered_since.is_some() {
+            None
+        } else if signs.has_crashed_on_repeats {
+            Some(Self { timeout: Some(RETURNS_WITHIN), only_warns: false })
+        } else if signs.is_alone {
+            Some(self)
+        } else {
+            let timeout = self.timeout.map(|it| it.saturating_add(OTHERS_TRY_FOR));
+            signs.lacks_all_connections.then_some(Self { timeout, ..self })
+        }
+    }
 }
 
 impl ProcessLife {
@@ -119,14 +138,9 @@ impl ProcessLife {
         self.is_excused = !signs.has_lease || signs.is_kept_waiting;
 
         self.note_connection(signs, now);
-        let is_away = signs.lacks_connection && signs.unanswered_since.is_none();
-        let is_taken_down = is_away && signs.has_crashed_on_repeats;
-        let away_since = self.connected_at.filter(|_| is_taken_down || is_away && signs.is_alone);
-        let since = signs.unanswered_since.or(away_since);
-        let mut rule = self.rule;
-        if is_taken_down {
-            rule = HangRule { timeout: Some(RETURNS_WITHIN), only_warns: false };
-        }
+        let away_rule = self.rule.while_away(signs);
+        let since = signs.unanswered_since.or_else(|| away_rule.and(self.connected_at));
+        let rule = away_rule.unwrap_or(self.rule);
 
         let before = self.silence.filter(|(ping, _)| Some(*ping) == since);
         let was_silent = before.map_or(Duration::ZERO, |(_, span)| span);
@@ -190,6 +204,7 @@ mod tests {
         is_kept_waiting: false,
         unanswered_since: None,
         lacks_connection: false,
+        lacks_all_connections: false,
         is_alone: false,
         has_crashed_on_repeats: false,
     };
@@ -223,6 +238,20 @@ mod tests {
         live(&mut life, 1, signs);
 
         assert!(life.is_hung());
+    }
+
+    #[test]
+    fn where_other_nodes_can_try_only_a_process_without_any_connection_is_hung_and_later() {
+        let is_hung = |seconds, lacks_all_connections| {
+            let mut life = life(false);
+            live(&mut life, 1, WORKS);
+            let away = ProcessSigns { lacks_connection: true, lacks_all_connections, ..WORKS };
+            live(&mut life, seconds, away);
+            life.is_hung()
+        };
+
+        assert_eq!([is_hung(120, true), is_hung(121, true)], [false, true]);
+        assert!(!is_hung(600, false));
     }
 
     #[test]

@@ -27,10 +27,10 @@ impl ProcessClaims {
         let claims = self.all();
         let waiting =
             claims.waiting().iter().filter(|it| self.is_own(it.node, &it.process)).count();
+        let connections = self.connections() + waiting;
         ProcessSigns {
-            lacks_connection: self
-                .needed(&claims)
-                .is_none_or(|it| self.connections() + waiting < it),
+            lacks_connection: self.needed(&claims).is_none_or(|it| connections < it),
+            lacks_all_connections: connections == 0,
             is_alone: node.is_some_and(OwnBotLink::is_alone),
             has_crashed_on_repeats: self.start.has_crashed_on_repeats(),
             has_lease: node.is_none_or(|it| it.lease.holds()),

@@ -140,6 +140,32 @@ scenarios!(
         assert_eq!(run.only_process(15).id, bot.id);
     }
 
+    fn a_bot_that_never_moves_is_restarted_if_its_connection_stays_away(stage: &mut Stage) {
+        stage.habits.has_manager = true;
+        let (run, bot, at) = stage.hosts(3, "--bot-moves never");
+        run.edit([at], |it| it.is_stuck = true);
+
+        bot.crash();
+
+        run.pass(seconds(59));
+        assert!(bot.is_alive());
+        assert_eq!(run.only_process(15).machine(), Some(at));
+        run.loses_nothing(10);
+    }
+
+    fn a_bot_without_its_connection_is_restarted_if_no_other_machine_can_run_it(stage: &mut Stage) {
+        stage.habits.has_manager = true;
+        let (run, bot, at) = stage.hosts(3, "");
+        run.edit([(at + 1) % 3, (at + 2) % 3], |it| it.is_broken = true);
+        run.edit([at], |it| it.is_stuck = true);
+
+        bot.crash();
+
+        run.pass(seconds(119));
+        assert!(bot.is_alive());
+        assert_eq!(run.only_process(20).machine(), Some(at));
+    }
+
     fn a_successor_that_hangs_before_it_logs_in_is_replaced(stage: &mut Stage) {
         let (run, _, at) = stage.hosts(3, "");
         run.edit(0..3, |it| it.is_stuck = true);
