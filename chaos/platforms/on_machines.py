@@ -84,14 +84,15 @@ class Compose(OnMachines):
         def has_failed() -> bool:
             status = self.apolo(machine, "status || true")
             passes = "passes" in self.apolo(machine, "health --update && echo passes || true")
-            verdicts.append(passes or "\nhealthy:" in status)
+            if passes or "\nhealthy:" in status:
+                verdicts.append("`health --update` has passed" if passes else status)
             return bool(re.search("release .* has failed", status))
 
-        verdicts: list[bool] = []
+        verdicts: list[str] = []
         self.update(machine, "crashes")
         until("the status names the failure", has_failed)
 
-        require(not any(verdicts), "the node has let the update go on")
+        require(not verdicts, f"the node has let the update go on: {verdicts[:1]}")
         self.require_current_version()
         self.update(machine, self.version)
 

@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use crate::base::model::{HealthStatus, NodeId};
 use crate::consensus::state::State;
 use crate::consensus::state::copies::{CodeVersion, HostFindings};
-use crate::ports::api::{GatewayView, Trouble};
+use crate::ports::api::{GatewayView, StatusView, Trouble};
+
+/// The kinds of the troubles of a host's code.
+const NEW_RELEASE: &str = "newRelease";
+const COPY_FAILED: &str = "copyFailed";
 
 const LAUNCHER: &str = "under --bot-shards, the bot's command starts a manager or another launcher, which sees only \
                         its own copy, so broadcastEval and guild counts miss the other guilds: remove --bot-shards, or \
@@ -91,10 +95,22 @@ pub(in crate::app::node) fn troubles(state: &State) -> Vec<Trouble> {
         );
         let text = state.release_of(id).and_then(|it| of_release(state, id, it));
         let text = text.or_else(|| failure.map(of_copy))?;
-        let kind = if failure.is_some() { "copyFailed" } else { "newRelease" }.to_owned();
+        let kind = if failure.is_some() { COPY_FAILED } else { NEW_RELEASE }.to_owned();
         Some(Trouble { kind, node: Some(name.clone()), level: HealthStatus::Degraded, text })
     });
     hosts.collect()
+}
+
+/// Adds this node's own release to the troubles. These are up to a second old, and the release may not be committed yet.
+pub(super) fn with_own_release(mut view: StatusView) -> StatusView {
+    let obstacle = view.gateway.as_ref().and_then(|it| it.copies.as_ref()?.update_obstacle.clone());
+    let node = Some(view.node.name.clone());
+    let is_told = |it: &Trouble| it.node == node && [NEW_RELEASE, COPY_FAILED].contains(&&*it.kind);
+    if let Some(text) = obstacle.filter(|_| !view.troubles.iter().any(is_told)) {
+        let (kind, level) = (NEW_RELEASE.to_owned(), HealthStatus::Degraded);
+        view.troubles.push(Trouble { kind, node, level, text });
+    }
+    view
 }
 
 /// Why an update must not go on after a node with this release.
@@ -181,6 +197,18 @@ mod tests {
         hosts.change(CopyCommand::Deploy(1));
 
         assert_eq!(warnings(&hosts.0), [LAUNCHER]);
+    }
+
+    #[test]
+    fn a_node_with_an_untried_release_is_degraded_at_once_and_says_so_once() {
+        let update_obstacle = Some("wait".to_owned());
+        let copies = Some(crate::ports::api::CopiesView { update_obstacle, ..Default::default() });
+        let gateway = Some(GatewayView { copies, ..GatewayView::default() });
+
+        let view = with_own_release(StatusView { gateway, ..StatusView::default() });
+
+        let [only] = &with_own_release(view).troubles[..] else { panic!("one trouble") };
+        assert_eq!((only.level, &*only.text), (HealthStatus::Degraded, "wait"));
     }
 
     #[test]

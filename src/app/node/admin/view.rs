@@ -150,7 +150,7 @@ impl NodeView {
             self.health.add_to_copies(copies, state);
         }
         let is_served = gateway.as_ref().is_some_and(|it| it.serving);
-        StatusView {
+        findings::with_own_release(StatusView {
             node: api::NodeStatus {
                 id: self.me.to_string(),
                 name: self.name.clone(),
@@ -183,7 +183,7 @@ impl NodeView {
             resharding: reshard::view(state, self.resharder.obstacle.borrow().clone()),
             shards: self.rows(state),
             ..self.health.add_to(self.core.pulse(), state).with_paths(self.paths.problems(state))
-        }
+        })
     }
 
     /// The view, including the current answers of the other nodes.
