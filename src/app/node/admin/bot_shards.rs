@@ -1,6 +1,9 @@
 //! Builds the API's view of the cluster's gateway: the claims are in the state, and each node has a part of the backlogs.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +17,7 @@ use crate::ports::api::{
     BacklogView, BotShardRow, BotShardStatus, GatewayView, HeldView, ProcessView, WaitReason,
     WaitingProcess,
 };
-use crate::ports::proxy::LastRefusal;
+use crate::ports::proxy::{LastRefusal, SupervisedConnections};
 use crate::shards::backlog::Backlogs;
 use crate::shards::held::HoldOutcome;
 
@@ -26,6 +29,7 @@ pub(in crate::app::node) struct OwnGateway {
     pub(in crate::app::node) last_refusal: Option<LastRefusal>,
     /// `None` if the node handles its events itself.
     pub(in crate::app::node) backlogs: Option<Backlogs>,
+    pub(in crate::app::node) connections: SupervisedConnections,
     pub(in crate::app::node) host: super::copies::OwnHost,
 }
 
@@ -38,6 +42,10 @@ pub(super) struct NodeBacklogs {
     pub(in crate::app::node) parts: BTreeMap<u32, BacklogView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) held: Option<HeldView>,
+    /// The bot shards whose connections there have all closed. The claims say so only after a commit, and a node that
+    /// returns first gets its claims back.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) closed: BTreeSet<u32>,
 }
 
 impl OwnGateway {
@@ -101,7 +109,8 @@ impl OwnGateway {
             refused: held.total(HoldOutcome::Refused),
             failed: held.total(HoldOutcome::Failed),
         });
-        NodeBacklogs { is_serving: backlogs.is_serving(), parts: parts.collect(), held }
+        let closed = self.connections.closed(total);
+        NodeBacklogs { is_serving: backlogs.is_serving(), parts: parts.collect(), held, closed }
     }
 }
 
@@ -114,6 +123,12 @@ impl NodeBacklogs {
         }
         if let Some(held) = self.held {
             view.held.get_or_insert_default().include(held);
+        }
+        for row in view.bot_shards.iter_mut().filter(|it| self.closed.contains(&it.bot_shard)) {
+            if row.status.is_connected() && row.process.as_ref().is_some_and(|it| it.node == name) {
+                row.status = BotShardStatus::Disconnected;
+                view.connected = view.connected.saturating_sub(1);
+            }
         }
         for (index, part) in &self.parts {
             if let Some(row) = view.bot_shards.get_mut(*index as usize) {
@@ -164,5 +179,27 @@ fn waiting(state: &State, waiter: &Waiter) -> WaitingProcess {
         total: total.get(),
         process: process(state, &waiter.process, waiter.node),
         reason,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bot_shard_is_disconnected_as_soon_as_its_own_entry_node_says_so() {
+        let process = Some(ProcessView { node: "a".to_owned(), ..ProcessView::default() });
+        let (status, backlog) = (BotShardStatus::Connected, BacklogView::default());
+        let bot_shards = vec![BotShardRow { bot_shard: 0, status, process, backlog }];
+        let mut view =
+            GatewayView { total: Some(1), connected: 1, bot_shards, ..GatewayView::default() };
+        let part = NodeBacklogs { closed: [0].into(), ..NodeBacklogs::default() };
+
+        part.add_to(&mut view, &Claims::default(), "b");
+        assert!(!view.is_degraded());
+        part.add_to(&mut view, &Claims::default(), "a");
+
+        assert!(view.is_degraded());
+        assert_eq!(view.bot_shards[0].status, BotShardStatus::Disconnected);
     }
 }

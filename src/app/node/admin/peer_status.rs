@@ -431,7 +431,9 @@ mod tests {
             dropped: most,
         };
         let parts = (0..crate::base::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
-        let answer = StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts, held: None });
+        let closed = (0..crate::base::model::BOT_SHARDS_MAX).collect();
+        let answer =
+            StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts, held: None, closed });
 
         let bytes = serde_json::to_vec(&answer).unwrap();
 

@@ -353,6 +353,7 @@ impl Parts {
                 address: self.endpoints.gateway.as_ref().map(|it| it.address),
                 last_refusal: self.endpoints.gateway.as_ref().map(|it| it.server.last_refusal()),
                 backlogs: links.backlogs(),
+                connections: self.endpoints.supervised.clone(),
                 host: OwnHost::new(member.me, &self.config),
             },
         }

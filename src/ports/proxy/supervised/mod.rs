@@ -8,6 +8,7 @@ pub(crate) use starts::BotStart;
 pub use starts::StartId;
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -17,7 +18,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use crate::base::model::{BotShard, CopyUsage, SessionId, Unpoisoned as _};
+use crate::base::model::{BotShard, CopyUsage, SessionId, ShardTotal, Unpoisoned as _};
 use crate::consensus::state::claims::BotProcess;
 
 /// The connections of this node's gateway, as a supervisor sees them. Clones share them.
@@ -91,6 +92,17 @@ impl SupervisedConnections {
         let known = self.known.lock().unpoisoned();
         let open = known.iter().map(|it| it.answers.state()).filter(|it| it.is_open());
         Some(now - open.filter_map(PingState::unanswered_since).min()?)
+    }
+
+    /// The numbers of the bot shards that have had a connection here, and have none now.
+    pub(crate) fn closed(&self, total: ShardTotal) -> BTreeSet<u32> {
+        let known = self.known.lock().unpoisoned();
+        let [open, closed] = [true, false].map(|is_open| {
+            let own = known.iter().filter(|it| it.bot_shard.total == total);
+            let such = own.filter(|it| it.answers.state().is_open() == is_open);
+            such.map(|it| it.bot_shard.index).collect::<BTreeSet<_>>()
+        });
+        &closed - &open
     }
 
     /// Whether a process that is starting waits for Discord's REST API. Requests can't be told apart by their process,
@@ -267,6 +279,18 @@ mod tests {
         connection.closed();
         drop(request);
         assert!(!all.awaits_discord(now));
+    }
+
+    #[test]
+    fn a_bot_shard_is_closed_once_its_last_connection_is() {
+        let all = SupervisedConnections::default();
+        let [old, new] = [(); 2].map(|()| pinged_connection(&all));
+
+        old.closed();
+        assert!(all.closed(ShardTotal::ONE).is_empty());
+        new.heard(false);
+
+        assert_eq!(all.closed(ShardTotal::ONE), [0].into());
     }
 
     #[test]
