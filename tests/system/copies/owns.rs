@@ -254,8 +254,9 @@ async fn a_stopping_node_serves_until_a_slow_successor_is_ready_or_a_second_sign
 
 /// Runs the bot behind a launcher with this code, and expects the warning. Plain `npm start` must cause none.
 async fn a_launcher_is_named(library: Library, file: &str, launcher: &str) {
+    const NODE: &str = "apolo run --bot-shards 2 -- npm start";
     let Some(mut machines) = Machines::new(library).await else { return };
-    machines.start(0, "apolo run --bot-shards 2 -- npm start");
+    machines.start(0, NODE);
     machines.places(0).await;
     // The scan at a deploy's start sees processes that have connected.
     assert!(!machines.succeed(0, "apolo deploy").contains("launcher"));
@@ -272,7 +273,7 @@ async fn a_launcher_is_named(library: Library, file: &str, launcher: &str) {
     if program == "sh" {
         // Its two processes displace each other, which can fail a deploy.
         machines.stop(0, "TERM").await;
-        machines.nodes.run(0);
+        machines.start(0, NODE);
     } else {
         machines.nodes.signal(0, "HUP");
     }
