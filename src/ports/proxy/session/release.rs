@@ -47,10 +47,7 @@ impl BotSession<'_, '_> {
                 self.release_for_resume(sequence).await;
                 Err(BotDisconnect::Stopping)
             }
-            Interruption::Invalid => {
-                self.end_claim(LastMessage::Release).await;
-                Ok(SessionEnd::Invalid)
-            }
+            Interruption::Invalid => self.invalidate().await,
             Interruption::ClaimLost => {
                 self.count_read_as_handled();
                 self.count_gone();
@@ -62,6 +59,19 @@ impl BotSession<'_, '_> {
                 self.disconnected(end).await;
                 Err(BotDisconnect::Gone)
             }
+        }
+    }
+
+    /// The process reads the events that are on their way before the op 9, so its next session must not get them again.
+    async fn invalidate(&mut self) -> Result<SessionEnd, BotDisconnect> {
+        let journal = self.progress.journal();
+        let is_reading =
+            journal.unhandled().next().is_some() && !journal.is_stalled(Instant::now());
+        let answer = if is_reading { self.last_ping().await } else { Ok(()) };
+        self.end_claim(LastMessage::Release).await;
+        match answer {
+            Ok(()) | Err(BotDisconnect::Stopping) => Ok(SessionEnd::Invalid),
+            Err(end) => Err(end),
         }
     }
 
