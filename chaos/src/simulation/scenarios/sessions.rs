@@ -35,6 +35,23 @@ scenarios!(
         assert_eq!(["RESUMED", "op 9"].map(|it| second.count(it)), [0, 1]);
     }
 
+    fn a_process_that_has_to_identify_again_gets_no_event_twice(stage: &mut Stage) {
+        let run = stage.nodes(1, "");
+        let process = run.connect(0, [0, 1]);
+        run.allow_repeats();
+        run.world.discord.lock().end_a_session(0);
+        run.pass(seconds(1));
+        run.kill(0);
+        run.suffer([]);
+        run.within(5, "the RESUME", |_| process.count("RESUMED") == 1);
+
+        // The process has resumed without one shard's guilds, and can't continue once these are known.
+        run.set_events_per_second(100.0);
+
+        run.within(20, "the op 9", |_| process.count("op 9") == 1);
+        run.loses_nothing(10);
+    }
+
     fn a_single_node_restarts_without_a_lost_or_repeated_event(stage: &mut Stage) {
         let run = stage.nodes(1, "");
         let all = [0, 1].map(|index| run.connect(0, [index, 2]));
