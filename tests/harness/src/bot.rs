@@ -7,6 +7,7 @@ use std::{fmt, net::SocketAddr, time::Duration};
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};
+use socket2::SockRef;
 use tokio::{
     io,
     net::TcpStream,
@@ -62,6 +63,12 @@ impl Connection {
             stream.set_nodelay(true)?;
         }
         Ok(Self { needs_acknowledgements: true, ..self })
+    }
+
+    /// Limits what the kernel receives ahead of the reader. Otherwise, that can grow to many megabytes.
+    pub fn limit_receive_buffer(&self, bytes: usize) -> io::Result<()> {
+        let MaybeTlsStream::Plain(stream) = self.socket.get_ref() else { return Ok(()) };
+        SockRef::from(stream).set_recv_buffer_size(bytes)
     }
 
     /// Sends heartbeats from now on, while the connection is read.

@@ -18,7 +18,7 @@ const QUIET: Duration = Duration::from_millis(300);
 
 /// Dropping it has the effect of `kill -9`.
 pub(super) struct Client {
-    connection: Connection,
+    pub(super) connection: Connection,
     pub(super) got: Got,
 }
 

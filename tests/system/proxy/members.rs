@@ -152,6 +152,8 @@ async fn heartbeats_and_events_go_on_while_a_large_guild_is_sent() {
     let discord = discord().await;
     let beside = beside(&discord).await;
     let mut bot = beside.bot().await;
+    // If all chunks fitted into the kernel's buffers, the node could send the last before the bot reads the first.
+    bot.connection.limit_receive_buffer(128 << 10).expect("it is open");
     let guild = guild_of(&discord, 20_000);
     let chunks = ask_for_all(&mut bot, guild).await.len();
     assert!(chunks > 5, "{chunks} chunks");
