@@ -31,7 +31,8 @@ impl BotAbsence {
     }
 }
 
-/// The claims that were lost with their node while the bot was missed, and when each was last seen so.
+/// The claims that were lost with their node while the bot was missed, and when each was last seen so. A node that has
+/// just returned may neither know nor be able to tell the others that their connections have closed.
 #[derive(Debug, Default)]
 pub(super) struct DoubtedClaims(BTreeMap<Epoch, Instant>);
 
