@@ -139,6 +139,8 @@ impl Machine {
 
     /// Ends the process as a power failure would, but the copies of guilds stay as far as they were written.
     pub(crate) fn kill(&mut self) {
+        // The check of the events adds up the counts of all nodes, although a killed node takes its own with it.
+        self.world.node(self.number).inspect(|node| node.probe.publish_dropped());
         // A crash runs no destructors.
         mem::forget(self.take_process());
         self.disk.lock().crash();

@@ -37,6 +37,11 @@ impl NodeProbe {
     pub fn connect(&self, from: IpAddr) -> Option<DuplexStream> {
         self.gateway.as_ref().map(|port| port.connect(from))
     }
+
+    /// Adds the dropped events that its queues have counted to the metric, which follows them only every 250 ms.
+    pub fn publish_dropped(&self) {
+        self.gateway.iter().for_each(SimulatedPort::publish_dropped);
+    }
 }
 
 /// Starts a node on a simulated host.

@@ -248,6 +248,12 @@ impl SimulatedPort {
         self.runtime.spawn(self.shared.stop.clone().run_until_cancelled_owned(serving));
         near
     }
+
+    pub(crate) fn publish_dropped(&self) {
+        if let Some(Behind::Cluster(port)) = self.shared.behind.get() {
+            port.relay.backlogs().publish_dropped();
+        }
+    }
 }
 
 async fn serve(stream: TcpStream, shared: Arc<EndpointState>, busy: Busy) {

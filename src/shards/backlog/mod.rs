@@ -287,6 +287,13 @@ impl Backlogs {
         }
     }
 
+    /// Publishes the queues' counts of dropped events, as the next [`Backlogs::tidy`] would.
+    #[cfg(simulation)]
+    pub(crate) fn publish_dropped(&self) {
+        let shards = self.shards().clone();
+        shards.values().for_each(|shared| self.collect_dropped(&mut shared.lock()));
+    }
+
     /// Whether all shards run, and their processes keep up. [`Backlogs::tidy`] is not urgent then.
     pub(crate) fn are_calm(&self) -> bool {
         let shards = self.shards().clone();
