@@ -125,6 +125,24 @@ scenarios!(
         run.loses_nothing(2);
     }
 
+    fn a_process_whose_deploy_is_replaced_during_the_handover_gets_no_event(stage: &mut Stage) {
+        stage.habits.cleanup = seconds(2);
+        let (run, _, at) = stage.hosts(3, "");
+        run.set_events_per_second(10.0);
+        // The handover waits for the old process's pong. In some round, it ends just after the deploy is replaced.
+        for pong_after in (0..200).step_by(25).map(Duration::from_millis) {
+            let (old, replaced) = (run.only_process(5), run.deploy());
+            run.logs(5, "a process of the bot has identified");
+            old.block(pong_after);
+
+            run.cluster.machines[at].deploy();
+
+            run.logs(1, "a newer deploy has replaced it");
+            assert_eq!((run.deployed(20), replaced.count("MESSAGE_CREATE")), (Ok(()), 0));
+        }
+        run.loses_nothing(2);
+    }
+
     fn a_new_process_that_a_move_displaces_during_its_trial_finishes_its_handlers(
         stage: &mut Stage,
     ) {

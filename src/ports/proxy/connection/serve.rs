@@ -306,7 +306,16 @@ impl<'a> GatewayConnection<'a> {
                 }
             }
         };
-        self.meanwhile(granted).await?
+        let claim = self.meanwhile(granted).await?;
+        // A supervisor that has just barred the process did not see this claim, so it does not hold back its events.
+        self.check_bar()?;
+        claim
+    }
+
+    /// Fails if the process may not have the bot shard that it waits for, because it has to end.
+    fn check_bar(&self) -> Result<(), BotDisconnect> {
+        let is_barred = |it| self.gateway.supervised.is_barred(it, self.accepted.start);
+        if self.wanted.is_some_and(is_barred) { Err(BotDisconnect::Stopping) } else { Ok(()) }
     }
 
     /// Logs and remembers why a bot was refused, because its library may not show the reason.
@@ -331,12 +340,7 @@ impl<'a> GatewayConnection<'a> {
         let (mut check_interval, mut had_lease) = (interval(CHECK_EVERY), Instant::now());
         check_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            if self
-                .wanted
-                .is_some_and(|it| self.gateway.supervised.is_barred(it, self.accepted.start))
-            {
-                return Err(BotDisconnect::Stopping);
-            }
+            self.check_bar()?;
             tokio::select! {
                 done = &mut work => return Ok(done),
                 message = self.socket.receive() => if let BotMessage::Command(command) = message?
