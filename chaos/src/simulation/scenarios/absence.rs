@@ -73,6 +73,9 @@ fn stay_away(stage: &mut Stage, go: fn(&Process)) {
     let run = stage.nodes(3, "--backlog-size 1MiB");
     let [absent, others @ ..] =
         [0, 1, 2, 3, 4].map(|index| run.connect(index % 3, [index as u64, 5]));
+    // An event of the process's last second would count as dropped, although it is handled.
+    run.set_events_per_second(0.0);
+    run.pass(seconds(3));
     run.world.discord.lock().content = "x".repeat(50_000);
     run.set_events_per_second(15.0);
 

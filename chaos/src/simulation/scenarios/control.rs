@@ -72,7 +72,8 @@ scenarios!(
         let (run, ..) = stage.hosts(1, "--bot-memory 40MiB");
         run.set_events_per_second(0.0);
 
-        for _ in 0..200 {
+        let end = now() + seconds(190);
+        while now() < end {
             run.loses_nothing(1);
             run.pass(seconds(1));
         }
