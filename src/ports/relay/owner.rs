@@ -117,6 +117,9 @@ impl Owner {
             // A guild copy that has been closed meanwhile has no guilds, which must not look like a list.
             reader.ready_or_empty().await?;
             is_whole = listed.is_some() && listed == reader.revision();
+            if !is_whole && subscribe.needs == Needs::Guilds {
+                subscription.note_incomplete_guilds();
+            }
             let guilds = opening.list(held, self.unavailable(shard, is_whole).into_iter());
             if opening.has_lent && self.states.borrow().format() >= Format::LENT_EVENTS {
                 replies.send(ToEntry::Lent);

@@ -88,7 +88,7 @@ impl EventQueue {
             Needs::Guilds => false,
             // The process may or may not have the guilds of the new session.
             Needs::List => {
-                self.gap.is_some() || self.entries.iter().any(|it| it.kind == EntryKind::Ready)
+                self.owes_guilds() || self.entries.iter().any(|it| it.kind == EntryKind::Ready)
             }
             // After a move, a replaced claim may come first, and acknowledge changes that this process's guilds lack.
             Needs::Nothing => {
@@ -100,7 +100,7 @@ impl EventQueue {
         }
         self.drop_repeats(subscribe)?;
         self.end_reader(Delivery::Ended);
-        self.last_claim = claim;
+        (self.last_claim, self.got_incomplete_guilds) = (claim, false);
         let from = self.after(written);
         self.take_back(from, is_new, needs);
         if needs == Needs::Guilds {

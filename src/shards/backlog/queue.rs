@@ -62,6 +62,8 @@ pub(super) struct EventQueue {
     pub(super) written: Checkpoint,
     /// A process that lacks events up to this one needs its guilds anew.
     pub(super) gap: Option<Checkpoint>,
+    /// Whether the last subscription has got its guilds from an incomplete copy. Only its entry node remembers that.
+    pub(super) got_incomplete_guilds: bool,
     /// Whether a process has a claim that it may resume.
     pub(super) is_claimed: bool,
     /// Whether the cluster knows that this queue is behind, so that the checkpoint may pass its unwritten events.
@@ -113,6 +115,7 @@ impl EventQueue {
             missed: VecDeque::new(),
             written: Checkpoint::default(),
             gap: None,
+            got_incomplete_guilds: false,
             is_claimed: false,
             is_noted: false,
             is_paused: false,
@@ -128,6 +131,11 @@ impl EventQueue {
     /// Whether a process's cache depends on each event, so that none may be dropped.
     pub(super) const fn is_held(&self) -> bool {
         self.reader.is_some() || self.is_claimed && self.gap.is_none()
+    }
+
+    /// Whether the process lacks something that a RESUME would not bring.
+    pub(super) const fn owes_guilds(&self) -> bool {
+        self.gap.is_some() || self.got_incomplete_guilds
     }
 
     /// Adds an event, and sends what may be sent.

@@ -445,7 +445,7 @@ impl ShardBacklog {
         for queue in self.queues.values_mut() {
             let unwritten = queue.after(queue.written);
             let held = held.iter().filter(|it| **it == queue.bot_shard).count();
-            if held > 0 || unwritten < queue.after(far) || queue.is_claimed && queue.gap.is_some() {
+            if held > 0 || unwritten < queue.after(far) || queue.is_claimed && queue.owes_guilds() {
                 let lost = queue.entries.range(unwritten..queue.after(counted).max(unwritten));
                 let lost = lost.filter(|entry| entry.is_open()).count() + held;
                 behind.push((queue.bot_shard, u32::try_from(lost).unwrap_or(u32::MAX)));

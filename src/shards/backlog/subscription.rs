@@ -28,6 +28,13 @@ impl Subscription {
         self.change(|queue, now| queue.start(self.id, now));
     }
 
+    /// The process gets its guilds from an incomplete copy, and so can't resume until it has got them anew.
+    pub(crate) fn note_incomplete_guilds(&self) {
+        self.change(|queue, _| {
+            queue.got_incomplete_guilds |= queue.reader.as_ref().is_some_and(|it| it.id == self.id);
+        });
+    }
+
     /// The process gets no more events, and has not got these interactions.
     pub(crate) fn give_back(&self, events: &[Checkpoint]) {
         self.shared.lock().give_back((self.bot_shard, self.id), events);

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::*;
+use crate::simulation::discord::Outage;
 
 /// Restarts a single node without the guilds of its first shard, and with so many identifies left.
 fn lose_guilds(stage: &mut Stage, identifies: u32) -> &mut Run {
@@ -15,6 +16,17 @@ fn lose_guilds(stage: &mut Stage, identifies: u32) -> &mut Run {
     run.world.discord.lock().foreign_identifies = 1_000 - identifies;
     run.is_whole();
     run
+}
+
+/// Connects a process while Discord can't be reached, so that no survey brings the guilds of the first shard.
+fn start_without_guilds(stage: &mut Stage) -> (&mut Run, &'static Process) {
+    let run = lose_guilds(stage, 400);
+    run.set_events_per_second(0.0);
+    run.pass(seconds(3));
+    run.suffer([Effect::NoDiscord(0, Outage::Dropped)]);
+    let process = run.launch(0, [0, 1]);
+    run.within(15, "it hears of the outage", |_| process.count("GUILD_DELETE") > 0);
+    (run, process)
 }
 
 /// The two of five machines that alone have some shard's guilds: its owner and its standby.
@@ -100,6 +112,34 @@ scenarios!(
         run.loses_nothing(10);
         run.within(5, "the guilds are right", |run| run.guild_problem().is_none());
         assert_eq!((run.identifies_spent(), dropped()), (1, 0));
+    }
+
+    fn late_guilds_that_were_unread_when_the_entry_node_died_come_again(stage: &mut Stage) {
+        let (run, process) = start_without_guilds(stage);
+        run.pass(seconds(1));
+        process.block(FOREVER);
+        run.suffer([]);
+        run.logs(40, "a survey has brought the shard's guilds");
+        run.pass(seconds(2));
+
+        run.kill(0);
+        process.cut.notify_one();
+        process.block(Duration::ZERO);
+        run.is_whole();
+
+        run.within(30, "the guilds are right", |run| run.guild_problem().is_none());
+    }
+
+    fn a_process_that_went_on_without_a_shards_guilds_gets_them_after_its_node_died(
+        stage: &mut Stage,
+    ) {
+        let (run, _) = start_without_guilds(stage);
+        run.pass(seconds(35));
+
+        run.kill(0);
+        run.is_whole();
+
+        run.within(30, "the guilds are right", |run| run.guild_problem().is_none());
     }
 
     fn a_bot_gets_every_event_after_two_of_five_machines_took_its_guilds_along(stage: &mut Stage) {

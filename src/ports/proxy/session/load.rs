@@ -26,6 +26,9 @@ type Reading = BoxFuture<'static, Option<Vec<Option<String>>>>;
 #[derive(Default)]
 pub(super) struct Loads {
     load: Option<Load>,
+    /// The loads after the start whose guilds are all written, each with the journal's position of the last one. Only
+    /// what the process has read counts, because a RESUME at another node would not bring the rest again.
+    written: VecDeque<(u64, Load)>,
     /// The READY of any shard, for a process whose own shards have no guild copy.
     other_ready: Option<MaybeDone<BoxFuture<'static, String>>>,
     /// When to warn next, while the process lacks guilds.
@@ -59,6 +62,12 @@ impl Loads {
 
     pub(super) fn forget(&mut self, shard: ShardId) {
         self.load.take_if(|load| load.shard == shard);
+        self.written.retain(|(_, load)| load.shard != shard);
+    }
+
+    /// Whether a shard's events wait until the process has read its guilds.
+    pub(super) fn awaits_reading(&self) -> bool {
+        !self.written.is_empty()
     }
 
     /// Waits until guilds or a READY have been read. The error names a shard whose owner has not answered. Cancel safe.
@@ -143,13 +152,26 @@ impl BotSession<'_, '_> {
             Phase::Ready { position } if self.progress.journal().has_read(position) => {
                 self.phase = Phase::Loading
             }
-            _ => self.go_live_if_loaded(),
+            _ => self.follow_reading(),
         }
         Ok(())
     }
 
+    /// Lets the events come whose guilds the process has read.
+    pub(super) fn follow_reading(&mut self) {
+        while self.phase == Phase::Live
+            && let Some((_, load)) =
+                self.loads.written.pop_front_if(|(end, _)| self.progress.journal().has_read(*end))
+        {
+            self.end_load(&load);
+            self.start_loaded();
+            self.release_commands(|it| it == load.shard);
+        }
+        self.go_live_if_loaded();
+    }
+
     /// Ends the start, if the process has read all its guilds.
-    pub(super) fn go_live_if_loaded(&mut self) {
+    fn go_live_if_loaded(&mut self) {
         let Phase::Loaded { position } = self.phase else { return };
         if !self.progress.journal().has_read(position) {
             return;
@@ -178,7 +200,9 @@ impl BotSession<'_, '_> {
         self.loads.warns_at = Some(now + WARN_EVERY);
         let waits_for = match self.phase {
             Phase::Ready { .. } | Phase::Loaded { .. } => "the process",
-            _ if !self.progress.has_room_for_guilds() => "the process",
+            _ if !self.progress.has_room_for_guilds() || self.loads.awaits_reading() => {
+                "the process"
+            }
             _ => "the shards' owners",
         };
         let bot_shard = self.claim.process.bot_shard;
@@ -266,18 +290,18 @@ impl BotSession<'_, '_> {
             }
             return true;
         }
-        let Some(Load { shard, after, is_whole, .. }) =
-            self.loads.load.take_if(|it| it.reading.is_none())
-        else {
-            return false;
-        };
-        let needs = if is_whole { Needs::Nothing } else { Needs::Guilds };
-        self.subscriptions.loaded(shard, after, needs);
+        let Some(load) = self.loads.load.take_if(|it| it.reading.is_none()) else { return false };
         if self.phase == Phase::Live {
-            self.start_loaded();
-            self.release_commands(|it| it == shard);
+            self.loads.written.push_back((self.progress.journal().position(), load));
+        } else {
+            self.end_load(&load);
         }
         true
+    }
+
+    fn end_load(&mut self, load: &Load) {
+        let needs = if load.is_whole { Needs::Nothing } else { Needs::Guilds };
+        self.subscriptions.loaded(load.shard, load.after, needs);
     }
 
     /// Begins with the next shard whose guilds are listed.

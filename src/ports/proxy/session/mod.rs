@@ -342,6 +342,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         // A node's sessions check together, so the answers to their pings wake it once.
         if is_check
             || self.needs_acknowledgement
+            || self.loads.awaits_reading()
             || matches!(self.phase, Phase::Ready { .. } | Phase::Loaded { .. })
         {
             self.ping();

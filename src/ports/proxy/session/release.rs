@@ -266,7 +266,7 @@ impl BotSession<'_, '_> {
                 self.take_from_bot(message);
             }
             // The answer may be the first sign that the process has its guilds.
-            self.go_live_if_loaded();
+            self.follow_reading();
             Ok(())
         };
         timeout(READS_WITHIN, read).await.unwrap_or(Err(BotDisconnect::Stopping))
