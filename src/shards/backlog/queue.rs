@@ -62,7 +62,7 @@ pub(super) struct EventQueue {
     pub(super) written: Checkpoint,
     /// A process that lacks events up to this one needs its guilds anew.
     pub(super) gap: Option<Checkpoint>,
-    /// Whether the last subscription has got its guilds from an incomplete copy. Only its entry node remembers that.
+    /// Whether the last subscription has got its guilds from an incomplete copy. Another entry node would not know.
     pub(super) got_incomplete_guilds: bool,
     /// Whether a process has a claim that it may resume.
     pub(super) is_claimed: bool,
