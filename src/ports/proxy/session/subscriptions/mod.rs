@@ -202,7 +202,7 @@ impl Subscriptions {
         (feed.needs_acknowledgement, feed.awaits_survey) = (false, false);
         feed.may_have_gap |= !self.are_kept;
         // After a failover, the next owner then drops Discord's replay, and sends guilds that contain it.
-        if feed.may_be_lent && feed.needs == Needs::Nothing {
+        if feed.may_be_lent && feed.needs == Needs::Nothing && !feed.is_released() {
             feed.needs = Needs::Guilds;
         }
         self.events.retain(|it| it.shard != shard);
@@ -466,11 +466,15 @@ impl Subscriptions {
         self.starts_later = false;
         let mut is_confirmed = true;
         for (shard, feed) in &mut self.feeds {
-            (feed.needs, feed.may_be_lent, feed.may_have_gap) = (Needs::Nothing, false, false);
+            (feed.needs, feed.may_have_gap) = (Needs::Nothing, false);
+            // A new owner would take `written` for the last event that any process has got.
+            let would_mislead = feed.may_be_lent;
             match feed.stage {
                 FeedStage::Released | FeedStage::Relieved(_) => continue,
                 FeedStage::Asked
-                    if has_stopped(*shard) || feed.handled == Checkpoint::default() =>
+                    if would_mislead
+                        || has_stopped(*shard)
+                        || feed.handled == Checkpoint::default() =>
                 {
                     (feed.channel, feed.stage) = (None, FeedStage::Released);
                     continue;

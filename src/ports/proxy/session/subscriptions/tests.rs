@@ -235,6 +235,24 @@ fn after_lending_a_new_owner_is_asked_for_guilds_until_an_event_has_come_without
 }
 
 #[test]
+fn after_lending_a_release_does_not_tell_a_new_owner_how_far_events_were_written() {
+    for moves_first in [true, false] {
+        let (mut rig, _owner) = Rig::new(Needs::Nothing);
+        rig.write_two_and_handle_one();
+        rig.subscriptions.guard_lent_events();
+        if !moves_first {
+            assert!(!rig.release(LastMessage::Crashed));
+        }
+
+        let mut new = rig.follow(2).unwrap();
+        let is_confirmed = rig.release(LastMessage::Crashed);
+
+        assert_eq!(new.subscribe.needs, Needs::Guilds);
+        assert!(is_confirmed && new.received().is_empty() && rig.follow(2).is_none());
+    }
+}
+
+#[test]
 fn a_process_gets_its_guilds_anew_if_a_move_has_passed_events_that_no_owner_had_to_keep() {
     let is_outdated = [(false, 3), (false, 2), (true, 3)].map(|(are_kept, start)| {
         let (mut rig, _owner) = Rig::new(Needs::Nothing);
