@@ -34,13 +34,21 @@ pub struct HostMemory {
     members: BTreeMap<NodeId, (bool, Duration)>,
     /// The hosts that have just returned from such a loss, and when.
     returned: BTreeMap<NodeId, Duration>,
-    /// When a copy of each bot shard was last seen to fail, or to be late, on each host.
-    failed: BTreeMap<(NodeId, Option<BotShard>), Duration>,
+    /// The last copy of each bot shard that has failed, or was late, on each host.
+    failed: BTreeMap<(NodeId, Option<BotShard>), Failure>,
     copies: BTreeMap<CopyId, CopyProgress>,
+    /// When each copy was last known to work, or else began.
+    well_at: BTreeMap<CopyId, Duration>,
     histories: BTreeMap<Option<BotShard>, StartHistory>,
     has_been_ready: bool,
     hang_timeout: Option<Duration>,
     news: HostNews,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Failure {
+    began: Duration,
+    last_seen: Duration,
 }
 
 /// What the nodes tell each other outside the log.
@@ -94,7 +102,7 @@ impl HostMemory {
         let passed = now.saturating_sub(std::mem::replace(&mut self.now, now)).min(GAP_MAX);
         self.observe_copies(state, passed);
         // A restart may have mended the host.
-        self.failed.retain(|(id, _), at| now < *at + AVOIDED_FOR && state.is_host(*id));
+        self.failed.retain(|(id, _), it| now < it.last_seen + AVOIDED_FOR && state.is_host(*id));
     }
 
     fn observe_copies(&mut self, state: &State, passed: Duration) {
@@ -103,6 +111,7 @@ impl HostMemory {
         }
         let (copies, deploying) = (state.copies(), state.copies().deploying());
         self.copies.retain(|id, _| copies.placed.contains_key(id));
+        self.well_at.retain(|id, _| copies.placed.contains_key(id));
         self.histories.retain(|shard, _| shard.map(|it| it.total) == copies.bot_shards);
         self.has_been_ready |= copies.placed.values().any(|it| it.report.is_ready);
         // A bot on the WebSocket API never has a claim, so it never counts as ready.
@@ -146,8 +155,13 @@ impl HostMemory {
             if !copy.is_stopping {
                 progress.observe(signs, passed, self.hang_timeout, history);
             }
+            let well_at = self.well_at.entry(id).or_insert(self.now);
+            let is_current = state.is_host(copy.node) && !self.returned.contains_key(&copy.node);
+            if is_current && copy.report.is_ready {
+                *well_at = self.now;
+            }
             if progress.verdict != Verdict::Keep {
-                self.failed.insert(place, self.now);
+                self.failed.insert(place, Failure { began: *well_at, last_seen: self.now });
             }
         }
     }
@@ -174,8 +188,9 @@ impl HostMemory {
         self.failed.range((node, None)..).next().is_some_and(|((id, _), _)| *id == node)
     }
 
+    /// When the bot shard's trouble on this host began, which may be long before it was found.
     pub(super) fn failed_at(&self, node: NodeId, bot_shard: Option<BotShard>) -> Option<Duration> {
-        self.failed.get(&(node, bot_shard)).copied()
+        self.failed.get(&(node, bot_shard)).map(|it| it.began)
     }
 
     /// Whether the host has been well for long enough that a healthy copy may move there.

@@ -248,7 +248,7 @@ impl<'a> CopyPlan<'a> {
         CopyStep::Start(to, bot_shard, reason)
     }
 
-    /// Among hosts where the bot shard has failed, this is the one whose failure is longest ago.
+    /// Among hosts where the bot shard has failed, this is the one whose trouble began first.
     fn best_host(
         &self,
         bot_shard: Option<BotShard>,

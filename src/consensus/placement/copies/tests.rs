@@ -302,6 +302,23 @@ fn a_copy_that_does_not_start_is_tried_on_each_host_and_then_where_it_last_worke
 }
 
 #[test]
+fn a_host_whose_copy_broke_while_it_was_lost_gets_its_next_turn_before_its_successor() {
+    let mut rig = Rig::new(0, true);
+    rig.wait(5);
+    rig.now += Duration::from_secs(1);
+    rig.hosts.lose(1);
+    assert_eq!(rig.wait(5), [1, 2]);
+    rig.bring_back(1);
+
+    let tried = [2, 1, 3].map(|node| {
+        rig.fail_on(node);
+        rig.wait(1)
+    });
+
+    assert_eq!(tried, [[1], [3], [1]]);
+}
+
+#[test]
 fn a_late_copy_goes_on_while_the_other_hosts_try_and_stays_if_it_is_ready_first() {
     let mut rig = Rig::new(0, false);
     rig.report(false);
