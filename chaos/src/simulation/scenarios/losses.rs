@@ -87,6 +87,24 @@ scenarios!(
         run.pass(seconds(5));
     }
 
+    fn a_deploy_that_fails_during_a_failover_repeats_no_event_of_the_old_process(
+        stage: &mut Stage,
+    ) {
+        stage.habits.prepares = Some(seconds(6));
+        let (run, old, at) = stage.hosts(3, "--repeats off");
+        run.set_events_per_second(50.0);
+        let new = run.deploy();
+        run.within(5, "it has its guilds", |_| new.got.lock().ready_at.is_some());
+        run.pass(seconds(1));
+
+        run.kill((at + 1) % 3);
+        new.kill();
+
+        assert!(run.deployed(20).is_err());
+        assert_eq!(run.only_process(20).id, old.id);
+        run.pass(seconds(5));
+    }
+
     fn a_single_node_that_was_dead_drops_only_what_it_had_sent(stage: &mut Stage) {
         let (run, ..) = stage.hosts(1, "--repeats off");
         run.pass(seconds(3));
