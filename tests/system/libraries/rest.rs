@@ -77,6 +77,26 @@ impl Load {
         fs::write(self.directory.path().join("go"), "").expect("a file");
     }
 
+    /// Only for a test that has the cores to itself: on a busy machine, the processes then send almost nothing.
+    async fn give_way(&self) {
+        for bot in &self.bots {
+            bot.give_way().await;
+        }
+    }
+
+    /// Sends for some seconds. Returns what Discord has seen.
+    async fn run(mut self, nodes: &Nodes, limits: RestLimits, seconds: u64) -> Vec<RestRecord> {
+        nodes.discord.set_rest_limits(Some(limits));
+        self.go();
+        sleep(Duration::from_secs(seconds)).await;
+        let records = nodes.discord.rest_records();
+        // A process that gives way is slow to end, and would outlive the test.
+        for bot in &mut self.bots {
+            bot.kill().await;
+        }
+        records
+    }
+
     /// Lets the open requests end. Returns the channels of those that have succeeded.
     async fn finish(self) -> BTreeSet<u64> {
         fs::remove_file(self.directory.path().join("go")).expect("it was written");
@@ -86,18 +106,6 @@ impl Load {
         let answered = done.iter().flat_map(|it| it["answered"].as_array().expect("a list"));
         answered.filter_map(Value::as_u64).collect()
     }
-}
-
-/// Runs a load for some seconds. Returns what Discord has seen.
-async fn run(nodes: &Nodes, limits: RestLimits, per_second: u64, seconds: u64) -> Vec<RestRecord> {
-    let load = Load::start(nodes, per_second, None).await;
-    for bot in &load.bots {
-        bot.give_way().await;
-    }
-    nodes.discord.set_rest_limits(Some(limits));
-    load.go();
-    sleep(Duration::from_secs(seconds)).await;
-    nodes.discord.rest_records()
 }
 
 fn channel(record: &RestRecord) -> Option<u64> {
@@ -114,8 +122,10 @@ fn count(records: &[RestRecord], status: u16, seconds: Range<u64>) -> u64 {
 #[ignore = "a trial in real time"]
 async fn a_bot_below_its_raised_limit_is_not_limited() {
     let (nodes, limit) = (Nodes::start(3, &[]).await, setting("TRIAL_LIMIT", 120));
+    let load = Load::start(&nodes, limit * 5 / 6, None).await;
+    load.give_way().await;
 
-    let records = run(&nodes, discord(limit), limit * 5 / 6, 21).await;
+    let records = load.run(&nodes, discord(limit), 21).await;
 
     let rest = nodes.view(0).await.and_then(|view| view.rest).expect("it answers");
     let (row, per_second) = (&rest.routes[0], count(&records, 204, 0..20) / 20);
@@ -131,8 +141,10 @@ async fn three_times_the_limit_uses_most_of_it_with_few_429s() {
     let (limit, seconds) = (setting("TRIAL_LIMIT", 50), setting("TRIAL_SECONDS", 20));
     for value in [limit.to_string(), "auto".to_owned()] {
         let nodes = Nodes::start(3, &["--rest-limit", &value]).await;
+        let load = Load::start(&nodes, 3 * limit, None).await;
+        load.give_way().await;
 
-        let records = run(&nodes, discord(limit), 3 * limit, seconds + 1).await;
+        let records = load.run(&nodes, discord(limit), seconds + 1).await;
 
         let from = if value == "auto" { 3 } else { 0 };
         let [used, refused] = [204, 429].map(|status| count(&records, status, from..seconds));
@@ -220,8 +232,9 @@ async fn requests_go_on_when_the_leader_or_the_quorum_is_lost() {
 async fn a_bot_that_causes_403s_is_not_banned() {
     let (nodes, mut limits) = (Nodes::start(3, &[]).await, discord(1_200));
     limits.is_all_forbidden = true;
+    let load = Load::start(&nodes, 300, None).await;
 
-    let records = run(&nodes, limits, 300, 60 * setting("TRIAL_MINUTES", 1)).await;
+    let records = load.run(&nodes, limits, 60 * setting("TRIAL_MINUTES", 1)).await;
 
     let invalid = records.iter().filter(|it| matches!(it.status, 401 | 403 | 429));
     let mut times: Vec<_> = invalid.map(|it| it.at_ms).collect();
