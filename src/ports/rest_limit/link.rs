@@ -133,15 +133,15 @@ impl RestLimiter {
     }
 
     async fn serve(self, node: NodeId, stream: Stream) {
-        let (client, unsent) = self.change(|permits, _| permits.add_follower());
+        let (follower, unsent) = self.change(|permits, now| permits.add_follower(node, now));
         let hear =
-            |permits: &mut Permits, message, now| permits.hear_follower(client, message, now);
+            |permits: &mut Permits, message, now| permits.hear_follower(follower, message, now);
         if let Err(error) =
             self.carry(stream.sender, stream.receiver, unsent, FOLLOWER_SILENT_MAX, hear).await
         {
             debug!(%error, %node, "a node no longer asks for REST permits");
         }
-        self.change(|permits, now| permits.remove_follower(client, now));
+        self.change(|permits, now| permits.remove_follower(follower, now));
     }
 
     /// Sends and receives messages until the stream fails.

@@ -14,6 +14,7 @@ use super::{
     route::RequestKey,
     wire::{FromLeader, ToLeader},
 };
+use crate::base::model::NodeId;
 
 /// The most requests of a node that wait. This is half of a port's connections, so interactions always find room.
 pub(super) const WAITING_MAX: usize = 512;
@@ -25,7 +26,7 @@ const UNSENT_MAX: usize = 1 << 15;
 const PAUSES_TOLD_MAX: usize = 1_024;
 
 /// This node, as a client of its own limiter.
-const HERE: u64 = 0;
+const HERE: Option<NodeId> = None;
 
 /// A refusal, or the time of the grant if a global limit depends on it.
 pub(super) type Decision = Result<Option<Instant>, Refusal>;
@@ -42,7 +43,14 @@ pub(super) struct Permits {
     /// The limits as a leader has last known them. A node on its own sees only a part of the requests, and would learn
     /// too low a limit for the cluster.
     pub(super) cluster_limits: GlobalLimits,
-    followers: BTreeMap<u64, FollowerLink>,
+    followers: BTreeMap<NodeId, FollowerLink>,
+}
+
+/// A follower's stream. A node's requests keep their numbers from one stream to the next.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct FollowerStream {
+    node: NodeId,
+    number: u64,
 }
 
 #[derive(Debug)]
@@ -65,6 +73,7 @@ struct LeaderLink {
 
 #[derive(Debug)]
 struct FollowerLink {
+    stream: FollowerStream,
     messages: mpsc::Sender<FromLeader>,
     counts_told: u64,
 }
@@ -75,7 +84,7 @@ impl Permits {
             limiter,
             ban: AddressBan::new(),
             waiting: BTreeMap::new(),
-            last_number: HERE,
+            last_number: 0,
             leader: None,
             is_leading: false,
             cluster_limits: [None; 2],
@@ -133,7 +142,7 @@ impl Permits {
         for (Ticket { client, number }, verdict) in self.limiter.decide(now) {
             match client {
                 HERE => self.decide(number, verdict, Duration::ZERO),
-                _ => self.tell_follower(client, FromLeader::Decided { number, verdict }),
+                Some(node) => self.tell_follower(node, FromLeader::Decided { number, verdict }),
             }
         }
         if self.is_leading {
@@ -198,21 +207,39 @@ impl Permits {
         }
     }
 
-    /// Begins to serve another node. Returns its number as a client, and the messages for it.
-    pub(super) fn add_follower(&mut self) -> (u64, mpsc::Receiver<FromLeader>) {
+    /// Begins to serve another node on a new stream, and ends its earlier one. Also returns the messages for it.
+    pub(super) fn add_follower(
+        &mut self,
+        node: NodeId,
+        now: Instant,
+    ) -> (FollowerStream, mpsc::Receiver<FromLeader>) {
         let (messages, unsent) = mpsc::channel(UNSENT_MAX);
         self.last_number += 1;
-        self.followers.insert(self.last_number, FollowerLink { messages, counts_told: 0 });
-        (self.last_number, unsent)
+        let stream = FollowerStream { node, number: self.last_number };
+        self.followers.insert(node, FollowerLink { stream, messages, counts_told: 0 });
+        self.limiter.reconnect(node, now);
+        (stream, unsent)
     }
 
-    pub(super) fn remove_follower(&mut self, client: u64, now: Instant) {
-        self.followers.remove(&client);
-        self.limiter.cancel_waiting(client, now);
+    pub(super) fn remove_follower(&mut self, stream: FollowerStream, now: Instant) {
+        if !self.is_replaced(stream) {
+            self.followers.remove(&stream.node);
+            self.limiter.cancel_waiting(Some(stream.node), now);
+        }
     }
 
-    pub(super) fn hear_follower(&mut self, client: u64, message: ToLeader, now: Instant) {
-        let ticket = |number| Ticket { client, number };
+    pub(super) fn hear_follower(
+        &mut self,
+        stream: FollowerStream,
+        message: ToLeader,
+        now: Instant,
+    ) {
+        // A late request could get a second permit, which its node would never report.
+        if self.is_replaced(stream) {
+            return;
+        }
+        let node = stream.node;
+        let ticket = |number| Ticket { client: Some(node), number };
         match message {
             ToLeader::Hello { limits, pauses } => {
                 // A limit that is too high costs a few 429s once. One that is too low slows the bot for minutes.
@@ -222,9 +249,9 @@ impl Permits {
                     // No request has the number 0.
                     self.limiter.report(ticket(0), key, outcome, now);
                 }
-                self.summarize(client, now);
+                self.summarize(node, now);
             }
-            ToLeader::Heartbeat => self.summarize(client, now),
+            ToLeader::Heartbeat => self.summarize(node, now),
             ToLeader::Invalid(counts) => self.limiter.invalid.merge(&counts, now),
             ToLeader::Ask { number, key, patience_ms } => {
                 self.limiter.ask(ticket(number), key, millis(patience_ms), now);
@@ -234,6 +261,10 @@ impl Permits {
                 self.limiter.report(ticket(number), key, outcome, now);
             }
         }
+    }
+
+    fn is_replaced(&self, stream: FollowerStream) -> bool {
+        self.followers.get(&stream.node).is_some_and(|link| link.stream != stream)
     }
 
     fn submit(&mut self, number: u64, request: WaitingRequest, now: Instant) {
@@ -266,10 +297,10 @@ impl Permits {
         });
     }
 
-    fn summarize(&mut self, client: u64, now: Instant) {
-        let Some(follower) = self.followers.get_mut(&client) else { return };
+    fn summarize(&mut self, node: NodeId, now: Instant) {
+        let Some(follower) = self.followers.get_mut(&node) else { return };
         let invalid = self.limiter.invalid.changed(&mut follower.counts_told, now);
-        self.tell_follower(client, FromLeader::Summary { limits: self.cluster_limits, invalid });
+        self.tell_follower(node, FromLeader::Summary { limits: self.cluster_limits, invalid });
     }
 
     fn tell_counts(&mut self, now: Instant) {
@@ -288,9 +319,9 @@ impl Permits {
         }
     }
 
-    fn tell_follower(&mut self, client: u64, message: FromLeader) {
-        if self.followers.get(&client).is_some_and(|it| it.messages.try_send(message).is_err()) {
-            self.followers.remove(&client);
+    fn tell_follower(&mut self, node: NodeId, message: FromLeader) {
+        if self.followers.get(&node).is_some_and(|it| it.messages.try_send(message).is_err()) {
+            self.followers.remove(&node);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::base::model::{BootEpoch, ClusterId, NodeId};
 use crate::consensus::lease::Timing;
 use crate::consensus::raft::Leadership;
 use crate::consensus::transport::{
-    CertificateIdentity, SimulatedNetwork, Transport, TransportOptions,
+    CertificateIdentity, NetworkConditions, SimulatedNetwork, Transport, TransportOptions,
 };
 use crate::simulator::{HiddenLimit, LimitSign, RestAttempt, RestLimits, RestRules};
 
@@ -24,7 +24,8 @@ struct Cluster {
     nodes: [RestLimiter; 3],
     leadership: watch::Sender<Leadership>,
     discord: Mutex<RestRules>,
-    _tasks: (JoinSet<()>, Vec<Transport>),
+    transports: Vec<Transport>,
+    _tasks: JoinSet<()>,
 }
 
 /// Discord's status, or the node's refusal.
@@ -60,7 +61,7 @@ impl Cluster {
         });
         sleep(millis(2_000)).await;
         let discord = Mutex::new(RestRules::new(discord));
-        Self { network, nodes, leadership, discord, _tasks: (tasks, transports) }
+        Self { network, nodes, leadership, discord, transports, _tasks: tasks }
     }
 
     fn isolate(&self, node: usize) {
@@ -184,6 +185,50 @@ async fn requests_go_on_within_a_second_when_the_leader_or_the_quorum_is_lost() 
         assert!(answers.iter().all(|(_, waited)| *waited < millis(1_000)), "{answers:?}");
         assert_eq!(cluster.nodes[2].view("two").alone.is_empty(), successor.is_some());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_connection_to_the_leader_refuses_no_request_and_delays_none_for_a_second() {
+    for (dials, other) in [(0, 1), (1, 0)] {
+        // A request that was counted twice would leave no room for the channel's second one.
+        let discord =
+            RestLimits { global: 10_000, bucket_size: 2, bucket_ms: 60_000, ..Default::default() };
+        let cluster = Cluster::start(None, discord, 0).await;
+        let slow = NetworkConditions { delay: millis(10), ..NetworkConditions::default() };
+        cluster.network.set_conditions_everywhere(slow);
+        let channels = join_all((0..200).map(async |nth| {
+            sleep(millis(nth * 3)).await;
+            let path = format!("channels/{nth}/messages");
+            [cluster.post(1, &path).await, cluster.post(1, &path).await]
+        }));
+        let replacement = async {
+            sleep(millis(250)).await;
+            cluster.transports[dials].refresh(NodeId(other));
+        };
+
+        let (answers, ()) = tokio::join!(channels, replacement);
+
+        let mut harmed = answers.concat();
+        harmed.retain(|(answer, waited)| *answer != Ok(200) || *waited >= millis(1_000));
+        assert_eq!(harmed, []);
+    }
+}
+
+#[test]
+fn a_replaced_stream_neither_takes_a_permit_nor_ends_its_successor() {
+    let (now, key) = (Instant::now(), route::RequestKey::blank(Caller::Bot));
+    let ask = |number| wire::ToLeader::Ask { number, key, patience_ms: 5_000 };
+    let mut leader = Permits::new(Limiter::new(None, 0, now));
+    let (old, _) = leader.add_follower(NodeId(1), now);
+    let (new, mut told) = leader.add_follower(NodeId(1), now);
+
+    leader.hear_follower(old, ask(1), now);
+    leader.remove_follower(old, now);
+    leader.hear_follower(new, ask(2), now);
+    leader.settle(now);
+
+    let verdict = limiter::Verdict::Granted { waited_ms: 0 };
+    assert_eq!(told.try_recv(), Ok(wire::FromLeader::Decided { number: 2, verdict }));
 }
 
 #[tokio::test(start_paused = true)]

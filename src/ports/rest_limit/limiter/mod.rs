@@ -34,6 +34,7 @@ use super::{
     outcome::{LimitScope, Outcome, OutcomeKind, in_millis, millis},
     route::{Caller, RequestKey},
 };
+use crate::base::model::NodeId;
 use crate::ports::api::INVALID_NEAR;
 pub(super) use ban::AddressBan;
 use bucket::{BucketKey, Buckets};
@@ -62,6 +63,10 @@ const THROTTLED_GAP: Duration = Duration::from_secs(1);
 /// How long a permit without a report blocks its bucket. Its node may be lost.
 const PERMIT_LASTS: Duration = Duration::from_secs(5);
 
+/// How long a permit still lasts when its node opens a new stream. Its report may have been lost with the old one, and
+/// most of Discord's answers take less time.
+const DOUBTED_PERMIT_LASTS: Duration = Duration::from_millis(500);
+
 /// The most requests that wait. Each node lets 512 wait, so only a large cluster gets here.
 const WAITING_MAX: usize = 1 << 14;
 
@@ -83,8 +88,8 @@ pub(super) type GlobalLimits = [Option<u32>; 2];
 /// Names a request.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Ticket {
-    /// The node that asks, as the caller numbers them.
-    pub(super) client: u64,
+    /// The node that asks. `None` is the limiter's own.
+    pub(super) client: Option<NodeId>,
     pub(super) number: u64,
 }
 
@@ -185,11 +190,22 @@ impl Limiter {
     }
 
     /// Withdraws the waiting requests of a node that is gone. It may still use its permits.
-    pub(super) fn cancel_waiting(&mut self, client: u64, now: Instant) {
-        let own = Ticket { client, number: 0 }..=Ticket { client, number: u64::MAX };
-        let waiting = self.requests.range(own).filter(|(_, it)| it.place.is_some());
-        for ticket in waiting.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            self.cancel(ticket, now);
+    pub(super) fn cancel_waiting(&mut self, client: Option<NodeId>, now: Instant) {
+        for (ticket, request) in self.requests_of(client) {
+            if request.place.is_some() {
+                self.cancel(ticket, now);
+            }
+        }
+    }
+
+    /// Begins anew with a node whose last messages may be lost. It asks again for the requests that wait, and its
+    /// permits end soon.
+    pub(super) fn reconnect(&mut self, node: NodeId, now: Instant) {
+        self.cancel_waiting(Some(node), now);
+        for (ticket, permit) in self.requests_of(Some(node)) {
+            let deadline = permit.deadline.min(now + DOUBTED_PERMIT_LASTS);
+            self.remove(ticket);
+            self.insert(ticket, Request { deadline, ..permit });
         }
     }
 
@@ -521,6 +537,11 @@ impl Limiter {
 
     const fn global(&mut self, caller: Caller) -> &mut GlobalLimit {
         &mut self.globals[caller as usize]
+    }
+
+    fn requests_of(&self, client: Option<NodeId>) -> Vec<(Ticket, Request)> {
+        let own = Ticket { client, number: 0 }..=Ticket { client, number: u64::MAX };
+        self.requests.range(own).map(|(ticket, request)| (*ticket, *request)).collect()
     }
 
     fn insert(&mut self, ticket: Ticket, request: Request) {

@@ -66,7 +66,7 @@ impl Bench {
 const NONE: [u64; 0] = [];
 
 const fn ticket(number: u64) -> Ticket {
-    Ticket { client: 0, number }
+    Ticket { client: None, number }
 }
 
 const fn plain(kind: OutcomeKind) -> Outcome {
