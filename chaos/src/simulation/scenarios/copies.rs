@@ -58,6 +58,28 @@ scenarios!(
         assert_eq!([bot, run.only_process(15)].map(|it| it.count("READY")), [1, 1]);
     }
 
+    fn a_new_leader_soon_declares_a_loss_although_a_node_has_just_returned(stage: &mut Stage) {
+        let (run, _, mut at) = stage.hosts(3, "");
+        for round in 0..4 {
+            let leader = (at + round % 2) % 3;
+            run.ask_to_lead(leader);
+            run.within(5, "it leads", |run| {
+                run.states.newest.lead().is_some_and(|it| it.node == run.id(leader))
+            });
+            run.pass(Duration::from_millis(rand::random_range(50..300)));
+            run.allow_repeats();
+
+            run.suffer(run.faults.isolate(at));
+
+            run.logs(3, NODE_IS_LOST);
+            run.within(10, "the bot moves", |run| {
+                run.serving().iter().any(|it| it.machine() != Some(at))
+            });
+            run.is_whole();
+            at = run.only_process(15).machine().expect("a node has started it");
+        }
+    }
+
     fn a_manager_whose_child_crashed_during_a_cut_does_not_end_its_successor(stage: &mut Stage) {
         stage.habits.has_manager = true;
         let (run, bot, at) = stage.hosts(3, "");

@@ -44,6 +44,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Blocks a process until the scenario lets it go on.
 const FOREVER: Duration = Duration::MAX;
 
+/// What the leader logs when it has committed a loss.
+const NODE_IS_LOST: &str = "the node is lost: its lease has expired";
+
 pub(crate) type Scenario = (&'static str, fn(&mut Stage));
 
 /// The scenarios with this in their name.
@@ -186,11 +189,15 @@ impl Run {
     }
 
     fn let_lead(&mut self, machine: usize) {
+        self.ask_to_lead(machine);
+        self.pass(seconds(1));
+    }
+
+    fn ask_to_lead(&mut self, machine: usize) {
         let node = self.world.node(machine).expect("it runs");
         let request = AdminRequest::TransferLeader { to: Some(node.probe.raft.id()) };
         self.cluster.machines[machine]
             .spawn(async move { drop(node.probe.admin.ask(request).await) });
-        self.pass(seconds(1));
     }
 
     fn has_shards(&self, machine: usize) -> bool {

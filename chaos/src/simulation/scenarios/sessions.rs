@@ -108,6 +108,23 @@ scenarios!(
         assert_eq!(all.map(|it| it.count("closed") + it.count("op 9")), [0; 5]);
     }
 
+    fn a_process_gets_all_commands_after_a_false_loss_of_its_entry_node(stage: &mut Stage) {
+        let run = stage.nodes(3, "");
+        let [_, entry, _] = run.leader_first();
+        let process = run.connect(entry, [0, 1]);
+        run.loses_nothing(2);
+        run.suffer([Frozen(entry)]);
+        run.logs(3, NODE_IS_LOST);
+
+        let guilds = run.guilds();
+        guilds.iter().for_each(|it| run.world.discord.lock().interact(*it));
+        run.suffer([]);
+
+        run.within(2, "all commands come", |_| process.count("INTERACTION_CREATE") == guilds.len());
+        run.loses_nothing(2);
+        assert_eq!((process.count("closed"), dropped()), (0, 0));
+    }
+
     fn a_node_without_its_peers_lets_its_process_go_and_keeps_its_sessions(stage: &mut Stage) {
         let run = stage.nodes(3, "");
         let process = run.connect(0, [0, 1]);
