@@ -3,7 +3,7 @@
 mod machine;
 mod shares;
 
-use std::{cell::Cell, env, fs, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, env, fs, time::Duration};
 
 use apolo::{
     GuildId,
@@ -298,8 +298,9 @@ async fn ten_thousand_commands_in_an_outage_take_bounded_memory_and_few_requests
 
     let (held, grown) = (bot.held().await, memory().await - before);
     let requests = bot.nodes.discord.rest_records().split_off(earlier);
-    let refused = requests.iter().filter(|it| it.status >= 400).count();
-    eprintln!("{held:?}, {} requests, {refused} refused, {grown:.0} MiB more", requests.len());
+    let mut statuses = BTreeMap::<u16, usize>::new();
+    requests.iter().for_each(|it| *statuses.entry(it.status).or_default() += 1);
+    eprintln!("{held:?}, requests by status {statuses:?}, {grown:.0} MiB more");
     assert_eq!(held.waiting, 1_024);
     assert!(!requests.iter().any(|it| [401, 403, 429].contains(&it.status)));
     assert!(requests.len() < 1_100);
