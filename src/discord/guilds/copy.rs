@@ -11,9 +11,9 @@ use super::{
 };
 use crate::base::model::{Sequence, SessionId, ShardId};
 
-/// How many events a stalled disk may hold the checkpoint back: half of what a shard may deliver beyond it. Up to here
-/// the wait delays nothing, and saves a survey if the shard moves.
-const UNWRITTEN_MAX: u64 = 1_024;
+/// How many events a stalled disk or a missing standby may hold the checkpoint back: half of what a shard may deliver
+/// beyond it. Up to here the wait delays nothing, and saves a survey if the shard moves.
+pub(super) const UNWRITTEN_MAX: u64 = 1_024;
 
 /// The copy of one shard's guilds. It takes every event in the order in which they arrive. Dropping it closes the file.
 ///
@@ -92,6 +92,13 @@ impl GuildCopy {
             is_over,
         };
         Self { open: Some(open), is_wanted: true }
+    }
+
+    /// Keeps [`GuildCopy::written`] at this checkpoint for a moment, until a standby follows. Call it before the first event.
+    pub(crate) fn await_standby(&self, checkpoint: Sequence) {
+        if let Some(open) = &self.open {
+            open.push(CopyWork::AwaitStandby(checkpoint));
+        }
     }
 
     /// Call this when Discord has started a new session, whose sequences start with 1. Its READY follows as an event.

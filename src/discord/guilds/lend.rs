@@ -9,6 +9,7 @@ use tokio::{
 
 use super::{
     GuildCopy, Guilds,
+    copy::UNWRITTEN_MAX,
     file::record::{self, HEAD, READY, RecordHead},
     queue::{CopyId, CopyWork},
     shard::ShardCopy,
@@ -18,6 +19,10 @@ use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
 /// How long the checkpoint may wait for a standby that is behind. So a slow standby never stops a shard, and one that
 /// keeps up has everything that is committed.
 const WAITED_MAX: Duration = Duration::from_millis(500);
+
+/// How long the checkpoint of a shard that has just come may wait for its standby. Fetching the guilds and passing them on
+/// usually takes half a second.
+const ARRIVAL_WAITS_MAX: Duration = Duration::from_secs(2);
 
 /// How many bytes of changes may wait for one standby, of all shards together. A copy whose change does not fit starts
 /// again, from its file.
@@ -235,6 +240,21 @@ pub(super) fn first_record(bytes: &[u8]) -> Option<(RecordHead, &[u8], &[u8])> {
     Some((record::decode(head, body)?, body, rest))
 }
 
+/// A shard that has just come to this node. Until its standby follows, no other node has the events after `position`. If
+/// the checkpoint passed them and this node died, the next owner would need a survey.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    pub(super) position: Sequence,
+    pub(super) at: Instant,
+}
+
+impl Arrival {
+    /// Whether the checkpoint stays at the position. It never stays for so many events that they would have to wait.
+    pub(super) fn holds_checkpoint(&self, now: Instant, written: Sequence) -> bool {
+        now < self.at + ARRIVAL_WAITS_MAX && written.0 < self.position.0 + UNWRITTEN_MAX
+    }
+}
+
 /// Another node that follows a copy.
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -342,6 +362,15 @@ mod tests {
         assert_eq!(follower.allows(now + WAITED_MAX, Sequence(7)), Sequence(7));
 
         assert!(!follower.send_position(now, Sequence(8), Sequence(0)), "the channel is full");
+    }
+
+    #[test]
+    fn an_arrival_holds_the_checkpoint_only_for_a_short_time_and_few_events() {
+        let arrival = Arrival { position: Sequence(5), at: Instant::now() };
+
+        assert!(arrival.holds_checkpoint(arrival.at, Sequence(4 + UNWRITTEN_MAX)));
+        assert!(!arrival.holds_checkpoint(arrival.at, Sequence(5 + UNWRITTEN_MAX)));
+        assert!(!arrival.holds_checkpoint(arrival.at + ARRIVAL_WAITS_MAX, Sequence(6)));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::{
     change::table::{Change, DispatchEffect, VolatileChange},
     file::record::READY,
     joins::RecentJoins,
-    lend::{Follower, StandbyRequest},
+    lend::{Arrival, Follower, StandbyRequest},
     members::{self, MemberLists},
     queue::{CopyCondition, CopyWork, Fill, WriteProgress},
     shard::ShardCopy,
@@ -44,6 +44,8 @@ pub(super) struct OpenCopy {
     /// Whether the shard runs on another node.
     pub(super) is_standby: bool,
     follower: Option<Follower>,
+    /// Set while the checkpoint waits for the first follower.
+    arrival: Option<Arrival>,
     /// Flush requests that also wait for the follower.
     flushing: Vec<oneshot::Sender<()>>,
 }
@@ -72,6 +74,7 @@ impl OpenCopy {
             fills: 0,
             is_standby,
             follower: None,
+            arrival: None,
             flushing: Vec::new(),
         }
     }
@@ -150,10 +153,19 @@ impl OpenCopy {
     /// Keeps up with the session, also while there is no file.
     fn follow(&mut self, work: &CopyWork) {
         match work {
+            CopyWork::AwaitStandby(checkpoint) => {
+                // The file may reach further, and what was published is never taken back.
+                if let WriteProgress::UpTo { sequence, .. } = *self.written.borrow() {
+                    let position = sequence.max(*checkpoint);
+                    self.arrival = Some(Arrival { position, at: Instant::now() });
+                }
+            }
+            // A shard that stops needs its last checkpoint, and the next owner can fetch the guilds from this node.
+            CopyWork::Flush(_) => self.arrival = None,
             CopyWork::Begin(session) => {
                 self.session = Some(session.clone());
                 self.sessions += 1;
-                self.taken = Sequence::default();
+                (self.taken, self.arrival) = (Sequence::default(), None);
             }
             CopyWork::Take { sequence, .. }
             | CopyWork::Pass(sequence)
@@ -216,6 +228,7 @@ impl OpenCopy {
             CopyWork::Holds(guild, answer) => drop(answer.send(copy.holds(guild))),
             CopyWork::Pass(_) | CopyWork::Commit(_) | CopyWork::Fill(_) => {}
             CopyWork::Open { .. }
+            | CopyWork::AwaitStandby(_)
             | CopyWork::Note { .. }
             | CopyWork::Unknown { .. }
             | CopyWork::Lend(..)
@@ -314,6 +327,7 @@ impl OpenCopy {
 
     fn unfollow(&mut self) {
         self.follower.take().into_iter().for_each(Follower::end);
+        self.arrival = None;
         self.flushing.clear();
     }
 
@@ -332,6 +346,7 @@ impl OpenCopy {
             StandbyRequest::Acknowledged(position) => {
                 let Some(follower) = &mut self.follower else { return Ok(()) };
                 follower.acknowledged(Instant::now(), position);
+                self.arrival = None;
                 self.publish()?;
             }
             lend => copy.lend(lend)?,
@@ -343,14 +358,17 @@ impl OpenCopy {
     pub(super) fn publish(&mut self) -> io::Result<()> {
         self.members.iter_mut().for_each(MemberLists::flush);
         let Some(copy) = &mut self.copy else {
+            self.arrival = None;
             self.flushing.clear();
             return Ok(());
         };
         copy.mend()?;
-        let mut sequence = copy.flush()?;
+        let flushed = copy.flush()?;
         let (now, committed) = (Instant::now(), copy.checkpoint());
+        self.arrival = self.arrival.filter(|it| it.holds_checkpoint(now, flushed));
+        let mut sequence = self.arrival.map_or(flushed, |it| flushed.min(it.position));
         if let Some(follower) = &mut self.follower {
-            if follower.send_position(now, sequence, committed) {
+            if follower.send_position(now, flushed, committed) {
                 sequence = follower.allows(now, sequence);
             } else {
                 self.follower.take().into_iter().for_each(Follower::end);
@@ -369,7 +387,8 @@ impl OpenCopy {
 
     /// Whether the checkpoint waits for another node.
     pub(super) fn awaits_standby(&self) -> bool {
-        self.follower.as_ref().is_some_and(|follower| follower.is_awaited(Instant::now()))
+        self.arrival.is_some()
+            || self.follower.as_ref().is_some_and(|follower| follower.is_awaited(Instant::now()))
     }
 
     /// Cleans up. Returns whether there are more guilds to fold. Only one file is rewritten at a time.

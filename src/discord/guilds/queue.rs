@@ -114,6 +114,8 @@ pub(super) enum CopyWork {
         /// Whether the shard runs on another node.
         is_standby: bool,
     },
+    /// The shard has just come here with this checkpoint.
+    AwaitStandby(Sequence),
     Begin(SessionId),
     Take {
         effect: DispatchEffect,

@@ -150,11 +150,12 @@ impl Agent {
             return GuildCopy::none();
         };
         let (session, checkpoint) = (held.session().map(|session| &session.id), held.checkpoint());
-        guilds.shard(
-            role.key,
-            session,
-            backlog.map_or(checkpoint.sequence, |it| it.shown_from(checkpoint)),
-        )
+        let shown_from = backlog.map_or(checkpoint.sequence, |it| it.shown_from(checkpoint));
+        let copy = guilds.shard(role.key, session, shown_from);
+        if session.is_some() && self.raft.cluster_states().borrow().nodes().len() > 1 {
+            copy.await_standby(checkpoint.sequence);
+        }
+        copy
     }
 
     /// The parts of a handler's context that all events of a shard share.

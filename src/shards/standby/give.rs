@@ -36,6 +36,9 @@ const WITHIN: Duration = Duration::from_secs(10);
 /// The wait after a broken stream, or before a copy that could not be followed is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// The wait while this node's own copy is incomplete. After a move, the checkpoint waits for the standby meanwhile.
+const INCOMPLETE_RETRY: Duration = Duration::from_millis(250);
+
 /// The longest wait before a node that keeps no copies is asked again. It may have been updated in the meantime.
 const UNSERVED_MAX: Duration = Duration::from_secs(5 * 60);
 
@@ -216,8 +219,7 @@ impl CopySender {
                     standby.kept.insert(shard);
                     standby.later.remove(&shard);
                 }
-                // This node's own copy is not complete yet.
-                None => drop(standby.later.insert(shard, now + RETRY)),
+                None => drop(standby.later.insert(shard, now + INCOMPLETE_RETRY)),
             }
         }
         Ok(())

@@ -16,8 +16,8 @@
 //! chooses the standbys. [`Copies::fetch`] is called when a shard has come here and its copy is incomplete.
 //! [`CopyHandover::wait`] is called before the node stops or leaves.
 //!
-//! A new owner resumes at once, so its checkpoint soon passes every other copy. If it stopped too before it had the
-//! guilds, no copy would fit any more, and the shard would need a survey.
+//! A new owner resumes at once, but its checkpoint waits up to 2 s for its standby. After that it passes every other
+//! copy. If the owner then stopped before it had the guilds, no copy would fit any more, and the shard would need a survey.
 
 mod choose;
 mod fetch;

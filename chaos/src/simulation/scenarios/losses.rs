@@ -177,6 +177,25 @@ scenarios!(
         assert!(run.identifies_spent() > 0, "a survey has run");
     }
 
+    fn a_node_that_dies_just_after_it_has_got_a_shard_costs_no_identify(stage: &mut Stage) {
+        let run = stage.nodes(3, "");
+        let [entry, next, _] = run.leader_first();
+        run.connect(entry, [0, 1]);
+        // Without events that wait for the bot, the checkpoint passes RESUMED at once.
+        run.set_events_per_second(0.0);
+        run.stop(&[next]);
+        run.is_whole();
+        run.within(40, "balancing gives it a shard", |run| run.has_shards(next));
+        run.pass(Duration::from_millis(rand::random_range(400..1_200)));
+
+        run.kill(next);
+
+        run.loses_nothing(10);
+        run.pass(seconds(15));
+        assert_eq!(run.identifies_spent(), 0);
+        run.has_right_guilds();
+    }
+
     fn nodes_that_leave_together_pass_their_guilds_on(stage: &mut Stage) {
         let folder = stage.folder.clone();
         let run = stage.nodes(5, "");
