@@ -31,7 +31,7 @@ async fn the_gateway_recommends_the_clusters_shards_and_refuses_wrong_requests_w
         (json!({ "intents": 1 << 8 }), 4014, "add GUILD_PRESENCES"),
     ] {
         assert_eq!(Process::identify_with(nodes.gateway(0), &fields).await.closed().await, code);
-        assert!(nodes.log(0).contains(advice), "{advice}");
+        until(advice, async || nodes.log(0).contains(advice)).await;
     }
     for address in [nodes.gateway(0), nodes.addresses[0].per_node] {
         assert!(Connection::open(&format!("ws://{address}/?v=10&encoding=etf")).await.is_err());

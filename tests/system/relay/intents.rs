@@ -51,7 +51,8 @@ async fn a_deploy_adds_an_intent_unless_discord_refuses_it(count: usize) {
     let chat = Chat::at(&nodes, 10);
 
     assert_eq!(identify(&nodes, count - 1, REFUSED).await.closed().await, 4014);
-    assert!(nodes.log(count - 1).contains("Discord refuses GUILD_PRESENCES"));
+    let advice = "Discord refuses GUILD_PRESENCES";
+    until(advice, async || nodes.log(count - 1).contains(advice)).await;
     // Until this process says that it is ready, the old one gets the events that it has asked for.
     let url = format!("{}&apolo_starting=1", harness::bot::url(nodes.gateway(count / 2)));
     let new = Process::identify_at(&url, &json!({ "intents": INTENTS | TYPING })).await;
