@@ -42,6 +42,8 @@ pub(super) struct Observed {
     pub(super) attempts: Option<f64>,
     /// The data format before and after an upgrade.
     pub(super) formats: Option<(Format, Format)>,
+    /// How far the load was behind its rate at the end.
+    pub(super) load_behind: Duration,
 }
 
 impl Stage {
@@ -155,7 +157,7 @@ impl Stage {
         self.cluster.connected("every shard is back", WELL_WITHIN).await?;
         let shard_minutes = self.cluster.shards as f64 * self.trial.lasts.as_secs_f64() / 60.0;
         let attempts = Some(refused as f64 / shard_minutes);
-        Ok(Observed { took: returned.elapsed(), attempts, formats: None })
+        Ok(Observed { took: returned.elapsed(), attempts, ..Observed::default() })
     }
 
     /// Stops these nodes, and starts them when all have ended.

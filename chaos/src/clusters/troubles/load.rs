@@ -1,7 +1,7 @@
 //! Causes messages and commands at a simulator, evenly over its shards, and notes each one.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -29,9 +29,15 @@ pub(super) struct Load {
     pub(super) stop: CancellationToken,
     /// No events happen while this is set.
     pub(super) held: AtomicBool,
+    behind_ms: AtomicU64,
 }
 
 impl Load {
+    /// How late the last tick was.
+    pub(super) fn behind(&self) -> Duration {
+        Duration::from_millis(self.behind_ms.load(Ordering::Relaxed))
+    }
+
     /// Causes `rate` events a second until it is stopped. A late tick is made up for.
     pub(super) async fn run(&self, simulator: &Simulator, shards: u32, rate: u64) -> Vec<Sent> {
         let total = ShardTotal::new(shards).expect("a row has shards");
@@ -43,7 +49,8 @@ impl Load {
         ];
         let mut ticks = interval(Duration::from_millis(1_000 / TICKS_PER_SECOND));
         let (mut sent, mut tick) = (Vec::new(), 0);
-        while self.stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        while let Some(due_at) = self.stop.run_until_cancelled(ticks.tick()).await {
+            self.behind_ms.store(due_at.elapsed().as_millis() as u64, Ordering::Relaxed);
             if self.held.load(Ordering::Relaxed) {
                 continue;
             }

@@ -20,6 +20,9 @@ const ATTEMPTS_MAX: f64 = 30.0;
 /// If even the direct bot's events take longer, the run says nothing about apolo.
 const DIRECT_MEDIAN_MAX: Duration = Duration::from_millis(500);
 
+/// A load that ends further behind than this did not have the row's rate, so the trial was easier than it claims.
+const LOAD_BEHIND_MAX: Duration = Duration::from_secs(5);
+
 /// The result of a trial.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Outcome {
@@ -72,6 +75,7 @@ impl Outcome {
         use Trouble as T;
         let (bot, (figure, value, limit)) = (&self.bot, self.figure());
         let is_planned = matches!(self.trouble, T::Upgrade | T::Deploy);
+        let kept_rate = self.observed.load_behind <= LOAD_BEHIND_MAX;
         let goals = [
             (figure, limit.is_none_or(|limit| value <= limit)),
             ("lost commands", bot.lost_commands == 0 || !(is_planned || self.trouble == T::Busy)),
@@ -79,6 +83,8 @@ impl Outcome {
             ("storm", self.observed.attempts.is_none_or(|it| it <= ATTEMPTS_MAX)),
             ("no commands were sent", bot.commands > 0),
             ("machine overloaded", self.direct.delays[0] <= DIRECT_MEDIAN_MAX),
+            // That trouble starves the load too.
+            ("the load fell behind", kept_rate || self.trouble == T::Busy),
             ("double answer", bot.answered_twice == 0),
             ("status", self.named_after.iter().all(|it| it.is_some_and(|it| it <= NAMED_WITHIN))),
         ];
@@ -199,6 +205,14 @@ mod tests {
             verdict(avoidable, 2_000, [9_357, 56, 1]),
             "MISSED: lost messages 9357 (at most 0), identifies 1 (at most 0)"
         );
+    }
+
+    #[test]
+    fn a_row_whose_load_fell_behind_is_missed() {
+        let mut outcome = outcome(Trouble::SlowSyncsKill, 2_000, [0; 3]);
+        outcome.observed.load_behind = Duration::from_secs(13);
+
+        assert_eq!(outcome.verdict(), "MISSED: the load fell behind");
     }
 
     #[test]

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Outcome, Trial, Trouble,
     bot::{Bot, Server},
+    cause::Observed,
     load::Load,
     tally::{Sent, Tally},
     warnings::{Cause, watch},
@@ -127,7 +128,7 @@ impl Stage {
             stop.cancel();
             observed
         });
-        let observed = observed?;
+        let observed = Observed { load_behind: self.load.behind(), ..observed? };
 
         // 3. The last events arrive.
         let (sent, sent_direct) = tokio::try_join!(sent, sent_direct).map_err(io::Error::other)?;
