@@ -1,4 +1,7 @@
-use std::path::Path;
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
 
 use apolo_chaos::clusters::troubles::{Trial, Trouble, available};
 use tokio::process::Command;
@@ -6,14 +9,20 @@ use tokio::process::Command;
 #[tokio::test]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn every_trouble_stays_within_its_limits_at_50_events_a_second() {
-    all_rows(["--rates=50", "--at-once=3"]).await;
+    if let Err(reason) = available() {
+        return skips::skip(reason);
+    }
+    all_rows(Path::new(env!("CARGO_BIN_EXE_apolo-chaos")), ["--rates=50", "--at-once=3"]).await;
 }
 
-/// Fewer rows run at once, because the nodes are debug builds.
+/// At this rate, debug builds fill two slow cores, so a trial would measure the machine.
 #[tokio::test]
 #[ignore = "long: see docs/internals/fault-tests.md"]
 async fn every_trouble_stays_within_its_limits_at_2000_events_a_second() {
-    all_rows(["--rates=2000", "--at-once=2"]).await;
+    if let Err(reason) = available() {
+        return skips::skip(reason);
+    }
+    all_rows(&release_build().await, ["--rates=2000", "--at-once=2"]).await;
 }
 
 /// Expects a harm that `docs/guarantees.md` lists under "Not promised". Once it is mended, remove its known limit too.
@@ -36,15 +45,27 @@ async fn a_failover_on_slow_disks_loses_the_session_and_messages_of_a_busy_shard
 }
 
 /// The upgrade is a rolling restart of the same binary.
-async fn all_rows(flags: [&str; 2]) {
-    if let Err(reason) = available() {
-        return skips::skip(reason);
-    }
-    let program = Path::new(env!("CARGO_BIN_EXE_apolo-chaos"));
+async fn all_rows(program: &Path, flags: [&str; 2]) {
     let mut command = Command::new(program);
     command.arg("troubles").args(flags).arg("--from");
 
     let status = command.arg(program.with_file_name("apolo")).status().await.expect("it starts");
 
     assert!(status.success(), "see the table above");
+}
+
+/// Builds `apolo` and `apolo-chaos` with the release profile, and returns the path of `apolo-chaos`.
+async fn release_build() -> PathBuf {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it lies in the target");
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--release", "--locked", "--workspace"]);
+    cargo.args(["--bin=apolo", "--bin=apolo-chaos", "--target-dir"]).arg(target);
+    // Build scripts watch what cargo tells a test about its package, so their crates would be built again.
+    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(name);
+        }
+    }
+    assert!(cargo.status().await.expect("cargo starts").success(), "see cargo's output above");
+    target.join("release/apolo-chaos")
 }
