@@ -3,7 +3,8 @@
 //! The stream's frames form one sequence of bytes, so a message may be larger than a frame. Each message is its length
 //! in four bytes, followed by its tag and its content in apolo's codec. The stream is always read.
 //!
-//! The entry node finishes a retired stream after its last channel has ended, so that no acknowledgement is cut off.
+//! The entry node finishes a retired stream after its last channel has ended, so that no acknowledgement is cut off. The
+//! transport closes a replaced connection after a minute at the latest.
 
 use std::{
     collections::HashMap,
@@ -14,7 +15,10 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -57,9 +61,6 @@ const QUIET_MAX: Duration = Duration::from_hours(24);
 /// is cut off is sent again, and would reach Discord twice.
 const RETIRED_FOR: Duration = Duration::from_millis(500);
 
-/// How long an owner then waits for the last acknowledgements. A predecessor has 5 s to read its events.
-const SETTLED_WITHIN: Duration = Duration::from_secs(10);
-
 /// The entry node's side of a stream.
 #[derive(Debug)]
 pub(super) struct Link {
@@ -78,8 +79,19 @@ struct Routes(Mutex<Option<HashMap<u64, Route>>>);
 #[derive(Debug)]
 struct Route {
     replies: Outlet<ToEntry>,
+    stage: RouteStage,
+}
+
+/// Decides how long a channel stays on a retired stream.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum RouteStage {
+    /// Another channel can take its place. It has been so since this time.
+    Replaceable(Instant),
+    /// Its process is getting its guilds. Before [`ToOwner::Start`], another channel would send them again, which the bot
+    /// sees as an outage.
+    Loading,
     /// Only a predecessor's channel goes on after [`ToEntry::Done`]. Its owner says when it moves to another stream.
-    is_done: bool,
+    Done,
 }
 
 #[derive(Debug, Error)]
@@ -124,13 +136,16 @@ impl Link {
                 let retire = async {
                     retired.cancelled().await;
                     sleep(RETIRED_FOR).await;
-                    known.end_all_but_predecessors();
                     drop(keeps_open);
-                    pending().await
+                    loop {
+                        known.end_replaceable(Instant::now());
+                        sleep(RETIRED_FOR).await;
+                    }
                 };
+                let note = |message: &_| known.note_sent(message, Instant::now());
                 tokio::select! {
                     biased;
-                    () = run(stream, to_send, |message| known.route(message)) => {}
+                    () = run(stream, to_send, note, |message| known.route(message)) => {}
                     () = end_detour, if is_detour => {}
                     () = retire => {}
                 }
@@ -145,7 +160,8 @@ impl Link {
         let Some(outgoing) = self.outgoing.upgrade() else { return Outlet::alone().0 };
         self.tags += 1;
         if let Some(routes) = self.routes.lock().as_mut() {
-            routes.insert(self.tags, Route { replies, is_done: false });
+            let stage = RouteStage::Replaceable(Instant::now());
+            routes.insert(self.tags, Route { replies, stage });
         }
         Outlet::new(&outgoing, self.tags)
     }
@@ -162,16 +178,32 @@ impl Routes {
         let Some(routes) = routes.as_mut() else { return };
         match (routes.get_mut(&tag), message) {
             (Some(route), Some(message)) => {
-                route.is_done |= matches!(message, ToEntry::Done);
+                match message {
+                    ToEntry::Listed(_) => route.stage = RouteStage::Loading,
+                    ToEntry::Done => route.stage = RouteStage::Done,
+                    _ => {}
+                }
                 route.replies.send(message);
             }
             _ => drop(routes.remove(&tag)),
         }
     }
 
-    fn end_all_but_predecessors(&self) {
+    fn note_sent(&self, (tag, message): &Tagged<ToOwner>, now: Instant) {
+        if matches!(message, Some(ToOwner::Start))
+            && let Some(route) = self.lock().as_mut().and_then(|routes| routes.get_mut(tag))
+        {
+            route.stage = RouteStage::Replaceable(now);
+        }
+    }
+
+    /// A channel that has just been started stays, so that its successor does not overtake [`ToOwner::Start`].
+    fn end_replaceable(&self, now: Instant) {
         if let Some(routes) = self.lock().as_mut() {
-            routes.retain(|_, route| route.is_done);
+            routes.retain(|_, route| match route.stage {
+                RouteStage::Replaceable(since) => now < since + RETIRED_FOR,
+                RouteStage::Loading | RouteStage::Done => true,
+            });
         }
     }
 
@@ -199,22 +231,20 @@ pub(super) async fn serve(owner: Arc<Owner>, stream: Stream) {
         }
         None => drop(channels.remove(&tag)),
     };
-    tokio::select! {
-        () = run(stream, to_send, take) => {}
-        () = async { retired.cancelled().await; sleep(SETTLED_WITHIN).await } => {}
-    }
+    run(stream, to_send, |_| {}, take).await;
 }
 
-/// Sends and receives until the other node ends the stream.
+/// Sends and receives until the other node ends the stream. `note` sees each message before it is sent.
 async fn run<S: Serialize, R: DeserializeOwned>(
     stream: Stream,
     to_send: Inbox<S>,
+    note: impl FnMut(&Tagged<S>),
     take: impl FnMut(Tagged<R>),
 ) {
     let Stream { sender, receiver, .. } = stream;
     let ended = tokio::select! {
         ended = receive(receiver, take) => ended,
-        Err(error) = send(sender, to_send) => Err(error),
+        Err(error) = send(sender, to_send, note) => Err(error),
     };
     if let Err(error) = ended {
         debug!(%error, "a stream of the relay has ended");
@@ -224,13 +254,16 @@ async fn run<S: Serialize, R: DeserializeOwned>(
 async fn send<S: Serialize>(
     mut sender: StreamSender,
     mut to_send: Inbox<S>,
+    mut note: impl FnMut(&Tagged<S>),
 ) -> Result<(), LinkError> {
     let mut bytes = Vec::new();
     while let Some(first) = to_send.recv().await {
+        note(&first);
         bytes = append(bytes, &first);
         while bytes.len() < COLLECTED_BYTES
             && let Ok(next) = to_send.try_recv()
         {
+            note(&next);
             bytes = append(bytes, &next);
         }
         let mut batch = FrameBatch::default();
@@ -298,6 +331,28 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::model::Checkpoint;
+    use crate::ports::relay::Listing;
+
+    #[test]
+    fn a_retired_stream_keeps_a_channel_until_its_start_has_had_time_to_arrive() {
+        let (opened, (replies, _inbox)) = (Instant::now(), Outlet::alone());
+        let route = Route { replies, stage: RouteStage::Replaceable(opened) };
+        let routes = Routes(Mutex::new(Some(HashMap::from([(1, route)]))));
+        let stays_at = |now| {
+            routes.end_replaceable(now);
+            routes.lock().as_ref().unwrap().contains_key(&1)
+        };
+        let (ready, guilds, after) = (String::new(), Vec::new(), Checkpoint::default());
+        routes.route((1, Some(ToEntry::Listed(Listing { ready, guilds, after, is_whole: true }))));
+        let started = opened + Duration::from_secs(30);
+        assert!(stays_at(started));
+
+        routes.note_sent(&(1, Some(ToOwner::Start)), started);
+
+        assert!(stays_at(started + RETIRED_FOR / 2));
+        assert!(!stays_at(started + RETIRED_FOR));
+    }
 
     #[test]
     fn messages_of_any_size_arrive_whole_however_the_frames_cut_them() {

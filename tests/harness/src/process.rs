@@ -55,6 +55,7 @@ enum Order {
     Say(Value),
     Close,
     Reads(bool),
+    HangsAfter(&'static str),
 }
 
 /// Dropping it has the effect of `kill -9`.
@@ -126,7 +127,7 @@ impl Process {
             (watch::channel(got), mpsc::unbounded_channel());
         connection.beat(Duration::ZERO, HEARTBEAT_EVERY);
         let task = tokio::spawn(async move {
-            let mut reads = true;
+            let (mut reads, mut hangs_after) = (true, None);
             let Closed(code) = loop {
                 tokio::select! {
                     biased;
@@ -134,6 +135,7 @@ impl Process {
                         Some(Order::Say(payload)) => _ = connection.say(&payload).await,
                         Some(Order::Close) => _ = connection.say_goodbye().await,
                         Some(Order::Reads(is_reading)) => reads = is_reading,
+                        Some(Order::HangsAfter(event)) => hangs_after = Some(event),
                         None => break BROKEN,
                     },
                     frame = connection.frame(), if reads => match frame.as_ref().map(|it| it.as_text()) {
@@ -142,6 +144,7 @@ impl Process {
                         Err(closed) => break *closed,
                     },
                 }
+                reads &= hangs_after.take_if(|event| record.borrow().count(event) > 0).is_none();
             };
             record.send_modify(|got| got.closed = Some(code));
         });
@@ -180,6 +183,11 @@ impl Process {
     /// Lets the process hang, or go on.
     pub fn reads(&self, reads: bool) {
         let _ = self.orders.send(Order::Reads(reads));
+    }
+
+    /// Lets the process hang as soon as it has got this event.
+    pub fn hangs_after(&self, event: &'static str) {
+        let _ = self.orders.send(Order::HangsAfter(event));
     }
 
     /// Ends the session in an orderly way.

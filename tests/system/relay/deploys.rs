@@ -11,6 +11,16 @@ use harness::{
 
 use super::{Chat, repeated};
 
+const LOGS_CONNECTIONS: &str = "--log-level=info,apolo::transport::peer=debug";
+
+/// Lets the nodes renew their certificates, and waits until the first one has new connections.
+async fn replace_connections(nodes: &Nodes) {
+    let replaced = || nodes.log(0).matches("connection replaced").count();
+    let before = replaced();
+    nodes.rotate_ca();
+    until("both connections are replaced", async || replaced() >= before + 2).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of_shards() {
     let nodes = Nodes::start(3, &[PATIENT]).await;
@@ -38,7 +48,7 @@ async fn a_deploy_neither_loses_nor_repeats_an_event_even_with_another_number_of
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_old_process_goes_on_and_nothing_repeats_while_the_nodes_renew_their_certificates() {
-    let nodes = Nodes::start(3, &[PATIENT, "--log-level=info,apolo::transport::peer=debug"]).await;
+    let nodes = Nodes::start(3, &[PATIENT, LOGS_CONNECTIONS]).await;
     let old = Process::start(nodes.gateway(0), [0, 1]).await;
     let new = Process::identify(nodes.gateway(1), [0, 1]).await;
     new.reads(false);
@@ -48,10 +58,7 @@ async fn the_old_process_goes_on_and_nothing_repeats_while_the_nodes_renew_their
     old.reads(false);
     chat.goes_on(nodes.guilds().len()).await;
 
-    let replaced = || nodes.log(0).matches("connection replaced").count();
-    let before = replaced();
-    nodes.rotate_ca();
-    until("both connections are replaced", async || replaced() >= before + 2).await;
+    replace_connections(&nodes).await;
     old.reads(true);
     for guild in nodes.guilds() {
         happen(&nodes.discord, guild, EventKind::InteractionCreate);
@@ -63,6 +70,27 @@ async fn the_old_process_goes_on_and_nothing_repeats_while_the_nodes_renew_their
     old.close().await;
 
     assert_eq!(repeated(&[&old, &new], &chat.stop().await).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_sees_no_outage_if_the_nodes_replace_their_connections_while_it_starts() {
+    let nodes = Nodes::start(3, &[PATIENT, LOGS_CONNECTIONS]).await;
+    Process::start(nodes.gateway(0), [0, 1]).await.close().await;
+    let chat = Chat::start(&nodes);
+    chat.goes_on(nodes.guilds().len()).await;
+    let new = Process::identify(nodes.gateway(0), [0, 1]).await;
+    new.hangs_after("GUILD_CREATE");
+    new.until("its first guild", |got| got.count("GUILD_CREATE") > 0).await;
+
+    replace_connections(&nodes).await;
+    chat.goes_on(100).await;
+    new.reads(true);
+    // The channels then move to the new connections.
+    chat.goes_on(200).await;
+
+    assert_eq!(repeated(&[&new], &chat.stop().await).await, 0);
+    nodes.is_known_to(&new, [0, 1]).await;
+    assert_eq!((new.count("outage"), new.count("repeated role")), (0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
