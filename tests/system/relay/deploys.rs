@@ -75,6 +75,8 @@ async fn the_old_process_goes_on_and_nothing_repeats_while_the_nodes_renew_their
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_sees_no_outage_if_the_nodes_replace_their_connections_while_it_starts() {
     let nodes = Nodes::start(3, &[PATIENT, LOGS_CONNECTIONS]).await;
+    // So all guilds come from other nodes.
+    nodes.drain(0).await;
     Process::start(nodes.gateway(0), [0, 1]).await.close().await;
     let chat = Chat::start(&nodes);
     chat.goes_on(nodes.guilds().len()).await;
