@@ -155,7 +155,8 @@ fn the_node_js_package_passes_its_tests() {
     if !skips::installs("npm", "clients/node") {
         return;
     }
-    passes(Command::new("node").args(["--test", "test/client.test.js"]).current_dir(directory));
+    let tests = ["test/client.test.js", "test/lock.test.js"];
+    passes(Command::new("node").arg("--test").args(tests).current_dir(directory));
 }
 
 #[test]

@@ -196,7 +196,7 @@ class Lock {
     this.#ttl = ttl;
     this.token = token;
     this.#until = this.#end(asked);
-    this.#renewIn(ttl / RENEWALS);
+    this.#renewAfter(asked);
   }
 
   get isHeld() {
@@ -219,6 +219,11 @@ class Lock {
     return asked + this.#ttl * (1 - MARGIN);
   }
 
+  /** @param {number} asked The wait counts from this request, so a slow answer does not delay the next one. */
+  #renewAfter(asked) {
+    this.#renewIn(Math.max(asked + this.#ttl / RENEWALS - performance.now(), 0));
+  }
+
   /** @param {number} wait */
   #renewIn(wait) {
     this.#renewal = setTimeout(() => this.#renew(), wait).unref();
@@ -232,7 +237,7 @@ class Lock {
       await this.#ask({ renew: { key: this.#key, token: this.token, ttlMs: this.#ttl } }, { timeout, repeats: true });
       if (this.#until === 0) return;
       this.#until = this.#end(asked);
-      this.#renewIn(this.#ttl / RENEWALS);
+      this.#renewAfter(asked);
     } catch (error) {
       if (this.#until === 0) return;
       if (error instanceof ConflictError) this.#until = 0;

@@ -217,7 +217,7 @@ class Lock:
         self._key = key
         self._ttl = ttl
         self._until = self._end(asked)
-        self._renewing = asyncio.create_task(self._renew())
+        self._renewing = asyncio.create_task(self._renew(asked))
 
     @property
     def is_held(self) -> bool:
@@ -243,17 +243,18 @@ class Lock:
     def _end(self, asked: float) -> float:
         return asked + self._ttl * (1 - MARGIN)
 
-    async def _renew(self) -> None:
-        wait = self._ttl / RENEWALS
+    async def _renew(self, asked: float) -> None:
+        # This counts from the last request, so a slow answer does not delay the next one.
+        due = asked + self._ttl / RENEWALS
         while self.is_held:
-            await asyncio.sleep(wait)
+            await asyncio.sleep(max(due - time.monotonic(), 0))
             asked = time.monotonic()
             renew = {"key": self._key, "token": self.token, "ttlMs": millis("ttl", self._ttl)}
             try:
                 await self._ask({"renew": renew}, timeout=max(self._until - asked, 0), repeats=True)
                 self._until = self._end(asked)
-                wait = self._ttl / RENEWALS
+                due = asked + self._ttl / RENEWALS
             except ConflictError:
                 self._until = 0.0
             except ApoloError:
-                wait = RENEW_AGAIN
+                due = time.monotonic() + RENEW_AGAIN

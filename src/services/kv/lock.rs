@@ -162,13 +162,15 @@ struct Renewing {
 impl Renewing {
     /// Renews the lock until it is lost.
     async fn run(self) {
-        let mut pause = self.ttl / RENEWALS;
+        // A renewal is due when this much time is left. So it counts from the last request, and not from its answer.
+        let reserve = self.ttl - self.ttl / MARGIN - self.ttl / RENEWALS;
+        let mut pause = Duration::ZERO;
         loop {
             let left = lock(&self.until).since(self.kv.clock.now());
             if left.is_zero() {
                 return;
             }
-            sleep(pause.min(left)).await;
+            sleep(left.saturating_sub(reserve).max(pause).min(left)).await;
             let (path, token) = (self.path.clone(), self.token);
             let sent = self.kv.clock.now();
             let left = lock(&self.until).since(sent);
@@ -176,7 +178,7 @@ impl Renewing {
             pause = match timeout(left, self.kv.submit(renew)).await {
                 Ok(Ok(_)) => {
                     *lock(&self.until) = end(sent, self.ttl);
-                    self.ttl / RENEWALS
+                    Duration::ZERO
                 }
                 Ok(Err(KvError::Refused(_) | KvError::Stopped)) => return,
                 Ok(Err(_)) | Err(_) => RETRY,

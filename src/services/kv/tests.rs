@@ -1,6 +1,6 @@
 //! Tests of the key-value store on several nodes, which are connected by a simulated network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{FutureExt as _, join_all};
 
@@ -354,6 +354,24 @@ async fn a_lock_renews_itself_and_says_when_it_is_lost() {
         node.lock("job", Duration::from_millis(999)).await,
         Err(KvError::Refused(KvRefusal::Ttl(999)))
     ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_answers_do_not_delay_the_renewals_of_a_lock() {
+    let place = Place::of(3).await;
+    let node = place.follower().await;
+    place.cluster.delay(Duration::from_millis(20));
+    let (began, path, mut states) = (Instant::now(), node.path("job"), node.kv.states.clone());
+    let _held = node.lock("job", Duration::from_secs(3)).await.unwrap();
+
+    let mut ends = BTreeSet::new();
+    let renewed = states.wait_for(|state| {
+        ends.extend(state.kv().get(&path).and_then(|entry| entry.expires_at));
+        ends.len() > 20
+    });
+    tokio::time::timeout(PATIENCE, renewed).await.unwrap().unwrap();
+
+    assert_eq!(began.elapsed().as_secs(), 20, "one renewal a second");
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use crate::base::model::Format;
 use crate::consensus::raft::{LogStandings, propose::PROPOSE_WITHIN};
 use crate::consensus::store::StoreWrite;
 use crate::consensus::transport::{
-    CertificateIdentity, SimulatedNetwork, Transport, TransportOptions,
+    CertificateIdentity, NetworkConditions, SimulatedNetwork, Transport, TransportOptions,
 };
 
 /// A node that can be killed, and started again with its stored data.
@@ -101,6 +101,12 @@ impl Cluster {
     /// Cuts the connections between two nodes, including requests in progress. The nodes connect again.
     pub(crate) fn cut(&self, one: NodeId, other: NodeId) {
         self.network.cut(address(one), address(other));
+    }
+
+    /// Lets every packet take this long.
+    pub(crate) fn delay(&self, delay: Duration) {
+        self.network
+            .set_conditions_everywhere(NetworkConditions { delay, ..NetworkConditions::default() });
     }
 
     pub(crate) fn handle(&self, id: u64) -> RaftHandle {
