@@ -73,12 +73,13 @@ async fn owner_and_standby_repair_each_others_files_without_an_identify() {
     has_all_guilds(&nodes, Port::Gateway).await;
     let (owner, spent) = (nodes.owner(ShardId(0)).await, nodes.identifies_spent());
     let file = |nth| nodes.guild_file(nth, ShardId(0));
-    let sent = || (0..3).map(|nth| nodes.log(nth).matches("another node has a copy").count());
-    let before: usize = sent().sum();
+    // Soon after the start, other shards may still change their standby.
+    let sent = || nodes.log(owner).matches("has a copy of the shard's guilds shard=0").count();
+    let before = sent();
 
     let others = (0..3).filter(|nth| *nth != owner).map(file);
     others.filter(|path| path.exists()).for_each(|path| flip_a_bit(&path));
-    until("the standby gets its copy again", async || sent().sum::<usize>() > before).await;
+    until("the standby gets its copy again", async || sent() > before).await;
     nodes.are_whole().await;
     cut_in_half(&file(owner));
     let process = start(&nodes, Port::Gateway, [0, 1]).await;
