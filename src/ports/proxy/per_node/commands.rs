@@ -8,7 +8,7 @@ use crate::base::log::{debug, warn};
 use crate::base::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
 use crate::discord::gateway::{CommandError, is_request};
 use crate::ports::proxy::connection::bot_payload::Command;
-use crate::ports::proxy::session::presence::{is_empty, presence_command};
+use crate::ports::proxy::session::presence::{of_identify, presence_command};
 use crate::shards::agent::ShardRegistry;
 
 /// The most commands that wait because their shards' queues are full. A library sends at most 120 a minute. As many
@@ -51,7 +51,7 @@ impl Outgoing {
         self.share = Some(share);
         self.shown.clear();
         if self.presence.is_none() {
-            self.show(presence.filter(|presence| !is_empty(presence)).unwrap_or_default());
+            self.show(presence.and_then(of_identify).unwrap_or_default());
         }
         self.presence.is_some()
     }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::presence::{is_empty, presence_command};
+use super::presence::{of_identify, presence_command};
 use crate::base::model::{
     BotShard, GuildId, SessionId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
 };
@@ -157,7 +157,7 @@ impl ShownPresence {
     /// one that it may have set since.
     pub(super) fn new(claim: &Claim, default: Option<&Value>, state: &State) -> Self {
         let own = claim.process.presence.as_deref().and_then(|it| serde_json::from_str(it).ok());
-        let presence = own.filter(|own| !is_empty(own)).or_else(|| default.cloned());
+        let presence = own.and_then(of_identify).or_else(|| default.cloned());
         let mut new = Self::of(presence.unwrap_or_else(|| json!({})));
         if matches!(
             claim.origin,

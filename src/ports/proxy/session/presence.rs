@@ -26,8 +26,17 @@ pub(in crate::ports::proxy) fn in_full(mut presence: Value) -> Value {
     presence
 }
 
+/// The presence that an IDENTIFY asks for, unless the bot has set none. Eris identifies as `offline` by default, and its
+/// bots are online all the same. As an update, that status would hide them.
+pub(in crate::ports::proxy) fn of_identify(mut presence: Value) -> Option<Value> {
+    if let Some(status) = presence.get_mut("status").filter(|status| **status == "offline") {
+        *status = "online".into();
+    }
+    (!is_empty(&presence)).then_some(presence)
+}
+
 /// Whether this is what libraries send if the bot has set no presence: online, without activities, and not afk.
-pub(in crate::ports::proxy) fn is_empty(presence: &Value) -> bool {
+fn is_empty(presence: &Value) -> bool {
     let full = in_full(presence.clone());
     let has_no_activity = full["activities"].as_array().is_some_and(Vec::is_empty);
     full.is_null() || full["status"] == "online" && has_no_activity && full["afk"] == false
@@ -58,9 +67,10 @@ mod tests {
             json!({ "game": null, "afk": false, "since": 0, "status": null }),
             json!({ "game": { "name": "", "type": 0 }, "afk": false, "since": 0, "status": "" }),
             json!({ "activities": null }),
+            json!({ "activities": null, "afk": false, "since": null, "status": "offline" }),
         ];
         for presence in defaults {
-            assert!(is_empty(&presence), "{presence}");
+            assert_eq!(of_identify(presence.clone()), None, "{presence}");
         }
     }
 
@@ -68,12 +78,13 @@ mod tests {
     fn a_presence_that_the_bot_has_set_is_not_empty() {
         let set = [
             json!({ "status": "dnd" }),
+            json!({ "status": "invisible" }),
             json!({ "afk": true }),
             json!({ "game": { "name": "chess", "type": 0 }, "status": null }),
             json!({ "activities": [{ "name": "chess", "type": 0 }], "status": "online" }),
         ];
         for presence in set {
-            assert!(!is_empty(&presence), "{presence}");
+            assert_eq!(of_identify(presence.clone()), Some(presence));
         }
     }
 }
