@@ -62,18 +62,11 @@ const ROUTES: [(Route, &str); 3] =
 pub(crate) fn measure(report: &mut Report, rounds: u32) -> Result<(), Failure> {
     // The thread of `block_on` causes the events, and the runtime's workers read them.
     Runtime::new()?.block_on(async {
-        for (shards, has_name) in [(1, true), (1, false), (16, true)] {
-            compare(report, rounds, Case { shards, has_name }).await?;
+        for shards in [1, 16] {
+            compare(report, rounds, shards).await?;
         }
         fill(report).await
     })
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Case {
-    shards: u32,
-    /// Whether the simulator has a host name, as Discord has. Shards then reach it over their loopback bridge.
-    has_name: bool,
 }
 
 /// What one route has achieved in one round.
@@ -86,17 +79,16 @@ struct Turn {
     used: (f64, f64),
 }
 
-async fn compare(report: &mut Report, rounds: u32, case: Case) -> Result<(), Failure> {
-    let shards = case.shards;
+async fn compare(report: &mut Report, rounds: u32, shards: u32) -> Result<(), Failure> {
     eprintln!("the gateway with {shards} shards, {rounds} rounds");
-    let cluster = Cluster::start(simulator(case).await?, NODES, shards as usize, &[]).await?;
+    let cluster = Cluster::start(simulator(shards).await?, NODES, shards as usize, &[]).await?;
     let home = cluster.gather().await?;
     let other = cluster.nodes.running().find(|node| *node != home).ok_or("no other node")?;
     let mut turns = ROUTES.map(|_| Vec::new());
     for round in 0..rounds as usize {
         for at in (0..ROUTES.len()).map(|nth| (round + nth) % ROUTES.len()) {
             let turn = match ROUTES[at].0 {
-                Route::Direct => take_turn(&cluster, &simulator(case).await?, None, shards).await,
+                Route::Direct => take_turn(&cluster, &simulator(shards).await?, None, shards).await,
                 route => {
                     let entry =
                         cluster.nodes.gateway(if route == Route::Local { home } else { other });
@@ -107,7 +99,7 @@ async fn compare(report: &mut Report, rounds: u32, case: Case) -> Result<(), Fai
         }
     }
     for (own, route) in turns.iter().zip(ROUTES) {
-        add_figures(report, (own, &turns[0]), route, case);
+        add_figures(report, (own, &turns[0]), route, shards);
     }
     Ok(())
 }
@@ -116,15 +108,14 @@ fn add_figures(
     report: &mut Report,
     (own, direct): (&[Turn], &[Turn]),
     (route, name): (Route, &str),
-    Case { shards, has_name }: Case,
+    shards: u32,
 ) {
-    let bridge = if has_name { "" } else { ", no bridge" };
     let (rate_min, time_max) = if route == Route::Local { (0.9, 0.35) } else { (0.8, 0.6) };
     let is_direct = route == Route::Direct;
     let mut add = |what: &str, unit, goal: Option<Goal>, of: &dyn Fn(&Turn, &Turn) -> f64| {
         let samples = own.iter().zip(direct).map(|(own, direct)| of(own, direct)).collect();
         report.add(
-            format!("shards: {shards}{bridge}, {name}: {what}"),
+            format!("shards: {shards}, {name}: {what}"),
             unit,
             goal.filter(|_| !is_direct),
             samples,
@@ -153,12 +144,12 @@ fn add_figures(
     }
 }
 
-async fn simulator(Case { shards, has_name }: Case) -> Result<Simulator, Failure> {
+async fn simulator(shards: u32) -> Result<Simulator, Failure> {
     let recommended_shards = ShardTotal::new(shards)?;
     let options =
         Options { guilds: GUILDS, recommended_shards, event_rate: 0.0, ..Options::default() };
     let mut edge = EdgeOptions::default();
-    edge.name = has_name.then(|| "localhost".to_owned());
+    edge.name = Some("localhost".to_owned());
     let options = Options { buffer: Some(3_500), max_concurrency: 64, ..options };
     Ok(Simulator::start_behind(edge, options).await?)
 }
@@ -211,8 +202,7 @@ async fn take_turn(
 async fn fill(report: &mut Report) -> Result<(), Failure> {
     let ((shards, limit), (per_second, lasts)) = (FULL_NODE, FILLS);
     eprintln!("filling the backlogs of {shards} shards");
-    let case = Case { shards, has_name: true };
-    let cluster = Cluster::start(simulator(case).await?, NODES, shards as usize, &[]).await?;
+    let cluster = Cluster::start(simulator(shards).await?, NODES, shards as usize, &[]).await?;
     let home = cluster.gather().await?;
     let url = format!("ws://{}/?v=10&encoding=json", cluster.nodes.gateway(home));
     let _client = Client::start(&url, [0, 1], &Arrivals::default(), SLOW_FOR).await?;

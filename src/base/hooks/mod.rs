@@ -86,6 +86,10 @@ pub enum PlantedFault {
     UnnamedProcess,
     /// A new process passes its trial without an answer to a ping.
     UnansweredTrial,
+    /// A heartbeat names the last event, although the checkpoint keeps up.
+    NamedLastEvent,
+    /// No heartbeat passes the checkpoint, even if Discord's buffer is full.
+    UnpassedCheckpoint,
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.

@@ -43,6 +43,8 @@ const QUIET: &[(&str, &str)] = &[
     ("openraft::replication", "error"),
     ("openraft::engine::handler::replication_handler", "error"),
     ("sled", "warn"),
+    // It reports the answer to each heartbeat beyond its own, which a busy shard sends every few seconds.
+    ("twilight_gateway", "warn"),
 ];
 
 /// Seconds, from a heartbeat on the same machine to a handler that has all but stopped.
@@ -207,6 +209,7 @@ impl Metrics {
         metrics.process.describe();
         // An alert on the increase of what is not there yet misses the first.
         metrics::counter!("apolo_sessions_lost_total").increment(0);
+        metrics::counter!("apolo_gateway_omitted_total").increment(0);
         metrics::counter!("apolo_nodes_lost_total").increment(0);
         metrics::counter!("apolo_shards_silent_total").increment(0);
         metrics::counter!("apolo_shards_dead_total").increment(0);

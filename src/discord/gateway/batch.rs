@@ -108,7 +108,9 @@ impl ItemBatch {
 
     fn has_room(&self, bytes: usize) -> bool {
         let (limits, level) = (self.intake.limits(), self.level());
-        let over = level.bytes > 0 && level.bytes.saturating_add(bytes) > limits.bytes;
+        // The largest guilds are larger than the queue. A RESUME would bring them again, and again find no room.
+        let over =
+            level.bytes > limits.bytes / 2 && level.bytes.saturating_add(bytes) > limits.bytes;
         !over && level.items < limits.items
     }
 
@@ -179,6 +181,17 @@ mod tests {
         feed.try_recv().unwrap();
         assert!(!batch.is_full(), "the receiver has made room");
         batch.dispatch(dispatch(4, 1)).unwrap();
+    }
+
+    #[test]
+    fn a_queue_that_is_half_full_takes_one_payload_of_any_size() {
+        let (intake, _feed) = feed(FeedLimits { items: 9, bytes: 100 });
+        let mut batch = ItemBatch::new(intake);
+        batch.dispatch(dispatch(1, 50)).unwrap();
+
+        assert_eq!(batch.dispatch(dispatch(2, 400)), Ok(()));
+
+        assert_eq!(batch.dispatch(dispatch(3, 1)), Err(BatchRefusal::Full));
     }
 
     #[tokio::test]

@@ -1,20 +1,30 @@
 //! The state of a shard that outlives its connections: the session, the last queued sequence, and the queue itself.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use super::{
     batch::ItemBatch,
-    control::ResumeFrom,
+    control::{HEARTBEAT, ResumeFrom},
     feed::Intake,
     interactions::Interactions,
+    losses::EventLoss,
     numbering,
-    options::ResumePoint,
+    options::GatewayOptions,
     payload::PayloadLimits,
     port::{FeedMarker, LostReason},
+    presence::SessionPresence,
+    replay::{Acknowledged, CommittedShard, HARMLESS_HOLE_MAX, Heartbeat, ReplayBuffer},
     sequencer::Sequencer,
     status_publisher::StatusPublisher,
     turns::OwnTurn,
 };
 use crate::base::log::warn;
-use crate::base::model::{Sequence, Session, SessionId, SessionNumber};
+use crate::base::model::{Checkpoint, Sequence, Session, SessionId, SessionNumber, ShardId};
+
+/// How often a shard logs that its heartbeats pass the checkpoint.
+const LOG_PASSED_EVERY: Duration = Duration::from_secs(60);
 
 /// What a shard keeps between its connections.
 #[derive(Debug)]
@@ -26,7 +36,13 @@ pub(super) struct ShardMemory {
     pub(super) interactions: Interactions,
     pub(super) session: Option<Session>,
     pub(super) turn: OwnTurn,
+    pub(super) acknowledged: Acknowledged,
+    pub(super) presence: SessionPresence,
+    /// Whether the IDENTIFY has a presence.
+    has_presence: bool,
+    shard: ShardId,
     number: SessionNumber,
+    logged_passed: Option<Instant>,
     /// Whether [`FeedMarker::Connected`] was queued and [`FeedMarker::Disconnected`] was not.
     connected: bool,
 }
@@ -35,11 +51,9 @@ impl ShardMemory {
     pub(super) fn new(
         intake: Intake,
         publisher: StatusPublisher,
-        limits: PayloadLimits,
-        interactions: Interactions,
-        resume: Option<ResumePoint>,
-        previous: SessionNumber,
+        options: &GatewayOptions,
     ) -> Self {
+        let (resume, previous) = (options.resume.clone(), options.previous);
         let after = resume.as_ref().map_or(Sequence(0), |point| point.after);
         let session = resume.map(|point| point.session);
         let number = session.as_ref().map_or(previous, |session| previous.max(session.number));
@@ -48,17 +62,28 @@ impl ShardMemory {
             feed: ItemBatch::new(intake),
             publisher,
             sequencer: Sequencer::resuming(after),
-            limits,
-            interactions,
+            limits: options.payload,
+            interactions: options.interactions.clone(),
             session,
-            turn: OwnTurn::default(),
+            turn: OwnTurn::new(options.turns.clone()),
+            acknowledged: Acknowledged::new(after, ReplayBuffer::SMALLEST),
+            presence: SessionPresence::default(),
+            has_presence: options.profile.has_presence(),
+            shard: options.shard,
             number,
+            logged_passed: None,
             connected: false,
         }
     }
 
     /// Handles READY: a new session has started.
-    pub(super) fn start_session(&mut self, id: &str, resume_url: &str, ready: Sequence) {
+    pub(super) fn start_session(
+        &mut self,
+        id: &str,
+        resume_url: &str,
+        ready: Sequence,
+        guilds: u32,
+    ) {
         if self.session.is_some() {
             self.lose_session(LostReason::InvalidSession);
         }
@@ -69,6 +94,8 @@ impl ShardMemory {
             resume_url: numbering::stored_url(resume_url, ready),
         };
         self.sequencer = Sequencer::started_by(ready);
+        self.acknowledged = Acknowledged::new(Sequence(0), ReplayBuffer::of(guilds));
+        self.presence = SessionPresence::identified(self.has_presence);
         self.publisher.session(Some(&session));
         self.session = Some(session.clone());
         self.feed.mark(FeedMarker::SessionStarted(session));
@@ -79,11 +106,74 @@ impl ShardMemory {
         numbering::received(self.session.as_ref(), sent, json)
     }
 
-    /// A heartbeat with the number of the last event.
-    pub(super) fn heartbeat(&self) -> String {
-        let last =
-            self.session.as_ref().map(|it| numbering::resumed_after(it, self.sequencer.last()));
-        serde_json::json!({ "op": 1, "d": last }).to_string()
+    /// Reads what the agent has last said. The checkpoint is at the start while the session is not committed.
+    pub(super) fn follow_committed(&mut self) -> Option<CommittedShard> {
+        let committed = self.publisher.received.committed()?;
+        let start = self.position(Sequence(0));
+        if committed.checkpoint.session != start.session {
+            return Some(CommittedShard { checkpoint: start, ..committed });
+        }
+        self.acknowledged.widen(committed.buffer);
+        Some(committed)
+    }
+
+    /// The payload of a heartbeat that leaves now.
+    pub(super) fn next_heartbeat(&mut self) -> String {
+        let committed = self.follow_committed();
+        let Some(session) = &self.session else { return HEARTBEAT.to_owned() };
+        let Heartbeat { named, passed } = self.acknowledged.beat(
+            self.sequencer.last(),
+            committed.map(|it| it.checkpoint.sequence),
+            committed.is_none_or(|it| !it.is_stopping),
+        );
+        let sent = (named > Sequence(0)).then(|| numbering::resumed_after(session, named));
+        self.publisher.received.set_named(self.position(named));
+        if let Some(checkpoint) = passed {
+            self.report_passed(checkpoint, named);
+        }
+        serde_json::json!({ "op": 1, "d": sent }).to_string()
+    }
+
+    fn report_passed(&mut self, checkpoint: Sequence, named: Sequence) {
+        metrics::counter!("apolo_gateway_checkpoints_passed_total").increment(1);
+        let now = Instant::now();
+        if self.logged_passed.is_none_or(|at| now >= at + LOG_PASSED_EVERY) {
+            self.logged_passed = Some(now);
+            warn!(
+                shard = self.shard.number().0,
+                %checkpoint,
+                %named,
+                "Discord's buffer is nearly full, so a heartbeat has passed the checkpoint; until that catches up, a move may cost the session"
+            );
+        }
+    }
+
+    /// Notes that Discord may have forgotten the events up to this one, because the session goes on after it.
+    pub(super) fn resume_after(&mut self, sequence: Sequence) {
+        self.acknowledged.resume_after(sequence);
+        self.publisher.received.set_named(self.position(self.acknowledged.named()));
+    }
+
+    /// Notes the first event after a RESUME. Discord frees the oldest events first, so only a hole here can be a loss.
+    pub(super) fn begin_replay(&mut self, first: Sequence) {
+        let (after, before_first) = (self.sequencer.last(), Sequence(first.0.saturating_sub(1)));
+        self.resume_after(before_first);
+        let omitted = before_first.0.saturating_sub(after.0);
+        if omitted > HARMLESS_HOLE_MAX {
+            metrics::counter!("apolo_gateway_omitted_total").increment(omitted);
+            self.publisher.received.set_omitted(self.position(before_first));
+            self.publisher.received.note_loss(EventLoss::Omitted);
+            warn!(
+                shard = self.shard.number().0,
+                %after,
+                events = omitted,
+                "Discord has resumed the session, but has left out its oldest events; the bot's cache may be stale"
+            );
+        }
+    }
+
+    fn position(&self, sequence: Sequence) -> Checkpoint {
+        Checkpoint { session: self.session.as_ref().map_or(self.number, |it| it.number), sequence }
     }
 
     /// Whether the current session has this id.

@@ -7,6 +7,8 @@
 //! twilight ◀── ws://127.0.0.1 ──▶ Bridge ◀── TLS, perhaps through a proxy ──▶ Discord
 //! ```
 //!
+//! On the way, each heartbeat gets the number that the shard has chosen (`sent_frames.rs`).
+//!
 //! The port accepts one connection, which must know a random path. The bridge has no task: like twilight, it sends only
 //! while it is polled, so a fenced shard sends nothing.
 
@@ -28,7 +30,10 @@ use tokio_websockets::ServerBuilder;
 use url::Url;
 use uuid::Uuid;
 
-use super::dial;
+use super::{
+    dial,
+    sent_frames::{self, NextHeartbeat},
+};
 
 /// The most that is copied at once: one TLS record.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -45,9 +50,14 @@ pub(super) enum Bridge {
 pub(super) struct BridgeEnds {
     twilight: TcpStream,
     discord: Upgraded,
+    /// What twilight has written of its next frame.
+    written: BytesMut,
     sent: Lane,
     received: Lane,
 }
+
+/// Where a lane puts what it reads: into its own bytes, or first into a buffer in which frames are completed.
+type Framing<'a> = Option<(&'a mut BytesMut, NextHeartbeat<'a>)>;
 
 /// One direction of a bridge.
 #[derive(Default)]
@@ -58,12 +68,8 @@ struct Lane {
 }
 
 impl Bridge {
-    /// A bridge to this gateway, and the URL for twilight. `None` for `ws://` at an IP address, which needs none.
-    pub(super) fn to(gateway: &str) -> Option<(Self, String)> {
-        let url = Url::parse(gateway).ok()?;
-        if url.scheme() == "ws" && url.domain().is_none() {
-            return None;
-        }
+    /// A bridge to this gateway, and the URL for twilight.
+    pub(super) fn to(gateway: &str) -> (Self, String) {
         let path = format!("/{}", Uuid::new_v4().simple());
         let listening = listen();
         // Without a port, the first poll fails before twilight is polled.
@@ -75,40 +81,46 @@ impl Bridge {
             let (twilight, query) = accept(listener, &path).await.map_err(failed)?;
             let url = Url::parse(&format!("{gateway}/?{query}")).map_err(|it| it.to_string())?;
             let discord = dial::websocket(&url).await?;
-            Ok(BridgeEnds { twilight, discord, sent: Lane::default(), received: Lane::default() })
+            let (written, sent, received) = Default::default();
+            Ok(BridgeEnds { twilight, discord, written, sent, received })
         };
-        Some((Self::Opening(opening.boxed()), local))
+        (Self::Opening(opening.boxed()), local)
     }
 
     /// Goes on connecting, or passes on what twilight has written. It must not be called again after an error.
-    pub(super) fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), String> {
+    pub(super) fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        heartbeat: NextHeartbeat<'_>,
+    ) -> Result<(), String> {
         if let Self::Opening(opening) = self
             && let Poll::Ready(ends) = opening.poll_unpin(cx)
         {
             *self = Self::Open(Box::new(ends?));
         }
         if let Self::Open(ends) = self {
-            ends.sent.copy(cx, &mut ends.twilight, &mut ends.discord);
+            ends.send(cx, heartbeat);
         }
         Ok(())
     }
 
     /// Passes on what twilight has written just now, which tokio would notice only in a later poll.
-    pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn flush(&mut self, cx: &mut Context<'_>, heartbeat: NextHeartbeat<'_>) {
         let Self::Open(ends) = self else { return };
         let mut chunk = [0; CHUNK_BYTES];
         if ends.sent.waiting.is_empty()
             && let Ok(count) = rustix::io::read(&ends.twilight, &mut chunk)
         {
-            ends.sent.waiting.extend_from_slice(&chunk[..count]);
+            ends.written.extend_from_slice(&chunk[..count]);
+            sent_frames::pass_on(&mut ends.written, &mut ends.sent.waiting, heartbeat);
         }
-        ends.sent.copy(cx, &mut ends.twilight, &mut ends.discord);
+        ends.send(cx, heartbeat);
     }
 
     /// Passes on what Discord has sent, and at last the end of its stream.
     pub(super) fn receive(&mut self, cx: &mut Context<'_>) {
         let Self::Open(ends) = self else { return };
-        ends.received.copy(cx, &mut ends.discord, &mut ends.twilight);
+        ends.received.copy(cx, &mut ends.discord, &mut ends.twilight, None);
         if matches!(ends.received.end, Some(Err(_))) {
             // After a plain end, twilight would begin a connection of its own.
             let _ = ends.twilight.set_zero_linger();
@@ -119,6 +131,13 @@ impl Bridge {
     /// Whether Discord's stream has begun, and has not ended.
     pub(super) fn is_open(&self) -> bool {
         matches!(self, Self::Open(ends) if ends.received.end.is_none())
+    }
+}
+
+impl BridgeEnds {
+    fn send(&mut self, cx: &mut Context<'_>, heartbeat: NextHeartbeat<'_>) {
+        let framing: Framing<'_> = Some((&mut self.written, heartbeat));
+        self.sent.copy(cx, &mut self.twilight, &mut self.discord, framing);
     }
 }
 
@@ -153,9 +172,10 @@ impl Lane {
         cx: &mut Context<'_>,
         from: &mut (impl AsyncRead + Unpin),
         to: &mut (impl AsyncWrite + Unpin),
+        framing: Framing<'_>,
     ) {
         if self.end.is_none()
-            && let Poll::Ready(end) = self.poll_copy(cx, from, Pin::new(to))
+            && let Poll::Ready(end) = self.poll_copy(cx, from, Pin::new(to), framing)
         {
             if end.is_ok() {
                 // Towards twilight this never waits. Towards Discord, the socket is about to be dropped.
@@ -170,6 +190,7 @@ impl Lane {
         cx: &mut Context<'_>,
         from: &mut (impl AsyncRead + Unpin),
         mut to: Pin<&mut impl AsyncWrite>,
+        mut framing: Framing<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
             while !self.waiting.is_empty() {
@@ -183,9 +204,15 @@ impl Lane {
                 ready!(to.as_mut().poll_flush(cx))?;
                 self.needs_flush = false;
             }
-            self.waiting.reserve(CHUNK_BYTES);
-            match ready!(pin!(from.read_buf(&mut self.waiting)).poll(cx)) {
-                Ok(1..) => {}
+            let read = framing.as_mut().map_or(&mut self.waiting, |(written, _)| &mut **written);
+            read.reserve(CHUNK_BYTES);
+            let count = ready!(pin!(from.read_buf(read)).poll(cx));
+            match count {
+                Ok(1..) => {
+                    if let Some((written, heartbeat)) = &mut framing {
+                        sent_frames::pass_on(written, &mut self.waiting, *heartbeat);
+                    }
+                }
                 // Many servers close without TLS's `close_notify`.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return Poll::Ready(Ok(()));

@@ -13,6 +13,7 @@ use url::Url;
 use super::{
     Hosts, IdentifyProfile, Timers,
     connection::closed_reason,
+    control::HEARTBEAT,
     dial,
     identify_gate::IdentifyGate,
     link::{GatewayLink, SocketRead},
@@ -27,8 +28,10 @@ pub(crate) async fn await_hello(hosts: &Hosts, url: &str, token: &Token) -> Resu
     let profile = IdentifyProfile::new(token, Intents::empty());
     let config = profile.connection(&admitted(hosts, url)?, IdentifyGate::default());
     let mut link = GatewayLink::new(ShardId::ONE, config.build());
-    let read = timeout(Timers::default().hello, poll_fn(|cx| link.poll_read(cx))).await;
-    link.close(Duration::ZERO, true).await;
+    let mut heartbeat = || HEARTBEAT.to_owned();
+    let read = poll_fn(|cx| link.poll_read(cx, &mut heartbeat));
+    let read = timeout(Timers::default().hello, read).await;
+    link.close(Duration::ZERO, true, heartbeat).await;
     let is_hello = |it: Value| it["op"] == 10 && it["d"]["heartbeat_interval"].is_u64();
     match read.map_err(|_| "connected, but no HELLO came")? {
         SocketRead::Text(json) if serde_json::from_str(&json).is_ok_and(is_hello) => Ok(()),

@@ -12,10 +12,9 @@ use std::{
 
 use tokio::time::{Instant, sleep_until};
 
-use super::control::HEARTBEAT;
 use super::{
     between_connections::ShardMemory,
-    control::{Outbox, ReplayRequests, ResumeFrom},
+    control::{HEARTBEAT, Outbox, ReplayRequests, ResumeFrom},
     identify_gate::{IdentifyGate, PermitWait},
     link::{GatewayLink, SocketRead},
     options::Timers,
@@ -41,6 +40,10 @@ const BURST: usize = 64;
 /// Heartbeats pause too, because twilight writes them only while it is polled. The pause is far too short for either
 /// side to consider the connection dead.
 const PAUSE_DIVISOR: u32 = 8;
+
+/// The least mean time between two heartbeats that make room in Discord's buffer. They count towards the 120 commands of a
+/// minute, of which they take a tenth. Two may come at once: if the checkpoint has just got stuck, the first frees little.
+const EXTRA_HEARTBEAT_EVERY: Duration = Duration::from_secs(5);
 
 /// The parts of the node that a connection works with.
 pub(super) struct Around<'a> {
@@ -122,6 +125,10 @@ pub(super) struct GatewayConnection<'a> {
     pub(super) permit: Option<Permit>,
     /// Whether the next poll sends a RESUME, an IDENTIFY or a command.
     pub(super) has_unsent: bool,
+    /// Whether a RESUME was sent, and no event has come since.
+    pub(super) awaits_replay: bool,
+    /// The earliest time for the next extra heartbeat.
+    extra_heartbeat_from: Instant,
     identified: Option<Instant>,
 }
 
@@ -178,6 +185,8 @@ impl<'a> GatewayConnection<'a> {
             dispatched_at: now,
             permit: None,
             has_unsent: false,
+            awaits_replay: false,
+            extra_heartbeat_from: now.checked_sub(EXTRA_HEARTBEAT_EVERY).unwrap_or(now),
             identified: None,
         }
     }
@@ -204,7 +213,7 @@ impl<'a> GatewayConnection<'a> {
         {
             let is_last = matches!(outcome, ConnectionOutcome::Abandoned)
                 || around.stop.ends_session() && matches!(outcome, ConnectionOutcome::Stopped);
-            self.link.close(wait, is_last).await;
+            self.link.close(wait, is_last, || self.core.next_heartbeat()).await;
         }
         (outcome, lived)
     }
@@ -250,6 +259,7 @@ impl<'a> GatewayConnection<'a> {
                 waiting = Some(PermitWait::new(around.permits.as_ref(), around.shard, sender));
             }
             self.publish(around.outbox);
+            self.send_extra_heartbeat(around.outbox);
 
             // 2. Wait for the next event, and act on it.
             match self.happening(around, &mut waiting, command_at).await {
@@ -283,12 +293,13 @@ impl<'a> GatewayConnection<'a> {
                     }
                 }
                 ConnectionEvent::Leave(leave) => self.granted(around, &mut waiting, leave),
-                ConnectionEvent::Command(json) => {
+                ConnectionEvent::Command(json) if self.core.presence.admits(&json) => {
                     command_at = Instant::now() + around.command_spacing;
                     self.has_unsent = true;
-                    self.link.send(if json == HEARTBEAT { self.core.heartbeat() } else { json });
+                    self.link.send(json);
                 }
                 ConnectionEvent::Abandon
+                | ConnectionEvent::Command(_)
                 | ConnectionEvent::Room
                 | ConnectionEvent::Pumped(Pumped::Changed) => {}
             }
@@ -314,6 +325,9 @@ impl<'a> GatewayConnection<'a> {
             if ready && !may_send { self.deadline().0.min(command_at) } else { self.deadline().0 };
         if let Some(step_ends) = self.silence.step_ends(self.heartbeat) {
             deadline = deadline.min(step_ends);
+        }
+        if self.needs_extra_heartbeat() {
+            deadline = deadline.min(self.extra_heartbeat_from);
         }
         let pause = self.pause_left();
         if let Some(left) = pause {
@@ -351,6 +365,26 @@ impl<'a> GatewayConnection<'a> {
         happening
     }
 
+    /// Whether Discord's buffer is nearly full. During a replay, the checkpoint has had no time to move.
+    fn needs_extra_heartbeat(&self) -> bool {
+        matches!(self.stage, ConnectionStage::Ready { .. })
+            && self.core.acknowledged.needs_heartbeat(self.core.sequencer.last())
+    }
+
+    /// Makes room in Discord's buffer, if that is due. Unlike a command, this needs no lease.
+    fn send_extra_heartbeat(&mut self, outbox: &mut Outbox) {
+        self.core.follow_committed();
+        self.silence.buffer = self.core.acknowledged.buffer();
+        let now = Instant::now();
+        if now >= self.extra_heartbeat_from && self.needs_extra_heartbeat() {
+            self.extra_heartbeat_from = now.max(self.extra_heartbeat_from + EXTRA_HEARTBEAT_EVERY);
+            if outbox.admit_heartbeat(now) {
+                self.core.acknowledged.queue_extra();
+                self.link.send(HEARTBEAT.to_owned());
+            }
+        }
+    }
+
     /// How long reading may still pause. `None` if it should not pause: the queue has room, or the pause is used up and
     /// events are already being dropped.
     fn pause_left(&self) -> Option<Duration> {
@@ -386,9 +420,9 @@ impl<'a> GatewayConnection<'a> {
                 return Poll::Ready(Pumped::Changed);
             }
             // 2. Poll twilight. This also sends what is due, such as a heartbeat or the IDENTIFY.
-            let read = self.link.poll_read(cx);
+            let read = self.link.poll_read(cx, &mut || self.core.next_heartbeat());
             if std::mem::take(&mut self.has_unsent) {
-                self.link.flush(cx);
+                self.link.flush(cx, &mut || self.core.next_heartbeat());
             }
             if let Some(sent) = self.permit.as_mut().and_then(|permit| permit.sent.take()) {
                 // The receiver is gone if the leader has changed. The permit is spent in any case.
@@ -402,10 +436,12 @@ impl<'a> GatewayConnection<'a> {
             if has_new_step {
                 self.core.publisher.received.set_alarm(None);
             }
-            match self.take(read) {
-                ControlFlow::Break(pumped) => return Poll::Ready(pumped),
-                ControlFlow::Continue(()) if has_new_step => return Poll::Ready(Pumped::Changed),
-                ControlFlow::Continue(()) => {}
+            let was_nearly_full = self.needs_extra_heartbeat();
+            if let ControlFlow::Break(pumped) = self.take(read) {
+                return Poll::Ready(pumped);
+            }
+            if has_new_step || !was_nearly_full && self.needs_extra_heartbeat() {
+                return Poll::Ready(Pumped::Changed);
             }
         }
         // The burst is over, but more payloads may be waiting: ask to be polled again.
@@ -500,7 +536,7 @@ impl<'a> GatewayConnection<'a> {
         match self.silence.end_step(now, command_at.max(self.link.command_at(now)) <= now) {
             SilenceVerdict::Wait => None,
             SilenceVerdict::Ask => {
-                self.link.send(self.core.heartbeat());
+                self.link.send(HEARTBEAT.to_owned());
                 let alarm = self.silence.is_urgent().then_some(ConnectionAlarm::Silent);
                 self.core.publisher.received.set_alarm(alarm);
                 None

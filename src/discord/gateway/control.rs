@@ -33,8 +33,8 @@ const REQUESTS_UP_TO: usize = 100;
 /// next minute.
 const SENT_WITHIN: Duration = Duration::from_secs(62);
 
-/// Stands for a heartbeat among the commands. The connection adds the sequence number.
-pub(super) const HEARTBEAT: &str = r#"{"op":1}"#;
+/// A heartbeat that names no event. The bridge adds the number.
+pub(super) const HEARTBEAT: &str = r#"{"op":1,"d":null}"#;
 
 /// Asks a shard to replay events of its session.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +61,8 @@ impl ReplayRequests {
     /// `after` is the highest sequence that needs no second delivery. `undecodable` is the sequence that the caller
     /// could not decode, if that is the reason for the request. When this event arrives again, it is marked
     /// [`Oddity::Undecodable`](super::Oddity::Undecodable).
+    ///
+    /// This may cost the session, because Discord may have forgotten the events that a heartbeat has named.
     ///
     /// The caller must ignore all dispatches in the queue up to [`FeedMarker::Rewound`](super::FeedMarker::Rewound) or
     /// [`FeedMarker::SessionStarted`](super::FeedMarker::SessionStarted). The latter comes if the session has ended in
@@ -228,8 +230,7 @@ impl Outbox {
     pub(super) async fn next(&mut self) -> String {
         let command = loop {
             let now = Instant::now();
-            while self.sent.pop_front_if(|at| *at + SENT_WITHIN <= now).is_some() {}
-            let (count, oldest) = (self.sent.len(), self.sent.front().copied().unwrap_or(now));
+            let (count, oldest) = (self.count_sent(now), self.sent.front().copied().unwrap_or(now));
             tokio::select! {
                 biased;
                 Some(command) = self.receiver.recv(), if count < SENT_MAX => break command,
@@ -241,6 +242,19 @@ impl Outbox {
         self.sent.push_back(Instant::now());
         *self.shared.last_sent.lock().unpoisoned() = Some(Instant::now());
         command
+    }
+
+    /// Counts a heartbeat beyond the regular ones as a command. Returns `false` if the limit leaves no room for it.
+    pub(super) fn admit_heartbeat(&mut self, now: Instant) -> bool {
+        let has_room = self.count_sent(now) < SENT_MAX;
+        self.sent.extend(has_room.then_some(now));
+        has_room
+    }
+
+    /// How many commands count towards the limit.
+    fn count_sent(&mut self, now: Instant) -> usize {
+        while self.sent.pop_front_if(|at| *at + SENT_WITHIN <= now).is_some() {}
+        self.sent.len()
     }
 
     /// Drops the waiting commands, because their session has ended. Returns how many there were.

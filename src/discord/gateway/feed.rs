@@ -30,7 +30,8 @@ pub struct FeedLimits {
     /// Number of dispatches. The default, 4,096, is a little more than Discord's own replay buffer is believed to hold
     /// (3,500). A longer queue would only delay the RESUME that brings dropped events back.
     pub items: usize,
-    /// Bytes of payload. The default, 32 MiB, is twice the largest payload, and limits 64 stuck shards to 2 GiB.
+    /// Bytes of payload. The default, 32 MiB, limits 64 stuck shards to 2 GiB. A queue that is at most half full takes one
+    /// more payload of any size.
     pub bytes: usize,
 }
 

@@ -7,6 +7,7 @@ use twilight_gateway::EventType;
 use super::{
     batch::BatchRefusal,
     connection::{ConnectionStage, GatewayConnection, PayloadOutcome, Pumped, ended},
+    losses::EventLoss,
     name::EventName,
     payload::{PayloadEnvelope, PayloadExcess, data},
     port::{Dispatch, Oddity},
@@ -48,7 +49,10 @@ impl GatewayConnection<'_> {
                 let name = envelope.name.map(EventName::new);
                 self.dispatch(envelope.sequence.map(Sequence), name, json)
             }
-            opcode::HEARTBEAT => PASS,
+            opcode::HEARTBEAT => {
+                self.core.acknowledged.ask();
+                PASS
+            }
             opcode::RECONNECT => ended(Cause::Reconnect, "Discord asked to reconnect (op 7)"),
             opcode::INVALID_SESSION => {
                 let resumable = data::<bool>(&json).unwrap_or(false);
@@ -93,7 +97,10 @@ impl GatewayConnection<'_> {
             ConnectionAttempt::Resume(_) => ConnectionStage::Resuming,
             ConnectionAttempt::Identify => ConnectionStage::WaitingForPermit,
         };
-        self.has_unsent = self.stage == ConnectionStage::Resuming;
+        if self.stage == ConnectionStage::Resuming {
+            (self.has_unsent, self.awaits_replay) = (true, true);
+            self.core.resume_after(self.core.sequencer.last());
+        }
         ControlFlow::Break(Pumped::Changed)
     }
 
@@ -138,9 +145,10 @@ impl GatewayConnection<'_> {
         struct Ready {
             session_id: String,
             resume_gateway_url: Option<String>,
+            guilds: Option<Vec<serde::de::IgnoredAny>>,
         }
 
-        let Some(Ready { session_id, resume_gateway_url }) = data(&json) else {
+        let Some(Ready { session_id, resume_gateway_url, guilds }) = data(&json) else {
             return ended(Cause::Garbage, "a READY without a session");
         };
         if let Some(answered) = self.permit.take().and_then(|permit| permit.answered) {
@@ -154,8 +162,10 @@ impl GatewayConnection<'_> {
             return self.offer(sequence, name, json, None);
         }
         metrics::counter!("apolo_gateway_identifies_total", "outcome" => "accepted").increment(1);
+        let guilds = guilds.map_or(0, |it| u32::try_from(it.len()).unwrap_or(u32::MAX));
+        self.awaits_replay = false;
         // Without a URL of its own, the session is resumed at the main URL.
-        self.core.start_session(&session_id, &resume_gateway_url.unwrap_or_default(), sent);
+        self.core.start_session(&session_id, &resume_gateway_url.unwrap_or_default(), sent, guilds);
         let (sequence, json) = self.core.numbered(sent, json);
         self.behind_since = None;
         self.stage = ConnectionStage::Ready { since: self.now };
@@ -204,6 +214,9 @@ impl GatewayConnection<'_> {
             }
         };
         self.core.publisher.received.set(sequence);
+        if std::mem::take(&mut self.awaits_replay) {
+            self.core.begin_replay(sequence);
+        }
         if let Some(Oddity::Gap { after }) = found {
             self.core.publisher.counters.gaps.increment(1);
             debug!(%after, before = %sequence, "Discord skipped sequence numbers");
@@ -225,7 +238,7 @@ impl GatewayConnection<'_> {
 
     /// Skips a payload that is too large or nested too deep. Reconnecting would not help, because a RESUME would bring
     /// it again. The next dispatch reports the gap.
-    fn excess(&self, envelope: PayloadEnvelope<'_>, excess: PayloadExcess) -> PayloadOutcome {
+    fn excess(&mut self, envelope: PayloadEnvelope<'_>, excess: PayloadExcess) -> PayloadOutcome {
         metrics::counter!("apolo_gateway_excess_total").increment(1);
         let reason = match excess {
             PayloadExcess::Bytes => "a payload that is too large",
@@ -234,6 +247,8 @@ impl GatewayConnection<'_> {
         if !self.has_session() {
             return ended(Cause::Garbage, reason);
         }
+        self.awaits_replay = false;
+        self.core.publisher.received.note_loss(EventLoss::Skipped);
         warn!(sequence = envelope.sequence, name = envelope.name, reason, "skipped an event");
         PASS
     }
@@ -247,6 +262,7 @@ impl GatewayConnection<'_> {
         let in_order = self.has_session() && self.behind_since.is_none();
         if in_order && self.core.sequencer.breaks_again() {
             self.core.sequencer.skip_next();
+            self.core.publisher.received.note_loss(EventLoss::Skipped);
             let sequence = self.core.sequencer.last();
             warn!(%sequence, "skipped an event that could not be decompressed");
         }

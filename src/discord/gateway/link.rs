@@ -24,7 +24,9 @@ use twilight_gateway::{
     error::{ReceiveMessageError, ReceiveMessageErrorType},
 };
 
-use super::{bridge::Bridge, dial::cause_of, identify_gate::IdentifyGate};
+use super::{
+    bridge::Bridge, dial::cause_of, identify_gate::IdentifyGate, sent_frames::NextHeartbeat,
+};
 #[cfg(simulation)]
 use {super::twin::TwinLink, crate::base::hooks::DiscordFrame};
 
@@ -47,6 +49,7 @@ pub(super) enum SocketRead {
 #[derive(Debug)]
 pub(super) struct GatewayLink {
     shard: Shard<IdentifyGate>,
+    /// `None` only in the deterministic simulation.
     bridge: Option<Bridge>,
     opened: bool,
     closing: bool,
@@ -62,7 +65,7 @@ impl GatewayLink {
         let url = config.proxy_url();
         #[cfg(simulation)]
         let url = url.filter(|_| crate::base::hooks::installed().is_none());
-        let (bridge, local) = url.and_then(Bridge::to).unzip();
+        let (bridge, local) = url.map(Bridge::to).unzip();
         if let Some(local) = local {
             config = ConfigBuilder::from(config).proxy_url(local).build();
         }
@@ -79,18 +82,22 @@ impl GatewayLink {
 
     #[cfg(all(test, simulation))]
     pub(super) fn with_twin(self, twin: TwinLink) -> Self {
-        Self { twin: Some(twin), ..self }
+        Self { twin: Some(twin), bridge: None, ..self }
     }
 
     /// Reads the next message. Also sends what is due: heartbeats, RESUME, IDENTIFY and commands.
-    pub(super) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<SocketRead> {
+    pub(super) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        heartbeat: NextHeartbeat<'_>,
+    ) -> Poll<SocketRead> {
         #[cfg(simulation)]
         if let Some(twin) = &mut self.twin {
-            let read = std::task::ready!(twin.poll_read(&self.shard, cx));
+            let read = std::task::ready!(twin.poll_read(&self.shard, cx, heartbeat));
             (self.opened, self.ended) = (true, matches!(read, SocketRead::Closed(_)));
             return Poll::Ready(read);
         }
-        if let Some(Err(cause)) = self.bridge.as_mut().map(|bridge| bridge.advance(cx)) {
+        if let Some(Err(cause)) = self.bridge.as_mut().map(|bridge| bridge.advance(cx, heartbeat)) {
             self.ended = true;
             return Poll::Ready(SocketRead::NotConnected(cause));
         }
@@ -102,9 +109,9 @@ impl GatewayLink {
     }
 
     /// Lets what the last poll has sent leave the machine now, while the lease that allowed it still holds.
-    pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn flush(&mut self, cx: &mut Context<'_>, heartbeat: NextHeartbeat<'_>) {
         if let Some(bridge) = &mut self.bridge {
-            bridge.flush(cx);
+            bridge.flush(cx, heartbeat);
         }
     }
 
@@ -165,7 +172,12 @@ impl GatewayLink {
     ///
     /// A `wait` of zero polls once, which is enough to write the frame. If the connection was never opened or has
     /// already ended, twilight is not polled, because it would open the next one. The shard is dropped in every case.
-    pub(super) async fn close(mut self, wait: Duration, ends_session: bool) {
+    pub(super) async fn close(
+        mut self,
+        wait: Duration,
+        ends_session: bool,
+        mut heartbeat: impl FnMut() -> String,
+    ) {
         if !self.opened || self.ended || self.is_bridge_down() {
             return;
         }
@@ -178,8 +190,8 @@ impl GatewayLink {
         self.shard.close(frame);
         let answered = future::poll_fn(|cx| {
             loop {
-                let polled = self.poll_read(cx);
-                self.flush(cx);
+                let polled = self.poll_read(cx, &mut heartbeat);
+                self.flush(cx, &mut heartbeat);
                 let read = match polled {
                     Poll::Ready(read) => read,
                     Poll::Pending if self.is_bridge_down() => return Poll::Ready(()),

@@ -13,8 +13,9 @@
 //! - **Slow handlers never stop the heartbeats.** twilight sends them only while it is polled, so handlers run
 //!   elsewhere, behind a bounded queue of [`GatewayItem`]s. While the queue is full, reading pauses for an eighth of
 //!   the heartbeat interval at most. After that, events are dropped, and a later RESUME brings them again.
+//! - **No heartbeat lets Discord forget an event after the committed checkpoint**, while that keeps up (`replay.rs`).
 //! - **No event ends a connection.** Missing sequence numbers are skipped, and an event that can't be decoded is passed
-//!   on as raw JSON.
+//!   on as raw JSON. Events that Discord leaves out at the start of a replay are counted.
 //!
 //! This folder knows nothing of bots, the cluster or the disk. Permission to IDENTIFY comes through [`Permits`], and
 //! the deliverer (`agent/deliver`) knows which events have been handled.
@@ -48,16 +49,20 @@ mod intake;
 mod intents;
 mod interactions;
 mod link;
+mod losses;
 mod name;
 mod numbering;
 mod options;
 mod payload;
 mod port;
+mod presence;
 mod reconnect;
+mod replay;
 mod rest;
 mod retry_after;
 #[cfg(test)]
 mod script;
+mod sent_frames;
 mod sequencer;
 mod silence;
 mod status_publisher;
@@ -79,6 +84,7 @@ pub use hosts::{DISCORD_API, Hosts, RefusedUrl, api_origin};
 pub(crate) use intents::intents_needed;
 pub use interactions::Interactions;
 pub(crate) use interactions::{InteractionRow, InteractionStage, StageAges};
+pub(crate) use losses::EventLoss;
 pub use name::EventName;
 pub use options::{GatewayOptions, IdentifyProfile, ResumePoint, Timers};
 pub use payload::PayloadLimits;
@@ -87,6 +93,7 @@ pub use port::{
     LostReason, Oddity, Permit, PermitError, Permits,
 };
 pub use reconnect::Backoff;
+pub(crate) use replay::{CommittedShard, HARMLESS_HOLE_MAX, ReplayBuffer};
 pub use rest::{
     ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits, SessionStartLimit,
 };

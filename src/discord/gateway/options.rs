@@ -187,6 +187,10 @@ impl IdentifyProfile {
         Self { config }.large_threshold(members)
     }
 
+    pub(super) const fn has_presence(&self) -> bool {
+        self.config.presence().is_some()
+    }
+
     /// twilight's configuration of one connection, which asks `gate` for permission to identify.
     pub(super) fn connection(&self, url: &str, gate: IdentifyGate) -> ConfigBuilder<IdentifyGate> {
         ConfigBuilder::from(self.config.clone()).queue(gate).proxy_url(url.to_owned())

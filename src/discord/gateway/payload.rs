@@ -6,7 +6,8 @@ use twilight_model::gateway::event::GatewayEventDeserializer;
 /// The limits on a payload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PayloadLimits {
-    /// Bytes after decompression. The default, 16 MiB, is several times the GUILD_CREATE of the largest guilds.
+    /// Bytes after decompression. With presences, a GUILD_CREATE lists up to 75,000 members. The default, 120 MiB, allows
+    /// 1.6 kB for each with its presence, and fits into one message between nodes.
     pub bytes: usize,
     /// How deep objects and arrays may be nested. The default, 128, is `serde_json`'s own limit.
     pub depth: usize,
@@ -14,7 +15,7 @@ pub struct PayloadLimits {
 
 impl Default for PayloadLimits {
     fn default() -> Self {
-        Self { bytes: 16 * 1_024 * 1_024, depth: 128 }
+        Self { bytes: 120 * 1_024 * 1_024, depth: 128 }
     }
 }
 

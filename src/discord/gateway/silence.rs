@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The events that Discord keeps for a RESUME (discord-api-docs #24).
-const REPLAYED_MAX: u32 = 3_500;
+use super::replay::ReplayBuffer;
 
 /// In how many steps Discord's buffer fills. The second half is left for the RESUME, perhaps at another node.
 const STEPS_TO_FILL: u32 = 16;
@@ -50,6 +49,7 @@ pub(super) enum SilenceVerdict {
 pub(super) struct SilenceWatch {
     /// How long Discord takes to answer.
     pub(super) round_trip: Duration,
+    pub(super) buffer: ReplayBuffer,
     /// When the current measurement began, and its payloads.
     measuring: Option<(Instant, u32)>,
     /// How long Discord's buffer lasts, by the last two measurements. A stall spoils only one of them.
@@ -64,6 +64,7 @@ impl SilenceWatch {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             round_trip: Duration::ZERO,
+            buffer: ReplayBuffer::LARGEST,
             measuring: None,
             fills_in: [Duration::MAX; 2],
             step_began: now,
@@ -82,7 +83,8 @@ impl SilenceWatch {
         if measured_for < MEASURED_FOR {
             return was_silent;
         }
-        self.fills_in = [self.fills_in[1], measured_for.saturating_mul(REPLAYED_MAX) / *count];
+        let kept = u32::try_from(self.buffer.events()).unwrap_or(u32::MAX);
+        self.fills_in = [self.fills_in[1], measured_for.saturating_mul(kept) / *count];
         self.measuring = Some((now, 0));
         true
     }
@@ -168,6 +170,17 @@ mod tests {
         let busy = [(Some(175), false), (Some(50), true), (Some(27), true), (Some(27), true)];
         assert_eq!(tenths[..2], [(None, false); 2]);
         assert_eq!(tenths[2..], busy);
+    }
+
+    #[test]
+    fn a_shard_with_few_guilds_is_busy_at_a_lower_rate() {
+        let now = Instant::now();
+        let mut watch = SilenceWatch { buffer: ReplayBuffer::of(4), ..SilenceWatch::new(now) };
+        (0..=40).for_each(|nth| _ = watch.received(now + Duration::from_millis(100) * nth));
+
+        let silence = until(&mut watch, GiveUp).unwrap() - (now + Duration::from_secs(4));
+
+        assert_eq!(silence, Duration::from_secs(15));
     }
 
     #[test]

@@ -1,18 +1,25 @@
 //! Publishes a shard's status and its metrics.
 
 use std::{
+    collections::BTreeMap,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use metrics::{Counter, counter};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
-use super::port::{ConnectionPhase, ConnectionStatus};
-use crate::base::model::{Sequence, Session, SessionNumber, ShardStatus, Unpoisoned as _};
+use super::{
+    losses::EventLoss,
+    port::{ConnectionPhase, ConnectionStatus},
+    replay::CommittedShard,
+};
+use crate::base::model::{
+    Checkpoint, Sequence, Session, SessionNumber, ShardStatus, Unpoisoned as _,
+};
 
 /// What is wrong with the connection of a shard that is so busy that it has only seconds to resume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -28,7 +35,19 @@ pub(crate) enum ConnectionAlarm {
 pub struct ReceivedSequence {
     sequence: Arc<AtomicU64>,
     heartbeats: Arc<AtomicU64>,
-    alarm: Arc<Mutex<Option<ConnectionAlarm>>>,
+    rare: Arc<Mutex<RareNews>>,
+}
+
+/// What else the connection and the rest of the node tell each other.
+#[derive(Debug, Default)]
+struct RareNews {
+    alarm: Option<ConnectionAlarm>,
+    committed: Option<CommittedShard>,
+    named: Checkpoint,
+    /// The last event that Discord has left out of a replay.
+    omitted: Checkpoint,
+    /// When each kind of loss has last happened.
+    losses: BTreeMap<EventLoss, Instant>,
 }
 
 impl ReceivedSequence {
@@ -45,11 +64,48 @@ impl ReceivedSequence {
     }
 
     pub(crate) fn alarm(&self) -> Option<ConnectionAlarm> {
-        *self.alarm.lock().unpoisoned()
+        self.rare().alarm
+    }
+
+    /// Tells the connection which event its heartbeats should name. Until the first call, they name the last one.
+    pub(crate) fn set_committed(&self, committed: CommittedShard) {
+        self.rare().committed = Some(committed);
+    }
+
+    /// The last event that Discord may have forgotten.
+    pub(crate) fn named(&self) -> Checkpoint {
+        self.rare().named
+    }
+
+    /// Whether Discord has left this event, or a later one of its session, out of a replay.
+    pub(crate) fn has_omitted_from(&self, event: Checkpoint) -> bool {
+        let omitted = self.rare().omitted;
+        omitted.session == event.session && omitted >= event
+    }
+
+    /// When each kind of loss has last happened.
+    pub(crate) fn losses(&self) -> BTreeMap<EventLoss, Instant> {
+        self.rare().losses.clone()
+    }
+
+    pub(super) fn committed(&self) -> Option<CommittedShard> {
+        self.rare().committed
+    }
+
+    pub(super) fn set_named(&self, named: Checkpoint) {
+        self.rare().named = named;
+    }
+
+    pub(super) fn set_omitted(&self, last: Checkpoint) {
+        self.rare().omitted = last;
+    }
+
+    pub(super) fn note_loss(&self, loss: EventLoss) {
+        self.rare().losses.insert(loss, Instant::now());
     }
 
     pub(super) fn set_alarm(&self, alarm: Option<ConnectionAlarm>) {
-        *self.alarm.lock().unpoisoned() = alarm;
+        self.rare().alarm = alarm;
     }
 
     pub(super) fn count_heartbeat(&self) {
@@ -58,6 +114,10 @@ impl ReceivedSequence {
 
     pub(super) fn set(&self, sequence: Sequence) {
         self.sequence.store(sequence.0, Ordering::Relaxed);
+    }
+
+    fn rare(&self) -> MutexGuard<'_, RareNews> {
+        self.rare.lock().unpoisoned()
     }
 }
 

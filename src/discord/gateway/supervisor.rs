@@ -16,6 +16,7 @@ use super::{
     hosts::RefusedUrl,
     identify_gate::IdentifyGate,
     link::GatewayLink,
+    losses::EventLoss,
     numbering,
     options::GatewayOptions,
     port::{ConnectionPhase, ConnectionStatus, Exit, LostReason, Permits},
@@ -24,7 +25,6 @@ use super::{
     },
     status_publisher::{ReceivedSequence, StatusPublisher},
     stop::Stop,
-    turns::OwnTurn,
 };
 use crate::base::log::{error, info, warn};
 use crate::base::model::Session;
@@ -87,15 +87,7 @@ impl Supervisor {
         let (commands, outbox) = Outbox::new();
         let control = ReplayRequests::default();
         let (received, begun) = (publisher.received.clone(), publisher.begun());
-        let mut core = ShardMemory::new(
-            intake,
-            publisher,
-            options.payload,
-            options.interactions.clone(),
-            options.resume.clone(),
-            options.previous,
-        );
-        core.turn = OwnTurn::new(options.turns.clone());
+        let core = ShardMemory::new(intake, publisher, &options);
         let reconnect = ReconnectPolicy::new(options.backoff);
         let handles = Handles { feed, control: control.clone(), commands, status, received, begun };
         let supervisor = Self {
@@ -143,6 +135,7 @@ impl Supervisor {
             );
             self.core.publisher.failed_identifies(self.reconnect.failed_identifies());
             if let Some(reason) = next.lost {
+                self.report_refusal();
                 self.core.lose_session(reason);
                 self.outbox.clear();
             }
@@ -249,6 +242,14 @@ impl Supervisor {
             ready_for: lived.ready_for,
             identified: lived.identified,
         })
+    }
+
+    /// Tells the status if the session that is now lost was inherited and has never been resumed here.
+    fn report_refusal(&mut self) {
+        if self.refusals.take().is_some() && self.options.resume.is_some() {
+            metrics::counter!("apolo_gateway_takeovers_refused_total").increment(1);
+            self.core.publisher.received.note_loss(EventLoss::RefusedResume);
+        }
     }
 
     /// Returns the cause for the reconnect policy, in which the last refusal is final.

@@ -17,10 +17,16 @@ use tokio::{
 };
 use twilight_gateway::{Shard, queue::Queue as _};
 
-use super::{identify_gate::IdentifyGate, link::SocketRead, payload::PayloadEnvelope};
+use super::{
+    identify_gate::IdentifyGate,
+    link::SocketRead,
+    payload::PayloadEnvelope,
+    sent_frames::{NextHeartbeat, is_heartbeat},
+};
 use crate::base::hooks::{self, DiscordFrame, DiscordSocket};
 use crate::base::model::Unpoisoned as _;
 
+const HEARTBEAT: u8 = 1;
 const HELLO: u8 = 10;
 
 /// A connection to the simulation's Discord.
@@ -31,7 +37,6 @@ pub(super) struct TwinLink {
     waiting: Mutex<Vec<DiscordFrame>>,
     permission: Option<oneshot::Receiver<()>>,
     heartbeats: Option<Interval>,
-    sequence: Option<u64>,
 }
 
 impl TwinLink {
@@ -41,13 +46,7 @@ impl TwinLink {
     }
 
     pub(super) fn new(socket: DiscordSocket) -> Self {
-        Self {
-            socket,
-            waiting: Mutex::default(),
-            permission: None,
-            heartbeats: None,
-            sequence: None,
-        }
+        Self { socket, waiting: Mutex::default(), permission: None, heartbeats: None }
     }
 
     /// Sends a frame on the next poll.
@@ -60,8 +59,9 @@ impl TwinLink {
         &mut self,
         shard: &Shard<IdentifyGate>,
         cx: &mut Context<'_>,
+        heartbeat: NextHeartbeat<'_>,
     ) -> Poll<SocketRead> {
-        self.send_what_is_due(shard, cx);
+        self.send_what_is_due(shard, cx, heartbeat);
         self.socket.received.poll_recv(cx).map(|frame| match frame {
             Some(DiscordFrame::Text(json)) => {
                 self.note(shard, &json);
@@ -72,9 +72,14 @@ impl TwinLink {
         })
     }
 
-    fn send_what_is_due(&mut self, shard: &Shard<IdentifyGate>, cx: &mut Context<'_>) {
+    fn send_what_is_due(
+        &mut self,
+        shard: &Shard<IdentifyGate>,
+        cx: &mut Context<'_>,
+        heartbeat: NextHeartbeat<'_>,
+    ) {
         if self.heartbeats.as_mut().is_some_and(|it| it.poll_tick(cx).is_ready()) {
-            self.send_payload(1, &json!(self.sequence));
+            self.send_payload(HEARTBEAT, &Value::Null);
         }
         if let Some(Poll::Ready(answer)) = self.permission.as_mut().map(|it| Pin::new(it).poll(cx))
         {
@@ -87,12 +92,17 @@ impl TwinLink {
                 );
             }
         }
-        self.waiting.lock().unpoisoned().drain(..).for_each(&self.socket.send);
+        for frame in self.waiting.lock().unpoisoned().drain(..) {
+            let is_numbered = matches!(&frame, DiscordFrame::Text(json) if is_heartbeat(json));
+            (self.socket.send)(if is_numbered { DiscordFrame::Text(heartbeat()) } else { frame });
+        }
     }
 
     fn note(&mut self, shard: &Shard<IdentifyGate>, json: &str) {
         let Some(envelope) = PayloadEnvelope::of(json) else { return };
-        self.sequence = envelope.sequence.or(self.sequence);
+        if envelope.op == HEARTBEAT {
+            self.send_payload(HEARTBEAT, &Value::Null);
+        }
         if envelope.op != HELLO {
             return;
         }

@@ -12,7 +12,7 @@ use super::{
 use crate::base::model::{Sequence, SessionId, ShardId};
 
 /// How many events a stalled disk or a missing standby may hold the checkpoint back: half of what a shard may deliver
-/// beyond it. Up to here the wait delays nothing, and saves a survey if the shard moves.
+/// beyond it. Up to here the wait delays nothing, and saves a survey if the shard moves. Half of Discord's buffer may be less.
 pub(super) const UNWRITTEN_MAX: u64 = 1_024;
 
 /// The copy of one shard's guilds. It takes every event in the order in which they arrive. Dropping it closes the file.
@@ -37,6 +37,8 @@ struct OpenSession {
     taken: Sequence,
     /// The checkpoint need not wait for the events up to here, because the disk has stalled.
     excused: Sequence,
+    /// How many events the checkpoint waits for at most.
+    unwritten_max: u64,
     written: watch::Receiver<WriteProgress>,
     standing: watch::Receiver<CopyCondition>,
     /// Whether the writer's thread has ended, and [`GuildCopy::changed`] has reported that.
@@ -87,6 +89,7 @@ impl GuildCopy {
             committed,
             taken,
             excused,
+            unwritten_max: UNWRITTEN_MAX,
             written,
             standing,
             is_over,
@@ -94,10 +97,25 @@ impl GuildCopy {
         Self { open: Some(open), is_wanted: true }
     }
 
+    /// Holds the checkpoint back by no more than so many events, which Discord can repeat.
+    pub(crate) fn hold_at_most(&mut self, events: u64) {
+        if let Some(open) = &mut self.open {
+            open.unwritten_max = UNWRITTEN_MAX.min(events);
+        }
+    }
+
+    /// Notes that Discord has left out the events after the last one that was taken, up to this one.
+    pub(crate) fn omit(&mut self, last: Sequence) {
+        if let Some(open) = &mut self.open {
+            open.taken = open.taken.max(last);
+            open.push(CopyWork::Omit(last));
+        }
+    }
+
     /// Keeps [`GuildCopy::written`] at this checkpoint for a moment, until a standby follows. Call it before the first event.
     pub(crate) fn await_standby(&self, checkpoint: Sequence) {
         if let Some(open) = &self.open {
-            open.push(CopyWork::AwaitStandby(checkpoint));
+            open.push(CopyWork::AwaitStandby { checkpoint, events_max: open.unwritten_max });
         }
     }
 
@@ -186,7 +204,7 @@ impl GuildCopy {
             return pending().await;
         };
         let is_far_behind =
-            written.is_some_and(|it| open.taken.0.saturating_sub(it.0) >= UNWRITTEN_MAX);
+            written.is_some_and(|it| open.taken.0.saturating_sub(it.0) >= open.unwritten_max);
         tokio::select! {
             biased;
             changed = open.written.changed() => open.is_over = changed.is_err(),

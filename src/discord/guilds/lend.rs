@@ -9,7 +9,6 @@ use tokio::{
 
 use super::{
     GuildCopy, Guilds,
-    copy::UNWRITTEN_MAX,
     file::record::{self, HEAD, READY, RecordHead},
     queue::{CopyId, CopyWork},
     shard::ShardCopy,
@@ -246,12 +245,13 @@ pub(super) fn first_record(bytes: &[u8]) -> Option<(RecordHead, &[u8], &[u8])> {
 pub(super) struct Arrival {
     pub(super) position: Sequence,
     pub(super) at: Instant,
+    pub(super) events_max: u64,
 }
 
 impl Arrival {
     /// Whether the checkpoint stays at the position. It never stays for so many events that they would have to wait.
     pub(super) fn holds_checkpoint(&self, now: Instant, written: Sequence) -> bool {
-        now < self.at + ARRIVAL_WAITS_MAX && written.0 < self.position.0 + UNWRITTEN_MAX
+        now < self.at + ARRIVAL_WAITS_MAX && written.0 < self.position.0 + self.events_max
     }
 }
 
@@ -366,10 +366,10 @@ mod tests {
 
     #[test]
     fn an_arrival_holds_the_checkpoint_only_for_a_short_time_and_few_events() {
-        let arrival = Arrival { position: Sequence(5), at: Instant::now() };
+        let arrival = Arrival { position: Sequence(5), at: Instant::now(), events_max: 50 };
 
-        assert!(arrival.holds_checkpoint(arrival.at, Sequence(4 + UNWRITTEN_MAX)));
-        assert!(!arrival.holds_checkpoint(arrival.at, Sequence(5 + UNWRITTEN_MAX)));
+        assert!(arrival.holds_checkpoint(arrival.at, Sequence(54)));
+        assert!(!arrival.holds_checkpoint(arrival.at, Sequence(55)));
         assert!(!arrival.holds_checkpoint(arrival.at + ARRIVAL_WAITS_MAX, Sequence(6)));
     }
 

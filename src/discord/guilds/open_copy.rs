@@ -134,6 +134,11 @@ impl OpenCopy {
         if let Some(members) = &mut self.members {
             members.follow(&work);
         }
+        if let CopyWork::Omit(last) = work
+            && self.copy.as_ref().is_some_and(|copy| copy.position() >= last)
+        {
+            work = CopyWork::Pass(last);
+        }
         self.discount_repeated_join(&mut work);
         self.pass_on(&work);
         self.work_on_file(work, is_given_up)?;
@@ -153,11 +158,12 @@ impl OpenCopy {
     /// Keeps up with the session, also while there is no file.
     fn follow(&mut self, work: &CopyWork) {
         match work {
-            CopyWork::AwaitStandby(checkpoint) => {
+            CopyWork::AwaitStandby { checkpoint, events_max } => {
                 // The file may reach further, and what was published is never taken back.
                 if let WriteProgress::UpTo { sequence, .. } = *self.written.borrow() {
                     let position = sequence.max(*checkpoint);
-                    self.arrival = Some(Arrival { position, at: Instant::now() });
+                    self.arrival =
+                        Some(Arrival { position, at: Instant::now(), events_max: *events_max });
                 }
             }
             // A shard that stops needs its last checkpoint, and the next owner can fetch the guilds from this node.
@@ -169,6 +175,7 @@ impl OpenCopy {
             }
             CopyWork::Take { sequence, .. }
             | CopyWork::Pass(sequence)
+            | CopyWork::Omit(sequence)
             | CopyWork::Miss(sequence) => {
                 self.taken = self.taken.max(*sequence);
             }
@@ -178,8 +185,10 @@ impl OpenCopy {
 
     fn work_on_file(&mut self, work: CopyWork, is_given_up: bool) -> io::Result<()> {
         self.follow(&work);
-        let is_change =
-            matches!(work, CopyWork::Begin(_) | CopyWork::Take { .. } | CopyWork::Miss(_));
+        let is_change = matches!(
+            work,
+            CopyWork::Begin(_) | CopyWork::Take { .. } | CopyWork::Miss(_) | CopyWork::Omit(_)
+        );
         let Some(copy) = &mut self.copy else {
             self.has_gap |= is_change;
             return Ok(());
@@ -201,6 +210,7 @@ impl OpenCopy {
                 warn_of_first_miss(self.shard, copy);
                 copy.begin(self.session.as_ref(), sequence)?;
             }
+            CopyWork::Omit(last) => copy.begin(self.session.as_ref(), last)?,
             CopyWork::Commit(checkpoint) if !is_given_up => copy.commit(checkpoint),
             CopyWork::Fill(Fill::Finish(done)) => {
                 let is_filled = !is_given_up && copy.finish()?;
@@ -228,7 +238,7 @@ impl OpenCopy {
             CopyWork::Holds(guild, answer) => drop(answer.send(copy.holds(guild))),
             CopyWork::Pass(_) | CopyWork::Commit(_) | CopyWork::Fill(_) => {}
             CopyWork::Open { .. }
-            | CopyWork::AwaitStandby(_)
+            | CopyWork::AwaitStandby { .. }
             | CopyWork::Note { .. }
             | CopyWork::Unknown { .. }
             | CopyWork::Lend(..)
@@ -317,7 +327,7 @@ impl OpenCopy {
                 Some(name) if *sequence > self.taken => follower.change(name, *sequence, payload),
                 _ => true,
             },
-            CopyWork::Begin(_) | CopyWork::Miss(_) => false,
+            CopyWork::Begin(_) | CopyWork::Miss(_) | CopyWork::Omit(_) => false,
             _ => true,
         };
         if !follows {

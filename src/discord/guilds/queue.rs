@@ -115,7 +115,10 @@ pub(super) enum CopyWork {
         is_standby: bool,
     },
     /// The shard has just come here with this checkpoint.
-    AwaitStandby(Sequence),
+    AwaitStandby {
+        checkpoint: Sequence,
+        events_max: u64,
+    },
     Begin(SessionId),
     Take {
         effect: DispatchEffect,
@@ -137,6 +140,8 @@ pub(super) enum CopyWork {
     Pass(Sequence),
     /// An event was dropped because too much was waiting.
     Miss(Sequence),
+    /// Discord has left out events up to this one. A copy that has them from an earlier owner stays complete.
+    Omit(Sequence),
     Commit(Sequence),
     Fill(Fill),
     /// A request of another node about a shard's copy.

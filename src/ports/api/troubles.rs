@@ -11,7 +11,7 @@ use crate::base::model::HealthStatus;
 pub struct Trouble {
     /// `noQuorum`, `noLeader`, `noCommits`, `noBot`, `commands`, `lost`, `silent`, `diskFull`, `diskStalled`, `diskSlow`, `paused`,
     /// `starved`, `botSilent`, `botStopped`, `copyFailed`, `newRelease`,
-    /// `copiedData`, `fewNodes`, `fewVoters`, or the kind of a path problem.
+    /// `copiedData`, `fewNodes`, `fewVoters`, `resumeRefused`, `eventsOmitted`, `payloadSkipped`, or the kind of a path problem.
     /// Later versions may have more.
     pub kind: String,
     /// The name of the node, if it is about one.

@@ -319,7 +319,12 @@ impl Agent {
                 }
             }
         }
+        self.follow_checkpoints(state);
         self.final_reports.propose(state);
+    }
+
+    fn follow_checkpoints(&self, state: &State) {
+        self.running.iter().for_each(|(shard, held)| held.follow_checkpoint(state.shard(*shard)));
     }
 
     fn ended(&mut self, ended: Result<(ShardId, ShardEnd), tokio::task::JoinError>, state: &State) {

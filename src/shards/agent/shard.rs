@@ -28,9 +28,10 @@ use crate::base::hooks::{PlantedFault, is_planted};
 use crate::base::log::warn;
 use crate::base::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _, when_woken};
 use crate::base::vital::vital;
-use crate::consensus::state::ClusterConfig;
+use crate::consensus::state::{ClusterConfig, Shard};
 use crate::discord::gateway::{
-    ConnectionPhase, ConnectionStatus, Exit, FatalClose, Feed, ReceivedSequence, Stop, Supervisor,
+    CommittedShard, ConnectionPhase, ConnectionStatus, Exit, FatalClose, Feed, ReceivedSequence,
+    ReplayBuffer, Stop, Supervisor,
 };
 use crate::shards::bot::{GuildTotals, ShardContext};
 
@@ -171,6 +172,18 @@ async fn commit_late_session(log: &dyn SessionLog, shared: &ShardContext, begun:
 impl RunningShard {
     pub(super) fn follow_lease(&mut self) {
         self.shared = Arc::clone(&self.contexts.borrow());
+    }
+
+    /// Tells the connection where a next owner would resume. A bot can overwrite the count of guilds in the shard's
+    /// health, so that is not used.
+    pub(super) fn follow_checkpoint(&self, committed: Option<&Shard>) {
+        let Some(committed) = committed.filter(|it| it.epoch() == Some(self.epoch)) else { return };
+        let guilds = self.progress.lock().unpoisoned().totals.guilds;
+        self.received.set_committed(CommittedShard {
+            checkpoint: committed.checkpoint(),
+            buffer: ReplayBuffer::of(guilds),
+            is_stopping: self.stop.is_cancelled(),
+        });
     }
 
     /// The shard's state at `now`, for reports.

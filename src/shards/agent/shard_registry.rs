@@ -5,13 +5,15 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::deliver::progress::Progress;
 use super::tap::ShardTap;
 use crate::base::model::{Epoch, Sequence, ShardId, ShardStatus, Unpoisoned as _};
-use crate::discord::gateway::{Commands, ConnectionStatus, ReceivedSequence, ReplayRequests};
+use crate::discord::gateway::{
+    Commands, ConnectionStatus, EventLoss, ReceivedSequence, ReplayRequests,
+};
 use crate::discord::guilds::GuildReader;
 
 /// The shards of this node. Clones share the same list.
@@ -130,6 +132,17 @@ impl ShardRegistry {
         let mut found =
             [key.number(), key.side()].into_iter().filter_map(|id| entries.get_key_value(&id));
         found.find(|(_, it)| it.key == key && !it.halted).map(|(id, entry)| (*id, entry.clone()))
+    }
+
+    /// When the live shards that run here have last lost events, for each cause.
+    pub(crate) fn losses(&self) -> Vec<(ShardId, EventLoss, Instant)> {
+        let entries = self.0.lock().unpoisoned();
+        let live = entries.iter().filter(|(shard, _)| !shard.is_side());
+        let of = |(shard, entry): (&ShardId, &RegisteredShard)| {
+            let shard = *shard;
+            entry.received.losses().into_iter().map(move |(loss, at)| (shard, loss, at))
+        };
+        live.flat_map(of).collect()
     }
 
     /// The shards of both sets that run here.

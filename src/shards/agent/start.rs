@@ -19,7 +19,9 @@ use super::{
 use crate::base::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
 use crate::consensus::lease::Fence;
 use crate::consensus::state::{ClusterConfig, Shard, State};
-use crate::discord::gateway::{self, Commands, Intents, ReplayRequests, ResumePoint, Supervisor};
+use crate::discord::gateway::{
+    self, Commands, Intents, ReplayBuffer, ReplayRequests, ResumePoint, Supervisor,
+};
 use crate::discord::guilds::{GuildCopy, GuildReader};
 use crate::shards::backlog::BacklogFeed;
 use crate::shards::bot::{ClosureBot, DynBot, ShardContext};
@@ -45,11 +47,12 @@ impl Agent {
         let owned = OwnedShard { shard, total: config.total, epoch };
         let after = held.session().map(|_| held.checkpoint()).unwrap_or_default();
         let backlog = self.backlog_of(owned, after, &role);
-        let guilds = self.copy_of(&role, held, backlog.as_ref());
-        let shared = self.shared(owned, handles.commands, fence, stop.clone(), guilds.reader());
-        let lapses = self.lapses(Arc::clone(&shared));
         let resumed = held.session().map(|_| after.session);
         let live_counts = LiveGuildCounts::inherit(state.guild_counts().get(&shard), resumed);
+        let buffer = ReplayBuffer::of(live_counts.totals().guilds);
+        let guilds = self.copy_of(&role, held, backlog.as_ref(), buffer);
+        let shared = self.shared(owned, handles.commands, fence, stop.clone(), guilds.reader());
+        let lapses = self.lapses(Arc::clone(&shared));
         let running = RunningShard {
             epoch,
             key: role.key,
@@ -85,6 +88,7 @@ impl Agent {
             interactions: self.options.gateway.interactions.clone(),
         };
         running.follow_resharding(state, shard);
+        running.follow_checkpoint(Some(held));
         self.options.registry.put(shard, registered(&running, handles.control));
         self.running.insert(shard, running);
         let connection =
@@ -145,13 +149,20 @@ impl Agent {
     }
 
     /// Opens the node's copy of a shard's guilds. It must still show them as they were before the backlog's events.
-    fn copy_of(&self, role: &ShardRole, held: &Shard, backlog: Option<&BacklogFeed>) -> GuildCopy {
+    fn copy_of(
+        &self,
+        role: &ShardRole,
+        held: &Shard,
+        backlog: Option<&BacklogFeed>,
+        buffer: ReplayBuffer,
+    ) -> GuildCopy {
         let Some(guilds) = self.options.guilds.as_ref().filter(|_| role.has_guilds()) else {
             return GuildCopy::none();
         };
         let (session, checkpoint) = (held.session().map(|session| &session.id), held.checkpoint());
         let shown_from = backlog.map_or(checkpoint.sequence, |it| it.shown_from(checkpoint));
-        let copy = guilds.shard(role.key, session, shown_from);
+        let mut copy = guilds.shard(role.key, session, shown_from);
+        copy.hold_at_most(buffer.half());
         if session.is_some() && self.raft.cluster_states().borrow().nodes().len() > 1 {
             copy.await_standby(checkpoint.sequence);
         }

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
-use super::{Arrival, BacklogFlow, Backlogs, Delivery, SharedBacklog};
+use super::{Arrival, BacklogFlow, Backlogs, Delivery, KeptByDiscord, SharedBacklog};
 use crate::base::model::{Checkpoint, Sequence};
 use crate::consensus::state::claims::BacklogNote;
 
@@ -60,6 +60,11 @@ impl BacklogFeed {
                 self.shared.lock().push(arrival, now);
             }
         }
+    }
+
+    /// Takes what Discord can still repeat. Call it before [`Self::limits`].
+    pub(crate) fn note_kept(&self, kept: KeptByDiscord) {
+        self.shared.lock().kept = kept;
     }
 
     /// The present limits. `None` as long as the events go to another kind of process, which has handled them up to

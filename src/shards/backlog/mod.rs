@@ -7,7 +7,7 @@
 //! - Nothing is dropped while a process depends on it. A full backlog makes its shard wait instead. Only a process that
 //!   reads nothing for 10 s then loses its place.
 //! - Every dropped event is counted, and a process that has missed one is not continued without its guilds.
-//! - The checkpoint stays within what Discord can repeat, so no backlog costs a session.
+//! - The checkpoint stays within what Discord can repeat, so no backlog costs a session (`kept`).
 //!
 //! ```text
 //!  Deliverer ── push ──▶ BacklogFeed ──▶ ShardBacklog ──▶ EventQueue (one for each bot shard) ──▶ Sink ──▶ relay
@@ -22,6 +22,7 @@ mod entry;
 mod feed;
 mod former;
 mod held;
+mod kept;
 mod marks;
 mod message;
 mod opening;
@@ -36,6 +37,7 @@ mod tests;
 pub(crate) use {
     entry::Arrival,
     feed::{BacklogFeed, BacklogLimits},
+    kept::KeptByDiscord,
     marks::SentMarks,
     message::{Acknowledgement, Delivery, ListedGuild, Needs, Subscribe, WaitingEvent},
     opening::{Opening, SubscribeRefusal},

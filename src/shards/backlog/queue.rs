@@ -9,7 +9,7 @@ use super::{
     entry::{Entry, EntryKind, Stage},
     repeats::EarlierDelivery,
     send::{Predecessor, Reader, ReaderId},
-    shard::REPLAYED_MAX,
+    shard::RECENT_MAX,
 };
 use crate::base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
 use crate::discord::gateway::Interactions;
@@ -225,7 +225,7 @@ impl EventQueue {
     pub(super) fn pop_closed(&mut self) {
         while let Some(entry) = self.entries.pop_front_if(|entry| !entry.is_open()) {
             if self.gap.is_some() && (entry.stage == Stage::Waiting || !entry.may_be_skipped()) {
-                if self.missed.len() == REPLAYED_MAX {
+                if self.missed.len() == RECENT_MAX {
                     self.missed.pop_front();
                 }
                 self.missed.push_back(entry.position);

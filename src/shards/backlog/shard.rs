@@ -11,6 +11,7 @@ use super::{
     Acknowledgement, Arrival, Delivery, Needs, Opening, Subscribe, SubscribeRefusal,
     entry::{Entry, EntryKind, Stage, routing_guild},
     former::FormerProcess,
+    kept::KeptByDiscord,
     queue::{DropReason, EventQueue},
     send::{ReaderId, Sink},
 };
@@ -20,12 +21,9 @@ use crate::discord::guilds::{Availability, availability, named_by_ready};
 use crate::shards::bot::Event;
 use crate::shards::held::WaitingCommands;
 
-/// How many events the checkpoint waits for. Discord repeats only about 3,500, and a failover takes its share of them.
-/// A checkpoint further back would cost the session, so older events wait in memory alone.
-pub(super) const REPLAYED_MAX: usize = 2_048;
-
-/// A queue that is this many events behind is noted. That leaves time for the commit before the checkpoint needs it.
-const NOTED_FROM: usize = REPLAYED_MAX / 2;
+/// How many of the last events a backlog remembers, so that the next owner can skip the handled ones among them. That is
+/// more than half of Discord's largest buffer.
+pub(super) const RECENT_MAX: usize = 2_048;
 
 /// How long events wait for a bot shard without a claim. Hardly any is of use after that.
 const UNCLAIMED_FOR: Duration = Duration::from_mins(10);
@@ -86,8 +84,9 @@ pub(super) struct ShardBacklog {
     /// The guild copy shows the guilds correctly from this event on. Earlier ones may be skipped, although they change
     /// guilds.
     pub(super) shows_guilds_from: Checkpoint,
-    /// The sequences of the last events of the session, beginning with the one before the last [`REPLAYED_MAX`].
+    /// The sequences of the last events of the session, beginning with the one before the last [`RECENT_MAX`].
     pub(super) recent: VecDeque<Sequence>,
+    pub(super) kept: KeptByDiscord,
     /// The guilds that READY has named, but that have not come yet.
     awaited: BTreeSet<GuildId>,
     readers: u64,
@@ -121,6 +120,7 @@ impl ShardBacklog {
             taken: start,
             shows_guilds_from: start,
             recent: VecDeque::from([start.sequence]),
+            kept: KeptByDiscord::default(),
             awaited: BTreeSet::new(),
             readers: 0,
         };
@@ -128,34 +128,6 @@ impl ShardBacklog {
             backlog.inherit(note);
         }
         backlog
-    }
-
-    /// Counts the events that the last owner has taken with it.
-    fn inherit(&mut self, note: &BacklogNote) {
-        // After a crash, the note is up to a second older than the checkpoint, or a little newer. The events between
-        // the two are divided evenly among the losers.
-        let has_lost = note.behind.iter().any(|(_, events)| *events > 0);
-        let is_loser = |events: u32| events > 0 || !has_lost;
-        let losers = note.behind.iter().filter(|(_, events)| is_loser(*events)).count().max(1);
-        let is_same = note.counted.session == self.taken.session;
-        let between = |from: Checkpoint, to: Checkpoint| {
-            if is_same { to.sequence.0.saturating_sub(from.sequence.0) / losers as u64 } else { 0 }
-        };
-        let (since, repeated) =
-            (between(note.counted, self.taken), between(self.taken, note.counted));
-        for (bot_shard, events) in &note.behind {
-            // If the total has changed since, the first bot shard gets the blame.
-            let mut queues = self.queues.values_mut();
-            let is_known = bot_shard.total == self.total;
-            let Some(queue) = queues.find(|it| !is_known || it.bot_shard == *bot_shard) else {
-                continue;
-            };
-            queue.gap = Some(self.taken);
-            let lost = (u64::from(*events) + since).saturating_sub(repeated);
-            if is_loser(*events) && lost > 0 {
-                queue.count_dropped(DropReason::Moved, lost);
-            }
-        }
     }
 
     /// Takes the next event. One that Discord repeats changes nothing.
@@ -173,7 +145,7 @@ impl ShardBacklog {
         let previous = self.recent.back().copied().unwrap_or_default();
         self.taken = position;
         self.recent.push_back(position.sequence);
-        if self.recent.len() > REPLAYED_MAX + 1 {
+        if self.recent.len() > RECENT_MAX + 1 {
             self.recent.pop_front();
         }
         if name.as_str() == "RESUMED" {
@@ -260,10 +232,9 @@ impl ShardBacklog {
             // Some servers leave the field out for the guilds of READY.
             (true, Availability::JoinedOrLeft) if was_awaited() => EntryKind::Whole,
             (true, Availability::JoinedOrLeft) => EntryKind::Join,
-            (_, Availability::Unavailable) => {
-                was_awaited();
-                EntryKind::Change
-            }
+            // For a guild that has an outage at READY, this takes the place of its GUILD_CREATE. A library waits for it.
+            (_, Availability::Unavailable) if was_awaited() => EntryKind::Whole,
+            (_, Availability::Unavailable) => EntryKind::Change,
             (false, _) => {
                 was_awaited();
                 EntryKind::Leave
@@ -409,16 +380,6 @@ impl ShardBacklog {
         bytes < limit(bytes)
     }
 
-    /// How far the checkpoint may go. It waits for unhandled events as long as Discord can repeat them, and for
-    /// unwritten ones until the cluster knows that they may be lost.
-    pub(super) fn checkpoint(&self) -> Sequence {
-        let Checkpoint { session, sequence } = self.taken;
-        let unnoted = self.queues.values().filter(|queue| !queue.is_noted);
-        let unwritten = unnoted.filter_map(|queue| queue.waits_at(session, queue.written));
-        let replayed = self.recent.front().copied().unwrap_or(sequence);
-        self.oldest().max(unwritten.fold(replayed, Sequence::min))
-    }
-
     /// The event before the oldest one of this session that a process may still get.
     pub(super) fn oldest(&self) -> Sequence {
         let Checkpoint { session, sequence } = self.taken;
@@ -433,29 +394,6 @@ impl ShardBacklog {
         if is_same { self.oldest().min(start.sequence) } else { start.sequence }
     }
 
-    /// The note for the next owner, if it resumes at `checkpoint`. Queues that have caught up are no longer noted.
-    pub(super) fn note(&mut self, checkpoint: Sequence) -> Option<BacklogNote> {
-        let counted = Checkpoint { sequence: checkpoint, ..self.taken };
-        let far = self.recent.len().checked_sub(NOTED_FROM).and_then(|at| self.recent.get(at));
-        // The checkpoint of a stopping shard is final.
-        let far =
-            far.copied().filter(|_| self.run == Run::Running).unwrap_or_default().max(checkpoint);
-        let far = Checkpoint { sequence: far, ..self.taken };
-        let (mut behind, held) = (Vec::new(), self.held_for());
-        for queue in self.queues.values_mut() {
-            let unwritten = queue.after(queue.written);
-            let held = held.iter().filter(|it| **it == queue.bot_shard).count();
-            if held > 0 || unwritten < queue.after(far) || queue.is_claimed && queue.owes_guilds() {
-                let lost = queue.entries.range(unwritten..queue.after(counted).max(unwritten));
-                let lost = lost.filter(|entry| entry.is_open()).count() + held;
-                behind.push((queue.bot_shard, u32::try_from(lost).unwrap_or(u32::MAX)));
-            } else {
-                queue.is_noted = false;
-            }
-        }
-        (!behind.is_empty()).then_some(BacklogNote { counted, behind })
-    }
-
     /// The events after `checkpoint` that are done with, in order. They have overtaken others, or another bot shard's
     /// events keep the checkpoint before them.
     pub(super) fn handled_early(&self, checkpoint: Sequence) -> Vec<Sequence> {
@@ -465,13 +403,6 @@ impl ShardBacklog {
         let unhandled: BTreeSet<_> = self.queues.values().flat_map(EventQueue::unhandled).collect();
         let is_done = |sequence| !unhandled.contains(&Checkpoint { sequence, ..self.taken });
         self.recent.iter().copied().skip(1).filter(|it| *it > checkpoint && is_done(*it)).collect()
-    }
-
-    /// The cluster has committed this note.
-    pub(super) fn noted(&mut self, note: &BacklogNote) {
-        for (bot_shard, _) in &note.behind {
-            self.queue(*bot_shard).into_iter().for_each(|queue| queue.is_noted = true);
-        }
     }
 
     /// Sends nothing until [`Self::resume`].

@@ -24,6 +24,7 @@ use crate::consensus::state::{
     State,
     resharding::{ReshardOptions, ReshardProgress, SkippedEvents, Switch},
 };
+use crate::discord::gateway::ReplayBuffer;
 use crate::shards::agent::{EventTag, ShardActivity};
 
 /// How soon an event must find its pair.
@@ -52,9 +53,6 @@ const SKEW_KNOWN_FROM: u64 = 1_000;
 
 /// Covers the time that a sample takes, which blurs the ages of its events.
 const SKEW_MARGIN: Duration = Duration::from_millis(200);
-
-/// How many events a new shard may need again. Discord repeats about 3,500, and more come until the RESUME.
-const REPLAYED_MAX: u64 = 3_000;
 
 /// What the leader has to do.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -262,7 +260,7 @@ impl Comparison {
         let (committed, silent) = (state.resharding().pause(), self.unprobed().next());
         match &mut self.stage {
             &mut Stage::Paused { pause, until, .. } if committed == Some(pause) => {
-                match self.pause_problem(pause) {
+                match self.pause_problem(state, pause) {
                     None => return Some(Step::Switch(self.switch(pause))),
                     Some(problem) if now >= until || matches!(problem, Problem::TooBusy(_)) => {
                         self.fail(problem, now)
@@ -360,7 +358,7 @@ impl Comparison {
 
     /// The switch needs every old shard to have stopped, and that no event which they have delivered is still on its way
     /// to a new one.
-    fn pause_problem(&mut self, pause: LogIndex) -> Option<Problem> {
+    fn pause_problem(&mut self, state: &State, pause: LogIndex) -> Option<Problem> {
         let mut live = self.shards.values().filter(|it| !it.shard.is_side());
         if let Some(unsettled) = live.find(|it| it.activity != ShardActivity::Settled(pause)) {
             return Some(Problem::Unsettled(unsettled.shard));
@@ -373,7 +371,7 @@ impl Comparison {
         if self.tolerated() == 0 {
             return unpaired.first().map(|it| self.problem_of(it));
         }
-        let Some(first) = unpaired.first() else { return self.replay_problem() };
+        let Some(first) = unpaired.first() else { return self.replay_problem(state) };
         if let Stage::Paused { is_probing, .. } = &mut self.stage
             && !std::mem::replace(is_probing, true)
         {
@@ -391,14 +389,17 @@ impl Comparison {
         refused
             .map(|it| self.problem_of(it))
             .or_else(|| self.unprobed().find(|id| id.is_side()).map(Problem::Unprobed))
-            .or_else(|| self.replay_problem())
+            .or_else(|| self.replay_problem(state))
     }
 
-    /// A new shard resumes before its first event without a pair, which may be from before the pause.
-    fn replay_problem(&self) -> Option<Problem> {
+    /// A new shard resumes before its first event without a pair, which may be from before the pause. Once Discord's
+    /// buffer is nearly full, a heartbeat may have passed that event.
+    fn replay_problem(&self, state: &State) -> Option<Problem> {
         self.pairing.open().into_iter().find_map(|(id, open)| {
             let replayed = self.shards.get(&id)?.taken.sequence.0.saturating_sub(open[0].0);
-            (id.is_side() && replayed > REPLAYED_MAX).then_some(Problem::TooBusy(id))
+            let buffer = ReplayBuffer::of(state.shard(id)?.health().guild_count);
+            (id.is_side() && replayed + 1 >= buffer.three_quarters())
+                .then_some(Problem::TooBusy(id))
         })
     }
 

@@ -18,8 +18,8 @@ use crate::shards::agent::{RegisteredShard, SentProbe, ShardActivity, ShardRegis
 /// would need 300,000 events a second for that.
 const EVENTS_MAX: usize = 32_768;
 
-/// How many heartbeats a probe sends. One answer may belong to a regular heartbeat from before the probe.
-const PROBE_HEARTBEATS: u64 = 2;
+/// How many heartbeats a probe sends. Two answers may belong to a regular and an extra one from before the probe.
+const PROBE_HEARTBEATS: u64 = 3;
 
 /// Reads the facts about a node. It may block.
 pub(crate) type ReadFacts = Arc<dyn Fn() -> NodeFacts + Send + Sync>;

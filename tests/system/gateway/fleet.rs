@@ -85,8 +85,15 @@ impl Fleet {
 
     /// The same as [`Self::start`], with a heartbeat interval that a busy machine can keep.
     pub(super) async fn start_patient(total: u32) -> Self {
-        let heartbeat_interval = Duration::from_secs(20);
-        Self::start_on(SimulatorOptions { heartbeat_interval, ..simulator() }, total).await
+        Self::start_patient_with(total, |_| {}).await
+    }
+
+    pub(super) async fn start_patient_with(total: u32, adjust: fn(&mut GatewayOptions)) -> Self {
+        let options =
+            SimulatorOptions { heartbeat_interval: Duration::from_secs(20), ..simulator() };
+        let fleet = Self::launch(options, total, None, adjust, Duration::ZERO).await;
+        fleet.all_connected().await;
+        fleet
     }
 
     async fn start_on(options: SimulatorOptions, total: u32) -> Self {

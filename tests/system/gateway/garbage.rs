@@ -22,7 +22,9 @@ async fn survive_on(fleet: Fleet, garbage: Vec<Garbage>) -> Fleet {
 
 /// The same as [`all_survive`], and checks that the connection does not end.
 async fn none_ends(garbage: Vec<Garbage>) -> Fleet {
-    let fleet = survive_on(Fleet::start_patient(1).await, garbage).await;
+    // With the default limit, a debug build would need minutes for a payload above it.
+    let fleet = Fleet::start_patient_with(1, |options| options.payload.bytes = 16 * MIB).await;
+    let fleet = survive_on(fleet, garbage).await;
     assert_eq!(fleet.truth().connections_opened, 1, "{:?}", fleet.truth().connections);
     fleet
 }

@@ -1,4 +1,4 @@
-//! A link over a bridge sends at the same moments as one without.
+//! A link sends only while it is polled, although a bridge lies between twilight and Discord.
 
 use std::{future::poll_fn, time::Duration};
 
@@ -7,6 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_websockets::{ClientBuilder, Message, ServerBuilder, WebSocketStream};
 use twilight_gateway::{Session, ShardId};
 
+use super::fixed_heartbeat;
 use crate::base::model::Token;
 use crate::discord::gateway::{
     IdentifyProfile, Intents,
@@ -32,7 +33,7 @@ async fn greeted() -> (GatewayLink, WebSocketStream<TcpStream>) {
         discord.send(Message::text(hello)).await.unwrap();
         discord
     };
-    let (_, discord) = tokio::join!(poll_fn(|cx| link.poll_read(cx)), greets);
+    let (_, discord) = tokio::join!(poll_fn(|cx| link.poll_read(cx, &mut fixed_heartbeat)), greets);
     (link, discord)
 }
 
@@ -43,9 +44,9 @@ async fn a_resume_leaves_with_the_flush_and_never_behind_the_links_back() {
         let (mut link, mut discord) = greeted().await;
 
         let polled = poll_fn(|cx| {
-            let read = link.poll_read(cx);
+            let read = link.poll_read(cx, &mut fixed_heartbeat);
             if flushes {
-                link.flush(cx);
+                link.flush(cx, &mut fixed_heartbeat);
             }
             read
         });
@@ -60,8 +61,10 @@ async fn a_resume_leaves_with_the_flush_and_never_behind_the_links_back() {
 async fn a_close_frame_reaches_discord() {
     let (link, discord) = greeted().await;
 
-    let (_, got) =
-        tokio::join!(link.close(Duration::from_secs(60), true), discord.collect::<Vec<_>>());
+    let (_, got) = tokio::join!(
+        link.close(Duration::from_secs(60), true, fixed_heartbeat),
+        discord.collect::<Vec<_>>()
+    );
 
     let code = got.iter().flatten().find_map(|it| Some(u16::from(it.as_close()?.0)));
     assert_eq!(code, Some(1000));
@@ -78,15 +81,20 @@ async fn a_payload_larger_than_all_buffers_arrives_before_the_end_of_the_stream(
         discord.send(message).await.unwrap();
     });
 
-    assert!(matches!(poll_fn(|cx| link.poll_read(cx)).await, SocketRead::Text(it) if it == event));
-    assert!(matches!(poll_fn(|cx| link.poll_read(cx)).await, SocketRead::Closed(None)));
+    assert!(
+        matches!(poll_fn(|cx| link.poll_read(cx, &mut fixed_heartbeat)).await, SocketRead::Text(it) if it == event)
+    );
+    assert!(matches!(
+        poll_fn(|cx| link.poll_read(cx, &mut fixed_heartbeat)).await,
+        SocketRead::Closed(None)
+    ));
 }
 
 #[tokio::test]
 async fn a_client_without_the_path_gets_no_connection() {
     let discord = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("ws://localhost:{}", discord.local_addr().unwrap().port());
-    let Some((Bridge::Opening(opening), local)) = Bridge::to(&url) else { panic!("no bridge") };
+    let (Bridge::Opening(opening), local) = Bridge::to(&url) else { panic!("it is open") };
     let other = ClientBuilder::new().uri(&format!("{local}0/")).unwrap();
 
     let (opened, _) = tokio::join!(opening, other.connect());

@@ -2,6 +2,7 @@
 
 mod bridge;
 mod commands;
+mod heartbeats;
 mod pauses;
 mod readings;
 mod silence;
@@ -20,6 +21,10 @@ use super::{
     *,
 };
 use crate::base::model::{Sequence, SessionNumber};
+
+fn fixed_heartbeat() -> String {
+    r#"{"op":1,"d":5}"#.to_owned()
+}
 
 #[tokio::test(start_paused = true)]
 async fn a_new_shard_identifies_and_yields_its_session_before_its_events() {

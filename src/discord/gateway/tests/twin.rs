@@ -8,6 +8,7 @@ use tokio::{net::TcpListener, sync::mpsc, time::timeout};
 use tokio_websockets::{CloseCode, Message, ServerBuilder};
 use twilight_gateway::{Session, ShardId};
 
+use super::fixed_heartbeat;
 use crate::base::hooks::{DiscordFrame, DiscordSocket};
 use crate::base::model::Token;
 use crate::discord::gateway::{
@@ -79,7 +80,7 @@ async fn pass_on(listener: TcpListener, mut channels: DiscordSocket) {
 }
 
 async fn read(link: &mut GatewayLink) -> SocketRead {
-    timeout(DEADLINE, poll_fn(|cx| link.poll_read(cx))).await.unwrap()
+    timeout(DEADLINE, poll_fn(|cx| link.poll_read(cx, &mut fixed_heartbeat))).await.unwrap()
 }
 
 impl Connection {
@@ -144,21 +145,29 @@ async fn with_a_session_it_resumes_without_a_permit() {
 }
 
 #[tokio::test]
-async fn a_heartbeat_names_the_last_sequence() {
+async fn a_regular_heartbeat_has_the_shards_own_number() {
     for is_twin in [false, true] {
         let [twilight, twin] = both(session(), 1_000).await;
         let mut connection = if is_twin { twin } else { twilight };
+
         assert_eq!(connection.request().await["op"], 6);
 
+        assert_eq!(connection.sent().await, json!({ "op": 1, "d": 5 }));
+    }
+}
+
+#[tokio::test]
+async fn an_answer_to_op_1_and_an_extra_heartbeat_have_the_shards_own_number() {
+    for mut connection in both(session(), RARE_MS).await {
+        connection.request().await;
         connection.resumed(9).await;
 
-        // One heartbeat may have left before the dispatch arrived.
-        let mut heartbeat = connection.sent().await;
-        if heartbeat["d"] != 9 {
-            connection.deliver(json!({ "op": 11 })).await;
-            heartbeat = connection.sent().await;
+        connection.deliver(json!({ "op": 1 })).await;
+        connection.link.send(json!({ "op": 1, "d": null }).to_string());
+
+        for _ in 0..2 {
+            assert_eq!(connection.sent().await, json!({ "op": 1, "d": 5 }));
         }
-        assert_eq!(heartbeat, json!({ "op": 1, "d": 9 }));
     }
 }
 
@@ -181,7 +190,7 @@ async fn it_closes_with_4000_to_keep_the_session_and_with_1000_to_end_it() {
         for mut connection in both(session(), RARE_MS).await {
             connection.request().await;
 
-            connection.link.close(Duration::from_millis(100), ends_session).await;
+            connection.link.close(Duration::from_millis(100), ends_session, fixed_heartbeat).await;
 
             let is_closed = async {
                 while connection.from_shard.recv().await.unwrap() != DiscordFrame::Close(code) {}

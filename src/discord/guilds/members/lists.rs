@@ -102,6 +102,9 @@ impl MemberLists {
         match work {
             CopyWork::Begin(session) => self.begin(Some(session.clone()), Sequence::default()),
             CopyWork::Miss(sequence) => self.begin(self.session.clone(), *sequence),
+            CopyWork::Omit(last) if self.position < *last => {
+                self.begin(self.session.clone(), *last)
+            }
             CopyWork::Take { effect, sequence, payload } => self.take(*effect, *sequence, payload),
             CopyWork::Pass(sequence) => self.position = self.position.max(*sequence),
             CopyWork::Commit(checkpoint) => self.commit(*checkpoint),

@@ -345,7 +345,11 @@ impl Gathered {
                     self.last = Some(Instant::now());
                 }
                 ("RESUMED", _) => {}
-                (_, Some((guild, _))) if what.is_introduction() => {
+                (_, Some((guild, availability)))
+                    if what.is_introduction()
+                        || availability == Availability::Unavailable
+                            && self.awaited.contains(&guild) =>
+                {
                     self.awaited.remove(&guild);
                     self.last = Some(Instant::now());
                     self.whole.insert(guild, what.place);

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::base::model::{Checkpoint, Sequence};
 use crate::discord::gateway::EventName;
-use crate::shards::backlog::{Arrival, BacklogFeed, BacklogLimits};
+use crate::shards::backlog::{Arrival, BacklogFeed, BacklogLimits, KeptByDiscord};
 use crate::shards::bot::EventPosition;
 
 /// A deliverer's link to the backlog, which keeps the events for processes on the cluster's gateway.
@@ -43,6 +43,12 @@ impl BacklogLink {
             is_repeated: at.redelivered,
             at: Instant::now(),
         });
+    }
+
+    pub(super) fn note_kept(&self, kept: KeptByDiscord) {
+        if let Some(feed) = self.feed() {
+            feed.note_kept(kept);
+        }
     }
 
     /// Asks the backlog for its limits. Returns how far the checkpoint may go.

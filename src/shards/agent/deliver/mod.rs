@@ -57,10 +57,11 @@ use crate::base::model::{Checkpoint, Format, Sequence, Session, SessionNumber, w
 use crate::consensus::state::resharding::CallChanges;
 use crate::consensus::state::{State, claims::BacklogNote};
 use crate::discord::gateway::{
-    Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem, Interactions,
+    Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem, HARMLESS_HOLE_MAX, Interactions,
+    Oddity, ReplayBuffer,
 };
 use crate::discord::guilds::GuildCopy;
-use crate::shards::backlog::BacklogFeed;
+use crate::shards::backlog::{BacklogFeed, KeptByDiscord};
 use crate::shards::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
 use backlog::BacklogLink;
 use guild_counter::GuildCounter;
@@ -389,6 +390,9 @@ impl Deliverer {
 
     /// Reads the backlog's limits. Returns how far the checkpoint may go.
     fn read_backlog_limits(&mut self) -> Sequence {
+        let buffer = ReplayBuffer::of(self.guild_counter.totals().guilds);
+        self.guilds.hold_at_most(buffer.half());
+        self.backlog.note_kept(KeptByDiscord { buffer, named: self.role.received.named() });
         self.backlog.read_limits(self.window.position(self.tracker.handled()))
     }
 
@@ -435,7 +439,10 @@ impl Deliverer {
     }
 
     fn dispatch(&mut self, dispatch: Dispatch) {
-        let Dispatch { name, json, sequence, .. } = dispatch;
+        let Dispatch { name, json, sequence, oddity } = dispatch;
+        if let Some(Oddity::Gap { after }) = oddity {
+            self.note_hole(after, sequence);
+        }
         let raw = Arc::new(json);
         self.window.note_taken(sequence);
         if name.as_str() == "RESUMED" {
@@ -456,6 +463,16 @@ impl Deliverer {
         let work = HandlerWork::Event { name, raw };
         let pending = PendingEvent { work, position, generation: self.tracker.generation() };
         self.start_in_turn(pending);
+    }
+
+    /// Tells the copy of the guilds if Discord has left out the events between these two.
+    fn note_hole(&mut self, after: Sequence, before: Sequence) {
+        let last = Sequence(before.0.saturating_sub(1));
+        if last.0.saturating_sub(after.0) > HARMLESS_HOLE_MAX
+            && self.role.received.has_omitted_from(self.window.position(last))
+        {
+            self.guilds.omit(last);
+        }
     }
 
     /// Whether this is an interaction that no earlier owner can have delivered. An entry node drops a marked one unless it

@@ -80,6 +80,7 @@ impl Agent {
                     held.stop.cancel();
                 }
             }
+            self.follow_checkpoints(&state);
             if self.running.values().all(|held| held.stop.is_cancelled()) {
                 return;
             }

@@ -13,10 +13,10 @@ use super::{
     wire::{NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample, encode},
 };
 use crate::base::model::{
-    Checkpoint, Format, LogIndex, Sequence, SessionNumber, ShardId, ShardSet,
+    Checkpoint, Format, LogIndex, Sequence, SessionNumber, ShardHealth, ShardId, ShardSet,
 };
 use crate::consensus::state::{
-    Command, State,
+    Command, ShardReport, State,
     resharding::{ReshardCommand, ReshardOptions, Switch},
     tests::resharding::with_side_set,
 };
@@ -47,6 +47,13 @@ impl Leader {
     fn in_format(format: Format, allows_repeats: bool) -> Self {
         let (mut state, now) = (with_side_set(), Instant::now());
         state.apply(LogIndex(state.applied().0 + 1), Command::RaiseFormat(format));
+        // So many guilds have Discord's largest buffer.
+        let counted = |(shard, held): (_, &crate::consensus::state::Shard)| ShardReport {
+            health: Some(ShardHealth { guild_count: 1_000, ..held.health() }),
+            ..ShardReport::new(shard, held.epoch().unwrap())
+        };
+        let reports = state.all_shards().map(counted).collect();
+        state.apply(LogIndex(state.applied().0 + 1), Command::Report(reports));
         let sample = |(shard, held): (_, &crate::consensus::state::Shard)| ShardSample {
             shard,
             epoch: held.epoch().unwrap(),

@@ -8,6 +8,7 @@
 mod absence;
 mod commands;
 mod delays;
+mod losses;
 mod rounds;
 mod troubles;
 mod wire;
@@ -53,6 +54,7 @@ pub(in crate::app::node) struct HealthMonitor {
     interactions: Interactions,
     groups: OwnGroups,
     connections: SupervisedConnections,
+    registry: ShardRegistry,
     known: Arc<Mutex<KnownHealth>>,
 }
 
@@ -75,6 +77,7 @@ impl HealthMonitor {
         interactions: Interactions,
         groups: OwnGroups,
         connections: SupervisedConnections,
+        registry: ShardRegistry,
         renews_sessions: bool,
     ) -> Self {
         let (me, pulse, boot) = (member.me, member.raft.pulse(), member.boot.0);
@@ -86,6 +89,7 @@ impl HealthMonitor {
             interactions,
             groups,
             connections,
+            registry,
             known: Arc::default(),
         }
     }
@@ -157,11 +161,11 @@ impl HealthMonitor {
     }
 
     /// Measures this process, and reads the bot's name. This belongs on the threads that carry the events.
-    async fn measure(self, registry: ShardRegistry, beat: Beat) {
+    async fn measure(self, beat: Beat) {
         tokio::select! {
             biased;
             () = self.measure_delays(beat) => {}
-            () = self.follow_name(&registry) => {}
+            () = self.follow_name() => {}
         }
     }
 
@@ -172,9 +176,9 @@ impl HealthMonitor {
         }
     }
 
-    async fn follow_name(&self, registry: &ShardRegistry) {
+    async fn follow_name(&self) {
         loop {
-            let name = bot_name(registry).await;
+            let name = bot_name(&self.registry).await;
             let pause = if name.is_some() { NAME_EVERY.1 } else { NAME_EVERY.0 };
             if name.is_some() {
                 self.known().bot_name = name;
@@ -200,8 +204,10 @@ impl HealthMonitor {
     fn own_signs(&self, now: Instant) -> NodeSigns {
         let groups = self.groups.0.iter().flat_map(Consumers::groups);
         let groups: Vec<_> = groups.filter(|it| it.required || it.name == GROUP_DEFAULT).collect();
+        let losses = losses::recent(self.registry.losses(), now);
         let known = self.known();
         NodeSigns {
+            losses,
             renews_sessions: self.renews_sessions,
             paused_ms: known.delays.paused_ms(now),
             starved_percent: known.delays.starved_percent(),

@@ -91,7 +91,7 @@ impl HealthMonitor {
         threads.spawn(stop.clone().run_until_cancelled_owned(asking));
         let measuring = vital(
             "the task that measures delays",
-            self.clone().measure(view.registry.clone(), member.raft.beat().clone()),
+            self.clone().measure(member.raft.beat().clone()),
         );
         tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
     }

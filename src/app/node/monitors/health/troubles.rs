@@ -156,7 +156,8 @@ impl ObservedNode {
             self.of_its_flags(),
         ];
         let named = |trouble| Trouble { node: Some(self.name.clone()), ..trouble };
-        found.into_iter().flatten().map(named).collect()
+        let losses = self.signs.losses.iter().filter_map(|loss| loss.trouble(&self.name));
+        found.into_iter().flatten().chain(losses).map(named).collect()
     }
 
     fn of_its_absence(&self) -> Option<Trouble> {
@@ -233,7 +234,7 @@ pub(super) fn of_the_log(dropped: u64) -> Option<Trouble> {
     })
 }
 
-fn trouble(kind: &str, level: HealthStatus, text: String) -> Trouble {
+pub(super) fn trouble(kind: &str, level: HealthStatus, text: String) -> Trouble {
     Trouble { kind: kind.to_owned(), node: None, level, text }
 }
 

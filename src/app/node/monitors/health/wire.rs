@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::losses::RecentLoss;
 use crate::base::model::{CopyUsage, NodeId, whole_millis};
 use crate::consensus::store::Pulse;
 use crate::discord::gateway::InteractionRow;
@@ -54,6 +55,9 @@ pub(super) struct NodeSigns {
     /// Its copies of the bot, each with its bot shard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) copies: Vec<(Option<u32>, CopyUsage)>,
+    /// What its shards have lately not got from Discord.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) losses: Vec<RecentLoss>,
 }
 
 impl NodeSigns {

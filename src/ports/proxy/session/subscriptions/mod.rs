@@ -371,7 +371,9 @@ impl Subscriptions {
     /// The guilds whose GUILD_CREATE is among the unwritten events.
     pub(super) fn unwritten_guilds(&self) -> impl Iterator<Item = GuildId> {
         let events = self.events.iter().map(|it| &it.event);
-        events.filter(|it| it.name.as_str() == "GUILD_CREATE").filter_map(|it| it.guild)
+        events
+            .filter(|it| matches!(it.name.as_str(), "GUILD_CREATE" | "GUILD_DELETE"))
+            .filter_map(|it| it.guild)
     }
 
     pub(super) fn forget_events(&mut self) {

@@ -1,0 +1,104 @@
+//! Keeps in the status for a while what a node's shards have not got from Discord. Pure.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::troubles::trouble;
+use crate::base::model::{
+    HealthStatus::{Degraded, Healthy},
+    ShardId,
+};
+use crate::discord::gateway::EventLoss;
+use crate::ports::api::Trouble;
+
+/// How long a loss is shown: long enough for an owner whom a user has told of it.
+const SHOWN_FOR: Duration = Duration::from_mins(30);
+
+/// The shards of a node that have lately lost events for one cause.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct RecentLoss {
+    cause: EventLoss,
+    /// The first of them, and how many further ones there are.
+    shard: u32,
+    others: u32,
+}
+
+/// One entry for each cause, so that a failover of many shards is one message.
+pub(super) fn recent(losses: Vec<(ShardId, EventLoss, Instant)>, now: Instant) -> Vec<RecentLoss> {
+    let mut causes = BTreeMap::<EventLoss, RecentLoss>::new();
+    for (ShardId(shard), cause, _) in losses.into_iter().filter(|(.., at)| now < *at + SHOWN_FOR) {
+        let first = RecentLoss { cause, shard, others: 0 };
+        causes.entry(cause).and_modify(|it| it.others += 1).or_insert(first);
+    }
+    causes.into_values().collect()
+}
+
+impl RecentLoss {
+    pub(super) fn trouble(&self, node: &str) -> Option<Trouble> {
+        let shards = match self.others {
+            0 => format!("shard {} on {node}", self.shard),
+            others => format!("shard {} and {others} more on {node}", self.shard),
+        };
+        let (kind, level, text) = match self.cause {
+            // A new session brings all guilds, so nothing stays wrong.
+            EventLoss::RefusedResume => (
+                "resumeRefused",
+                Healthy,
+                format!(
+                    "Discord refused to resume {shards} after a move or a restart, so events may be lost: the RESUME came too \
+                     late, from another address, or beside an open socket; `apolo doctor --live` shows what Discord accepts"
+                ),
+            ),
+            EventLoss::Omitted => (
+                "eventsOmitted",
+                Degraded,
+                format!(
+                    "Discord left out the oldest events when it resumed {shards}, so the bot's cache may be stale: a restart \
+                     of the bot renews it"
+                ),
+            ),
+            EventLoss::Skipped => (
+                "payloadSkipped",
+                Degraded,
+                format!(
+                    "a payload for {shards} was too large, too deep or damaged, so the bot lacks an event or a guild: \
+                     the node's log names it"
+                ),
+            ),
+            EventLoss::Other => return None,
+        };
+        Some(trouble(kind, level, text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cause_is_one_message_until_it_is_old() {
+        let now = Instant::now();
+        let omitted = |shard| (ShardId(shard), EventLoss::Omitted, now);
+        let losses = vec![omitted(2), (ShardId(2), EventLoss::Skipped, now), omitted(5)];
+
+        let shown: Vec<_> =
+            recent(losses.clone(), now).iter().filter_map(|it| it.trouble("a")).collect();
+
+        assert_eq!(
+            Vec::from_iter(shown.iter().map(|it| &it.kind)),
+            ["eventsOmitted", "payloadSkipped"]
+        );
+        assert!(shown[0].text.contains("shard 2 and 1 more on a"), "{shown:?}");
+        assert_eq!(recent(losses, now + SHOWN_FOR), []);
+    }
+
+    #[test]
+    fn a_cause_of_a_later_version_is_read_and_not_shown() {
+        let loss: RecentLoss =
+            serde_json::from_str(r#"{"cause":"new","shard":1,"others":0}"#).unwrap();
+
+        assert_eq!(loss.trouble("a"), None);
+    }
+}

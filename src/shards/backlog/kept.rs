@@ -1,0 +1,115 @@
+//! Which waiting events survive a move of their shard, and how the others are counted. Pure.
+//!
+//! The next owner gets only the events after the checkpoint, and only if Discord has kept them. So the checkpoint waits
+//! for at most half of Discord's buffer, and not for events that were named. Older ones wait in memory alone. Before the
+//! checkpoint passes them, the cluster commits a note, from which the next owner counts them.
+
+use super::{
+    queue::DropReason,
+    shard::{Run, ShardBacklog},
+};
+use crate::base::model::{Checkpoint, Sequence};
+use crate::consensus::state::claims::BacklogNote;
+use crate::discord::gateway::ReplayBuffer;
+
+/// Which events Discord can still repeat.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct KeptByDiscord {
+    pub(crate) buffer: ReplayBuffer,
+    /// The last event that a heartbeat or a RESUME has let it forget.
+    pub(crate) named: Checkpoint,
+}
+
+impl Default for KeptByDiscord {
+    fn default() -> Self {
+        Self { buffer: ReplayBuffer::LARGEST, named: Checkpoint::default() }
+    }
+}
+
+impl ShardBacklog {
+    /// How far the checkpoint may go. It waits for unhandled events as long as Discord can repeat them, and for
+    /// unwritten ones until the cluster knows that they may be lost.
+    pub(super) fn checkpoint(&self) -> Sequence {
+        let session = self.taken.session;
+        let unnoted = self.queues.values().filter(|queue| !queue.is_noted);
+        let unwritten = unnoted.filter_map(|queue| queue.waits_at(session, queue.written));
+        let replayed = self.before_last(self.kept.buffer.half()).max(self.named());
+        let checkpoint = self.oldest().max(unwritten.fold(replayed, Sequence::min));
+        // A stopping shard commits its note itself, and a RESUME before a named event would cost the session.
+        let is_final = matches!(self.run, Run::Stopping | Run::Stopped);
+        if is_final { checkpoint.max(self.named()) } else { checkpoint }
+    }
+
+    /// The note for the next owner, if it resumes at `checkpoint`. Queues that have caught up are no longer noted.
+    pub(super) fn note(&mut self, checkpoint: Sequence) -> Option<BacklogNote> {
+        let counted = Checkpoint { sequence: checkpoint, ..self.taken };
+        // The note comes early, so that its commit ends before the checkpoint needs it. A stopping shard's is final.
+        let far = self.before_last(self.kept.buffer.quarter()).max(self.named());
+        let far = if self.run == Run::Running { far.max(checkpoint) } else { checkpoint };
+        let far = Checkpoint { sequence: far, ..self.taken };
+        let (mut behind, held) = (Vec::new(), self.held_for());
+        for queue in self.queues.values_mut() {
+            let unwritten = queue.after(queue.written);
+            let held = held.iter().filter(|it| **it == queue.bot_shard).count();
+            if held > 0 || unwritten < queue.after(far) || queue.is_claimed && queue.owes_guilds() {
+                let lost = queue.entries.range(unwritten..queue.after(counted).max(unwritten));
+                let lost = lost.filter(|entry| entry.is_open()).count() + held;
+                behind.push((queue.bot_shard, u32::try_from(lost).unwrap_or(u32::MAX)));
+            } else {
+                queue.is_noted = false;
+            }
+        }
+        (!behind.is_empty()).then_some(BacklogNote { counted, behind })
+    }
+
+    /// The cluster has committed this note.
+    pub(super) fn noted(&mut self, note: &BacklogNote) {
+        for (bot_shard, _) in &note.behind {
+            self.queue(*bot_shard).into_iter().for_each(|queue| queue.is_noted = true);
+        }
+    }
+
+    /// Counts the events that the last owner has taken with it.
+    pub(super) fn inherit(&mut self, note: &BacklogNote) {
+        // After a crash, the note is up to a second older than the checkpoint, or a little newer. The events between
+        // the two are divided evenly among the losers.
+        let has_lost = note.behind.iter().any(|(_, events)| *events > 0);
+        let is_loser = |events: u32| events > 0 || !has_lost;
+        let losers = note.behind.iter().filter(|(_, events)| is_loser(*events)).count().max(1);
+        let is_same = note.counted.session == self.taken.session;
+        let between = |from: Checkpoint, to: Checkpoint| {
+            if is_same { to.sequence.0.saturating_sub(from.sequence.0) / losers as u64 } else { 0 }
+        };
+        let (since, repeated) =
+            (between(note.counted, self.taken), between(self.taken, note.counted));
+        for (bot_shard, events) in &note.behind {
+            // If the total has changed since, the first bot shard gets the blame.
+            let mut queues = self.queues.values_mut();
+            let is_known = bot_shard.total == self.total;
+            let Some(queue) = queues.find(|it| !is_known || it.bot_shard == *bot_shard) else {
+                continue;
+            };
+            queue.gap = Some(self.taken);
+            let lost = (u64::from(*events) + since).saturating_sub(repeated);
+            if is_loser(*events) && lost > 0 {
+                queue.count_dropped(DropReason::Moved, lost);
+            }
+        }
+    }
+
+    /// The event before the last `count`, or the one after which the backlog has begun.
+    fn before_last(&self, count: u64) -> Sequence {
+        let at = self.recent.len().saturating_sub(count as usize + 1);
+        self.recent.get(at).copied().unwrap_or(self.taken.sequence)
+    }
+
+    /// The last taken event that Discord may have forgotten.
+    fn named(&self) -> Sequence {
+        let named = self.kept.named;
+        if named.session == self.taken.session {
+            named.min(self.taken).sequence
+        } else {
+            Sequence(0)
+        }
+    }
+}
