@@ -13,6 +13,7 @@
 //! Each of a node's runtimes is a `thread`, which runs only when the simulation calls it. So a node freezes when it is
 //! not called, and is killed when it is forgotten. `seeds` runs many such processes.
 
+mod buffer;
 mod checks;
 mod cluster;
 mod discord;

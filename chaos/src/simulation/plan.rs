@@ -11,6 +11,7 @@ use apolo::{
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
+use super::buffer::{BufferRules, WhenFull};
 use super::faults::Fault;
 use super::load::process::Habits;
 use super::scenarios::Scenario;
@@ -26,7 +27,7 @@ pub(crate) const PAUSE_POINTS: [(&str, PausePoint); 7] = [
     ("the leader has decided to switch", PausePoint::LeaderBeforeSwitch),
 ];
 
-pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 22] = [
+pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 24] = [
     ("stale-ownership", PlantedFault::StaleOwnership),
     ("unchecked-return", PlantedFault::UncheckedReturn),
     ("unleased-resume", PlantedFault::UnleasedResume),
@@ -49,6 +50,8 @@ pub(crate) const PLANTED_FAULTS: [(&str, PlantedFault); 22] = [
     ("late-switch", PlantedFault::LateSwitch),
     ("unnamed-process", PlantedFault::UnnamedProcess),
     ("unanswered-trial", PlantedFault::UnansweredTrial),
+    ("named-last-event", PlantedFault::NamedLastEvent),
+    ("unpassed-checkpoint", PlantedFault::UnpassedCheckpoint),
 ];
 
 /// The part of the runs that have one lasting trouble instead of faults.
@@ -101,6 +104,7 @@ pub(crate) struct Plan {
     pub(crate) leases: Leases,
     /// Whether Discord refuses a RESUME while the session's socket is open. Otherwise it closes that socket.
     pub(crate) refuses_second_socket: bool,
+    pub(crate) buffers: BufferRules,
 }
 
 /// Who grants the leases. The cluster's format decides that.
@@ -155,6 +159,7 @@ impl Plan {
             trouble: None,
             leases: Leases::Voters,
             refuses_second_socket: false,
+            buffers: BufferRules::default(),
         }
     }
 
@@ -176,6 +181,17 @@ impl Plan {
             fault_every: Duration::from_millis(random.random_range(1_000..4_000)),
             has_small_log: random.random(),
             step_max: Duration::from_millis(one_of(random, &[5, 10, 20])),
+            buffers: BufferRules {
+                shortens: random.random(),
+                when_full: one_of(
+                    random,
+                    &[WhenFull::Evicts, WhenFull::Asks, WhenFull::EndsSession],
+                ),
+                heartbeat_every: Duration::from_millis(one_of(
+                    random,
+                    &[1_000, 3_000, 10_000, 41_250],
+                )),
+            },
             ..Self::calm(nodes, bot, planted)
         };
         let drawn = random.random_bool(TROUBLE_SHARE).then(|| one_of(random, &Trouble::ALL).1);
@@ -204,6 +220,13 @@ impl Plan {
         self.trouble = Some(trouble);
         self.has_small_log = false;
         self.step_max = self.step_max.min(Duration::from_millis(10));
+        // No client outlasts an outage of Discord that is longer than its buffer.
+        if matches!(
+            trouble,
+            Trouble::RefusedCluster | Trouble::RefusedNode | Trouble::DroppedPackets
+        ) {
+            self.guilds_per_shard = 6;
+        }
         if trouble.needs_peers() {
             (self.nodes, self.voters) = (self.nodes.max(3), self.voters.max(3));
         }
@@ -268,6 +291,7 @@ impl fmt::Display for Plan {
         if !matches!(bot, BotKind::Rust { .. }) {
             writeln!(f, "{:?} {}", self.habits, self.flags)?;
         }
+        writeln!(f, "{:?}", self.buffers)?;
         if let Some(trouble) = self.trouble {
             return write!(f, "trouble: {}", trouble.name());
         }

@@ -311,13 +311,20 @@ impl Run {
     /// Every shard must have a session. The events of a session that Discord has ended may be lost.
     fn event_problem(&self) -> Option<String> {
         let (discord, ledger) = (self.world.discord.lock(), self.world.events.lock());
-        let mut missing = Vec::new();
+        let (mut missing, mut omitted) = (Vec::new(), 0);
         for (id, shard) in self.states.newest.shards() {
             let Some(session) = session_of(shard).filter(|it| discord.is_connected(*it)) else {
                 return Some(format!("shard {id} has no connected session"));
             };
             let events = discord.owed(session, usize::MAX);
+            omitted += discord.sessions[session].omitted_max as u64;
             missing.extend(events.filter(|event| !ledger.is_handled(*event)));
+        }
+        if events::omitted() < omitted {
+            return Some(format!(
+                "replays lack {omitted} events, and {} are counted",
+                events::omitted()
+            ));
         }
         let dropped = events::dropped();
         (missing.len() as u64 > dropped)
@@ -342,7 +349,9 @@ impl Run {
             let process = serving.iter().find(|it| (guild.0 >> 22) % it.shard[1] == it.shard[0]);
             let reader = process.map(|it| Reader::Process(it.id)).or_else(|| owner(*guild));
             let known = reader.and_then(|reader| ledger.caches.get(&reader)?.get(guild));
-            (known != Some(roles)).then(|| {
+            // A cache may lack the roles that a replay has left out.
+            let sure = |roles: &BTreeSet<u64>| roles - &discord.omitted;
+            (known.map(sure) != Some(sure(roles))).then(|| {
                 format!("guild {guild} has the roles {roles:?}; {reader:?} knows {known:?}")
             })
         })

@@ -14,6 +14,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use nix::sys::resource::{UsageWho, getrusage};
 use tokio::time::Instant;
 
+use super::buffer::{FULL_BUFFERS, OUTRUN_RESUMES, SHORTENED_REPLAYS};
 use super::checks::{Condition, states::RAISED_FORMATS};
 use super::discord::REFUSED_RESUMES;
 use super::disk::{SENT_SNAPSHOTS, SNAPSHOTS};
@@ -116,7 +117,16 @@ impl Totals {
             ("pause points", PAUSE_POINTS.map(|(name, _)| name).to_vec()),
             (
                 "rare paths",
-                vec![SNAPSHOTS, SENT_SNAPSHOTS, REFUSED_RESUMES, RAISED_FORMATS, BROKEN_LOADS],
+                vec![
+                    SNAPSHOTS,
+                    SENT_SNAPSHOTS,
+                    REFUSED_RESUMES,
+                    OUTRUN_RESUMES,
+                    SHORTENED_REPLAYS,
+                    FULL_BUFFERS,
+                    RAISED_FORMATS,
+                    BROKEN_LOADS,
+                ],
             ),
             ("checks", Condition::ALL.map(|(name, _)| name).to_vec()),
         ];

@@ -42,6 +42,18 @@ fn all_scenarios_pass() {
 }
 
 #[test]
+fn both_faults_of_heartbeats_are_found_when_they_are_planted() {
+    for (fault, scenario, broken) in [
+        ("named-last-event", "just_after_a_heartbeat", "no heartbeat passes a checkpoint"),
+        ("unpassed-checkpoint", "heartbeats_pass_the_checkpoint", "a full buffer"),
+    ] {
+        let (status, said) = simulate(&["--seed", "0", "--scenario", scenario, "--plant", fault]);
+
+        assert!(status == Some(1) && said.contains(broken), "{said}");
+    }
+}
+
+#[test]
 fn both_faults_of_a_deploy_are_found_when_they_are_planted() {
     for (fault, scenario) in
         [("unnamed-process", "never_logs_in"), ("unanswered-trial", "blocks_after_ready")]

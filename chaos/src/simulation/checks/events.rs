@@ -24,6 +24,9 @@ const AFTERMATH: Duration = Duration::from_secs(5);
 /// The sum of `apolo_backlog_events_dropped_total` over all nodes.
 static DROPPED: LazyLock<Arc<AtomicU64>> = LazyLock::new(Arc::default);
 
+/// The sum of `apolo_gateway_omitted_total`.
+static OMITTED: LazyLock<Arc<AtomicU64>> = LazyLock::new(Arc::default);
+
 /// Who has a cache of guilds.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Reader {
@@ -117,7 +120,12 @@ pub(crate) fn dropped() -> u64 {
     DROPPED.load(Relaxed)
 }
 
-/// Records the one metric that is checked.
+/// How many events the nodes have counted as left out of a replay.
+pub(crate) fn omitted() -> u64 {
+    OMITTED.load(Relaxed)
+}
+
+/// Records the metrics that are checked.
 #[derive(Debug)]
 pub(crate) struct DropCounter;
 
@@ -125,6 +133,7 @@ impl Recorder for DropCounter {
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         match key.name() {
             "apolo_backlog_events_dropped_total" => Counter::from_arc(Arc::clone(&DROPPED)),
+            "apolo_gateway_omitted_total" => Counter::from_arc(Arc::clone(&OMITTED)),
             _ => Counter::noop(),
         }
     }

@@ -16,6 +16,7 @@ pub(crate) enum Condition {
     OnlyCrashesRepeat,
     GuildOrder,
     SessionsAreKept,
+    HeartbeatsKeepEvents,
     IdentifyBuckets,
     DurableVotes,
     EqualStates,
@@ -38,13 +39,14 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    pub(crate) const ALL: [(&str, Self); 25] = [
+    pub(crate) const ALL: [(&str, Self); 26] = [
         ("no node acts for a shard after a later owner", Self::OneOwner),
         ("no checkpoint passes an unhandled event", Self::Checkpoints),
         ("a repeated event is marked", Self::RepeatsAreMarked),
         ("only a crash repeats an event", Self::OnlyCrashesRepeat),
         ("a guild's events come in order, and to its shard", Self::GuildOrder),
         ("only Discord ends a session", Self::SessionsAreKept),
+        ("no heartbeat passes a checkpoint that keeps up", Self::HeartbeatsKeepEvents),
         ("no IDENTIFY exceeds its bucket", Self::IdentifyBuckets),
         ("a leader's votes are durable", Self::DurableVotes),
         ("nodes have equal states at equal indexes", Self::EqualStates),

@@ -104,7 +104,7 @@ impl States {
                 .iter()
                 .zip(1..)
                 .filter(|(_, nth)| skipped.contains(Sequence(*nth)));
-            let owed = owed.filter_map(|(it, _)| it.event).filter(|it| *it > discord.owed_after);
+            let owed = owed.filter_map(|(it, _)| it.event).filter(|it| discord.is_owed(*it));
             let open: Vec<_> = owed.filter(|it| !events.is_handled(*it)).collect();
             check(Condition::SwitchesCleanly, open.len() as u64 <= events::dropped(), || {
                 format!("the new shard {id} skips the events {open:?}")

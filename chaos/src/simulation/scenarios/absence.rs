@@ -15,7 +15,7 @@ impl Run {
     }
 
     /// The machine that has this guild's shard.
-    fn owner_of(&self, guild: GuildId) -> usize {
+    pub(super) fn owner_of(&self, guild: GuildId) -> usize {
         let shards = self.states.newest.shards();
         let shard = &shards[&shard_of(guild, shards.len())];
         let owns = |it: &usize| {
@@ -37,7 +37,13 @@ impl Run {
     }
 
     /// Checks that a new process gets at least so many of the last events, and that all others are counted.
-    fn gets_the_newest(&mut self, machine: usize, shard: [u64; 2], events: &[u64], least: usize) {
+    pub(super) fn gets_the_newest(
+        &mut self,
+        machine: usize,
+        shard: [u64; 2],
+        events: &[u64],
+        least: usize,
+    ) {
         let got = &self.connect(machine, shard).got;
         self.counts_each_loss();
         let got: Vec<_> = got.lock().events.iter().copied().filter(|it| *it >= events[0]).collect();
@@ -56,7 +62,7 @@ impl Run {
 }
 
 fn move_a_long_backlog(stage: &mut Stage, take_away: fn(&mut Run, usize)) {
-    let run = stage.nodes(3, "");
+    let run = stage.allow_floods().nodes(3, "");
     let owner = run.owner_of(FLOODED);
     (1..5).for_each(|index| _ = run.connect((owner + 1) % 3, [index, 5]));
     let events = run.flood(5_000);
@@ -65,7 +71,7 @@ fn move_a_long_backlog(stage: &mut Stage, take_away: fn(&mut Run, usize)) {
     take_away(run, owner);
     run.pass(seconds(10));
 
-    run.gets_the_newest((owner + 1) % 3, [0, 5], &events, 2_000);
+    run.gets_the_newest((owner + 1) % 3, [0, 5], &events, 1_740);
 }
 
 /// One of five processes is absent for a minute, which fills its backlogs, and a node is drained meanwhile.
@@ -96,7 +102,7 @@ fn stay_away(stage: &mut Stage, go: fn(&Process)) {
 
 scenarios!(
     fn a_process_that_was_away_for_more_events_than_discord_keeps_gets_all(stage: &mut Stage) {
-        let run = stage.nodes(1, "--backlog-size 128MiB");
+        let run = stage.allow_floods().nodes(1, "--backlog-size 128MiB");
         run.come_and_go();
 
         run.flood(12_000);
@@ -109,7 +115,7 @@ scenarios!(
     fn beyond_the_backlog_a_process_gets_the_newest_events_and_the_others_are_counted(
         stage: &mut Stage,
     ) {
-        let run = stage.nodes(1, "--backlog-size 1MiB");
+        let run = stage.allow_floods().nodes(1, "--backlog-size 1MiB");
         run.come_and_go();
 
         let events = run.flood(3_000);
@@ -119,7 +125,7 @@ scenarios!(
     }
 
     fn a_process_that_hangs_loses_its_session_and_holds_up_no_other_for_long(stage: &mut Stage) {
-        let run = stage.nodes(3, "--backlog-size 1MiB");
+        let run = stage.allow_floods().nodes(3, "--backlog-size 1MiB");
         let all = [0, 1, 2, 3, 4].map(|index| run.connect(index % 3, [index as u64, 5]));
         all[0].hang();
 
@@ -142,7 +148,7 @@ scenarios!(
     }
 
     fn a_new_interaction_overtakes_the_backlog_and_an_old_one_is_dropped(stage: &mut Stage) {
-        let run = stage.nodes(1, "");
+        let run = stage.allow_floods().nodes(1, "");
         let process = run.connect(0, [0, 1]);
         process.block(FOREVER);
         run.flood(4_000);

@@ -12,6 +12,7 @@ macro_rules! scenarios {
 }
 
 mod absence;
+mod buffers;
 mod control;
 mod copies;
 mod deploys;
@@ -27,6 +28,7 @@ use std::{path::PathBuf, time::Duration};
 
 use apolo::{GuildId, ShardTotal, control::AdminRequest, supervisor::CopyPlacement};
 
+use super::buffer::{BufferRules, WhenFull};
 use super::checks::events::dropped;
 use super::cluster::Effect::{self, Down, Drained, Frozen};
 use super::discord::shard_of;
@@ -53,6 +55,7 @@ pub(crate) type Scenario = (&'static str, fn(&mut Stage));
 pub(crate) fn named(text: &str) -> impl Iterator<Item = Scenario> {
     let all = [
         absence::ALL,
+        buffers::ALL,
         control::ALL,
         copies::ALL,
         deploys::ALL,
@@ -84,6 +87,7 @@ pub(crate) struct Stage {
     folder: PathBuf,
     habits: Habits,
     guilds_per_shard: u32,
+    buffers: BufferRules,
     /// How many of the day's identifies are gone before the cluster starts.
     foreign_identifies: u32,
     run: Option<&'static mut Run>,
@@ -91,11 +95,25 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) fn play(play: fn(&mut Self), seed: u64, choices: Choices, folder: PathBuf) {
-        let (habits, foreign_identifies, run) = Default::default();
-        let mut stage =
-            Self { seed, choices, folder, habits, guilds_per_shard: 5, foreign_identifies, run };
+        let (habits, buffers, foreign_identifies, run) = Default::default();
+        let mut stage = Self {
+            seed,
+            choices,
+            folder,
+            habits,
+            guilds_per_shard: 5,
+            buffers,
+            foreign_identifies,
+            run,
+        };
         play(&mut stage);
         stage.run.expect("each scenario has a cluster").finish();
+    }
+
+    /// Gives each session the largest buffer, and lets it outlast events that come faster than any heartbeat.
+    const fn allow_floods(&mut self) -> &mut Self {
+        (self.guilds_per_shard, self.buffers.when_full) = (47, WhenFull::Evicts);
+        self
     }
 
     /// Nodes without a bot.
@@ -119,6 +137,7 @@ impl Stage {
             flags,
             guilds_per_shard,
             voters: nodes,
+            buffers: self.buffers,
             ..Plan::calm(nodes, bot, self.choices.planted)
         };
         let run = self.run.insert(Run::start(self.seed, plan, &self.folder));

@@ -3,6 +3,8 @@
 //! Each event is a message or a new role, and has a number that is unique in the run. It goes to every session of its
 //! guild's shard, with any total. Roles are only added, so a copy of a guild that has missed an event differs for good.
 
+mod replay;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -19,6 +21,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use super::buffer::{Buffer, BufferRules, Named};
 use super::checks::{Condition, check};
 use super::plan::{Plan, millis};
 use super::record;
@@ -34,7 +37,6 @@ const BOT_ID: &str = "7";
 
 const IDENTIFIES_A_DAY: u32 = 1_000;
 const BUCKET_PERIOD: Duration = Duration::from_secs(5);
-const HEARTBEAT_EVERY_MS: u64 = 41_250;
 
 /// A shard that keeps losing its sessions waits for minutes on purpose.
 const LOST_SESSIONS_MAX: usize = 3;
@@ -43,9 +45,6 @@ const LOST_SESSIONS_MAX: usize = 3;
 pub(crate) const SESSION_LIFE: Duration = Duration::from_secs(60);
 
 pub(crate) const REFUSED_RESUMES: &str = "a RESUME is refused beside an open socket";
-
-/// How many dispatches a RESUME can bring again.
-const REPLAYED_MAX: usize = 3_500;
 
 /// The size of a guild for a process that reads slowly. Its guilds together are more than a node writes ahead.
 const LARGE_GUILD_BYTES: usize = 16 * 1024;
@@ -75,6 +74,8 @@ pub(crate) struct Discord {
     /// The text of each message, and the description of each guild.
     pub(crate) content: String,
     description: String,
+    /// The members of the first guild, as JSON without the brackets.
+    pub(crate) members: String,
     pub(crate) guilds: GuildRoles,
     /// A session's id is its position.
     pub(crate) sessions: Vec<Session>,
@@ -83,6 +84,9 @@ pub(crate) struct Discord {
     /// By machine.
     outages: BTreeMap<usize, Outage>,
     refuses_second_socket: bool,
+    pub(crate) buffers: BufferRules,
+    /// The events that a replay has left out.
+    pub(crate) omitted: BTreeSet<u64>,
     expires_sessions: bool,
     lost_sessions: usize,
     /// When each bucket was last used.
@@ -107,6 +111,9 @@ pub(crate) struct Session {
     pub(crate) began_after: u64,
     /// The sequence number of each is its position plus one.
     pub(crate) dispatches: Vec<Dispatch>,
+    pub(crate) buffer: Buffer,
+    /// The most events that one replay has left out, if a node can notice that.
+    pub(crate) omitted_max: usize,
     pub(crate) connection: Option<u64>,
     /// When its shard has last sent anything.
     heard_at: Duration,
@@ -129,6 +136,9 @@ struct Connection {
     set: ShardSet,
     /// Until then it passes nothing on, and then it breaks.
     silent_until: Option<Duration>,
+    named: Named,
+    /// Whether its op 1 has no answer yet.
+    awaits_heartbeat: bool,
     shard: mpsc::UnboundedSender<DiscordFrame>,
     /// The frames on their way, each with the time at which it arrives.
     to_shard: VecDeque<(Duration, DiscordFrame)>,
@@ -156,6 +166,13 @@ impl Login {
     }
 }
 
+/// The number in a heartbeat, which is 0 if it names no event.
+fn heartbeat_of(frame: &DiscordFrame) -> Option<usize> {
+    let DiscordFrame::Text(json) = frame else { return None };
+    let payload: Value = serde_json::from_str(json).ok()?;
+    (payload["op"] == 1).then(|| payload["d"].as_u64().unwrap_or_default() as usize)
+}
+
 /// Opens a connection from a machine. A RESUME is checked when it is sent, because the way takes time.
 pub(crate) fn dial(world: &'static World, machine: usize) -> DiscordSocket {
     let (shard, received) = mpsc::unbounded_channel();
@@ -167,7 +184,11 @@ pub(crate) fn dial(world: &'static World, machine: usize) -> DiscordSocket {
             let Session { shard, set, .. } = discord.sessions[session];
             check_resume(world, machine, set.key(shard));
         }
+        if let Some(number) = heartbeat_of(&frame) {
+            discord.check_heartbeat(world, id, number);
+        }
         if let Some(connection) = discord.connections.get_mut(&id) {
+            connection.named.last = login.seq.unwrap_or(connection.named.last);
             if let Some(([_, total], node)) =
                 login.shard.and_then(|it| Some((it, world.node(machine)?)))
             {
@@ -215,12 +236,15 @@ impl Discord {
             events_per_second: plan.events_per_second,
             content: String::new(),
             description: "x".repeat(LARGE_GUILD_BYTES * usize::from(!plan.habits.guild.is_zero())),
+            members: String::new(),
             guilds: guilds.map(|guild| (guild, BTreeSet::new())).collect(),
             sessions: Vec::new(),
             connections: BTreeMap::new(),
             connections_opened: 0,
             outages: BTreeMap::new(),
             refuses_second_socket: plan.refuses_second_socket,
+            buffers: plan.buffers,
+            omitted: BTreeSet::new(),
             expires_sessions: plan.trouble == Some(Trouble::NoQuorum),
             lost_sessions: 0,
             happened_at: Vec::new(),
@@ -331,7 +355,11 @@ impl Discord {
     /// The events of a session up to a sequence number that the bot has to get.
     pub(crate) fn owed(&self, session: usize, until: usize) -> impl Iterator<Item = u64> {
         let events = self.sessions[session].dispatches.iter().take(until).filter_map(|it| it.event);
-        events.filter(|event| *event > self.owed_after)
+        events.filter(|event| self.is_owed(*event))
+    }
+
+    pub(crate) fn is_owed(&self, event: u64) -> bool {
+        event > self.owed_after && !self.omitted.contains(&event)
     }
 
     pub(crate) fn is_connected(&self, session: usize) -> bool {
@@ -409,12 +437,23 @@ impl Discord {
     fn accept(&mut self, machine: usize, shard: mpsc::UnboundedSender<DiscordFrame>) -> u64 {
         self.connections_opened += 1;
         let (id, latency) = (self.connections_opened, millis(2, 60));
-        let (set, silent_until, to_shard, to_discord) = Default::default();
+        let (set, silent_until, named, awaits_heartbeat, to_shard, to_discord) = Default::default();
         self.connections.insert(
             id,
-            Connection { machine, latency, set, silent_until, shard, to_shard, to_discord },
+            Connection {
+                machine,
+                latency,
+                set,
+                silent_until,
+                named,
+                awaits_heartbeat,
+                shard,
+                to_shard,
+                to_discord,
+            },
         );
-        let hello = format!(r#"{{"op":10,"d":{{"heartbeat_interval":{HEARTBEAT_EVERY_MS}}}}}"#);
+        let every_ms = self.buffers.heartbeat_every.as_millis();
+        let hello = format!(r#"{{"op":10,"d":{{"heartbeat_interval":{every_ms}}}}}"#);
         self.send(id, DiscordFrame::Text(hello));
         id
     }
@@ -432,10 +471,11 @@ impl Discord {
                     session.has_ended |= *code == 1000;
                 }
             }
-            (DiscordFrame::Text(json), _) if json.contains(r#""op":1"#) => {
-                self.send(id, DiscordFrame::Text(r#"{"op":11}"#.to_owned()));
+            (DiscordFrame::Text(_), _) => {
+                if let Some(number) = heartbeat_of(frame) {
+                    self.take_heartbeat(id, number);
+                }
             }
-            (DiscordFrame::Text(_), _) => {}
         }
     }
 
@@ -447,7 +487,9 @@ impl Discord {
         check(Condition::IdentifyBuckets, since >= BUCKET_PERIOD, || {
             format!("shard {shard} identifies {since:?} after the last shard of its bucket")
         });
-        let dispatches = Vec::new();
+        let is_own = |guild: &GuildId| shard_of(*guild, total as usize) == shard;
+        let (own, dispatches): (Vec<_>, _) =
+            (self.guilds.keys().copied().filter(is_own).collect(), Vec::new());
         let set = self.connections.get(&id).map(|it| it.set).unwrap_or_default();
         self.sessions.push(Session {
             shard,
@@ -455,12 +497,12 @@ impl Discord {
             set,
             began_after: self.events,
             dispatches,
+            buffer: Buffer::of(own.len()),
+            omitted_max: 0,
             connection: Some(id),
             heard_at: now(),
             has_ended: false,
         });
-        let own: Vec<_> =
-            self.guilds.keys().copied().filter(|it| self.sessions[session].has(*it)).collect();
         let listed = own.iter().map(|it| json!({ "id": it.0.to_string(), "unavailable": true }));
         let ready = json!({
             "v": 10,
@@ -475,6 +517,7 @@ impl Discord {
         for guild in own {
             let roles = self.guilds[&guild].iter();
             let roles = roles.map(|id| json!({ "id": id.to_string(), "permissions": "0" }));
+            let members = if guild == GuildId(1 << 22) { &*self.members } else { "" };
             let guild = json!({
                 "id": guild.0.to_string(),
                 "unavailable": false,
@@ -482,40 +525,10 @@ impl Discord {
                 "description": self.description,
                 "roles": roles.collect::<Value>(),
                 "channels": [],
-                "members": [],
             });
-            self.dispatch(session, "GUILD_CREATE", &guild.to_string(), None);
+            let data = format!(r#"{{"members":[{members}],{}"#, &guild.to_string()[1..]);
+            self.dispatch(session, "GUILD_CREATE", &data, None);
         }
-    }
-
-    /// Whether a node still holds the session's socket, so that Discord refuses another one.
-    fn refuses_resume(&self, session: usize) -> bool {
-        let Session { connection, has_ended, .. } = self.sessions[session];
-        let socket = connection.and_then(|id| self.connections.get(&id));
-        let is_open = socket.is_some_and(|it| !it.shard.is_closed());
-        self.refuses_second_socket && self.may_lose_a_session() && is_open && !has_ended
-    }
-
-    fn resume(&mut self, id: u64, login: &Login) {
-        if let Some(session) = login.session().filter(|it| self.refuses_resume(*it)) {
-            record::count(REFUSED_RESUMES);
-            record::tell(&format!("  {REFUSED_RESUMES}: session {session}"));
-            self.lost_sessions += 1;
-            self.sessions[session].has_ended = true;
-        }
-        let after = login.seq.unwrap_or_default();
-        let is_kept = |it: &Session| !it.has_ended && it.dispatches.len() <= after + REPLAYED_MAX;
-        let Some(session) = login.session().filter(|it| is_kept(&self.sessions[*it])) else {
-            return self.send(id, DiscordFrame::Text(r#"{"op":9,"d":false}"#.to_owned()));
-        };
-        record::trace(&format!("Discord: session {session} is resumed after {after}"));
-        self.close(session, 4000);
-        self.sessions[session].connection = Some(id);
-        let missed = self.sessions[session].dispatches[after..].iter();
-        for json in missed.filter_map(|it| it.json.clone()).collect::<Vec<_>>() {
-            self.send(id, DiscordFrame::Text(json));
-        }
-        self.dispatch(session, "RESUMED", "{}", None);
     }
 
     fn dispatch(&mut self, session: usize, name: &str, data: &str, event: Option<u64>) {
@@ -525,6 +538,7 @@ impl Discord {
         dispatches.push(Dispatch { json: is_kept.then(|| json.clone()), event });
         if let Some(id) = *connection {
             self.send(id, DiscordFrame::Text(json));
+            self.follow_buffer(session, id);
         }
     }
 

@@ -1,0 +1,121 @@
+//! Discord forgets what a heartbeat names, and keeps few events. Each session has four guilds, and so keeps 300.
+
+use super::*;
+use crate::simulation::checks::events::omitted;
+use crate::simulation::troubles::no_links;
+
+/// The first guild.
+const WRITTEN: GuildId = GuildId(1 << 22);
+
+impl Stage {
+    fn with_small_buffers(&mut self, heartbeat_seconds: u64) -> &mut Self {
+        (self.guilds_per_shard, self.buffers.heartbeat_every) = (4, seconds(heartbeat_seconds));
+        self
+    }
+}
+
+impl Run {
+    /// Writes messages in one guild at this interval, and causes no other events.
+    fn chat(&mut self, count: usize, every_ms: u64) -> Vec<u64> {
+        self.set_events_per_second(0.0);
+        let write = |_| {
+            self.pass(Duration::from_millis(every_ms));
+            self.write(WRITTEN)
+        };
+        (0..count).map(write).collect()
+    }
+}
+
+/// The bot is away while so many messages are written, and its node restarts after a heartbeat.
+fn restart_with_a_backlog(stage: &mut Stage, count: usize) -> (&mut Run, Vec<u64>) {
+    let run = stage.with_small_buffers(41).nodes(1, "");
+    run.come_and_go();
+    let events = run.chat(count, 50);
+    run.pass(seconds(45));
+    run.stop(&[0]);
+    run.is_whole();
+    (run, events)
+}
+
+scenarios!(
+    fn waiting_messages_outlast_a_heartbeat_and_a_restart(stage: &mut Stage) {
+        let (run, _) = restart_with_a_backlog(stage, 30);
+
+        run.connect(0, [0, 1]);
+
+        run.loses_nothing(5);
+        assert_eq!((run.identifies_spent(), dropped()), (0, 0));
+    }
+
+    fn of_more_messages_than_discord_keeps_the_newest_outlast_a_restart(stage: &mut Stage) {
+        let (run, events) = restart_with_a_backlog(stage, 400);
+
+        run.gets_the_newest(0, [0, 1], &events, 150);
+    }
+
+    fn a_machine_that_dies_just_after_a_heartbeat_costs_nothing(stage: &mut Stage) {
+        let (run, ..) = stage.with_small_buffers(1).hosts(3, "");
+        run.chat(100, 50);
+
+        run.allow_repeats();
+        run.kill(run.owner_of(WRITTEN));
+        run.chat(100, 50);
+
+        run.loses_nothing(15);
+        assert_eq!((run.identifies_spent(), dropped()), (0, 0));
+    }
+
+    fn without_a_quorum_heartbeats_pass_the_checkpoint_and_keep_the_session(stage: &mut Stage) {
+        let (run, ..) = stage.with_small_buffers(41).hosts(3, "");
+        run.allow_repeats();
+
+        run.suffer(no_links(run.world));
+        run.chat(900, 35);
+        run.suffer([]);
+
+        run.loses_nothing(30);
+        assert_eq!((run.identifies_spent(), dropped()), (0, 0));
+        assert!(logged("has passed the checkpoint") > 0);
+    }
+
+    fn events_that_a_replay_leaves_out_are_counted_and_the_guilds_are_fetched_again(
+        stage: &mut Stage,
+    ) {
+        stage.buffers.shortens = true;
+        let run = stage.with_small_buffers(41).nodes(1, "");
+        run.come_and_go();
+        run.pass(seconds(2));
+        run.stop(&[0]);
+        let role = run.world.discord.lock().cause(WRITTEN, true);
+        run.chat(349, 1);
+
+        run.is_whole();
+        run.within(10, "the loss is counted", |_| omitted() == 50);
+        let process = run.connect(0, [0, 1]);
+
+        run.loses_nothing(10);
+        let reader = crate::simulation::checks::events::Reader::Process(process.id);
+        assert!(run.world.events.lock().caches[&reader][&WRITTEN].contains(&role));
+        assert_eq!(run.identifies_spent(), 1, "a survey");
+    }
+
+    fn a_guild_with_75000_members_reaches_a_process_at_another_node(stage: &mut Stage) {
+        let run = stage.nodes(3, "");
+        run.set_events_per_second(0.0);
+        let owner = run.owner_of(WRITTEN);
+        let process = run.connect((owner + 1) % 3, [0, 1]);
+        let member = format!(r#"{{"user":{{"id":"9","username":"{}"}}}}"#, "x".repeat(470));
+        let mut discord = run.world.discord.lock();
+        discord.members = vec![member; 75_000].join(",");
+        let session = discord.sessions.iter().position(|it| it.has(WRITTEN));
+        let before = process.count("GUILD_CREATE");
+
+        discord.end(session.expect("it has one"));
+        drop(discord);
+
+        run.within(30, "its shard's guilds come", |_| process.count("GUILD_CREATE") == before + 5);
+        let message = run.write(WRITTEN);
+        run.within(5, "its message comes", |_| process.got.lock().events.contains(&message));
+        assert_eq!((run.identifies_spent(), process.count("closed")), (1, 0));
+    }
+);
