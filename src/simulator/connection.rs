@@ -221,7 +221,7 @@ impl ConnectionLine {
             Request::Members { query, presences } => members::answer(self, query, presences),
             Request::Sounds(guilds) => members::sounds(self, &guilds),
             Request::Voice(request) => voice::answer(self, &request),
-            Request::Noted => {}
+            Request::Noted => super::core::lock(&self.core.log).presence_updates += 1,
         }
         Ok(false)
     }
@@ -233,11 +233,12 @@ impl ConnectionLine {
             && let Some(home) = self.core.session_shard(&session)
             && let Some(own) = home.lock().session(&session)
             && own.connection() == Some(self.id)
-            && !own.heard(sequence.unwrap_or(0), self.core.options.trim_at_heartbeat)
+            && let Some(sequence) = sequence
+            && !own.heard(sequence, self.core.options.trim_at_heartbeat)
         {
             self.core.broke(
                 Rule::HeartbeatSequence,
-                &format!("heartbeat with the sequence number {sequence:?}"),
+                &format!("heartbeat with the sequence number {sequence}"),
             );
         }
         if self.core.strike(Step::Heartbeat, shard, Some(self.url)).is_none() {

@@ -23,6 +23,7 @@ pub(super) struct TruthLog {
     pub member_requests: u64,
     /// Whether the last IDENTIFY has asked for the mobile status.
     pub is_mobile: bool,
+    pub presence_updates: u64,
     broken: BTreeMap<Rule, Broken>,
     gateway_bot_at_ms: VecDeque<u64>,
     sessions: VecDeque<SessionTruth>,

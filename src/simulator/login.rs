@@ -167,6 +167,10 @@ fn begin(
         if intents & Intents::GUILDS.bits() != 0 && !withheld.contains("GUILD_CREATE") {
             for (part, guild) in own {
                 let data = || part.world.guild_after_ready(&guild, view).data;
+                if guild.unavailable {
+                    session.push(Body::Text { name: "GUILD_DELETE", data: data().into() });
+                    continue;
+                }
                 session.push(match part.with_call(guild.id, data) {
                     Some(data) => Body::Text { name: "GUILD_CREATE", data: data.into() },
                     None => Body::Guild(guild),
@@ -253,11 +257,15 @@ fn take_up(
             "another connection uses the session".to_owned(),
         ));
     }
-    match member.session.resume(resume.seq, line.id) {
+    let resumed = match member.session.resume(resume.seq, line.id) {
+        Err(ResumeError::Outrun { trimmed }) if core.shortens_replays.load(Ordering::Relaxed) => {
+            Ok(member.session.attach(trimmed, line.id))
+        }
+        resumed => resumed,
+    };
+    match resumed {
         Ok(count) => {
-            if !core.replay_ready.load(Ordering::Relaxed) {
-                member.session.forget_answers(resume.seq);
-            }
+            thin_out(core, &mut member.session, resume.seq);
             let swap_until = if swap { member.session.last() } else { 0 };
             // The writer of the old connection waits on the old `Notify`. With a new one, it can't take the wake-ups of
             // the new connection's writer.
@@ -283,6 +291,19 @@ fn take_up(
             let reason = format!("events up to {trimmed} are no longer stored");
             Err((LoginAnswer::InvalidSession(false), reason))
         }
+    }
+}
+
+/// Removes the events that a RESUME after `from` acknowledges, and those that are never replayed.
+fn thin_out(core: &SimulatorCore, session: &mut SimulatedSession, from: u64) {
+    if core.options.trim_at_heartbeat {
+        session.free_up_to(from);
+    }
+    if !core.replay_ready.load(Ordering::Relaxed) {
+        session.forget(from, Body::is_answer);
+    }
+    if core.skips_replayed_members.load(Ordering::Relaxed) {
+        session.forget(from, |body| matches!(body, Body::Members { .. }));
     }
 }
 

@@ -265,6 +265,12 @@ impl Simulator {
         lock(&self.core.log).is_mobile
     }
 
+    /// How often clients have updated their presence (op 3).
+    #[must_use]
+    pub fn presence_updates(&self) -> u64 {
+        lock(&self.core.log).presence_updates
+    }
+
     /// Lets the bot join up to 10,000 more guilds, on shards that have identified. The recommended number of shards
     /// follows. A shard that grows past 2,500 guilds is closed with 4011.
     pub fn grow(&self, guilds: u32) {
@@ -287,6 +293,16 @@ impl Simulator {
         for shard in self.core.all_shards() {
             shard.lock().sessions.iter_mut().for_each(|it| it.session.is_deaf = true);
         }
+    }
+
+    /// Accepts a RESUME from before the stored events, and replays those that are left. Otherwise it ends the session.
+    pub fn shorten_replays(&self) {
+        self.core.shortens_replays.store(true, Ordering::Relaxed);
+    }
+
+    /// Leaves GUILD_MEMBERS_CHUNK out of each replay. Discord does not document which events it replays.
+    pub fn skip_members_in_replays(&self) {
+        self.core.skips_replayed_members.store(true, Ordering::Relaxed);
     }
 
     /// Begins an outage of a guild. [`EventKind::GuildCreate`] ends it.

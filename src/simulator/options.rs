@@ -7,7 +7,8 @@ use std::{
 
 use crate::base::model::{ShardTotal, Token};
 
-/// Options of the simulator. The defaults are Discord's documented or observed numbers.
+/// Options of the simulator. The defaults are Discord's documented or observed numbers. Where Discord documents nothing,
+/// they are the plausible answer that is hardest for a client.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Options {
@@ -36,7 +37,8 @@ pub struct Options {
     /// Number of events that a session stores for a RESUME. The default is `max(100, min(3500, guilds × 75))`, with the
     /// guilds of the shard (discord-api-docs #24).
     pub buffer: Option<usize>,
-    /// Whether a heartbeat lets the session forget the events that it acknowledges. Discord does not document this.
+    /// Whether a heartbeat or a RESUME lets the session forget the events that it acknowledges. A heartbeat must then never
+    /// name an earlier event. Discord does not document this.
     pub trim_at_heartbeat: bool,
     /// Whether a RESUME replays READY and earlier RESUMED events. Discord does not document this. By default they are
     /// skipped, and their sequence numbers are missing from the replay.
@@ -74,9 +76,9 @@ impl Default for Options {
             session_start_total: 1_000,
             session_start_remaining: 1_000,
             heartbeat_interval: Duration::from_millis(41_250),
-            session_timeout: Duration::from_secs(120),
+            session_timeout: Duration::from_secs(90),
             buffer: None,
-            trim_at_heartbeat: false,
+            trim_at_heartbeat: true,
             replay_ready: false,
             resume_takes_over: true,
             resume_path: "/resume".to_owned(),

@@ -54,7 +54,7 @@ pub enum Rule {
     /// H1: a heartbeat in every interval. Closed with 4000; the session can be resumed.
     #[serde(rename = "H1-heartbeat")]
     Heartbeat,
-    /// H1: a heartbeat must not name a sequence number that was never sent.
+    /// H1: a heartbeat must not name a sequence number that was never sent, or one below what the session has forgotten.
     #[serde(rename = "H1-heartbeat-sequence")]
     HeartbeatSequence,
     /// R2: RESUME comes with the same version, encoding and compression as the IDENTIFY. Answered with op 9.

@@ -39,7 +39,7 @@ pub(super) enum Body {
 
 impl Body {
     /// Whether this is the answer to an IDENTIFY or a RESUME, and not something that happened in a guild.
-    const fn is_answer(&self) -> bool {
+    pub(super) const fn is_answer(&self) -> bool {
         matches!(self, Self::Text { name, .. } if matches!(name.as_bytes(), b"READY" | b"RESUMED"))
     }
 }
@@ -91,6 +91,8 @@ pub(super) struct SimulatedSession {
     cursor: u64,
     sent: u64,
     heartbeat: u64,
+    /// The highest number that a heartbeat or a RESUME has named, if these free the buffer.
+    named: u64,
     trimmed: u64,
     skipped: Vec<RangeInclusive<u64>>,
     replayed: u64,
@@ -123,6 +125,7 @@ impl SimulatedSession {
             cursor: 0,
             sent: 0,
             heartbeat: 0,
+            named: 0,
             trimmed: 0,
             skipped: Vec::new(),
             replayed: 0,
@@ -175,11 +178,11 @@ impl SimulatedSession {
         }
     }
 
-    /// Removes READY and RESUMED events after `from`. Their sequence numbers are not used again.
-    pub(super) fn forget_answers(&mut self, from: u64) {
+    /// Removes such events after `from`. Their sequence numbers are not used again.
+    pub(super) fn forget(&mut self, from: u64, is_such: fn(&Body) -> bool) {
         let skipped = &mut self.skipped;
         self.entries.retain(|SentDispatch { sequence, body, .. }| {
-            let forgotten = *sequence > from && body.is_answer() && skipped.len() < SKIPS_MAX;
+            let forgotten = *sequence > from && is_such(body) && skipped.len() < SKIPS_MAX;
             if forgotten {
                 skipped.push(*sequence..=*sequence);
             }
@@ -218,18 +221,24 @@ impl SimulatedSession {
         self.connection().is_some() && self.entries.len() > self.keep.max(UNSENT_MAX)
     }
 
-    /// Handles a heartbeat with this sequence number. Returns whether the number was ever sent.
+    /// Handles a heartbeat with this sequence number. Returns whether the number is valid.
     pub(super) fn heard(&mut self, sequence: u64, trim: bool) -> bool {
-        if sequence > self.sent {
+        if !(self.named..=self.sent).contains(&sequence) {
             return false;
         }
         self.heartbeat = self.heartbeat.max(sequence);
         if trim {
-            while self.entries.front().is_some_and(|entry| entry.sequence <= self.heartbeat) {
-                self.drop_first();
-            }
+            self.free_up_to(sequence);
         }
         true
+    }
+
+    /// Forgets the events that the client has acknowledged.
+    pub(super) fn free_up_to(&mut self, sequence: u64) {
+        self.named = sequence;
+        while self.entries.front().is_some_and(|entry| entry.sequence <= sequence) {
+            self.drop_first();
+        }
     }
 
     /// The connection has ended, and the session can be resumed.
@@ -246,11 +255,16 @@ impl SimulatedSession {
         if from < self.trimmed {
             return Err(ResumeError::Outrun { trimmed: self.trimmed });
         }
+        Ok(self.attach(from, connection))
+    }
+
+    /// Gives a connection the events after `from`, and returns their number.
+    pub(super) fn attach(&mut self, from: u64, connection: u64) -> u64 {
         self.attachment = Attachment::Live { connection };
         self.succeeded_at = None;
         self.cursor = from;
         let first = self.entries.partition_point(|entry| entry.sequence <= from);
-        Ok((self.entries.len() - first) as u64)
+        (self.entries.len() - first) as u64
     }
 
     /// The session's record.
@@ -390,6 +404,7 @@ mod tests {
         assert!(session.heard(3, true));
         assert_eq!(session.truth().trimmed, 3);
         assert!(!session.heard(5, true));
+        assert!(!session.heard(2, true));
     }
 
     #[test]
@@ -402,7 +417,7 @@ mod tests {
         session.pull(9);
 
         session.resume(0, 2).unwrap();
-        session.forget_answers(0);
+        session.forget(0, Body::is_answer);
         push(&mut session, 1);
 
         assert_eq!(sequences(&session.pull(9)), [2, 3, 5, 6]);

@@ -20,9 +20,8 @@ pub(super) struct Arguments {
     /// Events a second.
     #[arg(long, default_value_t = 5_000.0)]
     event_rate: f64,
-    /// Let the simulator forget what a heartbeat acknowledged: losses are then counted, since Discord does not document
-    /// whether it does so.
-    #[arg(long)]
+    /// Has no effect, because the simulator always forgets what a heartbeat has acknowledged.
+    #[arg(long, hide = true)]
     trim_at_heartbeat: bool,
     /// Let the simulator replay READY and earlier RESUMEDs too: Discord does not document whether it does so.
     #[arg(long)]
@@ -45,7 +44,6 @@ pub(super) async fn run(arguments: &Arguments) -> ExitCode {
         guilds: arguments.guilds,
         event_rate: arguments.event_rate,
         seed: arguments.seed,
-        trim_at_heartbeat: arguments.trim_at_heartbeat,
         replay_ready: arguments.replay_ready,
         life: LIFE,
         heartbeat: Duration::from_millis(arguments.heartbeat_ms),
@@ -55,11 +53,7 @@ pub(super) async fn run(arguments: &Arguments) -> ExitCode {
     match report {
         Ok(report) => {
             println!("seed {}\n{report}", arguments.seed);
-            if report.holds() || arguments.trim_at_heartbeat {
-                ExitCode::SUCCESS
-            } else {
-                ExitCode::FAILURE
-            }
+            if report.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(error) => ended(Err(error)),
     }
@@ -104,7 +98,6 @@ pub(super) async fn run_early(arguments: &Early) -> ExitCode {
         guilds: arguments.guilds,
         event_rate: arguments.event_rate,
         seed: arguments.seed,
-        trim_at_heartbeat: false,
         replay_ready: arguments.replay_ready,
         heartbeat: Duration::from_millis(41_250),
         life: LIFE,

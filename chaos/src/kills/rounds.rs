@@ -34,11 +34,9 @@ pub struct KillOptions {
     pub event_rate: f64,
     /// The seed for the times of the kills.
     pub seed: u64,
-    /// Whether the simulator forgets events that a heartbeat has acknowledged.
-    pub trim_at_heartbeat: bool,
     /// Whether a RESUME also replays READY and RESUMED.
     pub replay_ready: bool,
-    /// The heartbeat interval. A short one is needed to see the effect of `trim_at_heartbeat`.
+    /// The heartbeat interval. With a short one, a heartbeat comes between each checkpoint and the kill.
     pub heartbeat: Duration,
     /// The shortest and the longest time until a kill, counted from when all shards are connected.
     pub life: (Duration, Duration),
@@ -91,7 +89,7 @@ pub async fn kills(options: &KillOptions, told: impl Fn(u64)) -> Result<KillRepo
         cluster.run(0)?;
         starts_ms.push(began_ms);
         let what = format!("the shards are up in round {round}");
-        let is_lost = |truth: &Truth| truth.resumes_refused > 0 && !options.trim_at_heartbeat;
+        let is_lost = |truth: &Truth| truth.resumes_refused > 0;
         cluster.until(&what, UP_WITHIN, |it| is_lost(it) || is_up(it, shards, began_ms)).await?;
         if is_lost(&cluster.simulator.truth()) {
             return Err(cluster.late(&what, started.elapsed(), refused_resumes(&cluster)));
@@ -137,7 +135,6 @@ fn simulated(options: &KillOptions) -> simulator::Options {
         guilds: options.guilds,
         recommended_shards: ShardTotal::new(options.shards).unwrap_or(ShardTotal::ONE),
         event_rate: options.event_rate,
-        trim_at_heartbeat: options.trim_at_heartbeat,
         replay_ready: options.replay_ready,
         heartbeat_interval: options.heartbeat,
         ..simulator::Options::default()

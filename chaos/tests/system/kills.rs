@@ -1,4 +1,4 @@
-use apolo_chaos::kills::{Audit, KillOptions, KillReport, LIFE, early_kills, kills};
+use apolo_chaos::kills::{KillOptions, LIFE, early_kills, kills};
 use std::time::Duration;
 
 /// Ten kills under 1,000 events a second, with 16 shards and 40,000 guilds. On a slow machine, a debug build can't
@@ -12,7 +12,6 @@ fn ten_kills() -> KillOptions {
         guilds: 40_000,
         event_rate: 1_000.0,
         seed: 1,
-        trim_at_heartbeat: false,
         replay_ready: false,
         life: LIFE,
         heartbeat: Duration::from_millis(41_250),
@@ -48,28 +47,18 @@ async fn a_node_that_is_killed_soon_after_its_start_resumes_as_fast_as_any() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: see docs/internals/fault-tests.md"]
-async fn where_discord_forgets_at_heartbeats_every_event_is_handled_or_told_of() {
+async fn a_node_that_is_killed_just_after_a_heartbeat_loses_nothing() {
     let options = KillOptions {
-        rounds: 2,
+        rounds: 8,
         shards: 16,
         guilds: 160,
         event_rate: 800.0,
-        trim_at_heartbeat: true,
-        // So short that there is a heartbeat between a shard's last checkpoint and its kill.
-        heartbeat: Duration::from_millis(250),
+        // So short that each kill comes between some shard's heartbeat and its next checkpoint.
+        heartbeat: Duration::from_secs(2),
         ..ten_kills()
     };
 
     let report = kills(&options, |_| ()).await.unwrap();
 
-    let KillReport { ref audit, identifies, resumes, ref broken, .. } = report;
-    let Audit { sent, handled, lost, told, twice, unmarked, unknown_sessions, .. } = *audit;
-    assert_eq!(sent, handled - twice + lost, "{report}");
-    assert_eq!(told, lost, "{report}");
-    assert_eq!((unmarked, unknown_sessions), (0, 0), "{report}");
-    assert!(resumes.1 > 0, "nothing was forgotten: {report}");
-    assert_eq!(identifies, 16 + resumes.1, "{report}");
-    // With such a short interval, a busy machine misses heartbeats.
-    assert!(broken.iter().all(|rule| rule.starts_with("Heartbeat ")), "{report}");
-    assert!(report.end.0.success(), "{report}");
+    assert!(report.holds(), "{report}");
 }

@@ -58,11 +58,14 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
     identifies: u32,
     /// How long a session can be resumed after its connection has ended
-    #[arg(long, value_name = "TIME", default_value = "120s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "90s", value_parser = humantime::parse_duration)]
     session_timeout: Duration,
-    /// Forget events once a heartbeat has acknowledged them, so that they are not replayed
+    /// Forget events once a heartbeat or a RESUME has acknowledged them; this is the default
     #[arg(long)]
     trim_at_heartbeat: bool,
+    /// Keep acknowledged events too, until the buffer is full
+    #[arg(long, conflicts_with = "trim_at_heartbeat")]
+    keep_acknowledged: bool,
     /// Replay READY and earlier RESUMED events on RESUME, instead of skipping them
     #[arg(long)]
     replay_ready: bool,
@@ -194,7 +197,7 @@ fn options(arguments: &Arguments) -> Result<Options, CommandFailure> {
         session_start_total: arguments.identifies,
         session_start_remaining: arguments.identifies,
         session_timeout: arguments.session_timeout,
-        trim_at_heartbeat: arguments.trim_at_heartbeat,
+        trim_at_heartbeat: arguments.trim_at_heartbeat || !arguments.keep_acknowledged,
         replay_ready: arguments.replay_ready,
         tiny_guilds: arguments.tiny_guilds,
         ready_at_zero: arguments.ready_at_zero,

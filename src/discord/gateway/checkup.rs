@@ -45,11 +45,19 @@ pub(crate) async fn await_hello(hosts: &Hosts, url: &str, token: &Token) -> Resu
 pub(crate) struct BareSocket(WebSocketStream<Upgraded>);
 
 impl BareSocket {
-    /// Connects, if the URL is trusted with the token.
-    pub(crate) async fn open(hosts: &Hosts, url: &str) -> Result<Self, String> {
+    /// Connects, if the URL is trusted with the token. A `proxy` takes the place of `HTTPS_PROXY`.
+    pub(crate) async fn open(
+        hosts: &Hosts,
+        url: &str,
+        proxy: Option<&str>,
+    ) -> Result<Self, String> {
         let url = format!("{}/?v={API_VERSION}&encoding=json", admitted(hosts, url)?);
         let url = Url::parse(&url).map_err(|error| error.to_string())?;
-        Ok(Self(ClientBuilder::new().take_over(dial::websocket(&url).await?)))
+        let stream = match proxy {
+            Some(proxy) => dial::websocket_through(proxy, &url).await?,
+            None => dial::websocket(&url).await?,
+        };
+        Ok(Self(ClientBuilder::new().take_over(stream)))
     }
 
     pub(crate) async fn send(&mut self, op: u8, data: Value) -> Result<(), String> {

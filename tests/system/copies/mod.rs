@@ -6,6 +6,7 @@ mod owns;
 mod refused;
 mod repeats;
 mod reports;
+mod resuming;
 mod seeded;
 mod slips;
 mod trial;

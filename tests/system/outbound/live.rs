@@ -4,79 +4,162 @@ use std::time::Duration;
 
 use apolo::{
     ShardTotal,
-    simulator::{Distortion, Fault, Options, SessionEnd, Simulator, When},
+    simulator::{Distortion, Fault, Options, Simulator, When},
 };
 use futures_util::future::join_all;
-use harness::{discord::small_bot, nodes::TOKEN, said, until};
+use harness::{discord::small_bot, nodes::TOKEN, said, until, until_within};
 
-use super::{Report, trusting, with_tls};
+use super::{Report, trusting, tunnel::proxy_to, with_tls};
 
 const LIVE: &[&str] = &["--live", "--yes", "--watch=2s"];
 
-/// With one bucket, as a test bot has.
+/// With one guild and one bucket, as a test bot has. The trials' times follow the heartbeats.
 fn test_bot() -> Options {
-    Options { tiny_guilds: true, max_concurrency: 1, ..small_bot(1, 50.0) }
+    let heartbeat_interval = Duration::from_secs(4);
+    Options {
+        guilds: 1,
+        tiny_guilds: true,
+        max_concurrency: 1,
+        heartbeat_interval,
+        ..small_bot(1, 0.0)
+    }
 }
+
+/// The same with so many events that the trials need few requests, of which a minute allows only 120.
+async fn busy_discord(options: Options) -> Simulator {
+    Simulator::start(Options { event_rate: EVENT_RATE, ..options }).await.unwrap()
+}
+
+/// The smallest buffer lasts twice as long as the trial `away`.
+const EVENT_RATE: f64 = 7.0;
 
 #[tokio::test]
 async fn a_trial_spends_what_it_says_breaks_no_rule_and_prints_no_secret() {
-    let options = Options { heartbeat_interval: Duration::from_secs(5), ..test_bot() };
-    let (discord, certificate) = with_tls(None, options).await;
+    let (discord, certificate) =
+        with_tls(None, Options { event_rate: EVENT_RATE, ..test_bot() }).await;
+    let proxy = format!("--resume-proxy={}", proxy_to(discord.addr()).await);
 
-    let report = Report::of(&discord, LIVE, &[trusting(&certificate)]).await;
+    let output =
+        Report::plain(&discord, &[LIVE, &[&proxy]].concat(), &[trusting(&certificate)]).await;
 
-    report.finds("replay", "ok", "events again");
-    report.finds("takeover", "ok", "closed with 4000");
-    report.finds("events", "ok", "the same");
-    let (text, truth) = (said(&report.0), discord.truth());
+    let (text, truth) = (said(&output), discord.truth());
     assert!(
-        report.0.status.success() && text.contains("spends 2 of the 1000 identifies"),
+        output.status.success() && text.contains("spends 3 to 8 of the 1000 identifies"),
         "{text}"
     );
-    assert_eq!((truth.identifies.len(), truth.broken.len()), (2, 0), "{truth:?}");
-    assert!(!text.contains(TOKEN) && truth.sessions.iter().all(|it| !text.contains(&it.id)));
-    until("both sessions have ended", async || {
-        discord.truth().sessions.iter().all(|it| it.end == Some(SessionEnd::ClosedByClient))
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(report.lines().filter(|line| line.starts_with("holds ")).count(), 6, "{text}");
+    assert_eq!(text.matches("RESUME behind").count(), 2, "{text}");
+    assert_eq!((truth.identifies.len(), truth.broken.len()), (3, 0), "{truth:?}");
+    let guild = discord.guild_ids(apolo::ShardId(0), ShardTotal::ONE)[0].to_string();
+    assert!(
+        !report.contains(&guild) && !text.contains(TOKEN) && !text.contains("hunter2"),
+        "{text}"
+    );
+    assert!(truth.sessions.iter().all(|it| !text.contains(&it.id)));
+    until("all sessions have ended", async || {
+        discord.truth().sessions.iter().all(|it| it.end.is_some())
     })
     .await;
 }
 
 #[tokio::test]
 async fn each_behaviour_changes_only_its_own_finding() {
-    type Behaviour = fn(&mut Options, &mut Distortion);
-    let cases: [(Behaviour, _); 7] = [
-        (|it, _| it.trim_at_heartbeat = true, ["failure", "ok", "ok"]),
-        (|it, _| it.resume_takes_over = false, ["ok", "failure", "ok"]),
-        (|_, it| it.alters = true, ["ok", "ok", "warning"]),
-        (|_, it| it.delay_ms = 4_000, ["ok", "ok", "warning"]),
-        (|it, _| it.event_rate = 0.0, ["ok", "ok", "skipped"]),
-        (|it, _| it.replay_ready = true, ["ok"; 3]),
-        (|it, _| (it.ready_at_zero, it.omit_unavailable) = (true, true), ["ok"; 3]),
+    type Behaviour = (fn(&mut Options), fn(&Simulator));
+    let distorts = |discord: &Simulator| {
+        let mut distortion = Distortion::default();
+        distortion.alters = true;
+        discord.distort(ShardTotal::new(2).unwrap(), distortion);
+    };
+    let cases: [(Behaviour, _); 8] = [
+        ((|it| it.trim_at_heartbeat = false, |_| ()), ("trim", "ok", "was complete")),
+        ((|_| (), Simulator::shorten_replays), ("buffer", "ok", "was shortened")),
+        (
+            (|it| it.buffer = Some(95), Simulator::shorten_replays),
+            ("buffer", "failure", "was shortened"),
+        ),
+        ((|it| it.resume_takes_over = false, |_| ()), ("takeover", "failure", "was refused")),
+        (
+            (|it| it.session_timeout = Duration::from_secs(3), |_| ()),
+            ("away", "failure", "was refused"),
+        ),
+        ((|_| (), distorts), ("events", "warning", "only one got")),
+        ((|it| it.replay_ready = true, |_| ()), ("trim", "ok", "was refused")),
+        (
+            (|it| (it.ready_at_zero, it.omit_unavailable) = (true, true), |_| ()),
+            ("replay", "ok", "was complete"),
+        ),
     ];
 
     // A trial mostly waits, so they run at once.
-    join_all(cases.map(async |(behave, verdicts)| {
-        let (mut options, mut distortion) = (test_bot(), Distortion::default());
-        behave(&mut options, &mut distortion);
-        let discord = Simulator::start(options).await.unwrap();
-        discord.distort(ShardTotal::new(2).unwrap(), distortion);
+    join_all(cases.map(async |((set, behave), (check, verdict, detail))| {
+        let mut options = test_bot();
+        set(&mut options);
+        let discord = busy_discord(options).await;
+        behave(&discord);
 
         let report = Report::of(&discord, LIVE, &[]).await;
 
-        for (check, verdict) in ["replay", "takeover", "events"].into_iter().zip(verdicts) {
-            report.finds(check, verdict, if verdict == "failure" { "was refused" } else { "" });
-        }
-        let truth = discord.truth();
-        assert_eq!((truth.identifies.len(), truth.broken.len()), (2, 0), "{truth:?}");
+        report.finds(check, verdict, detail);
+        let others = ["replay", "trim", "buffer", "away", "takeover", "events"];
+        others.into_iter().filter(|it| *it != check).for_each(|it| report.finds(it, "ok", ""));
+        assert!(discord.truth().broken.is_empty(), "{:?}", discord.truth().broken);
     }))
     .await;
 }
 
 #[tokio::test]
+async fn a_full_buffer_that_asks_and_then_ends_its_session_is_described() {
+    let discord = busy_discord(test_bot()).await;
+    let unacknowledged = || discord.truth().sessions.get(2).map_or(0, |it| it.sent - it.heartbeat);
+    let overflows = async {
+        let close = Fault::Close { code: Some(4009), when: When::Now };
+        for (count, fault) in [(105, Fault::AskHeartbeat), (150, close)] {
+            let is_due = async || unacknowledged() >= count;
+            until_within(Duration::from_secs(120), "a full buffer", is_due).await;
+            discord.inject(fault).unwrap();
+        }
+    };
+
+    let (report, ()) = tokio::join!(Report::of(&discord, LIVE, &[]), overflows);
+
+    report.finds("buffer", "ok", "op 1 came after 1");
+    report.finds("buffer", "ok", "ended the live session");
+}
+
+#[tokio::test]
+async fn the_user_is_asked_for_reactions_if_answers_are_not_replayed() {
+    let discord = busy_discord(test_bot()).await;
+    discord.skip_members_in_replays();
+
+    let report = Report::of(&discord, LIVE, &[]).await;
+
+    report.finds("replay", "ok", "was complete");
+    assert!(said(&report.0).contains("add or remove a reaction"));
+}
+
+#[tokio::test]
+#[ignore = "long: it takes three minutes, as at Discord"]
+async fn in_a_silent_guild_the_trials_make_their_own_events() {
+    let heartbeat_interval = Options::default().heartbeat_interval;
+    let discord = Simulator::start(Options { heartbeat_interval, ..test_bot() }).await.unwrap();
+
+    let report = Report::of(&discord, LIVE, &[]).await;
+
+    report.finds("replay", "ok", "for 90 s");
+    report.finds("away", "ok", "after 60 s");
+    report.finds("buffer", "ok", "with 200 unacknowledged events");
+    report.finds("events", "skipped", "none came");
+    assert!(discord.truth().broken.is_empty(), "{:?}", discord.truth().broken);
+}
+
+#[tokio::test]
 async fn nothing_is_spent_without_consent_or_near_the_daily_limit() {
-    for (session_start_remaining, words, text) in
-        [(1_000, &LIVE[..1], "Add --yes"), (9, LIVE, "only 9 left")]
-    {
+    for (session_start_remaining, words, text) in [
+        (1_000, &LIVE[..1], "Add --yes"),
+        (15, LIVE, "only 15 left"),
+        (1_000, &["--live", "--resume-proxy=a:b@c"], "no URL of an HTTP proxy"),
+    ] {
         let options = Options { session_start_remaining, ..test_bot() };
         let discord = Simulator::start(options).await.unwrap();
 

@@ -32,17 +32,22 @@ struct Report(Output);
 
 impl Report {
     async fn of(discord: &Simulator, words: &[&str], variables: &[(&str, &str)]) -> Self {
+        Self(Self::plain(discord, &[&["--json"], words].concat(), variables).await)
+    }
+
+    /// The same without `--json`.
+    async fn plain(discord: &Simulator, words: &[&str], variables: &[(&str, &str)]) -> Output {
         let folder = TempDir::new().unwrap();
         let mut doctor = tokio::process::Command::from(apolo());
         doctor
-            .args(["doctor", "--json", "--http-addr=127.0.0.1:0", "--bot-addr=none"])
+            .args(["doctor", "--http-addr=127.0.0.1:0", "--bot-addr=none"])
             .args(["--gateway-addr=none", "--discord-addr=none"])
             .args(words)
             .envs([("DISCORD_API", &*discord.api_url()), ("DISCORD_TOKEN", TOKEN)])
             .env("APOLO_DATA_DIR", folder.path())
             .envs(variables.iter().copied())
             .stdin(Stdio::null());
-        Self(doctor.kill_on_drop(true).output().await.unwrap())
+        doctor.kill_on_drop(true).output().await.unwrap()
     }
 
     #[track_caller]

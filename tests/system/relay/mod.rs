@@ -12,6 +12,7 @@ mod new_sessions;
 mod outages;
 mod reshard;
 mod rest;
+mod resumes;
 mod routes;
 mod sessions;
 mod status;

@@ -31,6 +31,27 @@ async fn a_new_session_at_discord_is_an_outage_with_the_joins_and_leaves_in_betw
     assert_eq!(["join", "leave", "READY", "op 9"].map(|it| process.count(it)), [1, 1, 1, 0]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guild_with_an_outage_at_ready_is_reported_among_the_guilds_of_a_starting_process() {
+    let nodes = Nodes::start(1, &[]).await;
+    Process::start(nodes.gateway(0), [0, 1]).await.close().await;
+    let (guild, all) = (nodes.guilds()[0], nodes.guilds().len());
+    nodes.discord.inject(Fault::Expire).expect("there are sessions");
+    nodes.discord.begin_outage(guild).expect("the bot is in it");
+    let deletes = async || nodes.metric(r#"apolo_events_total{type="GUILD_DELETE""#).await;
+    until("the new session has reported it", async || deletes().await > 0.0).await;
+
+    // Its events wait for ten seconds, unless it says that it is ready. A library does so only after all its guilds.
+    let url = format!("{}&apolo_starting=1", harness::bot::url(nodes.gateway(0)));
+    let process = Process::identify_at(&url, &serde_json::json!({})).await;
+
+    let has_all =
+        |got: &harness::process::Got| got.count("GUILD_CREATE") + got.count("GUILD_DELETE") >= all;
+    process.until("each guild or its outage", has_all).await;
+    assert_eq!(process.got().guilds[&guild], None);
+    assert!(!nodes.log(0).contains("is_late=true"), "{}", nodes.log(0));
+}
+
 async fn counts_from_zero(port: Port) {
     let discord =
         simulator::Options { ready_at_zero: true, omit_unavailable: true, ..quiet_discord() };

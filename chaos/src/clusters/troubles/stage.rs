@@ -25,7 +25,8 @@ use crate::{
     powerloss::{Faults, Volume, VolumeOptions},
 };
 
-const GUILDS: u64 = 60;
+/// Enough for the largest buffer on each of up to six shards.
+const GUILDS: u64 = 360;
 
 /// The events that Discord keeps for a RESUME of a large shard.
 pub(super) const REPLAYED_MAX: usize = 3_500;
@@ -78,7 +79,6 @@ impl Stage {
             tiny_guilds: true,
             recommended_shards: ShardTotal::new(shards).expect("a row has shards"),
             event_rate: 0.0,
-            buffer: Some(REPLAYED_MAX),
             ..simulator::Options::default()
         };
         if trial.trouble == Trouble::NoQuorum {

@@ -36,12 +36,15 @@ pub(super) struct Arguments {
     /// Print the checks as JSON
     #[arg(long)]
     json: bool,
-    /// Instead, try with a test bot what Discord does not document; asks, and spends two identifies
+    /// Instead, try with a test bot what Discord does not document; asks, takes three minutes, and spends 3 to 8 identifies
     #[arg(long)]
     live: bool,
     /// How long --live compares events
     #[arg(long, value_name = "TIME", default_value = "30s", requires = "live", value_parser = watch_time)]
     watch: Duration,
+    /// An HTTP proxy with another address than this machine, through which --live tries a RESUME
+    #[arg(long, value_name = "URL", requires = "live")]
+    resume_proxy: Option<String>,
     /// Do not ask
     #[arg(long, short, requires = "live")]
     yes: bool,
@@ -52,6 +55,10 @@ pub(super) struct Arguments {
 fn watch_time(text: &str) -> Result<Duration, &'static str> {
     let time = humantime::parse_duration(text).ok();
     time.filter(|time| (1..=3_600).contains(&time.as_secs())).ok_or("expected a time from 1s to 1h")
+}
+
+fn is_http_url(text: &str) -> bool {
+    url::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
 }
 
 /// The result of a check.
@@ -99,11 +106,17 @@ impl Finding {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
+    let resume_proxy = arguments.resume_proxy.as_deref();
+    if resume_proxy.is_some_and(|url| !is_http_url(url)) {
+        // The value may have a password, so it is not repeated.
+        return Err(CommandFailure::usage("--resume-proxy is no URL of an HTTP proxy")
+            .help("Give it as http://HOST:PORT, or as http://USER:PASSWORD@HOST:PORT."));
+    }
     let mut config = configure(arguments.flags)?;
     let no_token = config.find_token(".env".as_ref()).err().map(|error| error.to_string());
     let mut findings = Vec::new();
     let mut tell = |found: Vec<Finding>| -> Result<(), CommandFailure> {
-        if !arguments.json {
+        if !arguments.json && !arguments.live {
             // Each finding is printed at once, because some checks take seconds.
             found.iter().try_for_each(|finding| say(line(finding).trim_end()))?;
         }
@@ -111,7 +124,9 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         Ok(())
     };
     if arguments.live {
-        tell(live::checks(&config, no_token, arguments.watch, arguments.yes).await?)?;
+        let options =
+            live::LiveOptions { watch: arguments.watch, resume_proxy, is_confirmed: arguments.yes };
+        tell(live::checks(&config, no_token, options).await?)?;
     } else {
         let misplaced = misplaced_settings(&config);
         tell(Vec::from_iter(misplaced.map(|(what, fix)| Finding::warning("settings", what, fix))))?;
@@ -126,6 +141,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     }
     if arguments.json {
         say_json(&findings)?;
+    } else if arguments.live {
+        say(live::report(&findings))?;
     }
     let failed = findings.iter().filter(|found| found.verdict == CheckVerdict::Failure).count();
     match failed {

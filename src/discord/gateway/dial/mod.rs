@@ -74,10 +74,23 @@ pub(crate) async fn websocket(url: &Url) -> Result<Upgraded, String> {
     static CLIENTS: [OnceLock<Client>; 2] = [const { OnceLock::new() }; 2];
     let client =
         CLIENTS[usize::from(url.scheme() == "wss")].get_or_init(|| upgrading(client_for(url)));
+    let upgraded = upgrade_in_time(client, url).await;
+    upgraded.map_err(|cause| format!("no connection to {}: {cause}", way_to(url)))
+}
+
+/// The same through this proxy, which the error does not name.
+#[cfg(feature = "cli")]
+pub(super) async fn websocket_through(proxy: &str, url: &Url) -> Result<Upgraded, String> {
+    let proxy = reqwest::Proxy::all(proxy).map_err(|_| "the proxy's URL is invalid")?;
+    let upgraded = upgrade_in_time(&upgrading(client_for(url).proxy(proxy)), url).await;
+    upgraded.map_err(|cause| {
+        format!("no connection through the proxy: {}", cause.replace("HTTPS_PROXY", "its URL"))
+    })
+}
+
+async fn upgrade_in_time(client: &Client, url: &Url) -> Result<Upgraded, String> {
     let upgraded = timeout(UPGRADE_TIME_MAX, upgrade(client, url)).await;
-    upgraded
-        .unwrap_or_else(|_| Err("no answer to the WebSocket handshake in time".to_owned()))
-        .map_err(|cause| format!("no connection to {}: {cause}", way_to(url)))
+    upgraded.unwrap_or_else(|_| Err("no answer to the WebSocket handshake in time".to_owned()))
 }
 
 fn upgrading(client: ClientBuilder) -> Client {

@@ -80,9 +80,15 @@ impl Machines {
     ///
     /// With `None`, the test has nothing more to do: it was skipped, or has just passed in a network of its own.
     pub async fn new(library: Library) -> Option<Self> {
+        Self::with_discord(library, |_| ()).await
+    }
+
+    /// The same, with other options of the simulator.
+    pub async fn with_discord(library: Library, adjust: fn(&mut Options)) -> Option<Self> {
         let [installer, packages, script] = library.parts();
         (skips::installs(installer, "tests/libraries") && network::is_isolated()).then_some(())?;
-        let options = Options { addr: (network::OWN_HOST, 0).into(), ..quiet_discord() };
+        let mut options = Options { addr: (network::OWN_HOST, 0).into(), ..quiet_discord() };
+        adjust(&mut options);
         let shards = options.recommended_shards;
         let discord = Simulator::start(options).await.expect("it starts");
         let program = fs::canonicalize(apolo().get_program()).expect("it was built");

@@ -65,7 +65,7 @@ mod tests {
         let at = |second| start + Duration::from_secs(second);
         let event = |&[guild, fingerprint, second]: &[u64; 3]| {
             let (name, guild) = ("TYPING_START".to_owned(), Some(GuildId(guild)));
-            NotedEvent { sequence: 0, name, guild, fingerprint, at: at(second) }
+            NotedEvent { name, guild, fingerprint, at: at(second) }
         };
         let [first, second] = [first, second].map(|it| Vec::from_iter(it.iter().map(event)));
         compare([&first, &second], &[GuildId(1)].into(), &(at(2)..at(8)))

@@ -1,4 +1,4 @@
-//! The two kinds of RESUME that a failover needs, and that an ordinary bot never sends.
+//! The kinds of RESUME that a failover needs, and that an ordinary bot never sends.
 
 use std::time::Duration;
 
@@ -6,46 +6,113 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Finding, LAG_MAX,
-    session::{Interruption, NotedEvent, TrialSession},
+    replay::Replay,
+    session::{EventSource, Interruption, TrialSession},
 };
 
 /// How many events are asked for again. It is far less than the smallest buffer that Discord is known to keep, 100.
-const REPLAYED_MAX: usize = 10;
+const REPLAYED_EVENTS: usize = 10;
 
-/// How often a RESUME is tried while Discord calls the session resumable. A shard tries as often.
-const ATTEMPTS: u32 = 3;
+/// How far heartbeats stay behind at most, if a busy guild adds its own events: half of that buffer.
+const BEHIND_MAX: u64 = 50;
 
-/// The shortest wait that Discord asks for after op 9.
-const ATTEMPTS_APART: Duration = Duration::from_secs(1);
+/// For how many heartbeat intervals an older event is named, and a session is left alone: 90 s and 60 s at Discord.
+const NAMED_FOR_INTERVALS: f64 = 2.2;
+const AWAY_FOR_INTERVALS: f64 = 1.46;
+
+pub(super) const NO_EVENTS: &str = "no event came that could be asked for again";
 
 const LOSES_EVENTS: &str = "report this to apolo's maintainers: a failover can lose events";
 
-/// A new owner resumes at the checkpoint, although the old one has named later events in a heartbeat.
-pub(super) async fn behind_heartbeat(session: &mut TrialSession<'_>) -> Result<Finding, String> {
-    let wanted = to_replay(&session.events).to_vec();
-    let Some(oldest) = wanted.first() else {
-        return Ok(Finding::skipped("replay", "no event came that could be asked for again"));
-    };
-    session.confirm_events().await?;
-    session.leave().await;
-    match resume(session, oldest.sequence.saturating_sub(1)).await {
-        Ok(next) => {
-            *session = next;
-            Ok(judge_replay(&wanted, &session.events))
-        }
-        Err(Interruption::Other(cause)) => Err(cause),
-        Err(refusal) => {
-            let detail = format!("a RESUME behind the last heartbeat was refused: {refusal}");
-            Ok(Finding::failure("replay", detail, LOSES_EVENTS))
-        }
+/// Finds out whether requests for members make events that Discord replays. Otherwise the user has to make some.
+pub(super) async fn replays_answers(session: &mut TrialSession<'_>) -> Result<bool, String> {
+    let after = session.hold(BEHIND_MAX);
+    session.make_events(REPLAYED_EVENTS / 2, EventSource::Requests).await?;
+    let is_refused = matches!(session.replay(after, None).await?, Replay::Refused(_));
+    // A refusal says nothing about the kind of events, and the next trial reports it.
+    Ok(is_refused || session.numbered.values().any(|it| it.is_answer))
+}
+
+/// Heartbeats name the checkpoint, and a new owner resumes there.
+pub(super) async fn at_named_event(session: &mut TrialSession<'_>) -> Result<Finding, String> {
+    session.hold(BEHIND_MAX);
+    if session.make_events(REPLAYED_EVENTS, session.source).await? == 0 {
+        return Ok(Finding::skipped("replay", NO_EVENTS));
     }
+    let span = session.heartbeat_interval().mul_f64(NAMED_FOR_INTERVALS);
+    session.listen_until(Instant::now() + span).await?;
+    session.confirm_events().await?;
+    let replay = session.replay(session.named(), None).await?;
+    let detail = format!(
+        "after heartbeats had named an older event for {} s, a RESUME there {replay}",
+        span.as_secs()
+    );
+    Ok(judge("replay", &replay, detail, LOSES_EVENTS))
+}
+
+/// apolo assumes the worst answer, so none is a failure.
+pub(super) async fn behind_heartbeat(session: &mut TrialSession<'_>) -> Result<Finding, String> {
+    let after = session.last();
+    if session.make_events(REPLAYED_EVENTS, session.source).await? == 0 {
+        return Ok(Finding::skipped("trim", NO_EVENTS));
+    }
+    session.confirm_events().await?;
+    let replay = session.replay(after, None).await?;
+    Ok(Finding::ok("trim", format!("a RESUME behind the last heartbeat {replay}")))
+}
+
+/// The same for the number in an earlier RESUME.
+pub(super) async fn behind_resume(session: &mut TrialSession<'_>) -> Result<Finding, String> {
+    let after = session.hold(u64::MAX);
+    if session.make_events(REPLAYED_EVENTS, session.source).await? == 0 {
+        return Ok(Finding::skipped("trim", NO_EVENTS));
+    }
+    let earlier = session.numbered.clone();
+    if let Replay::Refused(reason) = session.replay(session.last(), None).await? {
+        return Err(format!("an ordinary RESUME was refused: {reason}"));
+    }
+    session.numbered.extend(earlier);
+    let replay = session.replay(after, None).await?;
+    Ok(Finding::ok("trim", format!("a RESUME behind an earlier RESUME {replay}")))
+}
+
+/// A node restarts, or its machine boots.
+pub(super) async fn after_absence(session: &mut TrialSession<'_>) -> Result<Finding, String> {
+    let after = session.hold(u64::MAX);
+    session.make_events(REPLAYED_EVENTS, session.source.without_waiting()).await?;
+    let span: Duration = session.heartbeat_interval().mul_f64(AWAY_FOR_INTERVALS);
+    session.leave().await;
+    sleep(span).await;
+    let replay = session.replay(after, None).await?;
+    let detail = format!("a RESUME after {} s without a socket {replay}", span.as_secs());
+    let fix = "if the guild was quiet meanwhile, report this to apolo's maintainers: a slow restart costs its sessions";
+    Ok(judge("away", &replay, detail, fix))
+}
+
+/// A new owner is another machine.
+pub(super) async fn from_other_address(
+    session: &mut TrialSession<'_>,
+    proxy: Option<&str>,
+) -> Result<Finding, String> {
+    if proxy.is_none() {
+        return Ok(Finding::skipped(
+            "address",
+            "add --resume-proxy to try a RESUME from another address",
+        ));
+    }
+    let after = session.hold(u64::MAX);
+    session.make_events(REPLAYED_EVENTS, session.source.without_waiting()).await?;
+    let replay = session.replay(after, proxy).await?;
+    let fix =
+        "let all nodes reach Discord from one address, and report this to apolo's maintainers";
+    Ok(judge("address", &replay, format!("a RESUME through the proxy {replay}"), fix))
 }
 
 /// A new owner resumes while the socket of a frozen or isolated node is still open.
 pub(super) async fn beside_open_socket(session: &mut TrialSession<'_>) -> Result<Finding, String> {
     // This proves that the old socket is open.
     session.confirm_events().await?;
-    match resume(session, session.sequence.unwrap_or_default()).await {
+    match session.resume(session.last(), None).await {
         Ok(next) => {
             let mut old = std::mem::replace(session, next);
             let end = Instant::now() + LAG_MAX;
@@ -57,6 +124,7 @@ pub(super) async fn beside_open_socket(session: &mut TrialSession<'_>) -> Result
         }
         Err(Interruption::Other(cause)) => Err(cause),
         Err(refusal) => {
+            session.is_lost = true;
             let detail = format!("a RESUME beside an open socket was refused: {refusal}");
             let fix =
                 "report this to apolo's maintainers: a frozen or isolated node costs its sessions";
@@ -65,57 +133,10 @@ pub(super) async fn beside_open_socket(session: &mut TrialSession<'_>) -> Result
     }
 }
 
-async fn resume<'a>(
-    session: &TrialSession<'a>,
-    after: u64,
-) -> Result<TrialSession<'a>, Interruption> {
-    for _ in 1..ATTEMPTS {
-        match session.resume(after).await {
-            Err(Interruption::Invalid { resumable: true }) => sleep(ATTEMPTS_APART).await,
-            answer => return answer,
-        }
-    }
-    session.resume(after).await
-}
-
-/// The last events. Discord may treat the guilds after READY differently, so these are taken only if there are no others.
-fn to_replay(events: &[NotedEvent]) -> &[NotedEvent] {
-    let last = &events[events.len().saturating_sub(REPLAYED_MAX)..];
-    &last[last.iter().position(|event| event.name != "GUILD_CREATE").unwrap_or(0)..]
-}
-
-/// Checkpoints are sequence numbers, so an event must come again with the same one.
-fn judge_replay(wanted: &[NotedEvent], replayed: &[NotedEvent]) -> Finding {
-    let key = |event: &NotedEvent| (event.sequence, event.fingerprint);
-    let came = wanted.iter().filter(|event| replayed.iter().any(|it| key(it) == key(event)));
-    let (came, all) = (came.count(), wanted.len());
-    let detail = format!("a RESUME behind the last heartbeat brought {came} of {all} events again");
-    if came == all {
-        Finding::ok("replay", detail)
+fn judge(check: &'static str, replay: &Replay, detail: String, fix: &str) -> Finding {
+    if replay.is_complete() {
+        Finding::ok(check, detail)
     } else {
-        Finding::failure("replay", detail, LOSES_EVENTS)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::app::cli::doctor::CheckVerdict;
-
-    #[test]
-    fn an_accepted_resume_fails_if_it_leaves_out_or_renumbers_an_event() {
-        let event = |(sequence, fingerprint)| NotedEvent {
-            sequence,
-            name: String::new(),
-            guild: None,
-            fingerprint,
-            at: Instant::now(),
-        };
-        let wanted = [(2, 20), (3, 30)].map(event);
-        let verdict = |replayed: [_; 2]| judge_replay(&wanted, &replayed.map(event)).verdict;
-
-        assert_eq!(verdict([(3, 30), (2, 20)]), CheckVerdict::Ok);
-        assert_eq!(verdict([(3, 30), (4, 40)]), CheckVerdict::Failure);
-        assert_eq!(verdict([(4, 20), (5, 30)]), CheckVerdict::Failure);
+        Finding::failure(check, detail, fix)
     }
 }

@@ -4,8 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::replay::{NumberedEvent, NumberedEvents, Replay};
 use crate::base::model::{GuildId, ShardId, ShardTotal, Token};
 use crate::discord::gateway::{Hosts, Intents, checkup::BareSocket};
 use crate::shards::agent::fingerprint;
@@ -23,11 +24,29 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 /// Some tens of megabytes, and far more than a test bot gets.
 const EVENTS_MAX: usize = 250_000;
 
+/// How often a RESUME is tried while Discord calls the session resumable. A shard tries as often.
+const ATTEMPTS: u32 = 3;
+
+/// The shortest wait that Discord asks for after op 9.
+const ATTEMPTS_APART: Duration = Duration::from_secs(1);
+
+/// How long a replay may go on after a RESUMED, which may be an earlier one.
+const REPLAY_ENDS_WITHIN: Duration = Duration::from_millis(300);
+
+/// A connection sends so many requests at the first interval, and the others at the second. With its heartbeats, that stays
+/// below Discord's 120 payloads a minute.
+const QUICK_REQUESTS: u32 = 20;
+const REQUEST_EVERY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(650));
+
+/// How many events a user is expected to cause within `--watch`.
+const USER_EVENTS: usize = 25;
+
 const DISPATCH: u8 = 0;
 const HEARTBEAT: u8 = 1;
 const IDENTIFY: u8 = 2;
 const RESUME: u8 = 6;
 const RECONNECT: u8 = 7;
+const REQUEST_MEMBERS: u8 = 8;
 const INVALID_SESSION: u8 = 9;
 const HELLO: u8 = 10;
 const HEARTBEAT_ACK: u8 = 11;
@@ -39,10 +58,28 @@ pub(super) struct TestBot<'a> {
     pub(super) url: &'a str,
 }
 
+/// Where a trial gets numbered events from.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum EventSource {
+    /// It requests the bot's own member, which needs no privileged intent.
+    Requests,
+    /// The user causes them, and has this time for [`USER_EVENTS`].
+    User(Duration),
+}
+
+impl EventSource {
+    /// For a trial that says something even without an event.
+    pub(super) const fn without_waiting(self) -> Self {
+        match self {
+            Self::Requests => self,
+            Self::User(_) => Self::User(Duration::ZERO),
+        }
+    }
+}
+
 /// An event that every session with its guild should get.
 #[derive(Clone, Debug)]
 pub(super) struct NotedEvent {
-    pub(super) sequence: u64,
     pub(super) name: String,
     pub(super) guild: Option<GuildId>,
     /// The one by which a resharding recognises it.
@@ -84,10 +121,20 @@ pub(super) struct TrialSession<'a> {
     /// The interval, and when the next one is due. Known from HELLO on.
     heartbeat: Option<(Duration, Instant)>,
     unacknowledged: u32,
-    pub(super) sequence: Option<u64>,
+    sequence: Option<u64>,
+    /// Set while heartbeats name an older event: that one, and how far it may be behind.
+    held: Option<(u64, u64)>,
+    /// The last event before the first op 1.
+    pub(super) asked_at: Option<u64>,
+    requests: u32,
+    user: String,
+    pub(super) source: EventSource,
+    /// Whether Discord has ended it, or it is in an unknown state.
+    pub(super) is_lost: bool,
     pub(super) guilds: BTreeSet<GuildId>,
     /// Those of this connection.
     pub(super) events: Vec<NotedEvent>,
+    pub(super) numbered: NumberedEvents,
 }
 
 #[derive(Deserialize)]
@@ -105,7 +152,7 @@ impl<'a> TrialSession<'a> {
         shard: ShardId,
         total: ShardTotal,
     ) -> Result<Self, Interruption> {
-        let mut session = Self::connect(bot, bot.url).await?;
+        let mut session = Self::connect(bot, bot.url, None).await?;
         let identify = json!({
             "token": bot.token.expose(),
             "intents": INTENTS.bits(),
@@ -116,21 +163,116 @@ impl<'a> TrialSession<'a> {
         let ready = session.wait_for("READY", |it| it.t.as_deref() == Some("READY")).await?;
         session.id = ready["session_id"].as_str().unwrap_or_default().to_owned();
         session.resume_url = ready["resume_gateway_url"].as_str().unwrap_or(bot.url).to_owned();
+        session.user = ready["user"]["id"].as_str().unwrap_or_default().to_owned();
         let guilds = ready["guilds"].as_array().into_iter().flatten();
         session.guilds =
             guilds.filter_map(|it| it["id"].as_str()?.parse().ok().map(GuildId)).collect();
+        // Discord may treat the guilds after READY differently, so no trial should ask for them again.
+        session.listen_until(Instant::now() + REPLAY_ENDS_WITHIN).await?;
         Ok(session)
     }
 
+    pub(super) fn last(&self) -> u64 {
+        self.sequence.unwrap_or_default()
+    }
+
+    /// The event that the last heartbeat has named, or that the next one will.
+    pub(super) fn named(&self) -> u64 {
+        self.held.map_or_else(|| self.last(), |(named, _)| named)
+    }
+
+    pub(super) fn heartbeat_interval(&self) -> Duration {
+        self.heartbeat.map(|(every, _)| every).unwrap_or_default()
+    }
+
+    /// Lets heartbeats name the present last event, as long as it is at most so far behind. Returns that event.
+    pub(super) fn hold(&mut self, behind_max: u64) -> u64 {
+        self.held = Some((self.last(), behind_max));
+        self.last()
+    }
+
+    /// Waits for so many more events that Discord replays. Returns how many have come in time.
+    pub(super) async fn make_events(
+        &mut self,
+        count: usize,
+        source: EventSource,
+    ) -> Result<usize, Interruption> {
+        let (after, mut requests_left) = (self.last(), count);
+        let mut end = Instant::now()
+            + match source {
+                EventSource::Requests => ANSWER_WITHIN,
+                EventSource::User(watch) => watch * count.div_ceil(USER_EVENTS) as u32,
+            };
+        loop {
+            let came = self.replayable_after(after, source).len();
+            if came >= count || Instant::now() >= end {
+                return Ok(came);
+            }
+            let mut pause = REQUEST_EVERY.0;
+            if matches!(source, EventSource::Requests) && requests_left > 0 {
+                let guild = self.guilds.first().map(ToString::to_string);
+                let request = json!({ "guild_id": guild, "user_ids": [self.user] });
+                self.socket.send(REQUEST_MEMBERS, request).await?;
+                (self.requests, requests_left) = (self.requests + 1, requests_left - 1);
+                pause = if self.requests < QUICK_REQUESTS { pause } else { REQUEST_EVERY.1 };
+                end = Instant::now() + ANSWER_WITHIN;
+            }
+            self.listen_until(Instant::now() + pause).await?;
+        }
+    }
+
+    /// Closes this connection, resumes after an event, and compares the replay with the events that have come before.
+    pub(super) async fn replay(
+        &mut self,
+        after: u64,
+        proxy: Option<&str>,
+    ) -> Result<Replay, String> {
+        let wanted = self.replayable_after(after, self.source);
+        self.leave().await;
+        match self.resume(after, proxy).await {
+            Ok(next) => {
+                *self = next;
+                Ok(Replay::of(&wanted, &self.numbered))
+            }
+            Err(Interruption::Other(cause)) => Err(cause),
+            Err(refusal) => {
+                self.is_lost = true;
+                Ok(Replay::Refused(refusal.to_string()))
+            }
+        }
+    }
+
     /// Resumes on a new connection, and reads the replay. This connection is left as it is.
-    pub(super) async fn resume(&self, after: u64) -> Result<Self, Interruption> {
-        let mut next = Self::connect(self.bot, &self.resume_url).await?;
+    pub(super) async fn resume(
+        &self,
+        after: u64,
+        proxy: Option<&str>,
+    ) -> Result<Self, Interruption> {
+        for _ in 1..ATTEMPTS {
+            match Box::pin(self.resume_once(after, proxy)).await {
+                Err(Interruption::Invalid { resumable: true }) => sleep(ATTEMPTS_APART).await,
+                answer => return answer,
+            }
+        }
+        Box::pin(self.resume_once(after, proxy)).await
+    }
+
+    fn replayable_after(&self, after: u64, source: EventSource) -> NumberedEvents {
+        let later = self.numbered.range(after + 1..).map(|(sequence, event)| (*sequence, *event));
+        later.filter(|(_, it)| !it.is_answer || matches!(source, EventSource::Requests)).collect()
+    }
+
+    async fn resume_once(&self, after: u64, proxy: Option<&str>) -> Result<Self, Interruption> {
+        let mut next = Self::connect(self.bot, &self.resume_url, proxy).await?;
         (next.id, next.resume_url) = (self.id.clone(), self.resume_url.clone());
+        (next.user, next.guilds, next.source) =
+            (self.user.clone(), self.guilds.clone(), self.source);
         next.sequence = Some(after);
         let resume =
             json!({ "token": self.bot.token.expose(), "session_id": self.id, "seq": after });
         next.socket.send(RESUME, resume).await?;
         next.wait_for("RESUMED", |it| it.t.as_deref() == Some("RESUMED")).await?;
+        next.listen_until(Instant::now() + REPLAY_ENDS_WITHIN).await?;
         Ok(next)
     }
 
@@ -141,7 +283,7 @@ impl<'a> TrialSession<'a> {
         Ok(())
     }
 
-    /// Sends a heartbeat with the last sequence, and waits until Discord has acknowledged it.
+    /// Sends a heartbeat, and waits until Discord has acknowledged it.
     pub(super) async fn confirm_events(&mut self) -> Result<(), Interruption> {
         self.beat().await?;
         for _ in 0..self.unacknowledged {
@@ -160,17 +302,28 @@ impl<'a> TrialSession<'a> {
         self.socket.close(1000).await;
     }
 
-    async fn connect(bot: &'a TestBot<'a>, url: &str) -> Result<Self, Interruption> {
+    async fn connect(
+        bot: &'a TestBot<'a>,
+        url: &str,
+        proxy: Option<&str>,
+    ) -> Result<Self, Interruption> {
         let mut session = Self {
             bot,
-            socket: Box::pin(BareSocket::open(&bot.hosts, url)).await?,
+            socket: Box::pin(BareSocket::open(&bot.hosts, url, proxy)).await?,
             id: String::new(),
             resume_url: String::new(),
             heartbeat: None,
             unacknowledged: 0,
             sequence: None,
+            held: None,
+            asked_at: None,
+            requests: 0,
+            user: String::new(),
+            source: EventSource::Requests,
+            is_lost: false,
             guilds: BTreeSet::new(),
             events: Vec::new(),
+            numbered: NumberedEvents::new(),
         };
         let hello = session.wait_for("HELLO", |it| it.op == HELLO).await?;
         let every = std::num::NonZeroU32::deserialize(&hello["heartbeat_interval"]);
@@ -212,7 +365,10 @@ impl<'a> TrialSession<'a> {
             serde_json::from_str(&json).map_err(|_| "a payload can't be read".to_owned())?;
         match payload.op {
             DISPATCH => self.note(&payload, &json)?,
-            HEARTBEAT => self.beat().await?,
+            HEARTBEAT => {
+                self.asked_at = self.asked_at.or(self.sequence);
+                self.beat().await?;
+            }
             HEARTBEAT_ACK => self.unacknowledged = self.unacknowledged.saturating_sub(1),
             RECONNECT => return Err("Discord asked to reconnect (op 7)".to_owned().into()),
             INVALID_SESSION => return Err(Interruption::Invalid { resumable: payload.d == true }),
@@ -222,15 +378,19 @@ impl<'a> TrialSession<'a> {
     }
 
     fn note(&mut self, payload: &TrialPayload, json: &str) -> Result<(), String> {
-        if self.events.len() == EVENTS_MAX {
+        if self.numbered.len() == EVENTS_MAX {
             return Err("the bot gets too many events; shorten --watch".to_owned());
         }
         self.sequence = self.sequence.max(payload.s);
-        if let (Some(sequence), Some(name)) = (payload.s, payload.t.clone())
-            && let Some(fingerprint) = fingerprint(&name, json, [INTENTS; 2])
-        {
+        let Some((sequence, name)) = payload.s.zip(payload.t.clone()) else { return Ok(()) };
+        if !matches!(&*name, "READY" | "RESUMED") {
+            let hash = crc32fast::hash(payload.d.to_string().as_bytes());
+            let is_answer = name == "GUILD_MEMBERS_CHUNK";
+            self.numbered.insert(sequence, NumberedEvent { hash, is_answer });
+        }
+        if let Some(fingerprint) = fingerprint(&name, json, [INTENTS; 2]) {
             let (guild, at) = (guild_of(&name, json), Instant::now());
-            self.events.push(NotedEvent { sequence, name, guild, fingerprint, at });
+            self.events.push(NotedEvent { name, guild, fingerprint, at });
         }
         Ok(())
     }
@@ -238,6 +398,10 @@ impl<'a> TrialSession<'a> {
     async fn beat(&mut self) -> Result<(), String> {
         self.heartbeat = self.heartbeat.map(|(every, _)| (every, Instant::now() + every));
         self.unacknowledged += 1;
-        self.socket.send(HEARTBEAT, json!(self.sequence)).await
+        let last = self.last();
+        if let Some((named, behind_max)) = &mut self.held {
+            *named = last.saturating_sub(*behind_max).max(*named);
+        }
+        self.socket.send(HEARTBEAT, json!(self.sequence.map(|_| self.named()))).await
     }
 }

@@ -1,0 +1,103 @@
+//! What Discord does when more events are unacknowledged than it keeps.
+
+use super::{
+    Finding,
+    replay::Replay,
+    resumes::NO_EVENTS,
+    session::{Interruption, TrialSession},
+};
+use crate::discord::gateway::ReplayBuffer;
+
+/// Twice the buffer that a bot with one guild is believed to have.
+const UNACKNOWLEDGED_EVENTS: usize = 200;
+
+const TOO_SMALL: &str = "report this to apolo's maintainers: Discord keeps fewer events than apolo assumes, so a move can cost a session";
+
+/// What the trial has seen. The numbers count the unacknowledged events.
+#[derive(Clone, Debug)]
+struct Overflow {
+    events: u64,
+    /// When the first op 1 came.
+    asked_at: Option<u64>,
+    /// What a RESUME has brought, or how Discord has ended the live session.
+    end: Result<Replay, String>,
+}
+
+pub(super) async fn overflow(session: &mut TrialSession<'_>) -> Result<Finding, String> {
+    let buffer = ReplayBuffer::of(u32::try_from(session.guilds.len()).unwrap_or(u32::MAX));
+    session.confirm_events().await?;
+    let after = session.hold(u64::MAX);
+    session.asked_at = None;
+    let made = session.make_events(UNACKNOWLEDGED_EVENTS, session.source).await;
+    let (events, asked_at) = (session.last() - after, session.asked_at.map(|it| it - after));
+    let end = match made {
+        Ok(0) => return Ok(Finding::skipped("buffer", NO_EVENTS)),
+        Ok(_) => Ok(session.replay(after, None).await?),
+        Err(Interruption::Other(cause)) => {
+            return Err(format!("after {events} unacknowledged events: {cause}"));
+        }
+        Err(end) => {
+            session.is_lost = true;
+            Err(end.to_string())
+        }
+    };
+    Ok(judge(&Overflow { events, asked_at, end }, buffer))
+}
+
+/// apolo relies on three quarters of the buffer while a session is connected, and on all of it for a RESUME.
+fn judge(Overflow { events, asked_at, end }: &Overflow, buffer: ReplayBuffer) -> Finding {
+    let asked =
+        asked_at.map_or_else(|| "no op 1 came".to_owned(), |it| format!("op 1 came after {it}"));
+    let (outcome, kept) = match end {
+        Ok(replay @ Replay::Came { .. }) if replay.is_complete() => {
+            (format!("a RESUME {replay}"), None)
+        }
+        Ok(replay @ Replay::Came { came, .. }) => {
+            (format!("a RESUME {replay}"), Some(*came as u64))
+        }
+        Ok(replay @ Replay::Refused(_)) => {
+            (format!("a RESUME {replay}"), Some(events.saturating_sub(1)))
+        }
+        Err(reason) => (format!("Discord ended the live session: {reason}"), Some(*events)),
+    };
+    let detail = format!("with {events} unacknowledged events, {asked}, and {outcome}");
+    if kept.is_some_and(|kept| kept < buffer.events()) {
+        Finding::failure("buffer", detail, TOO_SMALL)
+    } else if asked_at.is_some_and(|at| at < buffer.three_quarters()) {
+        Finding::warning("buffer", detail, TOO_SMALL)
+    } else if *events < buffer.events() {
+        let detail = format!("{detail}; that is too few for a buffer of {}", buffer.events());
+        Finding::skipped("buffer", detail)
+    } else {
+        Finding::ok("buffer", detail)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::app::cli::doctor::CheckVerdict::{self, Failure, Skipped, Warning};
+
+    #[test]
+    fn only_a_buffer_that_is_smaller_than_assumed_is_a_problem() {
+        let came = |came, wanted| Ok(Replay::Came { came, wanted });
+        let (refused, ended) = (Ok(Replay::Refused(String::new())), Err(String::new()));
+        let cases = [
+            (200, None, came(200, 200), CheckVerdict::Ok),
+            (200, Some(100), came(100, 200), CheckVerdict::Ok),
+            (200, None, refused.clone(), CheckVerdict::Ok),
+            (101, None, ended.clone(), CheckVerdict::Ok),
+            (200, Some(40), came(200, 200), Warning),
+            (200, None, came(99, 200), Failure),
+            (60, None, refused, Failure),
+            (60, None, ended, Failure),
+            (60, None, came(60, 60), Skipped),
+        ];
+
+        for (events, asked_at, end, verdict) in cases {
+            let found = judge(&Overflow { events, asked_at, end }, ReplayBuffer::SMALLEST);
+
+            assert_eq!(found.verdict, verdict, "{found:?}");
+        }
+    }
+}
