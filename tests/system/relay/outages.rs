@@ -35,11 +35,16 @@ async fn a_new_session_at_discord_is_an_outage_with_the_joins_and_leaves_in_betw
 async fn a_guild_with_an_outage_at_ready_is_reported_among_the_guilds_of_a_starting_process() {
     let nodes = Nodes::start(1, &[]).await;
     Process::start(nodes.gateway(0), [0, 1]).await.close().await;
-    let (guild, all) = (nodes.guilds()[0], nodes.guilds().len());
-    nodes.discord.inject(Fault::Expire).expect("there are sessions");
-    nodes.discord.begin_outage(guild).expect("the bot is in it");
+    let (known, all) = (nodes.guilds()[0], nodes.guilds().len() + 1);
+    let unseen = GuildId(known.0 + (u64::from(nodes.shards.get()) << 42));
+    let shard = shard_for_guild(known, nodes.shards);
+    nodes.discord.inject(Injection::from(Fault::Expire).on([shard.0])).expect("it has a session");
+    nodes.discord.happen(unseen, EventKind::GuildCreate).expect("the bot is not in it");
+    for guild in [known, unseen] {
+        nodes.discord.begin_outage(guild).expect("the bot is in it");
+    }
     let deletes = async || nodes.metric(r#"apolo_events_total{type="GUILD_DELETE""#).await;
-    until("the new session has reported it", async || deletes().await > 0.0).await;
+    until("the new session has reported both", async || deletes().await == 2.0).await;
 
     // Its events wait for ten seconds, unless it says that it is ready. A library does so only after all its guilds.
     let url = format!("{}&apolo_starting=1", harness::bot::url(nodes.gateway(0)));
@@ -48,8 +53,8 @@ async fn a_guild_with_an_outage_at_ready_is_reported_among_the_guilds_of_a_start
     let has_all =
         |got: &harness::process::Got| got.count("GUILD_CREATE") + got.count("GUILD_DELETE") >= all;
     process.until("each guild or its outage", has_all).await;
-    assert_eq!(process.got().guilds[&guild], None);
     assert!(!nodes.log(0).contains("is_late=true"), "{}", nodes.log(0));
+    assert_eq!([known, unseen].map(|guild| process.got().guilds[&guild].clone()), [None, None]);
 }
 
 async fn counts_from_zero(port: Port) {
