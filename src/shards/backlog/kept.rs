@@ -78,10 +78,11 @@ impl ShardBacklog {
         let losers = note.behind.iter().filter(|(_, events)| is_loser(*events)).count().max(1);
         let is_same = note.counted.session == self.taken.session;
         let between = |from: Checkpoint, to: Checkpoint| {
-            if is_same { to.sequence.0.saturating_sub(from.sequence.0) / losers as u64 } else { 0 }
+            if is_same { to.sequence.0.saturating_sub(from.sequence.0) } else { 0 }
         };
         let (since, repeated) =
             (between(note.counted, self.taken), between(self.taken, note.counted));
+        let mut earlier_losers = 0;
         for (bot_shard, events) in &note.behind {
             // If the total has changed since, the first bot shard gets the blame.
             let mut queues = self.queues.values_mut();
@@ -90,8 +91,14 @@ impl ShardBacklog {
                 continue;
             };
             queue.gap = Some(self.taken);
-            let lost = (u64::from(*events) + since).saturating_sub(repeated);
-            if is_loser(*events) && lost > 0 {
+            if !is_loser(*events) {
+                continue;
+            }
+            // The shares add up to the whole, whatever the remainder.
+            let share = |events: u64| (events + earlier_losers) / losers as u64;
+            let lost = (u64::from(*events) + share(since)).saturating_sub(share(repeated));
+            earlier_losers += 1;
+            if lost > 0 {
                 queue.count_dropped(DropReason::Moved, lost);
             }
         }
