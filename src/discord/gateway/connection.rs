@@ -127,6 +127,8 @@ pub(super) struct GatewayConnection<'a> {
     pub(super) has_unsent: bool,
     /// Whether a RESUME was sent, and no event has come since.
     pub(super) awaits_replay: bool,
+    /// How many guilds the replay has brought.
+    pub(super) replayed_guilds: u32,
     /// The earliest time for the next extra heartbeat.
     extra_heartbeat_from: Instant,
     identified: Option<Instant>,
@@ -186,6 +188,7 @@ impl<'a> GatewayConnection<'a> {
             permit: None,
             has_unsent: false,
             awaits_replay: false,
+            replayed_guilds: 0,
             extra_heartbeat_from: now.checked_sub(EXTRA_HEARTBEAT_EVERY).unwrap_or(now),
             identified: None,
         }

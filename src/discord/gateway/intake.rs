@@ -12,6 +12,7 @@ use super::{
     payload::{PayloadEnvelope, PayloadExcess, data},
     port::{Dispatch, Oddity},
     reconnect::{Cause, ConnectionAttempt},
+    replay::ReplayBuffer,
     sequencer::DispatchVerdict,
 };
 use crate::base::log::{debug, warn};
@@ -115,6 +116,9 @@ impl GatewayConnection<'_> {
         if kind == Some(EventType::InteractionCreate) {
             self.core.interactions.received(&json, self.stage != ConnectionStage::Resuming);
         }
+        if kind == Some(EventType::GuildCreate) {
+            self.count_replayed_guild();
+        }
         let (sequence, json) = match sequence {
             // READY decides how its session is numbered.
             Some(sent) if kind == Some(EventType::Ready) => {
@@ -137,6 +141,15 @@ impl GatewayConnection<'_> {
                 self.offer(sequence, EventName::new(""), json, Some(Oddity::Undecodable))
             }
             (None, _) => unreadable("an event without a sequence number"),
+        }
+    }
+
+    /// If the last owner has died before the guilds were counted, only the replay shows the size of Discord's buffer. The
+    /// deliverer may count them too late.
+    fn count_replayed_guild(&mut self) {
+        if self.stage == ConnectionStage::Resuming {
+            self.replayed_guilds = self.replayed_guilds.saturating_add(1);
+            self.core.acknowledged.widen(ReplayBuffer::of(self.replayed_guilds));
         }
     }
 

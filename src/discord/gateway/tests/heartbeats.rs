@@ -122,6 +122,22 @@ async fn the_guilds_of_ready_give_the_size_of_the_buffer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replay_without_ready_gives_the_size_of_the_buffer_by_its_guilds() {
+    let gateway = ScriptedGateway::start().await;
+    let mut shard = RunningSupervisor::start(gateway.resuming(0));
+    commit(&shard, 3, 0);
+    let (mut peer, _) = gateway.resume().await;
+
+    for sequence in 2..=201 {
+        peer.dispatch(sequence, "GUILD_CREATE").await;
+    }
+    peer.dispatch(202, "RESUMED").await;
+
+    shard.phase(|phase| phase == ConnectionPhase::Connected).await;
+    assert_eq!(asked(&shard, &mut peer).await, Some(1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_heartbeat_never_names_an_event_that_found_no_room_in_the_queue() {
     let gateway = ScriptedGateway::start().await;
     let mut options = gateway.options();
