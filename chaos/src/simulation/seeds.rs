@@ -130,13 +130,16 @@ impl Totals {
             ),
             ("checks", Condition::ALL.map(|(name, _)| name).to_vec()),
         ];
+        // A few hundred seeds may lack these, so `--require-all` does not ask for them.
+        let rarest = [OUTRUN_RESUMES, SHORTENED_REPLAYS, FULL_BUFFERS];
         let mut never = Vec::new();
         for (title, names) in groups {
             writeln!(out, "{title}")?;
             for name in names {
                 let count = self.counts.get(name).copied().unwrap_or_default();
                 writeln!(out, "{count:>12}  {name}")?;
-                never.extend((count == 0 && arguments.require_all).then_some(name));
+                let is_required = arguments.require_all && !rarest.contains(&name);
+                never.extend((count == 0 && is_required).then_some(name));
             }
         }
         let (seeds, failed, simulated) =
