@@ -94,7 +94,7 @@ impl ShardBacklog {
             if !is_loser(*events) {
                 continue;
             }
-            // The shares add up to the whole, whatever the remainder.
+            // The last losers get the remainder, so that every event is counted.
             let share = |events: u64| (events + earlier_losers) / losers as u64;
             let lost = (u64::from(*events) + share(since)).saturating_sub(share(repeated));
             earlier_losers += 1;

@@ -13,7 +13,7 @@ use crate::base::model::{
 use crate::discord::gateway::EventLoss;
 use crate::ports::api::Trouble;
 
-/// How long a loss is shown: long enough for an owner whom a user has told of it.
+/// How long the status shows a loss. The owner may look only after a user has complained.
 const SHOWN_FOR: Duration = Duration::from_mins(30);
 
 /// The shards of a node that have lately lost events for one cause.
