@@ -10,6 +10,12 @@ use crate::Coins;
 
 const SHARDS: u32 = 2;
 
+/// Enough for each shard to get Discord's largest buffer, of 3,500 events.
+const GUILDS: u64 = 160;
+
+/// Members write in so many guilds of each shard.
+const BUSY_GUILDS: usize = 5;
+
 pub(crate) struct Chat {
     pub(crate) discord: Simulator,
     /// What each member has earned.
@@ -19,11 +25,10 @@ pub(crate) struct Chat {
 impl Chat {
     pub(crate) async fn begin() -> Self {
         let discord = Simulator::start(simulator::Options {
-            guilds: 10,
+            guilds: GUILDS,
+            tiny_guilds: true,
             recommended_shards: ShardTotal::new(SHARDS).expect("a valid total"),
             event_rate: 100.0,
-            // Enough for all that is written while the bot starts.
-            buffer: Some(10_000),
             ..simulator::Options::default()
         });
         let discord = discord.await.expect("it starts");
@@ -37,10 +42,11 @@ impl Chat {
         self.discord.truth().connected(SHARDS) == SHARDS as usize
     }
 
-    /// Writes a message in each guild.
+    /// Writes a message in each busy guild.
     pub(crate) fn write(&mut self) {
         let total = ShardTotal::new(SHARDS).expect("a valid total");
-        for guild in total.shards().flat_map(|shard| self.discord.guild_ids(shard, total)) {
+        let busy = |shard| self.discord.guild_ids(shard, total).into_iter().take(BUSY_GUILDS);
+        for guild in total.shards().flat_map(busy) {
             // A guild may have an outage.
             if let Ok(message) = self.discord.happen(guild, EventKind::MessageCreate) {
                 let message: Value = serde_json::from_str(&message.data).expect("it is JSON");

@@ -18,6 +18,10 @@ const KILLS: usize = 20;
 /// Coins that the bot pays before something happens to it or to the server.
 const MEANWHILE: i64 = 50;
 
+/// Members stop writing while so many messages are unpaid. Otherwise a bot that is killed this often would fall behind by
+/// more than Discord's buffer.
+const UNPAID_MAX: i64 = 1_000;
+
 /// Coins by member.
 type Coins = BTreeMap<u64, i64>;
 
@@ -58,8 +62,11 @@ async fn each_message_earns_one_coin_although_processes_are_killed() {
 async fn pays(postgres: &Postgres, chat: &mut Chat) {
     let before = total(&coins(postgres).await);
     let more = async || {
-        chat.write();
-        total(&coins(postgres).await) >= before + MEANWHILE
+        let paid = total(&coins(postgres).await);
+        if total(&chat.earned) - paid < UNPAID_MAX {
+            chat.write();
+        }
+        paid >= before + MEANWHILE
     };
     until("the bot pays", more).await;
 }
