@@ -13,7 +13,7 @@ COPY . .
 RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -path './deploy/patches/*' -delete && \
     find . -type d -empty -delete && \
     find . -name Cargo.toml ! -path './deploy/patches/*' -execdir mkdir -p src ';' \
-        -execdir sh -c 'echo "//! Nothing yet." | tee src/lib.rs src/main.rs && echo "fn main() { }" >> src/main.rs' ';'
+        -execdir sh -c 'echo "//! Nothing yet." | tee lib.rs src/lib.rs src/main.rs && echo "fn main() { }" >> src/main.rs' ';'
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /src

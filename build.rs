@@ -1,4 +1,4 @@
-//! Decides whether this build has the hooks of the deterministic simulation, and finds its commit.
+//! Finds the commit of this build.
 
 use std::{env, fs, path::Path, process::Command};
 
@@ -6,30 +6,15 @@ use std::{env, fs, path::Path, process::Command};
 const COMMIT_DIGITS: usize = 7;
 
 fn main() {
-    println!("cargo::rustc-check-cfg=cfg(simulation)");
-    let commit = if has_hooks() {
-        println!("cargo::rustc-cfg=simulation");
-        // These builds are for tests. Otherwise, even a commit of docs would build the library again.
-        None
-    } else {
-        commit()
-    };
+    println!("cargo::rerun-if-env-changed=APOLO_COMMIT");
+    // Builds with the simulation's hooks are for tests. Otherwise, even a commit of docs would build them again.
+    let commit = if env::var_os("CARGO_FEATURE_SIMULATION").is_some() { None } else { commit() };
     let commit: String = commit.unwrap_or_default().trim().chars().take(COMMIT_DIGITS).collect();
     // `cargo run` passes this on to the node, which takes names that begin with APOLO_ for settings.
     println!("cargo::rustc-env=COMMIT_OF_APOLO={commit}");
 }
 
-/// Every debug build of a clone has the hooks, so that `cargo run` and `cargo test` share one library. Bots and
-/// optimised builds get them only through the feature.
-fn has_hooks() -> bool {
-    println!("cargo::rerun-if-env-changed=CLONE_OF_APOLO");
-    let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
-    let is_debug = env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some();
-    is_set("CARGO_FEATURE_SIMULATION") || is_debug && is_set("CLONE_OF_APOLO")
-}
-
 fn commit() -> Option<String> {
-    println!("cargo::rerun-if-env-changed=APOLO_COMMIT");
     env::var("APOLO_COMMIT").ok().or_else(commit_of_clone).or_else(commit_of_package)
 }
 

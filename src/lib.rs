@@ -45,41 +45,39 @@
     expect(dead_code, unused_imports, reason = "some internal items serve only the commands")
 )]
 
-// The wings, which `ARCHITECTURE.md` describes. Public paths leave the wing out. The crate's own imports name it.
+// The other wings are crates, which `ARCHITECTURE.md` describes. Public paths leave the wing out.
 mod app;
-mod base;
-mod consensus;
-mod discord;
-mod ports;
-mod services;
-mod shards;
-#[cfg(any(test, feature = "simulator"))]
-pub mod simulator;
 
+#[doc(inline)]
+pub use apolo_base::{config, model, telemetry};
+#[doc(inline)]
+pub use apolo_services::{ipc, jobs, kv};
+#[doc(inline)]
+pub use apolo_shards::{bot, lookup};
+#[cfg(feature = "simulator")]
+#[doc(inline)]
+pub use apolo_simulator as simulator;
 #[cfg(feature = "cli")]
 pub use app::cli;
 #[cfg(any(test, fuzzing))]
 pub use app::fuzz;
 pub use app::node;
-pub use base::{config, model, telemetry};
-pub use services::{ipc, jobs, kv};
-pub use shards::{bot, lookup};
 
 // Hidden modules are public only for the tests, the benchmarks and `chaos`. They may change in any release.
 #[doc(hidden)]
+pub use apolo_base::{codec, hooks};
+#[doc(hidden)]
+pub use apolo_consensus::{cluster, invite, lease, placement, raft, state, store, transport};
+#[doc(hidden)]
+pub use apolo_discord::{gateway, guilds};
+#[doc(hidden)]
+pub use apolo_ports::{api, consumer, http, proxy, timeline};
+#[doc(hidden)]
+pub use apolo_services::backup;
+#[doc(hidden)]
+pub use apolo_shards::{agent, control, identify, reshard};
+#[doc(hidden)]
 pub use app::{kubernetes, supervisor};
-#[doc(hidden)]
-pub use base::{codec, hooks};
-#[doc(hidden)]
-pub use consensus::{cluster, invite, lease, placement, raft, state, store, transport};
-#[doc(hidden)]
-pub use discord::{gateway, guilds};
-#[doc(hidden)]
-pub use ports::{api, consumer, http, proxy, timeline};
-#[doc(hidden)]
-pub use services::backup;
-#[doc(hidden)]
-pub use shards::{agent, control, identify, reshard};
 
 pub use app::apolo::Apolo;
 #[doc(no_inline)]

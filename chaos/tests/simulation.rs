@@ -1,7 +1,5 @@
 //! Runs a few seeds of the deterministic simulation. A debug build is too slow for many: see `chaos/simulation`.
 
-#![cfg(any(debug_assertions, feature = "simulation"))]
-
 #[path = "system/simulate.rs"]
 mod simulate;
 

@@ -11,13 +11,13 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::node::{Node, NodeError, Options, shutdown_requested};
-use crate::base::config::{self, Config, ConfigErrors, Environment, Sources};
-use crate::base::model::ShardId;
-use crate::base::telemetry::Metrics;
-use crate::discord::gateway::EventTypeFlags;
-use crate::services::ipc::{Call, Handlers};
-use crate::services::jobs::{IntoJobEnd, RunningJob, Worker, Workers};
-use crate::shards::bot::{
+use apolo_base::config::{self, Config, ConfigErrors, Environment, Sources};
+use apolo_base::model::ShardId;
+use apolo_base::telemetry::Metrics;
+use apolo_discord::gateway::EventTypeFlags;
+use apolo_services::ipc::{Call, Handlers};
+use apolo_services::jobs::{IntoJobEnd, RunningJob, Worker, Workers};
+use apolo_shards::bot::{
     Bot, ClosureBot, Context, DynBot, Erased, Event, HandlerError, IntoHandlerResult, Notice,
 };
 
@@ -274,6 +274,6 @@ async fn run(options: Options) -> Result<(), NodeError> {
     };
     let ran = Box::pin(node.run(stop)).await;
     signals.abort();
-    crate::base::telemetry::flush_logs();
+    apolo_base::telemetry::flush_logs();
     ran
 }

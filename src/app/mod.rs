@@ -10,11 +10,13 @@
 //! | `node/endpoint.rs`, `node/rest.rs` | opens the bot's port; runs the node's part of the REST limit |
 //! | `node/recover.rs` | `apolo recover`, on the directory of a stopped node |
 //! | `kubernetes` | asks whether a pod is being scaled away |
+//! | `commit` | the commit of this build |
 //! | `fuzz` | the fuzz targets |
 
 pub(crate) mod apolo;
 #[cfg(feature = "cli")]
 pub mod cli;
+mod commit;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 #[doc(hidden)]

@@ -96,35 +96,31 @@ pub fn read_all<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
 }
 
 /// A message as `tests/data` records it: its name and its bytes, which are read and written again.
-#[cfg(test)]
-pub(crate) fn recorded<T: Serialize + DeserializeOwned>(
-    version: u8,
-    name: &str,
-    message: &T,
-) -> String {
+#[cfg(any(test, feature = "testing"))]
+pub fn recorded<T: Serialize + DeserializeOwned>(version: u8, name: &str, message: &T) -> String {
     let bytes = encode(version, message);
-    assert_eq!(encode(version, &decode::<T>(version, &bytes).unwrap()), bytes, "{name}");
+    assert_eq!(encode(version, &decode::<T>(version, &bytes).expect(name)), bytes, "{name}");
     format!("{name} {}\n", hex(&bytes))
 }
 
 /// Bytes as `tests/data` records them.
-#[cfg(test)]
-pub(crate) fn hex(bytes: &[u8]) -> String {
+#[cfg(any(test, feature = "testing"))]
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The reverse of [`hex`].
-#[cfg(test)]
-pub(crate) fn unhex(text: &str) -> Vec<u8> {
+#[cfg(any(test, feature = "testing"))]
+pub fn unhex(text: &str) -> Vec<u8> {
     (0..text.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap())
+        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("two hexadecimal digits"))
         .collect()
 }
 
 /// Decodes any bytes. A message that has been read can be written, and is then read as the same.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
     if let Ok(message) = decode::<T>(u8::MAX, bytes) {
         let written = encode(1, &message);
         assert_eq!(decode::<T>(1, &written).map(|again| encode(1, &again)), Ok(written));

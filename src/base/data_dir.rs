@@ -8,24 +8,24 @@ use std::{
 };
 
 /// The directory of the database.
-pub(crate) const SLED: &str = "sled";
-pub(crate) const LOCK: &str = "LOCK";
-pub(crate) const IDENTITY: &str = "identity";
-pub(crate) const SNAPSHOT: &str = "snapshot";
-pub(crate) const PROMISE: &str = "promise";
-pub(crate) const TOMBSTONE: &str = "tombstone";
-pub(crate) const RESERVED_SPACE: &str = "ballast";
+pub const SLED: &str = "sled";
+pub const LOCK: &str = "LOCK";
+pub const IDENTITY: &str = "identity";
+pub const SNAPSHOT: &str = "snapshot";
+pub const PROMISE: &str = "promise";
+pub const TOMBSTONE: &str = "tombstone";
+pub const RESERVED_SPACE: &str = "ballast";
 
 const GIT_IGNORE: &str = ".gitignore";
 
 /// The departure marker.
-pub(crate) const LEFT: &str = "left";
+pub const LEFT: &str = "left";
 
 /// The marker while the node is leaving. The process may be killed before it hears the answer.
-pub(crate) const LEAVING: &str = "leaving";
+pub const LEAVING: &str = "leaving";
 
 /// The names of quarantine directories begin with this and end in the Unix time in seconds.
-pub(crate) const QUARANTINE_PREFIX: &str = "quarantine-";
+pub const QUARANTINE_PREFIX: &str = "quarantine-";
 
 /// The set-group-ID bit. The kubelet sets it, together with write access for the group, on a volume that a pod uses
 /// with `fsGroup`.
@@ -62,7 +62,7 @@ pub fn locate(path: &Path) -> PathBuf {
 
 /// Keeps the files that match `pattern` out of git, unless the directory has its own rules. Keys often lie in a bot's
 /// folder.
-pub(crate) fn hide_from_git(directory: &Path, pattern: &str) {
+pub fn hide_from_git(directory: &Path, pattern: &str) {
     let path = directory.join(GIT_IGNORE);
     // A full disk or a crash may have left an empty file.
     if !fs::metadata(&path).is_ok_and(|found| found.len() > 0) {
@@ -79,13 +79,13 @@ fn is_used(path: &Path) -> bool {
 }
 
 /// Whether other users can change files in a directory with this mode.
-pub(crate) const fn is_exposed(mode: u32) -> bool {
+pub const fn is_exposed(mode: u32) -> bool {
     let by_group = mode & 0o020 != 0 && mode & GROUP_BY_PLATFORM == 0;
     mode & 0o002 != 0 || by_group
 }
 
 /// Whether a directory that has no identity yet may have this file. `lost+found` is created by file systems.
-pub(crate) fn is_ours(name: &str) -> bool {
+pub fn is_ours(name: &str) -> bool {
     let is_replaced =
         |name| [SNAPSHOT, PROMISE, IDENTITY, TOMBSTONE, LEFT, LEAVING].contains(&name);
     [LOCK, SLED, RESERVED_SPACE, SNAPSHOT, PROMISE, LEFT, LEAVING].contains(&name)

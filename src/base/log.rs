@@ -1,33 +1,35 @@
 //! tracing's macros, with a target that does not name the wing.
 //!
 //! Operators filter by targets such as `apolo::gateway`, also in subscribers of their own. tracing would use the
-//! module's private path, `apolo::discord::gateway`.
+//! module's private path, `apolo_discord::gateway`.
 
 /// How a module's path begins, and how its target begins. The first match counts.
-const PREFIXES: [(&str, &str); 9] = [
+const PREFIXES: [(&str, &str); 10] = [
     // Operators' filters and the short log know the supervisor by these names.
     ("apolo::app::supervisor::copies", "apolo::cli::launch::copies"),
     ("apolo::app::supervisor", "apolo::cli::launch::supervise"),
     ("apolo::app::", "apolo::"),
-    ("apolo::base::", "apolo::"),
-    ("apolo::consensus::", "apolo::"),
-    ("apolo::discord::", "apolo::"),
-    ("apolo::ports::", "apolo::"),
-    ("apolo::services::", "apolo::"),
-    ("apolo::shards::", "apolo::"),
+    ("apolo_base::", "apolo::"),
+    ("apolo_consensus::", "apolo::"),
+    ("apolo_discord::", "apolo::"),
+    ("apolo_ports::", "apolo::"),
+    ("apolo_services::", "apolo::"),
+    ("apolo_shards::", "apolo::"),
+    ("apolo_simulator", "apolo::simulator"),
 ];
 
 /// A longer target does not compile.
 const TARGET_BYTES_MAX: usize = 64;
 
 /// The target of a module's log lines. It is made at compile time, because tracing keeps it in a static.
-pub(crate) struct LogTarget {
+#[derive(Debug)]
+pub struct LogTarget {
     bytes: [u8; TARGET_BYTES_MAX],
     length: usize,
 }
 
 impl LogTarget {
-    pub(crate) const fn of(module_path: &str) -> Self {
+    pub const fn of(module_path: &str) -> Self {
         let empty = Self { bytes: [0; TARGET_BYTES_MAX], length: 0 };
         let mut nth = 0;
         while nth < PREFIXES.len() {
@@ -43,7 +45,7 @@ impl LogTarget {
         empty.with(module_path)
     }
 
-    pub(crate) const fn as_str(&self) -> &str {
+    pub const fn as_str(&self) -> &str {
         match str::from_utf8(self.bytes.split_at(self.length).0) {
             Ok(target) => target,
             Err(_) => unreachable!(),
@@ -58,31 +60,41 @@ impl LogTarget {
     }
 }
 
-macro_rules! event {
+#[macro_export]
+#[doc(hidden)]
+macro_rules! log_event {
     ($level:ident, $($line:tt)+) => {{
-        const TARGET: &$crate::base::log::LogTarget = &$crate::base::log::LogTarget::of(module_path!());
-        tracing::event!(target: TARGET.as_str(), tracing::Level::$level, { $($line)+ })
+        const TARGET: &$crate::log::LogTarget = &$crate::log::LogTarget::of(module_path!());
+        $crate::log::tracing::event!(target: TARGET.as_str(), $crate::log::tracing::Level::$level, { $($line)+ })
     }};
 }
 
-macro_rules! debug {
-    ($($line:tt)+) => { $crate::base::log::event!(DEBUG, $($line)+) };
+#[macro_export]
+#[doc(hidden)]
+macro_rules! log_debug {
+    ($($line:tt)+) => { $crate::log_event!(DEBUG, $($line)+) };
 }
 
-macro_rules! info {
-    ($($line:tt)+) => { $crate::base::log::event!(INFO, $($line)+) };
+#[macro_export]
+#[doc(hidden)]
+macro_rules! log_info {
+    ($($line:tt)+) => { $crate::log_event!(INFO, $($line)+) };
 }
 
-macro_rules! warning {
-    ($($line:tt)+) => { $crate::base::log::event!(WARN, $($line)+) };
+#[macro_export]
+#[doc(hidden)]
+macro_rules! log_warn {
+    ($($line:tt)+) => { $crate::log_event!(WARN, $($line)+) };
 }
 
-macro_rules! error {
-    ($($line:tt)+) => { $crate::base::log::event!(ERROR, $($line)+) };
+#[macro_export]
+#[doc(hidden)]
+macro_rules! log_error {
+    ($($line:tt)+) => { $crate::log_event!(ERROR, $($line)+) };
 }
 
-// A macro that is defined as `warn` could not be told from the attribute here.
-pub(crate) use {debug, error, event, info, warning as warn};
+pub use tracing;
+pub use {log_debug as debug, log_error as error, log_info as info, log_warn as warn};
 
 #[cfg(test)]
 mod tests {
@@ -91,12 +103,12 @@ mod tests {
     #[test]
     fn a_target_is_the_path_of_its_module_without_the_wing() {
         for (path, target) in [
-            ("apolo::discord::gateway::connection", "apolo::gateway::connection"),
+            ("apolo_discord::gateway::connection", "apolo::gateway::connection"),
             ("apolo::app::apolo", "apolo::apolo"),
             ("apolo::app::cli::shards", "apolo::cli::shards"),
             ("apolo::app::supervisor::copies", "apolo::cli::launch::copies"),
             ("apolo::app::supervisor::deploy", "apolo::cli::launch::supervise::deploy"),
-            ("apolo::simulator::server", "apolo::simulator::server"),
+            ("apolo_simulator::server", "apolo::simulator::server"),
             ("apolo", "apolo"),
         ] {
             assert_eq!(LogTarget::of(path).as_str(), target);

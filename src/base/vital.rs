@@ -25,10 +25,7 @@ static PANICKED: LazyLock<watch::Sender<HashMap<Id, &'static str>>> =
     LazyLock::new(watch::Sender::default);
 
 /// Runs `task`, and reports it if it panics. `name` reads well before "ended unexpectedly".
-pub(crate) fn vital<T>(
-    name: &'static str,
-    task: impl Future<Output = T>,
-) -> impl Future<Output = T> {
+pub fn vital<T>(name: &'static str, task: impl Future<Output = T>) -> impl Future<Output = T> {
     AssertUnwindSafe(task).catch_unwind().map(move |ended| {
         ended.unwrap_or_else(|panic| {
             report(current_runtime(), name);
@@ -38,7 +35,7 @@ pub(crate) fn vital<T>(
 }
 
 /// The same for the work of a thread. It belongs to the runtime on which this function is called.
-pub(crate) fn vital_thread(name: &'static str, work: impl FnOnce()) -> impl FnOnce() {
+pub fn vital_thread(name: &'static str, work: impl FnOnce()) -> impl FnOnce() {
     let runtime = current_runtime();
     move || {
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
@@ -62,22 +59,22 @@ fn report(runtime: Option<Id>, name: &'static str) {
 
 /// The vital tasks of one node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct VitalTasks([Id; 2]);
+pub struct VitalTasks([Id; 2]);
 
 impl VitalTasks {
     /// Watches the tasks on the node's two runtimes. Earlier panics belonged to an earlier node, and are forgotten.
-    pub(crate) fn on(runtimes: [Id; 2]) -> Self {
+    pub fn on(runtimes: [Id; 2]) -> Self {
         PANICKED.send_modify(|panicked| panicked.retain(|runtime, _| !runtimes.contains(runtime)));
         Self(runtimes)
     }
 
     /// The name of a task that has panicked.
-    pub(crate) fn panicked(self) -> Option<&'static str> {
+    pub fn panicked(self) -> Option<&'static str> {
         self.find(&PANICKED.borrow())
     }
 
     /// Waits until a task has panicked, and returns its name.
-    pub(crate) async fn panic(self) -> &'static str {
+    pub async fn panic(self) -> &'static str {
         let mut all = PANICKED.subscribe();
         let found = all.wait_for(|it| self.find(it).is_some()).await.ok();
         match found.and_then(|it| self.find(&it)) {

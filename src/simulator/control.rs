@@ -22,7 +22,7 @@ use super::{
     rest::RestLimits,
     truth::Truth,
 };
-use crate::base::model::ShardTotal;
+use apolo_base::model::ShardTotal;
 
 pub(super) fn router() -> Router<Arc<SimulatorCore>> {
     Router::new()

@@ -34,7 +34,7 @@ use super::{
     world::{GuildScale, ShardWorld, WorldOptions},
     writer::Order,
 };
-use crate::base::model::{
+use apolo_base::model::{
     BotShard, GuildId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _, shard_for_guild,
     whole_millis,
 };
@@ -497,7 +497,7 @@ mod tests {
     #[test]
     fn shards_in_use_are_bounded_and_deserted_ones_make_room() {
         let options = Options { guilds: 0, ..Options::default() };
-        let edge = Edge::new(crate::simulator::EdgeOptions::default(), options.addr).unwrap();
+        let edge = Edge::new(crate::EdgeOptions::default(), options.addr).unwrap();
         let core = SimulatorCore::new(options, edge);
         let total = ShardTotal::new(65_536).unwrap();
         let many: Vec<_> = (0..4_096).map(|id| core.shard(ShardId(id), total).unwrap()).collect();

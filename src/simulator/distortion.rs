@@ -8,7 +8,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::base::model::ShardTotal;
+use apolo_base::model::ShardTotal;
 
 /// How the events of one number of shards differ from those of the others. Discord's reference ("Consistency") allows
 /// missing and doubled events, and promises no order. A rate of 0 means never.

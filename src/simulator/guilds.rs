@@ -17,7 +17,7 @@ use super::{
     http::error,
     world::{EventKind, HappenError, WorldEvent, snowflakes},
 };
-use crate::base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, UnixMillis, shard_count};
+use apolo_base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, UnixMillis, shard_count};
 
 /// The most guilds that are joined at once, because all their events wait in memory.
 const JOINS_MAX: u32 = 10_000;

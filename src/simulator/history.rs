@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde_json::Value;
 
 use super::world::{WorldEvent, elements, id_of};
-use crate::base::model::ShardTotal;
+use apolo_base::model::ShardTotal;
 
 /// How many events all parts of the world keep together, which takes about 4 MB.
 const KEPT_MAX: usize = 2_048;

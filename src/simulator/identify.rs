@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::base::model::{ShardId, whole_millis};
+use apolo_base::model::{ShardId, whole_millis};
 
 /// Each bucket allows one IDENTIFY in this time (Gateway docs, "Rate Limiting" of max concurrency).
 pub(super) const BUCKET_PERIOD: Duration = Duration::from_secs(5);

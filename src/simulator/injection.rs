@@ -10,7 +10,7 @@ use super::{
     fault::{Fault, Garbage, GatewayBot, Step, Url},
     world::EventKind,
 };
-use crate::base::model::whole_millis;
+use apolo_base::model::whole_millis;
 
 /// A fault with its limits. Without limits, it affects all connections until it is cleared.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn every_kind_is_counted_by_the_name_that_json_calls_it() {
-        let now = crate::simulator::When::Now;
+        let now = crate::When::Now;
         let faults = [
             Fault::Reconnect { when: now },
             Fault::InvalidSession { resumable: true, when: now },

@@ -20,7 +20,7 @@ use super::{
     world::{GuildView, bot_id},
     writer::Attached,
 };
-use crate::base::model::{DISCORD_GUILDS_PER_SHARD_MAX, ShardId, ShardTotal};
+use apolo_base::model::{DISCORD_GUILDS_PER_SHARD_MAX, ShardId, ShardTotal};
 
 /// The answer to an IDENTIFY or a RESUME. Faults also use it in place of HELLO, or on open connections.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use super::{
     connection::ConnectionLine, core::lock, payload, rules::Rule, session::Body,
     shard::SimulatedShard, world::MembersQuery,
 };
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// Sends the chunks. If all members of a guild are requested again within 30 s, sends `RATE_LIMITED` instead.
 pub(super) fn answer(line: &ConnectionLine, query: MembersQuery, presences: bool) {

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::base::model::{ShardTotal, Token};
+use apolo_base::model::{ShardTotal, Token};
 
 /// Options of the simulator. The defaults are Discord's documented or observed numbers. Where Discord documents nothing,
 /// they are the plausible answer that is hardest for a client.

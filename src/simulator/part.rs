@@ -16,7 +16,7 @@ use super::{
     voice::BotVoice,
     world::{EventKind, ShardWorld, WorldEvent},
 };
-use crate::base::model::{
+use apolo_base::model::{
     GuildId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _, shard_for_guild,
 };
 

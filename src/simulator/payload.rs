@@ -5,7 +5,7 @@ use std::{fmt::Write as _, time::Duration};
 use serde_json::{Value, json};
 
 use super::{session::SimulatedSession, world};
-use crate::base::model::{ApplicationId, GuildId, whole_millis};
+use apolo_base::model::{ApplicationId, GuildId, whole_millis};
 
 /// Op 10.
 pub(super) fn hello(interval: Duration) -> String {

@@ -12,7 +12,7 @@ use super::{
     session::{Compression, SessionTransport},
     world::MembersQuery,
 };
-use crate::base::model::{GuildId, ShardId, ShardTotal};
+use apolo_base::model::{GuildId, ShardId, ShardTotal};
 
 /// What a client has sent on this connection so far.
 #[derive(Debug, Default)]

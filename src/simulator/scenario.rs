@@ -13,7 +13,7 @@ use super::{
     inject,
     injection::Injection,
 };
-use crate::base::log::warn;
+use apolo_base::log::warn;
 
 /// A list of faults and changes of settings, each with its time since the start.
 ///
@@ -21,6 +21,7 @@ use crate::base::log::warn;
 /// faults. The format is TOML, or JSON with the same names.
 ///
 /// ```
+/// # mod apolo { pub use apolo_simulator as simulator; }
 /// use apolo::simulator::Scenario;
 ///
 /// let scenario = Scenario::parse(

@@ -22,7 +22,7 @@ use super::{
     edge::TLS_HANDSHAKE,
     fault::{Step, Url},
 };
-use crate::base::log::debug;
+use apolo_base::log::debug;
 
 /// Accepts connections until the simulator stops.
 pub(super) async fn accept(core: Arc<SimulatorCore>, listener: TcpListener, router: Router) {

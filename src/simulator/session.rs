@@ -8,7 +8,7 @@ use super::{
     truth::SessionTruth,
     world::{Guild, GuildView, MembersQuery},
 };
-use crate::base::model::{ShardId, ShardTotal};
+use apolo_base::model::{ShardId, ShardTotal};
 
 /// The API version and compression of a session. A RESUME must use the same.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -15,7 +15,7 @@ use super::{
     truth::{SessionTruth, ShardTruth},
     world::{EventKind, GuildView, ShardWorld, WorldEvent},
 };
-use crate::base::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
+use apolo_base::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
 
 /// One shard of a bot with `total` shards.
 #[derive(Debug)]

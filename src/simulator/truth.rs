@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use serde::{Deserialize, Serialize};
 
 use super::{fault::Url, rules::Rule};
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// Everything that has happened since the simulator started.
 ///

@@ -13,7 +13,7 @@ use super::{
     protocol::VoiceRequest,
     world::{EventKind, bot_id},
 };
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// The voice channels that the bot is in, at most one in each guild.
 #[derive(Debug, Default)]

@@ -89,7 +89,7 @@ impl Valve {
     /// Whether the TCP connection has ended. The kernel knows this before the stream is read to its end.
     pub(super) fn has_ended(&self) -> bool {
         let Some(stream) = self.stream.upgrade() else { return true };
-        crate::base::system::has_ended(&*lock(&stream))
+        apolo_base::system::has_ended(&*lock(&stream))
     }
 }
 

@@ -5,6 +5,7 @@ import { createServer } from 'node:http';
 import { json } from 'node:stream/consumers';
 
 const PAGE = new URL('../../src/ports/http/dashboard/', import.meta.url);
+const STYLE = new URL('../../src/base/page_style/', import.meta.url);
 const TYPES = { html: 'text/html; charset=utf-8', css: 'text/css; charset=utf-8', js: 'text/javascript; charset=utf-8', svg: 'image/svg+xml' };
 const CONDITIONS = ['member', 'lease', 'leader', 'store', 'draining', 'halt', 'shards'];
 
@@ -83,7 +84,7 @@ export class Mock {
       return;
     }
     const name = path === '/' ? 'index.html' : /^\/dashboard\/([a-z]+\.(?:css|js|svg))$/.exec(path)?.[1];
-    const body = name ? await readFile(new URL(name, PAGE)).catch(() => null) : null;
+    const body = name ? await readFile(new URL(name, /\.(css|svg)$/.test(name) ? STYLE : PAGE)).catch(() => null) : null;
     if (body === null) {
       response.writeHead(404).end();
       return;

@@ -2,24 +2,19 @@
 //! stay small, and each folder has a description.
 
 use std::{
+    collections::BTreeSet,
     fmt::Write as _,
     fs,
     path::{Path, PathBuf},
 };
 
-/// The folders of `src/` with their heights. A wing imports only lower ones.
-const WINGS: [(&str, u8); 8] = [
-    ("app", 5),
-    ("base", 0),
-    ("consensus", 1),
-    ("discord", 1),
-    ("ports", 4),
-    ("services", 2),
-    ("shards", 3),
-    ("simulator", 1),
-];
+use apolo_base::log::LogTarget;
 
-/// What each module may import. Every module may also import `hooks` and `log`.
+/// The folders of `src/`. Their manifests say which may import which.
+const WINGS: [&str; 8] =
+    ["app", "base", "consensus", "discord", "ports", "services", "shards", "simulator"];
+
+/// What each module may import. Every module may also import `hooks`, `log` and `page_style`.
 const MAY_IMPORT: &[(&str, &str)] = &[
     ("config", "model data_dir"),
     ("telemetry", "model config"),
@@ -78,7 +73,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
         "data_dir model vital config telemetry state placement store raft ipc lookup kubernetes \
          kv jobs gateway identify guilds bot control agent api http consumer listener proxy \
          groups backlog held reshard relay rest_limit backup paths cluster lease promises transport \
-         invite simulator timeline standby",
+         invite simulator timeline standby commit",
     ),
     (
         "fuzz",
@@ -92,7 +87,7 @@ const MAY_IMPORT: &[(&str, &str)] = &[
     (
         "cli",
         "data_dir model system config telemetry state lease gateway bot agent api http consumer \
-         backup node supervisor timeline transport simulator",
+         backup node supervisor timeline transport simulator commit",
     ),
 ];
 
@@ -154,32 +149,13 @@ fn every_module_lies_in_one_of_the_wings() {
     found.retain(|name| !ROOTS.contains(&name.as_str()));
     found.dedup();
 
-    assert_eq!(found, WINGS.map(|(wing, _)| wing));
-}
-
-#[test]
-fn a_wing_may_import_only_lower_ones() {
-    let sources = sources();
-    let wing_of = |module: &str| {
-        let source = sources.iter().find(|source| source.module == module).expect(module);
-        *WINGS.iter().find(|(wing, _)| *wing == source.wing).expect(module)
-    };
-
-    for (module, imports) in MAY_IMPORT {
-        for import in imports.split(' ') {
-            let ((wing, height), (other, other_height)) = (wing_of(module), wing_of(import));
-            assert!(
-                wing == other || other_height < height,
-                "`{wing}/{module}` must not import `{other}/{import}`"
-            );
-        }
-    }
+    assert_eq!(found, WINGS);
 }
 
 #[test]
 fn no_import_goes_through_the_re_exports_of_the_root() {
-    let complaints = each_line(|_, line| {
-        let (first, _) = imports(line).find(|(first, _)| WINGS.iter().all(|it| it.0 != *first))?;
+    let complaints = each_line(|source, line| {
+        let (first, _) = paths(line, "crate::").find(|it| source.wing == "app" && it.0 != "app")?;
         Some(format!("`crate::{first}` is a re-export; write the path with its wing"))
     });
 
@@ -189,12 +165,15 @@ fn no_import_goes_through_the_re_exports_of_the_root() {
 #[test]
 fn imports_point_downward() {
     let complaints = each_line(|source, line| {
+        if source.path == Path::new("lib.rs") || source.module == "log" {
+            return None;
+        }
         let row = MAY_IMPORT.iter().find(|(module, _)| *module == source.module);
         let allowed = row.map_or("", |(_, allowed)| allowed);
-        let (_, import) = imports(line).find(|(_, import)| {
+        let import = imports(&source.wing, line).find(|import| {
             !allowed
                 .split_whitespace()
-                .chain([&source.module, "hooks", "log"])
+                .chain([&source.module, "hooks", "log", "page_style"])
                 .any(|it| it == *import)
         })?;
         Some(format!("`{}` must not import `{import}`", source.module))
@@ -253,11 +232,31 @@ fn no_log_line_has_its_private_path_as_its_target() {
     let complaints = each_line(|source, line| {
         let is_home = ["log", "telemetry"].contains(&&*source.module);
         let logs = names(line, "tracing") && !line.contains("tracing::subscriber");
-        (logs && !is_home && !line.contains("target: "))
-            .then(|| "use `crate::base::log`".to_owned())
+        (logs && !is_home && !line.contains("target: ")).then(|| "use `apolo_base::log`".to_owned())
     });
 
     assert!(complaints.is_empty(), "{complaints}");
+}
+
+/// Operators filter by these targets.
+#[test]
+fn every_log_target_of_the_last_release_is_still_there() {
+    let mut targets = BTreeSet::new();
+    for source in sources() {
+        let named = source.text.split("target: \"").skip(1).filter_map(|it| it.split('"').next());
+        targets.extend(named.map(str::to_owned));
+        if source.text.contains("apolo_base::log::") || source.text.contains("crate::log::") {
+            let path = source.path.with_extension("").to_string_lossy().replace('/', "::");
+            let path = path.trim_end_matches("::mod").trim_end_matches("::lib");
+            let joint = if source.wing == "app" { "::" } else { "_" };
+            targets.insert(LogTarget::of(&format!("apolo{joint}{path}")).as_str().to_owned());
+        }
+    }
+
+    let released = include_str!("../data/log-targets.txt").lines();
+    let lost: Vec<_> = released.filter(|target| !targets.contains(*target)).collect();
+    assert!(lost.is_empty(), "map these in src/base/log.rs: {lost:?}");
+    assert!(!targets.iter().any(|target| target.starts_with("apolo_")), "{targets:?}");
 }
 
 /// Log collectors that read the lines as JSON can't compare a text with a number.
@@ -293,7 +292,9 @@ fn no_file_grows_beyond_the_ratchet() {
 fn every_folder_says_what_it_is_for() {
     let mut complaints = String::new();
     for source in sources() {
-        if source.path.ends_with("mod.rs") && !source.text.starts_with("//! ") {
+        if ["mod.rs", "lib.rs"].iter().any(|it| source.path.ends_with(it))
+            && !source.text.starts_with("//! ")
+        {
             let _ = writeln!(complaints, "{}: must start with `//!`", source.path.display());
         }
     }
@@ -312,14 +313,14 @@ fn no_module_has_two_rows() {
 
 #[test]
 fn the_scanner_finds_what_it_looks_for() {
-    let line = "use crate::base::codec; crate::simulator::World; crate::Token; my_crate::x";
+    let line = "use apolo_base::codec; apolo_simulator::World; crate::relay::Link; my_crate::x";
 
-    let found: Vec<_> = imports(line).collect();
-    assert_eq!(found[..2], [("base", "codec"), ("simulator", "simulator")]);
-    assert_eq!((found[2].0, found.len()), ("Token", 3));
-    let group = spell_out_groups("use crate::{\n    base::model::{A, B},\n    ports::api,\n};\n");
-    let lines: Vec<_> = group.lines().flat_map(imports).collect();
-    assert_eq!(lines, [("base", "model"), ("ports", "api")]);
+    assert_eq!(imports("ports", line).collect::<Vec<_>>(), ["relay", "codec", "simulator"]);
+    assert_eq!(imports("app", "crate::app::node::Node").collect::<Vec<_>>(), ["node"]);
+    let group = "use apolo_base::{\n    model::{A, B},\n    codec,\n};\n";
+    let group = spell_out_groups(group, "apolo_base::");
+    let lines: Vec<_> = group.lines().flat_map(|line| imports("ports", line)).collect();
+    assert_eq!(lines, ["model", "codec"]);
     assert_eq!(group.lines().count(), 4);
     assert!(names("use sled::Db;", "sled"));
     assert!(names("fn f(db: &sled::Db) {}", "sled"));
@@ -344,13 +345,13 @@ fn each_line(judge: impl Fn(&Source, &str) -> Option<String>) -> String {
     complaints
 }
 
-/// Rewrites `use crate::{base::codec, ports::api}` so that `crate::` stands before each path. Line numbers stay the same.
-fn spell_out_groups(text: &str) -> String {
-    const OPEN: &str = "crate::{";
+/// Rewrites a group such as `crate::{relay, api}` so that its `start` stands before each path. Line numbers stay the same.
+fn spell_out_groups(text: &str, start: &str) -> String {
+    let open = format!("{start}{{");
     let mut spelled = String::with_capacity(text.len());
     let mut rest = text;
-    while let Some(at) = rest.find(OPEN) {
-        let (before, group) = rest.split_at(at + OPEN.len());
+    while let Some(at) = rest.find(&open) {
+        let (before, group) = rest.split_at(at + open.len());
         spelled.push_str(before);
         let (mut depth, mut awaited, mut end) = (1, true, group.len());
         for (at, c) in group.char_indices() {
@@ -359,7 +360,7 @@ fn spell_out_groups(text: &str) -> String {
                 '}' => depth -= 1,
                 ',' if depth == 1 => awaited = true,
                 _ if awaited && is_word(c) => {
-                    spelled.push_str("crate::");
+                    spelled.push_str(start);
                     awaited = false;
                 }
                 _ => {}
@@ -375,15 +376,25 @@ fn spell_out_groups(text: &str) -> String {
     spelled + rest
 }
 
-/// The wing and the module of each path that begins with `crate::`. The simulator is both.
-fn imports(line: &str) -> impl Iterator<Item = (&str, &str)> {
-    const START: &str = "crate::";
-    let starts = line.match_indices(START).filter(|(at, _)| !line[..*at].ends_with(is_word));
+/// The modules that a line in this wing imports. The simulator counts as one.
+fn imports<'a>(wing: &'a str, line: &'a str) -> impl Iterator<Item = &'a str> {
+    let own = paths(line, "crate::").map(move |(first, second)| match wing {
+        "app" => second,
+        "simulator" => wing,
+        _ => first,
+    });
+    let others = paths(line, "apolo_").filter(|(other, _)| WINGS.contains(other));
+    let others = others.map(|(other, module)| if other == "simulator" { other } else { module });
+    own.chain(others).filter(|module| !module.is_empty())
+}
+
+/// The first two words of each path that begins with `start`.
+fn paths<'a>(line: &'a str, start: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let starts = line.match_indices(start).filter(|(at, _)| !line[..*at].ends_with(is_word));
     starts.filter_map(move |(at, _)| {
-        let mut parts = line[at + START.len()..].split("::");
+        let mut parts = line[at + start.len()..].split("::");
         let mut word = || parts.next().and_then(|it| it.split(|c| !is_word(c)).next());
-        let wing = word().filter(|it| !it.is_empty())?;
-        Some((wing, if wing == "simulator" { wing } else { word().unwrap_or_default() }))
+        Some((word().filter(|it| !it.is_empty())?, word().unwrap_or_default()))
     })
 }
 
@@ -419,7 +430,9 @@ fn sources() -> Vec<Source> {
 }
 
 fn source(root: &Path, path: PathBuf) -> Source {
-    let text = spell_out_groups(&fs::read_to_string(&path).expect("a source is UTF-8"));
+    let text = spell_out_groups(&fs::read_to_string(&path).expect("a source is UTF-8"), "crate::");
+    let text =
+        WINGS.iter().fold(text, |text, it| spell_out_groups(&text, &format!("apolo_{it}::")));
     let inside = path.strip_prefix(root).expect("it was found below the root");
     let part = |nth| Some(inside.iter().nth(nth)?.to_str()?.trim_end_matches(".rs").to_owned());
     let wing = part(0).expect("it has a name");

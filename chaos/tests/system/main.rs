@@ -6,9 +6,7 @@ mod durability;
 mod flood;
 mod kills;
 mod linear;
-#[cfg(any(debug_assertions, feature = "simulation"))]
 mod simulate;
-#[cfg(any(debug_assertions, feature = "simulation"))]
 mod simulation;
 mod troubles;
 mod volume;

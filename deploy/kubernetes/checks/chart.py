@@ -116,7 +116,7 @@ def with_older_values(helm: str, chart: Path, options: list[str]) -> str:
 def other_versions(root: Path, render: Callable[..., str]) -> Iterator[str]:
     """One number in many places is forgotten in one of them."""
     with open(root / "Cargo.toml", "rb") as file:
-        version = tomllib.load(file)["package"]["version"]
+        version = tomllib.load(file)["workspace"]["package"]["version"]
     texts = {
         str(path): path.read_text()
         for path in (root / "deploy/kubernetes").rglob("*.yaml")

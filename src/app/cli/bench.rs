@@ -2,8 +2,8 @@
 
 use clap::Subcommand;
 
-use crate::base::model::ShardTotal;
-use crate::simulator::world::snowflakes;
+use apolo_base::model::ShardTotal;
+use apolo_simulator::world::snowflakes;
 
 use super::{
     CommandFailure,

@@ -6,7 +6,7 @@ use super::{
     output::{table, thousands},
     status::uptime,
 };
-use crate::ports::api::{
+use apolo_ports::api::{
     BotShardRow, CopiesView, CopyRow, GatewayView, HeldView, ProcessView, WaitReason,
     WaitingProcess,
 };
@@ -154,7 +154,7 @@ fn process(process: &ProcessView) -> [String; 3] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::api::sample_gateway;
+    use apolo_ports::api::sample_gateway;
 
     #[test]
     fn thousands_of_bot_shards_fit_on_a_screen_with_the_one_that_lacks_a_process() {

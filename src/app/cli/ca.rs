@@ -6,9 +6,9 @@ use std::{
 };
 
 use super::{CommandFailure, output::say};
-use crate::base::data_dir::hide_from_git;
-use crate::base::model::UnixMillis;
-use crate::consensus::transport::{
+use apolo_base::data_dir::hide_from_git;
+use apolo_base::model::UnixMillis;
+use apolo_consensus::transport::{
     AuthorityError, CaRotation, CaRotationStage, CertificateAuthority, NODE_CERTIFICATE_LIFETIME,
 };
 

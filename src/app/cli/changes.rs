@@ -1,6 +1,6 @@
 //! `apolo drain`, `undrain`, `move`, `respawn`, `transfer-leader` and `remove`.
 
-use crate::base::config::ClientFlags;
+use apolo_base::config::ClientFlags;
 
 use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
 

@@ -16,11 +16,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{net::UnixStream, time::timeout};
 use url::{Url, form_urlencoded::byte_serialize};
 
-use crate::base::config::{ClientFlags, Config};
-use crate::base::model::Token;
-use crate::ports::api::{ChangeResult, LogsView, StatusView, Unhalted};
-use crate::ports::http::{FORGOTTEN, SOCKET_FILE, SocketPath};
-use crate::ports::timeline::TimelineEntry;
+use apolo_base::config::{ClientFlags, Config};
+use apolo_base::model::Token;
+use apolo_ports::api::{ChangeResult, LogsView, StatusView, Unhalted};
+use apolo_ports::http::{FORGOTTEN, SOCKET_FILE, SocketPath};
+use apolo_ports::timeline::TimelineEntry;
 
 use super::failure::{Again, CommandFailure};
 
@@ -136,7 +136,9 @@ impl ApiClient {
         };
         let address = SocketAddr::new(host, config.http_addr.port());
         let endpoint = Url::parse(&format!("http://{address}")).ok();
-        Self::new(&Config { endpoint, api_token: None, ..config.clone() })
+        let mut config = config.clone();
+        (config.endpoint, config.api_token) = (endpoint, None);
+        Self::new(&config)
     }
 
     /// The node's view of itself and of the cluster.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::base::config::{Config, NodeFlags, Origin, SECRETS, SETTINGS};
+use apolo_base::config::{Config, NodeFlags, Origin, SECRETS, SETTINGS};
 
 use super::{
     CommandFailure,
@@ -78,7 +78,7 @@ const fn source(origin: &Origin) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::config::{Sources, load};
+    use apolo_base::config::{Sources, load};
 
     #[test]
     fn every_setting_is_shown_with_its_source_and_no_secret_is() {

@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
-use crate::base::config::{Config, Environment, Flags, LogFormat, dot_env, load};
-use crate::base::log::warn;
-use crate::base::model::escaped;
-use crate::base::telemetry;
+use apolo_base::config::{Config, Environment, Flags, LogFormat, dot_env, load};
+use apolo_base::log::warn;
+use apolo_base::model::escaped;
+use apolo_base::telemetry;
 
 use super::CommandFailure;
 

@@ -10,9 +10,9 @@ use super::{
     configure::{configure, warn},
     output::say,
 };
-use crate::base::config::ClientFlags;
-use crate::base::model::escaped;
-use crate::ports::api::{CopiesView, CopyRow};
+use apolo_base::config::ClientFlags;
+use apolo_base::model::escaped;
+use apolo_ports::api::{CopiesView, CopyRow};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
@@ -123,7 +123,7 @@ fn failed(why: String) -> CommandFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::api::CopyStatus;
+    use apolo_ports::api::CopyStatus;
 
     #[test]
     fn a_copy_that_has_moved_during_the_deploy_must_get_ready_too() {

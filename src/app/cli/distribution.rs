@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use apolo_base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
 
 /// The imbalance must be below this, in per cent.
 pub(super) const IMBALANCE_PERCENT_MAX: f64 = 5.0;
@@ -43,7 +43,7 @@ pub(super) fn analyse(guilds: impl Iterator<Item = GuildId>, total: ShardTotal) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulator::world::snowflakes;
+    use apolo_simulator::world::snowflakes;
 
     fn total(count: u32) -> ShardTotal {
         ShardTotal::new(count).unwrap()

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::base::config::ClientFlags;
-use crate::base::model::escaped;
-use crate::ports::timeline::TimelineEntry;
+use apolo_base::config::ClientFlags;
+use apolo_base::model::escaped;
+use apolo_ports::timeline::TimelineEntry;
 
 use super::{
     CommandFailure,
@@ -86,8 +86,8 @@ pub(super) fn line(entry: &TimelineEntry) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::UnixMillis;
-    use crate::ports::timeline::FactKind;
+    use apolo_base::model::UnixMillis;
+    use apolo_ports::timeline::FactKind;
 
     #[test]
     fn a_line_has_the_time_the_kind_and_the_sentence() {

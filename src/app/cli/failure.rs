@@ -4,8 +4,8 @@ use std::{fmt, process::ExitCode};
 
 use miette::{MietteDiagnostic, Report};
 
-use crate::base::config::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX};
-use crate::base::model::{escaped, escaped_lines};
+use apolo_base::config::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX};
+use apolo_base::model::{escaped, escaped_lines};
 
 /// The exit status for wrong arguments or settings: sysexits' `EX_USAGE`.
 pub(super) const USAGE: u8 = 64;
@@ -138,7 +138,7 @@ impl fmt::Display for CommandFailure {
 
 #[cfg(test)]
 mod tests {
-    use crate::base::config::{Environment, Sources, load};
+    use apolo_base::config::{Environment, Sources, load};
 
     use super::*;
 

@@ -9,10 +9,10 @@ use tokio::time::{sleep, timeout};
 
 use super::output::reached;
 use crate::app::node::OwnBotLink;
-use crate::base::config::{Config, LogFormat, Origin};
-use crate::base::log::info;
-use crate::base::model::escaped;
-use crate::base::telemetry;
+use apolo_base::config::{Config, LogFormat, Origin};
+use apolo_base::log::info;
+use apolo_base::model::escaped;
+use apolo_base::telemetry;
 
 /// Warnings, who has asked for a change, what happens to the bot's process, and ports that move.
 const QUIET_LOG: &str =

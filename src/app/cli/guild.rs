@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::base::config::ClientFlags;
-use crate::base::model::escaped;
+use apolo_base::config::ClientFlags;
+use apolo_base::model::escaped;
 
 use super::{
     CommandFailure,

@@ -1,7 +1,7 @@
 //! `apolo health`.
 
-use crate::base::config::ClientFlags;
-use crate::ports::api::{HealthBody, Readiness};
+use apolo_base::config::ClientFlags;
+use apolo_ports::api::{HealthBody, Readiness};
 
 use super::{CommandFailure, client::ApiClient, configure::configure, launch::alive, output::say};
 

@@ -9,7 +9,7 @@ use super::{
     tether,
 };
 use crate::app::node::has_proof;
-use crate::base::config::{Config, Environment, NodeFlags, load};
+use apolo_base::config::{Config, Environment, NodeFlags, load};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]

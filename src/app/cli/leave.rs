@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
 use crate::app::node::has_left;
-use crate::base::config::{ClientFlags, Config};
+use apolo_base::config::{ClientFlags, Config};
 
 /// How long the other nodes may take to take over the shards, and the process to end.
 const WITHIN: Duration = Duration::from_secs(120);

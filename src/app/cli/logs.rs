@@ -8,9 +8,9 @@ use super::{
     configure::{configure, warn},
     output::{json_line, say_exactly, timestamp},
 };
-use crate::base::config::ClientFlags;
-use crate::base::model::{UnixMillis, escaped, whole_millis};
-use crate::ports::api::{LogLine, LogsView};
+use apolo_base::config::ClientFlags;
+use apolo_base::model::{UnixMillis, escaped, whole_millis};
+use apolo_ports::api::{LogLine, LogsView};
 
 /// How often `--follow` asks for new lines.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

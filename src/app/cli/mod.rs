@@ -210,7 +210,7 @@ pub fn run() -> ExitCode {
     let result = dispatch(cli.command);
     launch::flush_bot_output();
     // A blocked log must not keep the process from ending.
-    let can_write = crate::base::telemetry::flush_logs();
+    let can_write = apolo_base::telemetry::flush_logs();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

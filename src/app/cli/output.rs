@@ -11,7 +11,7 @@ use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 
 use super::CommandFailure;
-use crate::base::model::{UnixMillis, escaped, escaped_lines};
+use apolo_base::model::{UnixMillis, escaped, escaped_lines};
 
 /// Prints a line. It is not an error if the reader has closed the pipe, as `| head` does.
 pub(super) fn say(line: impl fmt::Display) -> Result<(), CommandFailure> {

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::{CommandFailure, configure::configure, output::say};
 use crate::app::node::{RecoverFailure, RecoveryReport, recover};
-use crate::base::config::ClientFlags;
-use crate::base::model::NodeId;
+use apolo_base::config::ClientFlags;
+use apolo_base::model::NodeId;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\

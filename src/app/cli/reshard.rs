@@ -16,9 +16,9 @@ use super::{
     failure::Again,
     output::{say, say_json, thousands},
 };
-use crate::base::config::{ClientFlags, Intents};
-use crate::base::model::{DISCORD_GUILDS_PER_SHARD_MAX, ShardTotal, escaped, whole_millis};
-use crate::ports::api::{ReshardPlan, ReshardRequest, ReshardStage, ReshardView, StatusView};
+use apolo_base::config::{ClientFlags, Intents};
+use apolo_base::model::{DISCORD_GUILDS_PER_SHARD_MAX, ShardTotal, escaped, whole_millis};
+use apolo_ports::api::{ReshardPlan, ReshardRequest, ReshardStage, ReshardView, StatusView};
 
 /// How often the node is asked for the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -8,9 +8,9 @@ use super::{
     configure::configure,
     output::{say, say_json, table, thousands},
 };
-use crate::base::config::ClientFlags;
-use crate::base::model::escaped;
-use crate::ports::api::{INVALID_BANNED, RestRouteRow, RestView};
+use apolo_base::config::ClientFlags;
+use apolo_base::model::escaped;
+use apolo_ports::api::{INVALID_BANNED, RestRouteRow, RestView};
 
 const TITLES: &[&str] =
     &["route", ">requests", "answers", ">refused", ">invalid", ">mean wait", ">longest wait"];
@@ -92,7 +92,7 @@ fn cells(row: &RestRouteRow) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::api::sample_rest;
+    use apolo_ports::api::sample_rest;
 
     #[test]
     fn the_table_shows_answers_waits_and_the_nearness_of_the_ban() {

@@ -12,11 +12,11 @@ use super::{
 };
 use crate::app::node::{CopyHost, Node, NodeError, Options, WebForward, follow_stop_signals};
 use crate::app::supervisor::{BotRules, CopyPlacement, CopyRunner, ReceivedSignals, Supervisor};
-use crate::base::config::{Config, NodeFlags, Origin};
-use crate::base::log::info;
-use crate::base::model::{BOT_SHARDS_MAX, ShardTotal};
-use crate::base::telemetry;
-use crate::ports::consumer::{Consumers, Group};
+use apolo_base::config::{Config, NodeFlags, Origin};
+use apolo_base::log::info;
+use apolo_base::model::{BOT_SHARDS_MAX, ShardTotal};
+use apolo_base::telemetry;
+use apolo_ports::consumer::{Consumers, Group};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use crate::base::config::ClientFlags;
-use crate::base::model::escaped;
-use crate::ports::api::{ShardHistory, ShardRow};
+use apolo_base::config::ClientFlags;
+use apolo_base::model::escaped;
+use apolo_ports::api::{ShardHistory, ShardRow};
 
 use super::{
     CommandFailure,
@@ -123,8 +123,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::model::{ShardId, UnixMillis};
-    use crate::ports::timeline::{FactKind, TimelineEntry};
+    use apolo_base::model::{ShardId, UnixMillis};
+    use apolo_ports::timeline::{FactKind, TimelineEntry};
 
     #[test]
     fn a_single_shard_is_shown_line_by_line_with_its_history() {

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::node::shutdown_requested;
-use crate::base::model::{ShardTotal, text};
-use crate::simulator::{ChatLink, EdgeOptions, Options, Scenario, Simulator, StartError, Truth};
+use apolo_base::model::{ShardTotal, text};
+use apolo_simulator::{ChatLink, EdgeOptions, Options, Scenario, Simulator, StartError, Truth};
 
 use super::{
     CommandFailure,
@@ -138,7 +138,8 @@ const GUILDS_PER_SHARD: u64 = 1_000;
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), CommandFailure> {
     let scenario = arguments.scenario.as_deref().map(scenario).transpose()?;
-    let edge = EdgeOptions { name: arguments.host_name.clone(), tls: arguments.tls.is_some() };
+    let mut edge = EdgeOptions::default();
+    (edge.name, edge.tls) = (arguments.host_name.clone(), arguments.tls.is_some());
     let simulator =
         Simulator::start_behind(edge, options(&arguments)?).await.map_err(not_started)?;
     if arguments.real_sizes {
@@ -185,7 +186,7 @@ fn options(arguments: &Arguments) -> Result<Options, CommandFailure> {
     let recommended = match arguments.shards {
         Some(shards) => ShardTotal::new(shards)
             .map_err(|error| CommandFailure::usage(format!("--shards: {error}")))?,
-        None => crate::base::model::shard_count(arguments.guilds, GUILDS_PER_SHARD),
+        None => apolo_base::model::shard_count(arguments.guilds, GUILDS_PER_SHARD),
     };
     Ok(Options {
         addr: SocketAddr::new(arguments.host, arguments.port),

@@ -2,9 +2,9 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use crate::base::config::ClientFlags;
-use crate::base::model::{HealthStatus, UnixMillis, escaped};
-use crate::ports::api::{CommandsView, NodeRow, RaftRole, Readiness, StatusView, readiness};
+use apolo_base::config::ClientFlags;
+use apolo_base::model::{HealthStatus, UnixMillis, escaped};
+use apolo_ports::api::{CommandsView, NodeRow, RaftRole, Readiness, StatusView, readiness};
 
 use super::{
     CommandFailure, bot_shards,
@@ -242,9 +242,9 @@ fn nodes(nodes: &[NodeRow]) -> comfy_table::Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{ShardId, SystemHealth};
-    use crate::consensus::state::IdentifyLimits;
-    use crate::ports::api::{ExcessShards, NodeStatus, ShardRow, ShardTarget};
+    use apolo_base::model::{ShardId, SystemHealth};
+    use apolo_consensus::state::IdentifyLimits;
+    use apolo_ports::api::{ExcessShards, NodeStatus, ShardRow, ShardTarget};
 
     #[test]
     fn an_upgrade_shows_which_nodes_run_the_new_commit() {
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn ready_never_stands_beside_critical() {
-        let mut view = crate::ports::api::sample_view(2);
+        let mut view = apolo_ports::api::sample_view(2);
         assert!(describe(&view, UnixMillis(0)).contains("\nready\n"));
 
         view.health.as_mut().unwrap().status = HealthStatus::Critical;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{CommandFailure, client::ApiClient, configure::configure, output::say};
-use crate::base::config::ClientFlags;
-use crate::ports::api::{CopiesView, CopyRow, CopyStatus};
+use apolo_base::config::ClientFlags;
+use apolo_ports::api::{CopiesView, CopyRow, CopyStatus};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\

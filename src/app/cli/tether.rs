@@ -6,7 +6,7 @@ use rustix::process::{Pid, getppid};
 use tokio::process::{Child, Command};
 
 use super::CommandFailure;
-use crate::base::system;
+use apolo_base::system;
 
 /// Lets this process be killed once the process `parent` has ended, even if that was killed.
 pub(super) fn end_with(parent: i32) -> Result<(), CommandFailure> {

@@ -11,11 +11,11 @@ use super::{
     configure::configure,
     output::{say, say_json, table},
 };
-use crate::base::config::ClientFlags;
-use crate::base::model::{TokenId, UnixMillis, whole_millis};
-use crate::consensus::state::TOKEN_LIFETIME_MAX;
-use crate::consensus::transport::{JoinSecret, JoinToken};
-use crate::ports::api::{ChangeResult, TokenCreated, TokenRequest, TokenRow};
+use apolo_base::config::ClientFlags;
+use apolo_base::model::{TokenId, UnixMillis, whole_millis};
+use apolo_consensus::state::TOKEN_LIFETIME_MAX;
+use apolo_consensus::transport::{JoinSecret, JoinToken};
+use apolo_ports::api::{ChangeResult, TokenCreated, TokenRequest, TokenRow};
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Arguments {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::base::config::ClientFlags;
+use apolo_base::config::ClientFlags;
 
 use super::{
     CommandFailure,

@@ -8,7 +8,7 @@ use super::{
     CommandFailure,
     output::{say, say_json},
 };
-use crate::ports::api::own_commit;
+use crate::app::commit::own_commit;
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Arguments {

@@ -10,15 +10,15 @@ mod tests;
 
 use std::{env, fs, path::PathBuf};
 
-use crate::consensus::cluster::{Discover, PeerAddress, PeerAnswer, PeerQuestion};
-use crate::consensus::transport::{CertificateIdentity, JoinToken};
-use crate::{
-    app::node, base::config, consensus::invite, consensus::lease, consensus::raft,
-    consensus::state, consensus::store, consensus::transport, discord::gateway, discord::guilds,
-    ports::consumer, ports::paths, ports::proxy, ports::relay, ports::rest_limit, services::backup,
-    services::ipc, services::jobs, shards::bot, shards::control, shards::held, shards::identify,
-    shards::reshard, shards::standby,
-};
+use crate::app::node;
+use apolo_base::config;
+use apolo_consensus::cluster::{Discover, PeerAddress, PeerAnswer, PeerQuestion};
+use apolo_consensus::transport::{CertificateIdentity, JoinToken};
+use apolo_consensus::{invite, lease, raft, state, store, transport};
+use apolo_discord::{gateway, guilds};
+use apolo_ports::{consumer, paths, proxy, relay, rest_limit};
+use apolo_services::{backup, ipc, jobs};
+use apolo_shards::{bot, control, held, identify, reshard, standby};
 
 /// Some related parsers, and valid inputs for them.
 #[derive(Clone, Copy, Debug)]
@@ -76,8 +76,8 @@ pub const PEERS: Target = Target {
         invite::fuzz(bytes);
         ipc::fuzz(bytes);
         lease::fuzz(bytes);
-        crate::shards::lookup::fuzz(bytes);
-        crate::consensus::promises::fuzz(bytes);
+        apolo_shards::lookup::fuzz(bytes);
+        apolo_consensus::promises::fuzz(bytes);
         node::fuzz(bytes);
         paths::fuzz(bytes);
         proxy::fuzz_detour(bytes);

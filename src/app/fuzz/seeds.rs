@@ -2,9 +2,9 @@
 
 use std::{fs, path::Path};
 
-use crate::base::config::SETTINGS;
-use crate::base::model::{ShardId, ShardTotal, UnixMillis, fuzz::joined};
-use crate::simulator::world::{EventKind, ShardWorld, WorldEvent, WorldOptions};
+use apolo_base::config::SETTINGS;
+use apolo_base::model::{ShardId, ShardTotal, UnixMillis, fuzz::joined};
+use apolo_simulator::world::{EventKind, ShardWorld, WorldEvent, WorldOptions};
 
 /// A small guild with an element in each list. The bot is user 7.
 const GUILD: &str = r#"{"id":"1","owner_id":"9","large":false,"member_count":2,"roles":[{"id":"1","permissions":"1024"},{"id":"2","permissions":"0"}],"channels":[{"id":"3","type":15,"permission_overwrites":[{"id":"2","allow":"0","deny":"0"}]}],"threads":[{"id":"4","parent_id":"3","type":12,"member":{}}],"members":[{"user":{"id":"7","username":"a"},"roles":["2"]},{"user":{"id":"8"},"roles":[]}],"voice_states":[{"user_id":"8","channel_id":"3"}],"presences":[{"user":{"id":"7"}}]}"#;

@@ -70,7 +70,7 @@ proptest! {
                 format!(r#"{{"t":"{name}","s":7,"op":0,"other":{other},"d":{data}}}"#),
                 format!(r#" {{ "t" : "{name}", "d" : {data} , "other" : {other} }} "#),
             ] {
-                prop_assert!(crate::base::model::fuzz::reference(&payload).is_some());
+                prop_assert!(apolo_base::model::fuzz::reference(&payload).is_some());
                 (JSON.run)(payload.as_bytes());
             }
         }

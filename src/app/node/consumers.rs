@@ -3,15 +3,15 @@
 use tokio::net::TcpListener;
 
 use super::{NodeError, default_ports};
-use crate::base::config::Config;
-use crate::base::log::info;
-use crate::base::model::Token;
-use crate::ports::api;
-use crate::ports::consumer::{
+use apolo_base::config::Config;
+use apolo_base::log::info;
+use apolo_base::model::Token;
+use apolo_ports::api;
+use apolo_ports::consumer::{
     self, ConsumerHub, ConsumerServer, Consumers, GROUP_DEFAULT, PATH, TOKEN_FILE,
 };
-use crate::ports::http::Port;
-use crate::ports::listener::PortAddress;
+use apolo_ports::http::Port;
+use apolo_ports::listener::PortAddress;
 
 /// The open port, with its server and consumers.
 #[derive(Debug)]

@@ -10,15 +10,15 @@ use tokio::{
 };
 
 use super::{Node, admin, stop::handoff};
-use crate::base::log::{debug, info, warn};
-use crate::base::model::{BootEpoch, Format, NodeId, ShardTotal, escaped};
-use crate::consensus::lease::OwnLease;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::copies::{
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::{BootEpoch, Format, NodeId, ShardTotal, escaped};
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::copies::{
     BotCopy, ControlCommand, Copies, CopyCommand, CopyId, CopyStep, HostCode, HostFindings,
     HostOffer,
 };
-use crate::consensus::state::{Command, State};
+use apolo_consensus::state::{Command, State};
 
 /// How long a node may lack its lease before it pauses or ends its copies. An election or a pause of the machine is
 /// shorter. Only timers run meanwhile, because events need the lease.
@@ -321,7 +321,7 @@ async fn lacks_lease(lease: &OwnLease) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::lease::{Clock, Timing};
+    use apolo_consensus::lease::{Clock, Timing};
 
     #[tokio::test(start_paused = true)]
     async fn short_lapses_of_the_lease_do_not_add_up_to_a_cut_off() {

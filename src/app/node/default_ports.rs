@@ -7,10 +7,10 @@ use std::{
 
 use tokio::net::TcpListener;
 
-use crate::base::config::{Config, Origin};
-use crate::base::log::info;
-use crate::ports::http::{self, BindError, Port};
-use crate::ports::listener::OpenPort;
+use apolo_base::config::{Config, Origin};
+use apolo_base::log::info;
+use apolo_ports::http::{self, BindError, Port};
+use apolo_ports::listener::OpenPort;
 
 /// Listens on `address`, unless the port is `bound` already.
 pub(super) async fn open(

@@ -7,12 +7,12 @@ use futures_util::future::join_all;
 use tokio::net::TcpListener;
 
 use super::{BotOutput, LastCall, NodeError, consumers::BotPort, default_ports, rest::RestService};
-use crate::base::config::{Config, Origin};
-use crate::base::log::{info, warn};
-use crate::ports::consumer::Consumers;
-use crate::ports::http::Port;
-use crate::ports::listener::OpenPort;
-use crate::ports::proxy::{
+use apolo_base::config::{Config, Origin};
+use apolo_base::log::{info, warn};
+use apolo_ports::consumer::Consumers;
+use apolo_ports::http::Port;
+use apolo_ports::listener::OpenPort;
+use apolo_ports::proxy::{
     EndingSessions, GatewayPort, Hub, PortKind, Server, SupervisedConnections,
 };
 

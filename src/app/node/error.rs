@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use super::ClusterConfigError;
-use crate::base::config::ConfigError;
-use crate::consensus::cluster::{PeerError, SeekError};
-use crate::consensus::invite::EnrolError;
-use crate::consensus::raft::{FormError, ProposeError, RaftFailure, RaftStartError};
-use crate::consensus::state::CommandRefusal;
-use crate::consensus::store::OpenError;
-use crate::consensus::transport::{self, AuthorityError};
-use crate::discord::gateway::{RefusedUrl, RestError};
-use crate::ports::consumer;
-use crate::ports::http;
+use apolo_base::config::ConfigError;
+use apolo_consensus::cluster::{PeerError, SeekError};
+use apolo_consensus::invite::EnrolError;
+use apolo_consensus::raft::{FormError, ProposeError, RaftFailure, RaftStartError};
+use apolo_consensus::state::CommandRefusal;
+use apolo_consensus::store::OpenError;
+use apolo_consensus::transport::{self, AuthorityError};
+use apolo_discord::gateway::{RefusedUrl, RestError};
+use apolo_ports::consumer;
+use apolo_ports::http;
 
 /// Why a node did not start, or had to stop. Each error says what to do.
 #[derive(Debug, Error)]

@@ -4,10 +4,10 @@ use std::{fmt, net::SocketAddr, path::Path, sync::Arc};
 
 use tokio::runtime::Handle;
 
-use crate::base::model::BootEpoch;
-use crate::consensus::lease::{Clock, OwnLease, Timing};
-use crate::consensus::store::{self, Backend, OpenError, OpenStore, StoreOptions};
-use crate::consensus::transport::{Credentials, TransportOptions};
+use apolo_base::model::BootEpoch;
+use apolo_consensus::lease::{Clock, OwnLease, Timing};
+use apolo_consensus::store::{self, Backend, OpenError, OpenStore, StoreOptions};
+use apolo_consensus::transport::{Credentials, TransportOptions};
 
 /// A node's threads, disk, network and clock.
 pub trait Host: fmt::Debug + Send + Sync {

@@ -22,7 +22,7 @@ mod monitors;
 mod own_bot;
 mod recover;
 mod rest;
-#[cfg(simulation)]
+#[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulated;
 mod start;
@@ -35,10 +35,10 @@ mod web;
 #[cfg(any(test, fuzzing))]
 pub(crate) use admin::peer_status::fuzz;
 
-pub(crate) use crate::ports::listener::free_port;
-pub(crate) use crate::ports::proxy::{BotStart, ClaimBar, HeldEvents, StartId};
-pub use crate::shards::identify::limiter::identify_time;
 pub(crate) use admin::logs::{BotOutput, ProcessOutput};
+pub(crate) use apolo_ports::listener::free_port;
+pub(crate) use apolo_ports::proxy::{BotStart, ClaimBar, HeldEvents, StartId};
+pub use apolo_shards::identify::limiter::identify_time;
 pub(crate) use copies::CopyHost;
 pub(crate) use endpoint::gateway_address;
 pub use error::NodeError;
@@ -54,7 +54,7 @@ pub use stop::signals::shutdown_requested;
 pub(crate) use stop::signals::{SAME_SIGNAL_WITHIN, follow_stop_signals};
 pub(crate) use web::WebForward;
 
-pub use crate::consensus::store::{Quarantine, has_left, quarantines};
+pub use apolo_consensus::store::{Quarantine, has_left};
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -66,23 +66,23 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::app::kubernetes::Pod;
-use crate::base::config::Config;
-use crate::base::log::error;
-use crate::base::model::{NodeId, SystemHealth};
-use crate::base::telemetry::Metrics;
-use crate::consensus::cluster::{Candidates, Resolution};
-use crate::consensus::state::State;
-use crate::discord::gateway::RestError;
-use crate::ports::consumer::Consumers;
-use crate::ports::http;
-use crate::services::ipc::{Handlers, Ipc};
-use crate::services::jobs::{Jobs, Workers};
-use crate::services::kv::Kv;
-use crate::shards::agent::{ShardRegistry, TokenStanding};
-use crate::shards::bot::DynBot;
-use crate::shards::control::AdminServer;
-use crate::shards::lookup::GuildLookup;
-use crate::shards::standby::CopyHandover;
+use apolo_base::config::Config;
+use apolo_base::log::error;
+use apolo_base::model::{NodeId, SystemHealth};
+use apolo_base::telemetry::Metrics;
+use apolo_consensus::cluster::{Candidates, Resolution};
+use apolo_consensus::state::State;
+use apolo_discord::gateway::RestError;
+use apolo_ports::consumer::Consumers;
+use apolo_ports::http;
+use apolo_services::ipc::{Handlers, Ipc};
+use apolo_services::jobs::{Jobs, Workers};
+use apolo_services::kv::Kv;
+use apolo_shards::agent::{ShardRegistry, TokenStanding};
+use apolo_shards::bot::DynBot;
+use apolo_shards::control::AdminServer;
+use apolo_shards::lookup::GuildLookup;
+use apolo_shards::standby::CopyHandover;
 
 use endpoint::Endpoints;
 use host::RealHost;
@@ -144,7 +144,7 @@ pub struct Node {
     http: http::HttpServer,
     http_addr: SocketAddr,
     endpoints: Endpoints,
-    #[cfg(simulation)]
+    #[cfg(feature = "simulation")]
     api: std::sync::Weak<admin::startup_status::StartupStatus>,
     /// Cancelled when the node stops, so that the API can show it.
     draining: CancellationToken,
@@ -348,4 +348,13 @@ fn candidates(config: &Config) -> Result<Candidates, NodeError> {
 /// [`NodeError`] if a peer's address is invalid.
 pub async fn resolve(config: &Config) -> Result<Resolution, NodeError> {
     Ok(candidates(config)?.resolve().await)
+}
+
+/// The quarantined data in a data directory, oldest first.
+///
+/// # Errors
+///
+/// The error of the file system.
+pub fn quarantines(directory: &std::path::Path) -> std::io::Result<Vec<Quarantine>> {
+    apolo_consensus::store::quarantines(directory)
 }

@@ -5,18 +5,18 @@ use std::{net::SocketAddr, sync::Arc};
 use tokio::sync::watch;
 
 use super::{BotOutput, LastCall, Node, consumers::ShownPort, monitors::health::bot_name};
-use crate::base::log::warn;
-use crate::base::model::NodeId;
-use crate::consensus::lease::OwnLease;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{
+use apolo_base::log::warn;
+use apolo_base::model::NodeId;
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{
     Command, State,
     claims::{ClaimCommand, Claims},
 };
-use crate::ports::listener::PortAddress;
-use crate::ports::proxy::{EndingSessions, SupervisedConnections};
-use crate::services::jobs::Jobs;
-use crate::shards::agent::{JOBS_WITHIN, ShardRegistry};
+use apolo_ports::listener::PortAddress;
+use apolo_ports::proxy::{EndingSessions, SupervisedConnections};
+use apolo_services::jobs::Jobs;
+use apolo_shards::agent::{JOBS_WITHIN, ShardRegistry};
 
 /// The parts of a node for a bot that runs beside it.
 #[derive(Clone, Debug)]

@@ -6,9 +6,9 @@ use std::{path::Path, sync::Arc};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
 
-use crate::base::model::NodeId;
-use crate::consensus::raft::{RecoverError, Recovery};
-use crate::consensus::store::{self, Backend, OpenError, OpenStore};
+use apolo_base::model::NodeId;
+use apolo_consensus::raft::{RecoverError, Recovery};
+use apolo_consensus::store::{self, Backend, OpenError, OpenStore};
 
 /// What a recovery keeps and what it forgets.
 #[derive(Clone, Debug, Eq, PartialEq)]

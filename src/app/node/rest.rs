@@ -5,14 +5,14 @@ use std::sync::{Arc, OnceLock};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{NodeError, start::member::ClusterMember};
-use crate::base::config::{Config, RestLimit};
-use crate::base::vital::vital;
-use crate::discord::gateway::Interactions;
-use crate::ports::api::RestView;
-use crate::ports::paths::Paths;
-use crate::ports::proxy::{PortKind, RestPort, SupervisedConnections, discord_sender};
-use crate::ports::rest_limit::{RestCluster, RestLimiter};
-use crate::shards::held::HeldCommands;
+use apolo_base::config::{Config, RestLimit};
+use apolo_base::vital::vital;
+use apolo_discord::gateway::Interactions;
+use apolo_ports::api::RestView;
+use apolo_ports::paths::Paths;
+use apolo_ports::proxy::{PortKind, RestPort, SupervisedConnections, discord_sender};
+use apolo_ports::rest_limit::{RestCluster, RestLimiter};
+use apolo_shards::held::HeldCommands;
 
 /// The limiter with its task. It works from the start, because bots may send requests before the node is a member.
 #[derive(Debug)]

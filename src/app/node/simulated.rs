@@ -8,12 +8,12 @@ use std::{
 use tokio::{io::DuplexStream, sync::Notify};
 
 use super::{Node, NodeError, Options, host::Host};
-use crate::consensus::raft::RaftHandle;
-use crate::ports::api::Source;
-use crate::ports::proxy::SimulatedPort;
-use crate::shards::bot::{Bot, DynBot, Erased};
-use crate::shards::control::AdminServer;
-use crate::shards::reshard::Resharder;
+use crate::app::node::admin::reshard::ReshardAdmin;
+use apolo_consensus::raft::RaftHandle;
+use apolo_ports::api::Source;
+use apolo_ports::proxy::SimulatedPort;
+use apolo_shards::bot::{Bot, DynBot, Erased};
+use apolo_shards::control::AdminServer;
 
 /// Reaches into a node while [`Node::run`] owns it.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct NodeProbe {
     /// Lets it leave the cluster.
     pub leave: Arc<Notify>,
     /// Changes the shards.
-    pub resharder: Resharder,
+    pub resharder: ReshardAdmin,
     /// Answers as its HTTP port does.
     pub api: Weak<dyn Source>,
     gateway: Option<SimulatedPort>,

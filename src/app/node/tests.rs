@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::{runtime::Builder, time::timeout};
 
 use super::*;
-use crate::base::model::Token;
-use crate::simulator::{self, Simulator};
+use apolo_base::model::Token;
+use apolo_simulator::{self as simulator, Simulator};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -21,15 +21,13 @@ fn a_node_that_loses_a_task_to_a_refused_thread_is_not_healthy_and_ends() {
         let directory = tempfile::tempdir().unwrap();
         let discord = simulator::Options { guilds: 1, event_rate: 0.0, ..Default::default() };
         let discord = Simulator::start(discord).await.unwrap();
-        let config = Config {
-            data_dir: directory.path().to_owned(),
-            http_addr: ([127, 0, 0, 1], 0).into(),
-            quic_addr: ([127, 0, 0, 1], 0).into(),
-            discord_api: discord.api_url().parse().unwrap(),
-            token: Token::parse("any"),
-            ..Config::default()
-        };
-        let options = Options::new(config, Arc::new(crate::shards::bot::ClosureBot::default()));
+        let mut config = Config::default();
+        config.data_dir = directory.path().to_owned();
+        config.http_addr = ([127, 0, 0, 1], 0).into();
+        config.quic_addr = ([127, 0, 0, 1], 0).into();
+        config.discord_api = discord.api_url().parse().unwrap();
+        config.token = Token::parse("any");
+        let options = Options::new(config, Arc::new(apolo_shards::bot::ClosureBot::default()));
         let options = Options { metrics: Some(Metrics::unconnected()), ..options };
         let node = Box::pin(Node::start(options)).await.unwrap();
 

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::host::Host;
-use crate::base::vital::VitalTasks;
+use apolo_base::vital::VitalTasks;
 
 /// The number of threads. A second one would be woken for most packets, and would split the requests of a beat over
 /// several. Work that takes long belongs in `spawn_blocking`.

@@ -18,10 +18,10 @@ use tokio::{
 };
 
 use super::Node;
-use crate::base::log::warn;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::transport::Transport;
-use crate::ports::http::{Port, bind};
+use apolo_base::log::warn;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::transport::Transport;
+use apolo_ports::http::{Port, bind};
 
 /// How long a copy may take to accept a connection. It allows for one lost packet.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);

@@ -16,10 +16,10 @@ use super::{
     process::FINISHES_FOR,
 };
 use crate::app::node::{CopyHost, Node};
-use crate::base::config::DeployOrder;
-use crate::base::log::{info, warn};
-use crate::base::model::ShardTotal;
-use crate::consensus::state::copies::{
+use apolo_base::config::DeployOrder;
+use apolo_base::log::{info, warn};
+use apolo_base::model::ShardTotal;
+use apolo_consensus::state::copies::{
     BotCopy, Copies, CopyCommand, CopyId, CopyReport, HostCode, StartReason,
 };
 

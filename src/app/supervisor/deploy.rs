@@ -15,9 +15,9 @@ use super::{
     readiness::ProcessClaims,
     restart::Supervision,
 };
-use crate::base::config::DeployOrder;
-use crate::base::hooks::{PlantedFault, is_planted, spawn_blocking};
-use crate::base::log::{error, info, warn};
+use apolo_base::config::DeployOrder;
+use apolo_base::hooks::{PlantedFault, is_planted, spawn_blocking};
+use apolo_base::log::{error, info, warn};
 
 /// How long a new process may take to get all guilds. Libraries start a shard every five seconds.
 const READY_WITHIN: Duration = Duration::from_mins(15);

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 
 use super::Signal;
 use crate::app::node::{OwnBotLink, StartId};
-use crate::base::model::BotShard;
+use apolo_base::model::BotShard;
 
 /// The exit statuses of shells for a command that can't be run, and for one that does not exist.
 pub(crate) const NOT_RUNNABLE: u8 = 126;

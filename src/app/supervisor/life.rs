@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::base::config::{Config, Origin};
+use apolo_base::config::{Config, Origin};
 
 /// How often to look at a process.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);

@@ -11,9 +11,9 @@ use super::{
     BotState, ProcessUsage, Supervisor,
     handle::{DeployRequest, request_deploy},
 };
-use crate::base::hooks::spawn_blocking;
-use crate::base::log::warn;
-use crate::base::model::{BotShard, CopyUsage, whole_millis};
+use apolo_base::hooks::spawn_blocking;
+use apolo_base::log::warn;
+use apolo_base::model::{BotShard, CopyUsage, whole_millis};
 
 /// Each measurement reads all of `/proc`.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
@@ -93,11 +93,8 @@ pub(super) async fn measure(
             BotState::Crashed { .. } | BotState::Stopped | BotState::Ended(_) => (None, false),
         };
         if pid != meter.pid {
-            let usage = CopyUsage {
-                memory_limit_bytes,
-                renewals: meter.usage.renewals,
-                ..CopyUsage::default()
-            };
+            let mut usage = CopyUsage::default();
+            (usage.memory_limit_bytes, usage.renewals) = (memory_limit_bytes, meter.usage.renewals);
             (meter, at) = (ProcessMeter { pid, usage, ..ProcessMeter::default() }, Instant::now());
         }
         let (launcher, had_warning) =

@@ -38,10 +38,10 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::node::{LastCall, Node, NodeError, OwnBotLink};
-use crate::base::config::{Config, DeployOrder};
-use crate::base::log::info;
-use crate::base::model::BotShard;
-use crate::consensus::state::copies::{HostCode, HostFindings};
+use apolo_base::config::{Config, DeployOrder};
+use apolo_base::log::info;
+use apolo_base::model::BotShard;
+use apolo_consensus::state::copies::{HostCode, HostFindings};
 use life::HangRule;
 
 /// Starts copies of a bot.

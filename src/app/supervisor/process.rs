@@ -11,7 +11,7 @@ use super::{
     tree::ProcessTree,
 };
 use crate::app::node::{ClaimBar, HeldEvents};
-use crate::base::log::warn;
+use apolo_base::log::warn;
 
 /// How long a process that another one has displaced may finish its handlers. Its timers run meanwhile, so this is short.
 pub(super) const FINISHES_FOR: Duration = Duration::from_secs(2);

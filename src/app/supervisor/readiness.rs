@@ -4,8 +4,8 @@ use std::{future::pending, sync::Arc};
 
 use super::life::ProcessSigns;
 use crate::app::node::{BotStart, ClaimBar, HeldEvents, OwnBotLink};
-use crate::base::model::{BotShard, NodeId, SessionId};
-use crate::consensus::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
+use apolo_base::model::{BotShard, NodeId, SessionId};
+use apolo_consensus::state::claims::{BotProcess, Claim, ClaimRequest, ClaimStatus, Claims};
 
 /// The claims of a process: those at its node that count for its start.
 #[derive(Debug)]

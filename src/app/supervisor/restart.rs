@@ -20,7 +20,7 @@ use super::{
     tree::ProcessTree,
 };
 use crate::app::node::OwnBotLink;
-use crate::base::log::{debug, info, warn};
+use apolo_base::log::{debug, info, warn};
 
 /// The processes of one copy. They are fields, so that a stop finds them at any step of a deploy.
 #[derive(Debug)]

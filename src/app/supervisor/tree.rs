@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{LaunchedProcess, Signal};
-use crate::base::log::warn;
+use apolo_base::log::warn;
 
 /// How long a process may take to end after its signal, as in Docker.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);

@@ -4,7 +4,8 @@ use super::Invalid;
 
 /// How a deploy replaces a process of the bot.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) enum DeployOrder {
+#[doc(hidden)]
+pub enum DeployOrder {
     /// As `StartFirst`, but again as `StopFirst` if the new process needs a port of the old one.
     #[default]
     Auto,

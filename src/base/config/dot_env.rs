@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{Config, ConfigError, Environment, Origin, SECRETS, SETTINGS, secret::BOT_TOKEN_NAMES};
-use crate::base::model::{Token, text};
+use crate::model::{Token, text};
 
 /// The largest file that is read. Some hold certificates.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -50,7 +50,8 @@ pub(super) fn token(path: &Path, environment: &Environment) -> Result<Token, Con
 }
 
 /// The variables that may hold a real token, in the environment and in the files `.env*` and `*.env` of a folder.
-pub(crate) fn names_of_tokens(folder: &Path, environment: &Environment) -> BTreeSet<String> {
+#[doc(hidden)]
+pub fn names_of_tokens(folder: &Path, environment: &Environment) -> BTreeSet<String> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     let texts = files
         .filter(|file| file.file_name().to_string_lossy().contains(".env"))
@@ -65,7 +66,8 @@ pub(crate) fn names_of_tokens(folder: &Path, environment: &Environment) -> BTree
 }
 
 /// The variables of apolo that only the file sets, where they have no effect. Names without `APOLO_` may be the bot's.
-pub(crate) fn ignored_settings(path: &Path, config: &Config) -> Vec<String> {
+#[doc(hidden)]
+pub fn ignored_settings(path: &Path, config: &Config) -> Vec<String> {
     let text = read(path).ok().flatten().unwrap_or_default();
     let environment = Environment::of_process();
     let is_unset = |name: &str| {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use toml::de::{DeTable, DeValue};
 
-use crate::base::model::text;
+use crate::model::text;
 
 use super::{ConfigError, ERRORS_SHOWN_MAX, Origin, SETTINGS, Setting, error::closest, secret};
 
@@ -152,7 +152,7 @@ mod tests {
         parse(Path::new("apolo.toml"), &text, &mut errors);
 
         assert_eq!(errors.len(), 100_000);
-        let shown = crate::base::config::ConfigErrors(errors).to_string();
+        let shown = crate::config::ConfigErrors(errors).to_string();
         assert_eq!(shown.lines().count(), ERRORS_SHOWN_MAX + 1);
         assert!(shown.ends_with("\nand 99980 more"), "{shown}");
     }

@@ -3,10 +3,11 @@
 use std::path::Path;
 
 use super::{Config, SETTINGS, file};
-use crate::base::model::{Token, text};
+use crate::model::{Token, text};
 
 /// Reads the bytes as a settings file, as a secret, and as the value of each setting.
-pub(crate) fn settings(bytes: &[u8]) {
+#[doc(hidden)]
+pub fn settings(bytes: &[u8]) {
     let Ok(text) = text::decode(bytes) else { return };
     let mut errors = Vec::new();
     let texts = file::parse(Path::new("apolo.toml"), &text, &mut errors);

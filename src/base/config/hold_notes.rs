@@ -22,7 +22,8 @@ const DEFAULTS: [(&str, &str); 8] = [
 
 /// What apolo tells a user about a held command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Note {
+#[doc(hidden)]
+pub enum Note {
     Waiting,
     /// An earlier command of the user waits.
     Busy,
@@ -40,10 +41,11 @@ pub(crate) enum Note {
 
 /// The texts that the operator has replaced.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct HoldNotes([Option<String>; DEFAULTS.len()]);
+#[doc(hidden)]
+pub struct HoldNotes([Option<String>; DEFAULTS.len()]);
 
 impl HoldNotes {
-    pub(crate) fn text(&self, note: Note) -> &str {
+    pub fn text(&self, note: Note) -> &str {
         self.0[note as usize].as_deref().unwrap_or(DEFAULTS[note as usize].1)
     }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::base::model::text::trimmed;
+use crate::model::text::trimmed;
 
 use super::Invalid;
 
@@ -97,7 +97,8 @@ impl Intents {
     pub const UNPRIVILEGED: Self = Self(bits(false));
 
     /// The intents among these bits. Some libraries send bits that Discord does not document.
-    pub(crate) const fn among(bits: u64) -> Self {
+    #[doc(hidden)]
+    pub const fn among(bits: u64) -> Self {
         Self(bits & Self::ALL.0)
     }
 

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use crate::base::data_dir;
-use crate::base::model::text;
+use crate::data_dir;
+use crate::model::text;
 
 use super::{
     Config, ConfigError, ConfigErrors, Environment, Invalid, Origin, SETTINGS, Setting, Sources,
@@ -28,10 +28,12 @@ pub const SECRETS: [&str; 3] = [secret::DISCORD_TOKEN, secret::API_TOKEN, secret
 const FILE_VARIABLE: &str = "APOLO_CONFIG";
 
 /// The environment variable that names the node for `apolo exec`, and for the scripts that it loads into a bot.
-pub(crate) const GATEWAY_URL_VARIABLE: &str = "APOLO_GATEWAY_URL";
+#[doc(hidden)]
+pub const GATEWAY_URL_VARIABLE: &str = "APOLO_GATEWAY_URL";
 
 /// The environment variable that names the WebSocket API for apolo-client.
-pub(crate) const BOT_URL_VARIABLE: &str = "APOLO_BOT_URL";
+#[doc(hidden)]
+pub const BOT_URL_VARIABLE: &str = "APOLO_BOT_URL";
 
 /// Reads and checks the whole configuration.
 ///
@@ -245,7 +247,8 @@ fn is_loopback(url: &url::Url) -> bool {
     }
 }
 
-pub(crate) fn host_name() -> String {
+#[doc(hidden)]
+pub fn host_name() -> String {
     let name = rustix::system::uname();
     let name = name.nodename().to_str().unwrap_or_default();
     value::name(name).unwrap_or_else(|_| "apolo".to_owned())

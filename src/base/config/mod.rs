@@ -14,12 +14,14 @@
 
 mod bot_settings;
 mod deploy_order;
-pub(crate) mod dot_env;
+#[doc(hidden)]
+pub mod dot_env;
 mod error;
 mod file;
 mod flags;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod fuzz;
 mod hold_notes;
 mod intents;
 mod load;
@@ -32,15 +34,14 @@ mod sources;
 mod tests;
 mod value;
 
-pub(crate) use deploy_order::DeployOrder;
+pub use deploy_order::DeployOrder;
 pub use error::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Invalid};
 pub use flags::{ClientFlags, Flags, NodeFlags};
-pub(crate) use hold_notes::{HoldNotes, Note};
+pub use hold_notes::{HoldNotes, Note};
 pub use intents::{INTENTS, Intents, NamedIntent};
-pub(crate) use load::{BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE, host_name};
-pub use load::{Loaded, SECRETS, load};
+pub use load::{BOT_URL_VARIABLE, GATEWAY_URL_VARIABLE, Loaded, SECRETS, host_name, load};
 pub use presence::{Activity, ActivityKind, OnlineStatus, Presence};
-pub(crate) use rest_limit::RestLimit;
+pub use rest_limit::RestLimit;
 pub use settings::{SETTINGS, Scope, Setting};
 pub use sources::{Environment, Origin, Sources};
 
@@ -53,7 +54,7 @@ use std::{
 
 use url::Url;
 
-use crate::base::model::{Format, GUILDS_PER_SHARD_DEFAULT, Profile, ShardTotal, Token};
+use crate::model::{Format, GUILDS_PER_SHARD_DEFAULT, Profile, ShardTotal, Token};
 
 /// The value of every setting. [`load`] reads it; [`Config::default`] has the defaults.
 #[derive(Clone, Debug)]
@@ -71,27 +72,38 @@ pub struct Config {
     /// Whether a new process of the bot waits until the one that has its shard ends, instead of taking over.
     pub spares: bool,
     /// Whether a process on the cluster's gateway gets the events that a lost one may have read.
-    pub(crate) repeats: bool,
+    #[doc(hidden)]
+    pub repeats: bool,
     /// How a deploy replaces a process of the bot.
-    pub(crate) deploy: DeployOrder,
+    #[doc(hidden)]
+    pub deploy: DeployOrder,
     /// The name of the bot's code on this node.
-    pub(crate) bot_release: Option<String>,
+    #[doc(hidden)]
+    pub bot_release: Option<String>,
     /// Whether a bot that exits with status 0 is started again.
-    pub(crate) always_restarts: Option<bool>,
+    #[doc(hidden)]
+    pub always_restarts: Option<bool>,
     /// The memory in bytes above which a copy of the bot is renewed.
-    pub(crate) bot_memory: Option<u64>,
+    #[doc(hidden)]
+    pub bot_memory: Option<u64>,
     /// Whether the bot may move to another machine. Unset, it may, and a change of its data files causes a warning.
-    pub(crate) bot_moves: Option<bool>,
+    #[doc(hidden)]
+    pub bot_moves: Option<bool>,
     /// A port of this node, and the bot's port to which it leads.
-    pub(crate) web_forward: Option<(u16, u16)>,
+    #[doc(hidden)]
+    pub web_forward: Option<(u16, u16)>,
     /// How long a process of the bot may answer nothing before it counts as hung.
-    pub(crate) hang_timeout: Option<Duration>,
+    #[doc(hidden)]
+    pub hang_timeout: Option<Duration>,
     /// How long a command may wait while the bot is away.
-    pub(crate) hold_commands: Option<Duration>,
+    #[doc(hidden)]
+    pub hold_commands: Option<Duration>,
     /// What the users of such commands are told.
-    pub(crate) hold_notes: HoldNotes,
+    #[doc(hidden)]
+    pub hold_notes: HoldNotes,
     /// Whether the node starts the bot itself. It can then tell the bot where its ports are.
-    pub(crate) runs_bot: bool,
+    #[doc(hidden)]
+    pub runs_bot: bool,
     /// How many bytes of events a shard keeps for processes that are slow or away.
     pub backlog_size: u64,
     /// Consumer groups that every event waits for.
@@ -131,7 +143,8 @@ pub struct Config {
     /// Number of shards of the bot, unless apolo chooses it.
     pub total_shards: Option<ShardTotal>,
     /// Whether apolo adds shards as the bot grows. It never does for a bot in Rust.
-    pub(crate) auto_reshard: bool,
+    #[doc(hidden)]
+    pub auto_reshard: bool,
     /// The bot's status and activity.
     pub presence: Option<Presence>,
     /// Number of shards that one node should run at most.
@@ -155,9 +168,11 @@ pub struct Config {
     /// Address of the node that a command asks, if not the one in the data directory.
     pub endpoint: Option<Url>,
     /// How the bot's REST requests are limited.
-    pub(crate) rest_limit: RestLimit,
+    #[doc(hidden)]
+    pub rest_limit: RestLimit,
     /// Whether a new cluster gets the intents of its bot's first IDENTIFY, and an existing one keeps its own.
-    pub(crate) takes_bots_intents: bool,
+    #[doc(hidden)]
+    pub takes_bots_intents: bool,
     /// Where each setting and each secret came from, by its key or variable; without those that are the default.
     pub(crate) origins: BTreeMap<&'static str, Origin>,
 }
@@ -191,13 +206,15 @@ impl Config {
     }
 
     /// Takes the token from the bot's `.env` file, and the intents from its IDENTIFY, unless they are set.
-    pub(crate) fn adapt_to_bot(&mut self, dot_env: &Path) -> Result<(), ConfigError> {
+    #[doc(hidden)]
+    pub fn adapt_to_bot(&mut self, dot_env: &Path) -> Result<(), ConfigError> {
         self.takes_bots_intents = self.origin("intents") == Origin::Default;
         self.find_token(dot_env)
     }
 
     /// Takes the token from the bot's `.env` file, unless it is set. The error says where it was looked for.
-    pub(crate) fn find_token(&mut self, path: &Path) -> Result<(), ConfigError> {
+    #[doc(hidden)]
+    pub fn find_token(&mut self, path: &Path) -> Result<(), ConfigError> {
         if self.token.is_none() {
             self.token = Some(dot_env::token(path, &Environment::of_process())?);
         }
@@ -205,7 +222,8 @@ impl Config {
     }
 
     /// Refuses `hold-commands` unless apolo starts the bot.
-    pub(crate) fn check_holding(&self, starts_bot: bool) -> Result<(), ConfigError> {
+    #[doc(hidden)]
+    pub fn check_holding(&self, starts_bot: bool) -> Result<(), ConfigError> {
         if self.hold_commands.is_none() || starts_bot {
             return Ok(());
         }

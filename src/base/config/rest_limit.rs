@@ -9,7 +9,8 @@ const LIMIT_MAX: u64 = 100_000;
 
 /// How the bot's REST requests are limited.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) enum RestLimit {
+#[doc(hidden)]
+pub enum RestLimit {
     /// With a global limit that is learned from Discord, and not on the per-node port.
     #[default]
     Auto,
@@ -29,7 +30,7 @@ impl RestLimit {
         }
     }
 
-    pub(crate) const fn fixed(self) -> Option<u32> {
+    pub const fn fixed(self) -> Option<u32> {
         if let Self::Fixed(limit) = self { Some(limit) } else { None }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::base::model::{Token, text};
+use crate::model::{Token, text};
 
 use super::{ConfigError, Environment, Origin};
 

@@ -2,7 +2,7 @@
 
 use url::Url;
 
-use crate::base::model::ShardTotal;
+use crate::model::ShardTotal;
 
 use super::{Config, HoldNotes, Intents, Invalid, Presence, RestLimit, bot_settings, value};
 

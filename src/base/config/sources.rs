@@ -8,7 +8,7 @@ use std::{
     path::PathBuf,
 };
 
-use crate::base::model::text::trimmed;
+use crate::model::text::trimmed;
 
 /// Where a value came from.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -93,7 +93,8 @@ impl Environment {
     }
 
     /// The variable's value as it is. `None` if it is not set or empty.
-    pub(crate) fn raw(&self, name: &str) -> Option<&OsStr> {
+    #[doc(hidden)]
+    pub fn raw(&self, name: &str) -> Option<&OsStr> {
         self.variables.get(name).map(OsString::as_os_str).filter(|value| !value.is_empty())
     }
 

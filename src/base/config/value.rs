@@ -5,7 +5,7 @@ use std::{net::SocketAddr, ops::RangeInclusive, path::PathBuf, time::Duration};
 use tracing_subscriber::EnvFilter;
 use url::Url;
 
-use crate::base::model::{Format, NoProfile, Profile, ShardTotal, text::trimmed};
+use crate::model::{Format, NoProfile, Profile, ShardTotal, text::trimmed};
 
 use super::{Invalid, LogFormat};
 

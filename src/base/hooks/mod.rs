@@ -1,24 +1,22 @@
 //! The places where the deterministic simulation (`chaos/simulation`) steers the product's own code.
 //!
-//! Only debug builds of a clone, and builds with the feature `simulation`, have them (`build.rs`). Even there, a hook
-//! does nothing until a process has called `install`.
+//! Only builds with the feature `simulation` have them, such as those of the workspace's tests. Even there, a hook does
+//! nothing until a process has called `install`.
 //!
 //! - `pause` stands where another thread could run between two reads or writes that must agree.
 //! - `is_planted` turns on a known bug, to show that the simulation finds it.
 //! - `spawn_blocking`, `uptime` and `log_bytes` replace a thread, a clock, and a limit that a short run would not reach.
 //! - `memory_folder` keeps the files of simulated machines apart.
 
-#[cfg(simulation)]
+#[cfg(feature = "simulation")]
 mod simulation;
 
 use std::{path::Path, time::Duration};
 
 use tokio::task::JoinHandle;
 
-#[cfg(simulation)]
-pub(crate) use simulation::installed;
-#[cfg(simulation)]
-pub use simulation::{DiscordFrame, DiscordSocket, Simulation, install};
+#[cfg(feature = "simulation")]
+pub use simulation::{DiscordFrame, DiscordSocket, Simulation, install, installed};
 
 /// A place where the simulation may let a task wait, as if the system had taken its thread's processor.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -93,8 +91,8 @@ pub enum PlantedFault {
 }
 
 /// Lets other tasks run for as long as the simulation wants. Hold no lock across it.
-pub(crate) async fn pause(point: PausePoint) {
-    #[cfg(simulation)]
+pub async fn pause(point: PausePoint) {
+    #[cfg(feature = "simulation")]
     if let Some(span) = installed().and_then(|simulation| simulation.pause(point)) {
         tokio::time::sleep(span).await;
     }
@@ -103,8 +101,8 @@ pub(crate) async fn pause(point: PausePoint) {
 
 /// Whether the simulation has turned this bug on.
 #[inline]
-pub(crate) fn is_planted(fault: PlantedFault) -> bool {
-    #[cfg(simulation)]
+pub fn is_planted(fault: PlantedFault) -> bool {
+    #[cfg(feature = "simulation")]
     if let Some(simulation) = installed() {
         return simulation.planted() == Some(fault);
     }
@@ -113,10 +111,10 @@ pub(crate) fn is_planted(fault: PlantedFault) -> bool {
 }
 
 /// tokio's `spawn_blocking`. A simulation has no other threads, so there a task does the work after a delay.
-pub(crate) fn spawn_blocking<T: Send + 'static>(
+pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    #[cfg(simulation)]
+    #[cfg(feature = "simulation")]
     if let Some(delay) = installed().map(Simulation::blocking_delay) {
         return tokio::spawn(async move {
             tokio::time::sleep(delay).await;
@@ -128,8 +126,8 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
 
 /// The uptime of the simulated machine, if there is one.
 #[inline]
-pub(crate) fn uptime() -> Option<Duration> {
-    #[cfg(simulation)]
+pub fn uptime() -> Option<Duration> {
+    #[cfg(feature = "simulation")]
     if let Some(simulation) = installed() {
         return Some(simulation.uptime());
     }
@@ -137,8 +135,8 @@ pub(crate) fn uptime() -> Option<Duration> {
 }
 
 /// A folder whose files are in memory, and last until the machine restarts. Not every system has it.
-pub(crate) fn memory_folder(data_dir: &Path) -> &Path {
-    #[cfg(simulation)]
+pub fn memory_folder(data_dir: &Path) -> &Path {
+    #[cfg(feature = "simulation")]
     if installed().is_some() {
         return data_dir;
     }
@@ -147,8 +145,8 @@ pub(crate) fn memory_folder(data_dir: &Path) -> &Path {
 }
 
 /// A limit on the size of Raft's log. A simulation may lower it, so that a short run has snapshots.
-pub(crate) fn log_bytes(limit: u64) -> u64 {
-    #[cfg(simulation)]
+pub fn log_bytes(limit: u64) -> u64 {
+    #[cfg(feature = "simulation")]
     if let Some(simulation) = installed() {
         return simulation.log_bytes(limit);
     }

@@ -65,6 +65,6 @@ pub fn install(simulation: &'static dyn Simulation) {
     assert!(SIMULATION.set(simulation).is_ok(), "a process has one simulation");
 }
 
-pub(crate) fn installed() -> Option<&'static dyn Simulation> {
+pub fn installed() -> Option<&'static dyn Simulation> {
     SIMULATION.get().copied()
 }

@@ -24,7 +24,7 @@ pub struct SeenClock {
 /// A clock that is wrong.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub struct WrongClock {
     /// The node's name.
     pub node: String,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// A copy's present process, with its descendants.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CopyUsage {
     /// How long it has run, in milliseconds.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The free space for a data directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub struct DiskSpace {
     /// How many bytes can still be written.
     pub free_bytes: u64,

@@ -5,12 +5,14 @@ use std::borrow::Cow;
 /// Escapes all characters that could forge or hide the text around them, such as `\n` or `\u{1b}`: line ends, terminal
 /// sequences, invisible characters, and characters that change the direction of text. Every text that other people have
 /// chosen must pass through this before it is shown. JSON does not need it.
-pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
+#[doc(hidden)]
+pub fn escaped(text: &str) -> Cow<'_, str> {
     escaped_if(text, is_treacherous)
 }
 
 /// Does the same for a text of several lines. Parts of it may already have been [`escaped`].
-pub(crate) fn escaped_lines(text: &str) -> Cow<'_, str> {
+#[doc(hidden)]
+pub fn escaped_lines(text: &str) -> Cow<'_, str> {
     escaped_if(text, |c| c != '\n' && is_treacherous(c))
 }
 

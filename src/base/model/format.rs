@@ -4,18 +4,16 @@ use serde::{Deserialize, Serialize};
 
 /// The version of commands and states, as they are stored and sent.
 ///
-/// A cluster writes the newest format that all its members can read ([`State::format`](crate::state::State::format)).
+/// A cluster writes the newest format that all its members can read (`State::format`).
 /// So nodes of two versions can run side by side, and the older ones can be replaced one by one. The format never goes
 /// down again, because the log already contains entries in the newer one.
 ///
 /// Format 5 includes everything up to the restore of a backup. Format 6 adds the format itself, and
-/// [`Command::RaiseFormat`]. Format 7 adds the job queue, format 8 the claims of the bot's processes, format 9
+/// `Command::RaiseFormat`. Format 7 adds the job queue, format 8 the claims of the bot's processes, format 9
 /// resharding, format 10 leases from the voters, and format 11 what hosts know about the bot, its output, and held
 /// commands. Format 12 adds the bot's releases, and its stop.
-///
-/// [`Command::RaiseFormat`]: crate::state::Command::RaiseFormat
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub struct Format(pub u8);
 
 impl Format {
@@ -35,41 +33,57 @@ impl Format {
     /// The first format in which the shards can be changed while the bot runs.
     pub const RESHARDING: Self = Self(9);
     /// The first format with the fields of the bot's IDENTIFY.
-    pub(crate) const IDENTIFY_FIELDS: Self = Self(10);
+    #[doc(hidden)]
+    pub const IDENTIFY_FIELDS: Self = Self(10);
     /// The first format whose owners go on lending events to a process after the number of bot shards has changed.
-    pub(crate) const FORMER_PROCESSES: Self = Self(10);
+    #[doc(hidden)]
+    pub const FORMER_PROCESSES: Self = Self(10);
     /// The first format in which a majority of the voters grants leases, instead of the leader.
     pub const VOTER_LEASES: Self = Self(10);
     /// A node that can read this format keeps its bot's output, and tells it to other nodes.
-    pub(crate) const BOT_OUTPUT: Self = Self(11);
+    #[doc(hidden)]
+    pub const BOT_OUTPUT: Self = Self(11);
     /// The first format with messages between bot shards.
-    pub(crate) const MAILBOXES: Self = Self(10);
+    #[doc(hidden)]
+    pub const MAILBOXES: Self = Self(10);
     /// The first format in which nodes ask each other about guilds.
-    pub(crate) const LOOKUPS: Self = Self(10);
+    #[doc(hidden)]
+    pub const LOOKUPS: Self = Self(10);
     /// The first format in which nodes hold commands for each other.
-    pub(crate) const HELD_COMMANDS: Self = Self(11);
+    #[doc(hidden)]
+    pub const HELD_COMMANDS: Self = Self(11);
     /// The first format in which a guild's node says that a user is not a member.
-    pub(crate) const KNOWN_NON_MEMBERS: Self = Self(11);
+    #[doc(hidden)]
+    pub const KNOWN_NON_MEMBERS: Self = Self(11);
     /// The first format in which the nodes run copies of the bot.
-    pub(crate) const COPIES: Self = Self(10);
+    #[doc(hidden)]
+    pub const COPIES: Self = Self(10);
     /// The first format in which the shards change by themselves, and a switch tolerates events without a pair.
-    pub(crate) const AUTO_RESHARDING: Self = Self(10);
+    #[doc(hidden)]
+    pub const AUTO_RESHARDING: Self = Self(10);
     /// The first format in which an old process keeps its events when a connection between nodes is replaced.
-    pub(crate) const MOVING_CHANNELS: Self = Self(11);
+    #[doc(hidden)]
+    pub const MOVING_CHANNELS: Self = Self(11);
     /// The first format in which hosts say what they know about the bot, and can keep it from moving.
-    pub(crate) const HOST_FINDINGS: Self = Self(11);
+    #[doc(hidden)]
+    pub const HOST_FINDINGS: Self = Self(11);
     /// The first format with the releases of the bot's code, and with `apolo stop`.
-    pub(crate) const BOT_CONTROL: Self = Self(12);
+    #[doc(hidden)]
+    pub const BOT_CONTROL: Self = Self(12);
     /// The first format in which an entry node understands that an old process has got some of the waiting events.
-    pub(crate) const LENT_EVENTS: Self = Self(12);
+    #[doc(hidden)]
+    pub const LENT_EVENTS: Self = Self(12);
 
     /// The first format in which the shards are replaced after close code 4010.
-    pub(crate) const REFUSED_TOTALS: Self = Self(11);
+    #[doc(hidden)]
+    pub const REFUSED_TOTALS: Self = Self(11);
     /// The first format in which an intent can be removed without new sessions. Nodes that learn intents then also add
     /// quiet ones, and learn a new cluster's total.
-    pub(crate) const NARROWED_INTENTS: Self = Self(11);
+    #[doc(hidden)]
+    pub const NARROWED_INTENTS: Self = Self(11);
     /// The first format in which the files of guilds have compressed changes (their version 2).
-    pub(crate) const PACKED_CHANGES: Self = Self(11);
+    #[doc(hidden)]
+    pub const PACKED_CHANGES: Self = Self(11);
 }
 
 impl Default for Format {

@@ -4,7 +4,8 @@ use serde_json::Value;
 
 /// Parses JSON with `serde_json`, to compare apolo's scanners with it. `None` if the text is not JSON, or if the two may
 /// differ: the scanners compare names and ids as they are written, and take the first of two fields with one name.
-pub(crate) fn reference(text: &str) -> Option<Value> {
+#[doc(hidden)]
+pub fn reference(text: &str) -> Option<Value> {
     let is_ascii = |(at, _)| matches!(text.as_bytes().get(at + 4), Some(b'2'..=b'7'));
     // `serde_json` gives such names a meaning of its own.
     if text.match_indices("\\u00").any(is_ascii) || text.contains("$serde_json") {
@@ -16,12 +17,14 @@ pub(crate) fn reference(text: &str) -> Option<Value> {
 }
 
 /// Parses what a scanner has returned for a text that has a [`reference`].
-pub(crate) fn parsed(text: &str) -> Value {
+#[doc(hidden)]
+pub fn parsed(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
 /// Splits an input into parts. Each starts with its length, as two bytes.
-pub(crate) fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+#[doc(hidden)]
+pub fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;
         let part;
@@ -31,6 +34,7 @@ pub(crate) fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The input that [`parts`] splits into these.
-pub(crate) fn joined(parts: &[Vec<u8>]) -> Vec<u8> {
+#[doc(hidden)]
+pub fn joined(parts: &[Vec<u8>]) -> Vec<u8> {
     parts.iter().flat_map(|part| [&(part.len() as u16).to_le_bytes()[..], part].concat()).collect()
 }

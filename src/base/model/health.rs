@@ -9,7 +9,7 @@ use super::{ShardTotal, UnixMillis};
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]
 #[serde(rename_all = "lowercase")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub enum ShardStatus {
     /// Not connected yet since it was assigned.
     #[default]
@@ -57,7 +57,7 @@ pub struct ShardHealth {
 /// The status of all shards together.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub enum HealthStatus {
     /// Every shard is ready.
     Healthy,
@@ -70,7 +70,7 @@ pub enum HealthStatus {
 /// The health of all shards together.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 pub struct SystemHealth {
     /// The status.
     pub status: HealthStatus,
@@ -87,6 +87,7 @@ pub struct SystemHealth {
 /// Sums up the health of shards. A shard without a report counts as not ready.
 ///
 /// ```
+/// # use apolo_base::model as apolo;
 /// use apolo::{HealthStatus, ShardHealth, ShardStatus, ShardTotal, system_health};
 ///
 /// let ready = ShardHealth { status: ShardStatus::Ready, guild_count: 1_000, ..ShardHealth::default() };

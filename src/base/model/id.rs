@@ -15,6 +15,14 @@ use uuid::Uuid;
 #[serde(transparent)]
 pub struct NodeId(pub u64);
 
+/// openraft's test suite needs this.
+#[cfg(feature = "testing")]
+impl From<u64> for NodeId {
+    fn from(id: u64) -> Self {
+        Self(id)
+    }
+}
+
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
@@ -79,7 +87,7 @@ pub struct ApplicationId(pub u64);
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]
 #[serde(transparent)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub struct JobId(pub u64);
 
 /// Names one run of a job. Later runs have higher tokens, so that a storage service can refuse what an earlier run

@@ -4,23 +4,23 @@
 const DEPTH_MAX: usize = 128;
 
 /// Returns the JSON of one field of a payload's `d`.
-pub(crate) fn field_of<'a>(json: &'a str, field: &str) -> Option<&'a [u8]> {
+#[doc(hidden)]
+pub fn field_of<'a>(json: &'a str, field: &str) -> Option<&'a [u8]> {
     let mut scan = JsonScan { bytes: json.as_bytes(), at: 0 };
     scan.enter("d")?;
     scan.member(field)
 }
 
 /// Returns the JSON of several fields of a payload's `d`, in one pass.
-pub(crate) fn fields_of<'a, const N: usize>(
-    json: &'a str,
-    fields: [&str; N],
-) -> [Option<&'a str>; N] {
+#[doc(hidden)]
+pub fn fields_of<'a, const N: usize>(json: &'a str, fields: [&str; N]) -> [Option<&'a str>; N] {
     let mut scan = JsonScan { bytes: json.as_bytes(), at: 0 };
     object_fields(scan.enter("d").and_then(|()| json.get(scan.at..)).unwrap_or_default(), fields)
 }
 
 /// Returns the JSON of some fields of an object. What follows the last one is not read.
-pub(crate) fn object_fields<'a, const N: usize>(
+#[doc(hidden)]
+pub fn object_fields<'a, const N: usize>(
     object: &'a str,
     names: [&str; N],
 ) -> [Option<&'a str>; N] {
@@ -36,7 +36,8 @@ pub(crate) fn object_fields<'a, const N: usize>(
 
 /// Passes on each member of an object or each element of a list, until `visit` returns false. A name has no quotes, but is
 /// still escaped; an element has an empty one. Returns `None` unless it has reached the closing bracket.
-pub(crate) fn visit_parts<'a>(
+#[doc(hidden)]
+pub fn visit_parts<'a>(
     json: &'a str,
     [open, close]: [u8; 2],
     mut visit: impl FnMut(&'a str, &'a str) -> bool,
@@ -57,7 +58,8 @@ pub(crate) fn visit_parts<'a>(
 }
 
 /// Returns the `d` of a payload, in any layout.
-pub(crate) fn data_within(json: &str) -> Option<&str> {
+#[doc(hidden)]
+pub fn data_within(json: &str) -> Option<&str> {
     let data = JsonScan { bytes: json.as_bytes(), at: 0 }.member("d")?;
     str::from_utf8(data).ok()
 }

@@ -3,8 +3,6 @@
 //! These are only values. Nothing here does I/O or keeps state, and only [`UnixMillis::now`] reads a clock.
 
 mod address;
-#[cfg(test)]
-mod allocations;
 mod bot_shard;
 mod clock;
 mod copy_usage;
@@ -12,8 +10,9 @@ mod disk;
 mod epoch;
 mod escape;
 mod format;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod fuzz;
 mod health;
 mod id;
 mod identify_fields;
@@ -25,21 +24,20 @@ mod session;
 mod shard_set;
 mod sharding;
 mod share;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod test_clock;
-pub(crate) mod text;
+#[doc(hidden)]
+pub mod text;
 mod time;
 mod woken;
 
 pub use address::{canonical, without_ipv6};
-#[cfg(test)]
-pub(crate) use allocations::assert_budget;
 pub use bot_shard::{BOT_SHARDS_MAX, BotShard};
 pub use clock::{Ahead, CLOCK_OFF_MIN, SeenClock, WrongClock};
 pub use copy_usage::CopyUsage;
 pub use disk::DiskSpace;
 pub use epoch::Epoch;
-pub(crate) use escape::{escaped, escaped_lines};
+pub use escape::{escaped, escaped_lines};
 pub use format::{Format, Formats};
 pub use health::{HealthStatus, ShardHealth, ShardStatus, SystemHealth, system_health};
 pub use id::{
@@ -48,25 +46,23 @@ pub use id::{
 };
 #[doc(hidden)]
 pub use identify_fields::IdentifyFields;
-pub(crate) use json_scan::{data_within, field_of, fields_of, object_fields, visit_parts};
-pub(crate) use panic::{Unpoisoned, panic_text};
+pub use json_scan::{data_within, field_of, fields_of, object_fields, visit_parts};
+pub use panic::{Unpoisoned, panic_text};
 pub use profile::{NoProfile, Profile};
 pub use secret::Token;
 pub use session::{Checkpoint, Sequence, Session, SessionId, SessionNumber};
 #[doc(hidden)]
 pub use shard_set::ShardSet;
-pub(crate) use sharding::likely_multiple;
 pub use sharding::{
     DISCORD_GUILDS_PER_SHARD_MAX, GUILDS_PER_SHARD_DEFAULT, LARGE_BOT_GUILDS, SHARDS_MAX, ShardId,
-    ShardTotal, ShardTotalError, recommended_total, shard_count, shard_for_guild, shard_multiple,
+    ShardTotal, ShardTotalError, likely_multiple, recommended_total, shard_count, shard_for_guild,
+    shard_multiple,
 };
-pub(crate) use share::PortProcess;
-pub use share::ShardShare;
-#[cfg(test)]
-pub(crate) use test_clock::step_paused_clock;
-pub use time::UnixMillis;
-pub(crate) use time::whole_millis;
-pub(crate) use woken::when_woken;
+pub use share::{PortProcess, ShardShare};
+#[cfg(any(test, feature = "testing"))]
+pub use test_clock::step_paused_clock;
+pub use time::{UnixMillis, whole_millis};
+pub use woken::when_woken;
 
 /// Shows each of these newtypes as the number in it.
 macro_rules! display_as_number {

@@ -6,14 +6,16 @@ use std::{
 };
 
 /// The message of a caught panic.
-pub(crate) fn panic_text(payload: &(dyn Any + Send)) -> &str {
+#[doc(hidden)]
+pub fn panic_text(payload: &(dyn Any + Send)) -> &str {
     let text = payload.downcast_ref::<&str>().copied();
     text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("(no text)")
 }
 
 /// Takes a lock even if a thread has panicked while it held it. A panic in apolo's own code ends the node, which still
 /// needs its locks to stop.
-pub(crate) trait Unpoisoned<T> {
+#[doc(hidden)]
+pub trait Unpoisoned<T> {
     fn unpoisoned(self) -> T;
 }
 

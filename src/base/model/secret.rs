@@ -40,16 +40,19 @@ impl Token {
     }
 
     /// The token of a simulated bot, in Discord's form. `id` is the bot's id in Base64.
-    pub(crate) fn simulated(id: &str) -> Self {
+    #[doc(hidden)]
+    pub fn simulated(id: &str) -> Self {
         Self(format!("{id}{SIMULATED}").into())
     }
 
-    pub(crate) fn is_simulated(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_simulated(&self) -> bool {
         self.0.ends_with(SIMULATED) || self.0.ends_with(SIMULATED_SHORT)
     }
 
     /// Whether a node with this token admits a bot that shows the token `shown`. A simulated one admits all.
-    pub(crate) fn admits(&self, shown: &str) -> bool {
+    #[doc(hidden)]
+    pub fn admits(&self, shown: &str) -> bool {
         self.is_simulated() || shown.as_bytes().ct_eq(self.0.as_bytes()).into()
     }
 

@@ -11,6 +11,7 @@ use super::{SHARDS_MAX, ShardId};
 /// Counts the sets of shards that a cluster has had, from 0.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(transparent)]
+#[doc(hidden)]
 pub struct ShardSet(pub u16);
 
 impl ShardSet {

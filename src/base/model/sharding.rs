@@ -20,7 +20,7 @@ pub const SHARDS_MAX: u32 = 65_536;
 /// A Discord gateway shard, counted from 0.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(transparent)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub struct ShardId(pub u32);
 
 /// The bot's number of shards (Discord's `num_shards`), from 1 to [`SHARDS_MAX`].
@@ -78,6 +78,7 @@ impl From<ShardTotal> for u32 {
 /// The number of shards for this many guilds: `ceil(guilds / guilds_per_shard)`, at least 1.
 ///
 /// ```
+/// # use apolo_base::model as apolo;
 /// use apolo::{GUILDS_PER_SHARD_DEFAULT, shard_count};
 ///
 /// assert_eq!(shard_count(1_000_000, GUILDS_PER_SHARD_DEFAULT).get(), 10);
@@ -107,6 +108,7 @@ pub const LARGE_BOT_GUILDS: u64 = 150_000;
 /// the bot's owner. Its API returns the same value as `max_concurrency`, and recommends a multiple of it.
 ///
 /// ```
+/// # use apolo_base::model as apolo;
 /// use apolo::{ShardTotal, shard_multiple};
 ///
 /// assert_eq!(shard_multiple(167_000, ShardTotal::new(176)?, 16), 16);
@@ -120,13 +122,15 @@ pub const fn shard_multiple(guilds: u64, recommended: ShardTotal, max_concurrenc
 }
 
 /// The multiple for a total that apolo chooses later. Discord may require it of a bot that is not large yet.
-pub(crate) const fn likely_multiple(recommended: ShardTotal, max_concurrency: u32) -> u32 {
+#[doc(hidden)]
+pub const fn likely_multiple(recommended: ShardTotal, max_concurrency: u32) -> u32 {
     shard_multiple(u64::MAX, recommended, max_concurrency)
 }
 
 /// The shard that a guild belongs to: `(guild_id >> 22) % num_shards` (Gateway docs, "Sharding").
 ///
 /// ```
+/// # use apolo_base::model as apolo;
 /// use apolo::{GuildId, ShardId, ShardTotal, shard_for_guild};
 ///
 /// let total = ShardTotal::new(16)?;

@@ -70,11 +70,12 @@ pub(super) const fn greatest_divisor(mut a: u32, mut b: u32) -> u32 {
 
 /// A process of the bot on a node's per-node port.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PortProcess {
+#[doc(hidden)]
+pub struct PortProcess {
     /// Among how many processes the node's shards are divided.
-    pub(crate) count: u32,
+    pub count: u32,
     /// The intents that it has asked for.
-    pub(crate) intents: u64,
+    pub intents: u64,
 }
 
 #[cfg(test)]

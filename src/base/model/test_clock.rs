@@ -10,7 +10,8 @@ const STEP: Duration = Duration::from_millis(1);
 ///
 /// A paused clock alone would jump to the next time-out while bytes are still in the kernel. Here each step takes at
 /// least as long in real time.
-pub(crate) fn step_paused_clock() {
+#[doc(hidden)]
+pub fn step_paused_clock() {
     // Each test has a thread of its own, and one such task is enough.
     thread_local!(static IS_STEPPING: Cell<bool> = const { Cell::new(false) });
     if IS_STEPPING.replace(true) {

@@ -11,7 +11,8 @@ use std::{fs::File, io::Read as _, path::Path};
 /// # Errors
 ///
 /// Why the file can't be read, in words that follow its name.
-pub(crate) fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
+#[doc(hidden)]
+pub fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(|error| error.to_string())?;
     let length = file.metadata().map_or(0, |metadata| metadata.len());
@@ -29,7 +30,8 @@ pub(crate) fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
 /// # Errors
 ///
 /// The encoding is not recognised with certainty.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
+#[doc(hidden)]
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
@@ -93,7 +95,8 @@ pub(crate) fn half_width(text: &str) -> String {
 }
 
 /// Removes the fence that a chat message or README has around its code. All other lines keep their numbers.
-pub(crate) fn without_fence(text: &str) -> String {
+#[doc(hidden)]
+pub fn without_fence(text: &str) -> String {
     let is_fence = |line: &&str| line.trim_start().starts_with("```");
     if !text.lines().any(|line| is_fence(&line)) {
         return text.to_owned();
@@ -108,7 +111,8 @@ pub(crate) fn without_fence(text: &str) -> String {
 /// # Errors
 ///
 /// What the text contains instead, in words that follow its origin.
-pub(crate) fn secret<'a>(text: &'a str, names: &[&str]) -> Result<&'a str, String> {
+#[doc(hidden)]
+pub fn secret<'a>(text: &'a str, names: &[&str]) -> Result<&'a str, String> {
     let is_content = |line: &&str| {
         !line.is_empty()
             && !line.starts_with('#')

@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]
 #[serde(transparent)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub struct UnixMillis(pub u64);
 
 /// A duration in whole milliseconds, or the largest number if it has more.
-pub(crate) fn whole_millis(span: Duration) -> u64 {
+#[doc(hidden)]
+pub fn whole_millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -20,7 +20,8 @@ struct Bell {
 }
 
 /// Polls `future` at first, and then only after it has asked for that.
-pub(crate) async fn when_woken<T>(future: impl Future<Output = T>) -> T {
+#[doc(hidden)]
+pub async fn when_woken<T>(future: impl Future<Output = T>) -> T {
     let bell = Arc::new(Bell { has_rung: true.into(), task: AtomicWaker::new() });
     let (mut future, waker) = (pin!(future), Waker::from(Arc::clone(&bell)));
     poll_fn(|context| {

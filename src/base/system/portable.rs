@@ -11,39 +11,38 @@ use rustix::time::ClockId;
 use tempfile::TempDir;
 
 /// The maximum length of a socket's path, in bytes (`sun_path` without its last zero).
-pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 103;
+pub const SOCKET_PATH_BYTES_MAX: usize = 103;
 
 /// The time since the machine was started. On macOS, this clock continues while the machine sleeps.
-pub(crate) fn uptime() -> Duration {
+pub fn uptime() -> Duration {
     super::read_clock(ClockId::Monotonic)
 }
 
 /// A short path to a directory, which is valid until this is dropped: a link in a temporary directory.
 #[derive(Debug)]
-pub(crate) struct DirectoryAlias(TempDir);
+pub struct DirectoryAlias(TempDir);
 
 impl DirectoryAlias {
-    pub(crate) fn of(directory: &Path) -> io::Result<Self> {
+    pub fn of(directory: &Path) -> io::Result<Self> {
         // The user's own directory for temporary files may have a long path itself.
         let alias = Self(TempDir::with_prefix_in("apolo-", "/tmp")?);
         symlink(path::absolute(directory)?, alias.path())?;
         Ok(alias)
     }
 
-    pub(crate) fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         self.0.path().join("directory")
     }
 }
 
 /// Lets this process be killed within a second after its parent has ended.
-#[cfg(all(feature = "cli", not(target_os = "linux")))]
-pub(crate) fn end_with_parent() -> io::Result<()> {
+#[cfg(not(target_os = "linux"))]
+pub fn end_with_parent() -> io::Result<()> {
     let parent = rustix::process::getppid().ok_or_else(|| io::Error::other("it has ended"))?;
     kill_after(parent, rustix::process::getpid())
 }
 
 /// Starts a shell that kills `child` once `parent` has ended. A thread would not survive if `child` replaced its program.
-#[cfg(any(test, feature = "cli"))]
 pub(super) fn kill_after(
     parent: rustix::process::Pid,
     child: rustix::process::Pid,
@@ -62,21 +61,20 @@ pub(super) fn kill_after(
 }
 
 /// Whether this process ignores SIGHUP, as under `nohup`. A child process inherits that.
-#[cfg(all(feature = "cli", not(target_os = "linux")))]
-pub(crate) fn ignores_hangups() -> bool {
+#[cfg(not(target_os = "linux"))]
+pub fn ignores_hangups() -> bool {
     let shell = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status();
     shell.is_ok_and(|status| status.success())
 }
 
 /// The address of a Unix socket that all processes of the machine find by its name.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn named_socket(name: &str) -> io::Result<std::os::unix::net::SocketAddr> {
+pub fn named_socket(name: &str) -> io::Result<std::os::unix::net::SocketAddr> {
     std::os::unix::net::SocketAddr::from_pathname(Path::new("/tmp").join(name))
 }
 
 /// Whether a TCP connection has ended. The kernel knows this before the stream is read to its end.
-#[cfg(any(test, feature = "simulator"))]
-pub(crate) fn has_ended(stream: &impl std::os::fd::AsFd) -> bool {
+pub fn has_ended(stream: &impl std::os::fd::AsFd) -> bool {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
     let mut polled = [PollFd::new(stream, PollFlags::IN)];

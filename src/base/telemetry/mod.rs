@@ -19,11 +19,11 @@ use thiserror::Error;
 use tracing::Subscriber;
 use tracing_subscriber::{EnvFilter, fmt::MakeWriter};
 
-use crate::base::config::{Config, LogFormat};
-use crate::base::log::error;
-use crate::base::model::{escaped, panic_text};
+use crate::config::{Config, LogFormat};
+use crate::log::error;
+use crate::model::{escaped, panic_text};
 use queue::LogQueue;
-pub(crate) use queue::write_line;
+pub use queue::write_line;
 
 /// How long an ending process waits for its last log lines.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(2);
@@ -78,30 +78,32 @@ where
 }
 
 /// Waits for the last log lines before the process ends. Returns `false` if the log is blocked.
-pub(crate) fn flush_logs() -> bool {
+#[doc(hidden)]
+pub fn flush_logs() -> bool {
     QUEUE.get().is_none_or(|queue| queue.flush(FLUSHED_WITHIN))
 }
 
 /// How many lines were dropped since the log last worked.
-pub(crate) fn dropped_log_lines() -> u64 {
+#[doc(hidden)]
+pub fn dropped_log_lines() -> u64 {
     QUEUE.get().map_or(0, LogQueue::dropped)
 }
 
 /// Counts a line of the bot's output that could not be written, like a line of the node's own.
-#[cfg(feature = "cli")]
-pub(crate) fn count_dropped_line() {
+#[doc(hidden)]
+pub fn count_dropped_line() {
     QUEUE.get().into_iter().for_each(LogQueue::count_dropped);
 }
 
 /// Removes a recent log line from the end of a line in a file that the node shares with the bot.
-#[cfg(feature = "cli")]
-pub(crate) fn without_own_line(line: &[u8]) -> &[u8] {
+#[doc(hidden)]
+pub fn without_own_line(line: &[u8]) -> &[u8] {
     QUEUE.get().map_or(line, |queue| queue.without_own_line(line))
 }
 
 /// Writes text to the log as it is.
-#[cfg(feature = "cli")]
-pub(crate) fn log_plainly(text: &str) {
+#[doc(hidden)]
+pub fn log_plainly(text: &str) {
     if let Some(queue) = QUEUE.get() {
         queue.push(None, text.as_bytes());
     }
@@ -224,8 +226,9 @@ impl Metrics {
     }
 
     /// Metrics that take in nothing, so that a test changes nothing for the whole process.
-    #[cfg(test)]
-    pub(crate) fn unconnected() -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn unconnected() -> Self {
         let handle = PrometheusBuilder::new().build_recorder().handle();
         Self { handle, process: metrics_process::Collector::default() }
     }
@@ -238,7 +241,8 @@ impl Metrics {
     }
 
     /// Renders the metrics that `publish` sets, and forgets them. This is for series whose labels come and go.
-    pub(crate) fn render_once(publish: impl FnOnce()) -> String {
+    #[doc(hidden)]
+    pub fn render_once(publish: impl FnOnce()) -> String {
         let recorder = PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, publish);
         recorder.handle().render()

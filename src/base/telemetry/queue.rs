@@ -14,8 +14,8 @@ use std::{
 use tracing::{Level, Metadata, callsite::Identifier, field::FieldSet, metadata::Kind};
 use tracing_subscriber::fmt::MakeWriter;
 
-use crate::base::log::warn;
-use crate::base::model::Unpoisoned as _;
+use crate::log::warn;
+use crate::model::Unpoisoned as _;
 
 /// How long a caller waits for its line. This is far below the timeouts of Raft and leases.
 const WRITTEN_WITHIN: Duration = Duration::from_millis(5);
@@ -83,12 +83,10 @@ impl LogQueue {
         self.queued().dropped
     }
 
-    #[cfg(feature = "cli")]
     pub(super) fn count_dropped(&self) {
         self.queued().count_dropped();
     }
 
-    #[cfg(feature = "cli")]
     pub(super) fn without_own_line<'a>(&self, line: &'a [u8]) -> &'a [u8] {
         self.queued()
             .recent
@@ -144,7 +142,8 @@ fn destination<'a, W: MakeWriter<'a>>(writer: &'a W, source: Option<LineSource>)
 }
 
 /// Writes all bytes, also to a file that does not block.
-pub(crate) fn write_line(mut log: impl Write, mut line: &[u8]) -> io::Result<()> {
+#[doc(hidden)]
+pub fn write_line(mut log: impl Write, mut line: &[u8]) -> io::Result<()> {
     while !line.is_empty() {
         match log.write(line) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
 };
 
-use crate::base::model::NodeId;
+use apolo_base::model::NodeId;
 
 /// The most addresses that are kept for one node. The transport dials as many at once.
 const ADDRESSES_MAX: usize = 4;

@@ -22,22 +22,20 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::log::{debug, info, warn};
-use crate::base::vital::vital;
 use crate::{
-    base::model::{ClusterId, NodeId},
-    consensus::store::Promise,
-    consensus::transport::{
-        Addresses, CertificateRole, Peer, Protocol, StreamRefused, Transport, answer,
-    },
+    store::Promise,
+    transport::{Addresses, CertificateRole, Peer, Protocol, StreamRefused, Transport, answer},
 };
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::{ClusterId, NodeId};
+use apolo_base::vital::vital;
 
 use super::{
     AskingNode, Candidates, MemberAddress, PeerAnswer, PeerQuestion,
     address_book::AddressBook,
     look::{ANSWER_WITHIN, QuestionOutcome, ask_all},
 };
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// How often connections are checked. The transport dials a lost peer by itself; this check finds the peer's new
 /// address if it has changed.

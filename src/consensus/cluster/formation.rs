@@ -13,19 +13,19 @@ use tokio::{
     time::Instant,
 };
 
-use crate::base::log::{info, warn};
 use crate::{
-    base::model::{ClusterId, NodeId},
-    consensus::store::{Backend, Promise, StoreWrite, WriteError},
-    consensus::transport::{Peer, Protocol, Stream, StreamRefused},
+    store::{Backend, Promise, StoreWrite, WriteError},
+    transport::{Peer, Protocol, Stream, StreamRefused},
 };
+use apolo_base::log::{info, warn};
+use apolo_base::model::{ClusterId, NodeId};
 
 use super::{
     AskingNode, FormationStanding, HeardPeer, PeerAnswer, PeerQuestion, PeersView, PromiseVerdict,
     consider,
     decide::{Decision, decide, sees},
 };
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// How long a node that has asked this one counts as seen. A searching node asks at least every two seconds. A node
 /// that has stopped, or has come back with a new id, must not prevent a cluster for long.
@@ -117,7 +117,7 @@ impl FormationServer {
     }
 
     /// The question that this node asks others.
-    pub(super) fn question(&self, boot: crate::base::model::BootEpoch) -> PeerQuestion {
+    pub(super) fn question(&self, boot: apolo_base::model::BootEpoch) -> PeerQuestion {
         let sees = self.viewed(&self.state(), |_, view| sees(view));
         let from = AskingNode { node: self.me, name: self.name.clone(), boot };
         PeerQuestion::WhoAreYou { from, sees }

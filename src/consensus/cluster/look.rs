@@ -12,13 +12,11 @@ use futures_util::{
 };
 use tokio::time::timeout;
 
-use crate::{
-    base::model::NodeId,
-    consensus::transport::{
-        CertificateIdentity, CertificateRole, CloseCode, ConnectionEnded, Meeting, PeerRefusal,
-        Transport, TransportError,
-    },
+use crate::transport::{
+    CertificateIdentity, CertificateRole, CloseCode, ConnectionEnded, Meeting, PeerRefusal,
+    Transport, TransportError,
 };
+use apolo_base::model::NodeId;
 
 use super::{AskingNode, Candidates, PeerAnswer, PeerQuestion};
 
@@ -157,7 +155,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::ClusterId;
+    use apolo_base::model::ClusterId;
 
     #[test]
     fn only_a_members_certificate_makes_a_member() {

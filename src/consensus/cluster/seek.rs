@@ -16,12 +16,12 @@ use thiserror::Error;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::log::info;
 use crate::{
-    base::model::{ClusterId, NodeId},
-    consensus::store::{Backend, Promise, WriteError},
-    consensus::transport::{Peer, Protocol, Stream, Transport},
+    store::{Backend, Promise, WriteError},
+    transport::{Peer, Protocol, Stream, Transport},
 };
+use apolo_base::log::info;
+use apolo_base::model::{ClusterId, NodeId};
 
 use super::{
     Candidates, Decision, FormationStanding, HeardPeer, PeerAnswer, PeerQuestion, Waiting,

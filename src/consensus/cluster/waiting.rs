@@ -6,7 +6,7 @@ use std::{
     net::SocketAddr,
 };
 
-use crate::base::model::{ClusterId, NodeId};
+use apolo_base::model::{ClusterId, NodeId};
 
 /// How many items a list in a sentence contains at most.
 const NAMED_MAX: usize = 8;

@@ -7,10 +7,10 @@ use std::{collections::BTreeSet, net::SocketAddr};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
-use crate::{
-    base::codec::{self, CodecError},
-    base::model::{BootEpoch, ClusterId, NodeId},
-    consensus::store::Promise,
+use crate::store::Promise;
+use apolo_base::{
+    codec::{self, CodecError},
+    model::{BootEpoch, ClusterId, NodeId},
 };
 
 /// The version of these messages.
@@ -256,7 +256,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::codec::hex;
+    use apolo_base::codec::hex;
 
     const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(0x0102_0304));
 

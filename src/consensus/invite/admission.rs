@@ -16,13 +16,13 @@ use super::{
     attempts::Attempts,
     wire::{self, JoinRequest, JoinResponse, SignedCertificate},
 };
-use crate::base::log::{debug, info, warn};
-use crate::base::model::{TokenId, UnixMillis, Unpoisoned as _};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, Invitation, Outcome, TokenUse};
-use crate::consensus::transport::{
+use crate::raft::RaftHandle;
+use crate::state::{Command, Invitation, Outcome, TokenUse};
+use crate::transport::{
     AuthorityError, CertificateAuthority, CertificateIdentity, JoinHandler, JoinSecret, Transport,
 };
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::{TokenId, UnixMillis, Unpoisoned as _};
 
 /// How long to wait for a token that another member has created, in case this member's state is behind.
 const LAG: Duration = Duration::from_secs(1);

@@ -13,13 +13,13 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::wire::{self, JoinRequest, JoinResponse, SignedCertificate};
-use crate::base::log::{debug, info};
-use crate::base::model::{ClusterId, NodeId, UnixMillis};
-use crate::consensus::cluster::{Candidates, Waiting};
-use crate::consensus::transport::{
+use crate::cluster::{Candidates, Waiting};
+use crate::transport::{
     AuthorityError, CertificateIdentity, JoinConnection, JoinError, JoinToken, SigningRequest,
     StoredCertificate,
 };
+use apolo_base::log::{debug, info};
+use apolo_base::model::{ClusterId, NodeId, UnixMillis};
 
 /// How long a member may take for the handshake, in which it proves its identity.
 const MEET_WITHIN: Duration = Duration::from_secs(2);

@@ -24,8 +24,8 @@ mod renewing;
 mod signer;
 mod wire;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;
 
 pub use admission::Admission;
 pub use enrol::{Enrol, EnrolError, Enrolled};

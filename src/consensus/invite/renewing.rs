@@ -7,13 +7,13 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
-use crate::base::hooks::spawn_blocking;
-use crate::base::log::{info, warn};
-use crate::base::model::{NodeId, UnixMillis};
-use crate::consensus::transport::{
+use crate::transport::{
     AuthorityError, Credentials, Protocol, SigningRequest, StoredCertificate, Transport,
     TrustBundle,
 };
+use apolo_base::hooks::spawn_blocking;
+use apolo_base::log::{info, warn};
+use apolo_base::model::{NodeId, UnixMillis};
 
 /// How often a member with the CA's key is asked for the trusted CAs.
 const CHECK_EVERY: Duration = Duration::from_secs(30);

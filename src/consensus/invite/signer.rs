@@ -6,13 +6,13 @@ use bytes::Bytes;
 use tokio::task::spawn_blocking;
 
 use super::wire::{self, RenewalReply, RenewalRequest, SignedCertificate};
-use crate::base::log::{info, warn};
-use crate::base::model::{NodeId, UnixMillis};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::transport::{
+use crate::raft::RaftHandle;
+use crate::transport::{
     self, AuthorityError, CertificateAuthority, CertificateIdentity, NODE_CERTIFICATE_LIFETIME,
     Peer, Protocol, StreamRefused, Transport,
 };
+use apolo_base::log::{info, warn};
+use apolo_base::model::{NodeId, UnixMillis};
 
 /// Signs node certificates, if this member has the CA's key.
 #[derive(Clone)]

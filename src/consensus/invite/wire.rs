@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{
-    base::codec::{self, CodecError},
-    base::model::{NodeId, TokenId},
-    consensus::transport::TrustBundle,
+use crate::transport::TrustBundle;
+use apolo_base::{
+    codec::{self, CodecError},
+    model::{NodeId, TokenId},
 };
 
 /// The version of these messages.
@@ -82,8 +82,8 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<JoinRequest>(bytes);
     codec::fuzz::<JoinResponse>(bytes);
     codec::fuzz::<RenewalRequest>(bytes);

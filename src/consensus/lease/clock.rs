@@ -10,8 +10,8 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::base::hooks;
-use crate::base::system;
+use apolo_base::hooks;
+use apolo_base::system;
 
 /// A point in time on one machine, counted from when the machine was started.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -16,8 +16,8 @@ mod own_lease;
 mod timing;
 mod wire;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;
 
 pub use clock::{Clock, Moment, Translation};
 pub use own_lease::{Fence, OwnLease};

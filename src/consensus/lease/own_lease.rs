@@ -16,9 +16,9 @@ use std::{
 use tokio::sync::watch;
 
 use super::{Clock, Moment, Timing};
-use crate::base::log::warn;
-use crate::base::model::Unpoisoned as _;
-use crate::base::vital::vital_thread;
+use apolo_base::log::warn;
+use apolo_base::model::Unpoisoned as _;
+use apolo_base::vital::vital_thread;
 
 /// How often the thread checks while there is no lease, because the next one may be short.
 const LOOK_EVERY: Duration = Duration::from_millis(25);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::base::model::Profile;
+use apolo_base::model::Profile;
 
 /// The durations of the lease protocol.
 ///

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::base::codec::{self, CodecError};
-use crate::base::model::{BootEpoch, LogIndex, NodeId};
-use crate::consensus::state::ShardReport;
+use crate::state::ShardReport;
+use apolo_base::codec::{self, CodecError};
+use apolo_base::model::{BootEpoch, LogIndex, NodeId};
 
 /// The version that is written.
 const VERSION: u8 = 1;
@@ -65,8 +65,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<LeaseRenewal>(bytes);
     codec::fuzz::<LeaseAnswer>(bytes);
 }
@@ -74,7 +74,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{
+    use apolo_base::model::{
         Epoch, Sequence, SessionNumber, ShardHealth, ShardId, ShardStatus, UnixMillis,
     };
 

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::load::{Load, next_owner};
-use crate::base::model::{Epoch, NodeId, ShardId, ShardStatus};
-use crate::consensus::state::{Shard, ShardMove, State};
+use crate::state::{Shard, ShardMove, State};
+use apolo_base::model::{Epoch, NodeId, ShardId, ShardStatus};
 
 /// How far a node's guilds may be from its fair share, in percent, before shards are moved. A smaller difference is not
 /// worth a RESUME.

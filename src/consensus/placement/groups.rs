@@ -9,8 +9,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::load::Load;
-use crate::base::model::NodeId;
-use crate::consensus::state::{ShardMove, State};
+use crate::state::{ShardMove, State};
+use apolo_base::model::NodeId;
 
 /// How long a node may lack a required group before its shards move. A restart of the bot takes less time.
 pub const ABSENT_MAX: Duration = Duration::from_secs(30);

@@ -10,8 +10,8 @@ use std::{
 use super::{
     GatewayReach, MOVES_MAX, NodeGroups, balance::balance, groups, load::Load, nodes, reach,
 };
-use crate::base::model::{NodeId, ShardId, ShardStatus};
-use crate::consensus::state::{Drain, NodeRecord, Shard, ShardMove, State};
+use crate::state::{Drain, NodeRecord, Shard, ShardMove, State};
+use apolo_base::model::{NodeId, ShardId, ShardStatus};
 
 /// How many handoffs may be in progress before no others are started, except for drains. Each interrupts a shard until
 /// it has resumed.

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::model::NodeId;
-use crate::consensus::state::{Shard, State};
+use crate::state::{Shard, State};
+use apolo_base::model::NodeId;
 
 /// The number of shards of each node, and the nodes sorted by it.
 pub(super) struct Load {

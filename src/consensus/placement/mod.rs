@@ -17,12 +17,15 @@
 
 mod balance;
 mod copies;
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), expect(dead_code, reason = "other wings use only a part of it"))]
+pub mod fixtures;
 mod groups;
 mod handoffs;
 mod load;
 mod reach;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 pub use copies::{HostMemory, HostNews, plan_copies};
 pub use groups::{ABSENT_MAX, NodeGroups};
@@ -31,8 +34,8 @@ pub use reach::GatewayReach;
 
 use std::collections::BTreeSet;
 
-use crate::base::model::{Epoch, NodeId, ShardId};
-use crate::consensus::state::{NodeRecord, Shard, ShardMove, State};
+use crate::state::{NodeRecord, Shard, ShardMove, State};
+use apolo_base::model::{Epoch, NodeId, ShardId};
 
 use load::Load;
 

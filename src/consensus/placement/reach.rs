@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::load::Load;
-use crate::base::model::NodeId;
-use crate::consensus::state::{Drain, ShardMove, State};
+use crate::state::{Drain, ShardMove, State};
+use apolo_base::model::NodeId;
 
 /// Which nodes reach Discord's gateway. Of a node that is in neither set, this is not known.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

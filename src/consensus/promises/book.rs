@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::wire::{Hearing, Renewal, VoterAnswer};
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{BootEpoch, LogIndex, NodeId};
-use crate::consensus::lease::{Moment, Timing};
-use crate::consensus::raft::Electorate;
-use crate::consensus::state::{NodeLoss, State};
+use crate::lease::{Moment, Timing};
+use crate::raft::Electorate;
+use crate::state::{NodeLoss, State};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{BootEpoch, LogIndex, NodeId};
 
 #[derive(Debug)]
 pub(super) struct PromiseBook {

@@ -16,16 +16,16 @@ use super::{
     voter::{Exchange, Voter},
     wire::{VoterAnswer, VoterRequest},
 };
-use crate::base::model::Format;
-use crate::consensus::lease::Moment;
-use crate::consensus::raft::{Electorate, MembershipId};
-use crate::consensus::state::{NodeLoss, NodePresence, State};
+use crate::lease::Moment;
+use crate::raft::{Electorate, MembershipId};
+use crate::state::{NodeLoss, NodePresence, State};
+use apolo_base::model::Format;
 
 /// How often the leader looks and asks while a node is late: a fifth of the margin that is added to a lease.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What is due now, for each life that needs something.
-pub(crate) type Verdicts = BTreeMap<NodeLoss, Verdict>;
+pub type Verdicts = BTreeMap<NodeLoss, Verdict>;
 
 struct LossWatch<'a> {
     voter: &'a Voter,
@@ -38,7 +38,7 @@ struct LossWatch<'a> {
 
 impl Voter {
     /// Publishes the verdicts whenever this node leads, until Raft stops.
-    pub(crate) async fn watch_losses(&self, verdicts: &watch::Sender<Verdicts>) {
+    pub async fn watch_losses(&self, verdicts: &watch::Sender<Verdicts>) {
         let suspicions = BTreeMap::new();
         let mut watch = LossWatch {
             voter: self,

@@ -29,8 +29,8 @@ mod tests;
 mod voter;
 mod wire;
 
-pub(crate) use loss_watch::Verdicts;
-pub(crate) use suspicion::Verdict;
-pub(crate) use voter::Voter;
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
+pub use loss_watch::Verdicts;
+pub use suspicion::Verdict;
+pub use voter::Voter;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;

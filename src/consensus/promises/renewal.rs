@@ -9,12 +9,12 @@ use super::{
     voter::{Exchange, Voter},
     wire::{Renewal, VoterAnswer, VoterRequest},
 };
-use crate::base::hooks::{PausePoint, PlantedFault, is_planted, pause};
-use crate::base::log::warn;
-use crate::base::model::NodeId;
-use crate::consensus::lease::Moment;
-use crate::consensus::raft::Electorate;
-use crate::consensus::state::NodeLoss;
+use crate::lease::Moment;
+use crate::raft::Electorate;
+use crate::state::NodeLoss;
+use apolo_base::hooks::{PausePoint, PlantedFault, is_planted, pause};
+use apolo_base::log::warn;
+use apolo_base::model::NodeId;
 
 /// A node without a lease renews at the usual pace while this many requests have no answer.
 const HURRIED_MAX: usize = 8;
@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 impl Voter {
     /// Renews until the future is dropped.
-    pub(crate) async fn renew(&self) {
+    pub async fn renew(&self) {
         let mut ticks = interval(LOOK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut present, mut ended) = (None, None);

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::wire::Hearing;
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::NodeId;
-use crate::consensus::lease::{Moment, Timing};
-use crate::consensus::raft::Electorate;
+use crate::lease::{Moment, Timing};
+use crate::raft::Electorate;
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::NodeId;
 
 /// For how many leases a node may lag. It can't take or give up work meanwhile, but an election on slow disks alone
 /// holds it up for one.
@@ -14,7 +14,7 @@ const LAG_LEASES_MAX: u32 = 2;
 
 /// What is due for one life of a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// Its loss should begin, because it is silent.
     Silent,
     /// Its loss should begin, because it does not apply the log.

@@ -8,11 +8,11 @@ use super::{
     suspicion::{Suspicion, Verdict},
     wire::{Hearing, Renewal, VoterAnswer, VoterRequest},
 };
-use crate::base::codec::recorded;
-use crate::base::model::{BootEpoch, ClusterId, Format, LogIndex, NodeId};
-use crate::consensus::lease::{Moment, Timing};
-use crate::consensus::raft::{Electorate, MembershipId};
-use crate::consensus::state::{Command, NodeLoss, Outcome, State};
+use crate::lease::{Moment, Timing};
+use crate::raft::{Electorate, MembershipId};
+use crate::state::{Command, NodeLoss, Outcome, State};
+use apolo_base::codec::recorded;
+use apolo_base::model::{BootEpoch, ClusterId, Format, LogIndex, NodeId};
 
 const LIFE: NodeLoss = NodeLoss { node: NodeId(3), boot: BootEpoch(1), losses: 0 };
 const MEMBERSHIP: MembershipId = MembershipId { term: 1, index: LogIndex(1) };

@@ -11,19 +11,19 @@ use super::{
     book::PromiseBook,
     wire::{Hearing, VoterAnswer, VoterRequest},
 };
-use crate::base::log::{debug, warn};
-use crate::base::model::{BootEpoch, NodeId, Unpoisoned as _};
-use crate::consensus::lease::{self, Moment, OwnLease};
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::state::{NodeLoss, State};
-use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use crate::lease::{self, Moment, OwnLease};
+use crate::raft::{Leadership, RaftHandle};
+use crate::state::{NodeLoss, State};
+use crate::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use apolo_base::log::{debug, warn};
+use apolo_base::model::{BootEpoch, NodeId, Unpoisoned as _};
 
 /// This node's part in the promises. A learner has one too, because it may become a voter. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Voter {
-    pub(crate) raft: RaftHandle,
-    pub(crate) lease: OwnLease,
-    pub(crate) transport: Option<Transport>,
+pub struct Voter {
+    pub raft: RaftHandle,
+    pub lease: OwnLease,
+    pub transport: Option<Transport>,
     pub(super) boot: BootEpoch,
     book: Arc<Mutex<PromiseBook>>,
 }
@@ -37,7 +37,7 @@ pub(super) struct Exchange {
 
 impl Voter {
     /// Serves the other nodes for as long as the transport runs.
-    pub(crate) fn start(
+    pub fn start(
         raft: RaftHandle,
         boot: BootEpoch,
         lease: OwnLease,
@@ -94,7 +94,7 @@ impl Voter {
     }
 
     /// The time since this node has heard a renewal of that life, if it has.
-    pub(crate) fn silence(&self, life: NodeLoss) -> Option<Duration> {
+    pub fn silence(&self, life: NodeLoss) -> Option<Duration> {
         self.hearings([life]).pop().map(|it| it.silence).filter(|silence| *silence != Duration::MAX)
     }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::LogIndex;
-use crate::consensus::raft::MembershipId;
-use crate::consensus::state::NodeLoss;
+use crate::raft::MembershipId;
+use crate::state::NodeLoss;
+use apolo_base::model::LogIndex;
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) enum VoterRequest {
@@ -48,8 +48,8 @@ pub(super) struct Hearing {
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
-    crate::base::codec::fuzz::<VoterRequest>(bytes);
-    crate::base::codec::fuzz::<VoterAnswer>(bytes);
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
+    apolo_base::codec::fuzz::<VoterRequest>(bytes);
+    apolo_base::codec::fuzz::<VoterAnswer>(bytes);
 }

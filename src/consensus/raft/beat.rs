@@ -11,7 +11,7 @@ use std::{
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// A beat that is this close to another one stays.
 const CLOSE: Duration = Duration::from_millis(4);
@@ -21,7 +21,7 @@ const MISSES_MAX: u8 = 8;
 
 /// The instant from which a node's periods count. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Beat(Arc<Mutex<BeatPhase>>);
+pub struct Beat(Arc<Mutex<BeatPhase>>);
 
 #[derive(Debug)]
 struct BeatPhase {
@@ -41,13 +41,13 @@ impl Beat {
     }
 
     /// The end of the current period. It is in the future, by `period` at most.
-    pub(crate) fn next(&self, period: Duration) -> Instant {
+    pub fn next(&self, period: Duration) -> Instant {
         let (phase, now) = (self.0.lock().unpoisoned(), Instant::now());
         now + phase.left(period, now)
     }
 
     /// Waits for the end of the current period.
-    pub(crate) fn tick(&self, period: Duration) -> Sleep {
+    pub fn tick(&self, period: Duration) -> Sleep {
         sleep_until(self.next(period))
     }
 

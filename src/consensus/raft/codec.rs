@@ -4,10 +4,10 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    base::codec::{self, CodecError},
-    consensus::state::decode_command,
-    consensus::store::{self, Record},
+    state::decode_command,
+    store::{self, Record},
 };
+use apolo_base::codec::{self, CodecError};
 
 use super::types::{Entry, LogId, SnapshotMeta, Vote, position};
 
@@ -72,11 +72,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        base::model::{Format, NodeId},
-        consensus::raft::types::{Membership, Proposal, log_id},
-        consensus::state::Command,
-        consensus::store::LogPosition,
+        raft::types::{Membership, Proposal, log_id},
+        state::Command,
+        store::LogPosition,
     };
+    use apolo_base::model::{Format, NodeId};
 
     const NODE: NodeId = NodeId(300);
 

@@ -26,7 +26,7 @@ use super::{
     handle::RaftHandle,
     types::{Types, Vote, position},
 };
-use crate::base::model::{Format, NodeId, Profile};
+use apolo_base::model::{Format, NodeId, Profile};
 
 /// How many heartbeats a leader sends within [`Profile::election`] while it grants the leases, as in older formats.
 const GRANTING_HEARTBEATS: u32 = 5;

@@ -4,7 +4,7 @@ use std::io;
 
 use thiserror::Error;
 
-use crate::base::model::NodeId;
+use apolo_base::model::NodeId;
 
 /// The most commands that may be in flight at once. More are refused. One tick of 448 shards needs only a few.
 pub(super) const IN_FLIGHT_MAX: usize = 256;

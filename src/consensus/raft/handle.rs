@@ -32,9 +32,9 @@ use super::{
     propose::{FIND_LEADER_EVERY, PROPOSE_WITHIN, ProposalPlaces},
     types::Types,
 };
-use crate::base::model::{Format, LogIndex, NodeId, Unpoisoned as _};
-use crate::consensus::state::State;
-use crate::consensus::store::Pulse;
+use crate::state::State;
+use crate::store::Pulse;
+use apolo_base::model::{Format, LogIndex, NodeId, Unpoisoned as _};
 
 /// A running Raft node. Clones refer to the same node.
 #[derive(Clone)]
@@ -67,7 +67,7 @@ impl fmt::Debug for RaftHandle {
 
 impl RaftHandle {
     /// When this node's periodic loops wake.
-    pub(crate) const fn beat(&self) -> &Beat {
+    pub const fn beat(&self) -> &Beat {
         &self.beat
     }
 
@@ -181,7 +181,7 @@ impl RaftHandle {
     }
 
     /// The term of the leader that wrote the last applied entry.
-    pub(crate) fn applied_term(&self) -> u64 {
+    pub fn applied_term(&self) -> u64 {
         self.raft.metrics().borrow_watched().last_applied.map_or(0, |id| id.leader_id.term)
     }
 
@@ -204,7 +204,7 @@ impl RaftHandle {
     }
 
     /// Shows how fast the disk is, without keeping the store open.
-    pub(crate) fn pulse(&self) -> Pulse {
+    pub fn pulse(&self) -> Pulse {
         self.pulse.clone()
     }
 
@@ -243,12 +243,12 @@ impl RaftHandle {
     }
 
     /// Whether this node's writes wait for room on its disk.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         self.pulse.is_full()
     }
 
     /// Why nothing can be committed, if this node is the only voter and its disk is the cause.
-    pub(crate) fn blocking_disk(&self) -> Option<&'static str> {
+    pub fn blocking_disk(&self) -> Option<&'static str> {
         let cause = if self.is_disk_full() {
             "the node's disk is full"
         } else if self.write_under_way()? >= PROPOSE_WITHIN {

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use tokio::time::Instant;
 
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// The state's logical time when this node began to lead, and the instant at which that was. An `Instant` stands still
 /// while the machine is suspended, so a suspend can only make a key live longer.

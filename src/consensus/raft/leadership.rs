@@ -7,8 +7,9 @@ use openraft::{
 use thiserror::Error;
 use tokio::sync::watch;
 
-use crate::base::hooks::{PausePoint, pause};
-use crate::{base::model::NodeId, consensus::store::WriteError};
+use crate::store::WriteError;
+use apolo_base::hooks::{PausePoint, pause};
+use apolo_base::model::NodeId;
 
 use super::{members::ClusterMembers, types::Types};
 

@@ -17,12 +17,14 @@ use openraft::{
 };
 use tokio::sync::{oneshot, watch};
 
-use crate::base::hooks::{PlantedFault, is_planted};
 use crate::{
-    base::codec::CodecError,
-    base::model::{Format, NodeId},
-    consensus::state::Command,
-    consensus::store::{Backend, LogPosition, Recovered, StoreWrite},
+    state::Command,
+    store::{Backend, LogPosition, Recovered, StoreWrite},
+};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::{
+    codec::CodecError,
+    model::{Format, NodeId},
 };
 
 use super::{
@@ -31,7 +33,7 @@ use super::{
     start::OnVote,
     types::{Entry, LogId, Proposal, Types, Vote, log_id, position},
 };
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// The log. Clones share it.
 #[derive(Clone)]

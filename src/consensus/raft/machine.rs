@@ -12,19 +12,19 @@ use openraft::{
 };
 use tokio::sync::watch;
 
-use crate::base::hooks::{PausePoint, pause, spawn_blocking};
-use crate::base::vital::vital;
 use crate::{
-    base::model::LogIndex,
-    consensus::state::{Outcome, State, decode_state, take_state, write_state},
-    consensus::store::{self, Backend, Recovered, WriteError},
+    state::{Outcome, State, decode_state, take_state, write_state},
+    store::{self, Backend, Recovered, WriteError},
 };
+use apolo_base::hooks::{PausePoint, pause, spawn_blocking};
+use apolo_base::model::LogIndex;
+use apolo_base::vital::vital;
 
 use super::{
     codec::{decode_meta, encode_snapshot},
     types::{Entry, LogId, Membership, Snapshot, SnapshotMeta, Types},
 };
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// The name of the tasks in which openraft calls this file. It would not notice their end.
 const NAME: &str = "Raft's state machine";
@@ -292,9 +292,9 @@ fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Er
 mod tests {
     use super::*;
     use crate::{
-        consensus::raft::types::log_id,
-        consensus::state::encode_state,
-        consensus::store::{LogPosition, MemoryStore, StoreWrite, WriteDone},
+        raft::types::log_id,
+        state::encode_state,
+        store::{LogPosition, MemoryStore, StoreWrite, WriteDone},
     };
 
     #[tokio::test]

@@ -16,7 +16,7 @@ use super::{
     handle::RaftHandle,
     types::{LogId, Types},
 };
-use crate::base::model::{LogIndex, NodeId};
+use apolo_base::model::{LogIndex, NodeId};
 
 /// How long a change may take. It needs two entries, and there may be elections in between.
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
@@ -64,8 +64,8 @@ impl ClusterMembers {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn of_ids(
+    #[cfg(any(test, feature = "testing"))]
+    pub fn of_ids(
         voters: impl IntoIterator<Item = u64>,
         learners: impl IntoIterator<Item = u64>,
     ) -> Self {
@@ -126,7 +126,7 @@ impl Electorate {
 impl RaftHandle {
     /// Asks to be admitted until that is certain. An entry in this node's log is not enough: if the next leader lacks it,
     /// that leader never sends this node anything.
-    pub(crate) async fn seek_admission(&self, peers: impl Fn() -> Vec<NodeId>) {
+    pub async fn seek_admission(&self, peers: impl Fn() -> Vec<NodeId>) {
         let is_listed = || self.members.borrow().contains(self.node);
         let mut was_listed = is_listed();
         loop {

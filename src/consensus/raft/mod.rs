@@ -23,6 +23,9 @@ mod codec;
 mod durable;
 mod elections;
 mod error;
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), expect(dead_code, reason = "other wings use only a part of it"))]
+pub mod fixtures;
 mod handle;
 mod leader_clock;
 mod leadership;
@@ -38,21 +41,20 @@ mod recover;
 mod standing;
 mod start;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod types;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use network::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use network::fuzz;
 
-pub(crate) use beat::Beat;
+pub use beat::Beat;
 pub use error::{FormError, ProposeError, RaftStartError};
 pub use handle::{AcknowledgedRound, RaftHandle};
 pub use leadership::{Leadership, RaftFailure};
 pub use members::{ChangeError, ClusterMembers};
 pub(crate) use members::{Electorate, MembershipId};
-pub(crate) use proposer::Proposer;
+pub use proposer::Proposer;
 pub use reach::VoterReach;
-pub(crate) use recover::stored_state;
-pub use recover::{RecoverError, Recovery};
+pub use recover::{RecoverError, Recovery, stored_state};
 pub use standing::LogStandings;
 pub use start::{OnVote, RaftOptions};

@@ -19,8 +19,8 @@ use super::{
     network::ForwardError,
     types::{Proposal, Types},
 };
-use crate::base::model::{LogIndex, NodeId, UnixMillis};
-use crate::consensus::state::{Command, Outcome, encode_command};
+use crate::state::{Command, Outcome, encode_command};
+use apolo_base::model::{LogIndex, NodeId, UnixMillis};
 
 /// How long a proposal may take. This is enough for several elections.
 pub(super) const PROPOSE_WITHIN: Duration = Duration::from_secs(5);

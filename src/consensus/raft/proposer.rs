@@ -1,34 +1,34 @@
 //! Proposes commands within one term. A decision that was made in one term must not be proposed in another.
 
 use super::{error::ProposeError, handle::RaftHandle};
-use crate::base::log::{debug, warn};
-use crate::consensus::state::{Command, Outcome};
+use crate::state::{Command, Outcome};
+use apolo_base::log::{debug, warn};
 
 /// Proposes commands while this node leads one term.
 #[derive(Clone, Debug)]
-pub(crate) struct Proposer {
+pub struct Proposer {
     raft: RaftHandle,
     term: u64,
 }
 
 impl Proposer {
     /// A proposer for the leader of `term`.
-    pub(crate) const fn new(raft: RaftHandle, term: u64) -> Self {
+    pub const fn new(raft: RaftHandle, term: u64) -> Self {
         Self { raft, term }
     }
 
     /// The Raft node to which this proposes.
-    pub(crate) const fn raft(&self) -> &RaftHandle {
+    pub const fn raft(&self) -> &RaftHandle {
         &self.raft
     }
 
     /// The term in which this proposes.
-    pub(crate) const fn term(&self) -> u64 {
+    pub const fn term(&self) -> u64 {
         self.term
     }
 
     /// Proposes a command, and logs a refusal or a failure.
-    pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, ()> {
+    pub async fn propose(&self, command: Command) -> Result<Outcome, ()> {
         let kind = command.kind();
         match self.raft.propose_in(self.term, command).await {
             Ok(outcome) => {
@@ -46,7 +46,7 @@ impl Proposer {
 
     /// Repeats a proposal until its result is known. The command must have the same effect if it is applied more than
     /// once. Returns `false` if the term has ended, or if the leader has no quorum now.
-    pub(crate) async fn insist(&self, command: Command) -> bool {
+    pub async fn insist(&self, command: Command) -> bool {
         loop {
             match self.raft.propose_in(self.term, command.clone()).await {
                 Ok(_) => return true,

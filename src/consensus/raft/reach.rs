@@ -9,8 +9,8 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 use super::{error::ProposeError, handle::RaftHandle};
-use crate::base::model::NodeId;
-use crate::consensus::state::{Command, Outcome};
+use crate::state::{Command, Outcome};
+use apolo_base::model::NodeId;
 
 /// How long the quorum must be unreachable. Reopening a connection takes less time.
 const MISSED_FOR: Duration = Duration::from_millis(500);

@@ -15,10 +15,12 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use crate::{
-    base::codec::CodecError,
-    base::model::{LogIndex, NodeId},
-    consensus::state::{Command, State, decode_state},
-    consensus::store::{Backend, LogPosition, Recovered, StoreWrite, WriteError},
+    state::{Command, State, decode_state},
+    store::{Backend, LogPosition, Recovered, StoreWrite, WriteError},
+};
+use apolo_base::{
+    codec::CodecError,
+    model::{LogIndex, NodeId},
 };
 
 use super::{
@@ -124,7 +126,7 @@ pub(super) fn forgotten(recovered: &Recovered) -> Result<BTreeSet<NodeId>, Codec
 }
 
 /// The state after all entries in a store, whether they are committed or not.
-pub(crate) fn stored_state(recovered: &Recovered) -> io::Result<State> {
+pub fn stored_state(recovered: &Recovered) -> io::Result<State> {
     replay(recovered).map(|(state, ..)| state)
 }
 

@@ -19,13 +19,13 @@ use super::{
     log::Tail,
     types::{Types, Vote},
 };
-use crate::base::model::Unpoisoned as _;
 use crate::{
-    base::model::{Format, Formats, NodeId},
-    consensus::state::State,
-    consensus::store::{LogPosition, Recovered},
-    consensus::transport::{LocalHello, LogStanding},
+    state::State,
+    store::{LogPosition, Recovered},
+    transport::{LocalHello, LogStanding},
 };
+use apolo_base::model::Unpoisoned as _;
+use apolo_base::model::{Format, Formats, NodeId};
 
 type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
 

@@ -29,12 +29,12 @@ use super::{
     standing::LogStandings,
     types::Types,
 };
-use crate::base::hooks::log_bytes;
-use crate::base::model::{NodeId, Profile, Unpoisoned as _};
-use crate::base::vital::vital;
-use crate::consensus::state::State;
-use crate::consensus::store::{Backend, Recovered};
-use crate::consensus::transport::Transport;
+use crate::state::State;
+use crate::store::{Backend, Recovered};
+use crate::transport::Transport;
+use apolo_base::hooks::log_bytes;
+use apolo_base::model::{NodeId, Profile, Unpoisoned as _};
+use apolo_base::vital::vital;
 
 /// How much is appended before a new snapshot is made, at least. The unit is that of [`RaftLog::appended`]. Each
 /// snapshot writes out the whole state, and a restart has to apply everything after the last one: usually up to 16,384

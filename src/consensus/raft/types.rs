@@ -14,10 +14,10 @@ use openraft::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{
-    base::model::NodeId,
-    consensus::state::{Command, Outcome, decode_command, encode_command},
-    consensus::store::LogPosition,
+    state::{Command, Outcome, decode_command, encode_command},
+    store::LogPosition,
 };
+use apolo_base::model::NodeId;
 
 use super::machine::SnapshotState;
 

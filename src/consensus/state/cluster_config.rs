@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{ApplicationId, ShardTotal};
+use apolo_base::model::{ApplicationId, ShardTotal};
 
 /// The settings of the bot that are the same on all nodes. After a change of any of them, no session can be resumed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]

@@ -6,10 +6,10 @@
 use std::io::{self, BufWriter, Write};
 
 use super::{Command, State, pieces::Pieces};
-pub use crate::base::codec::CodecError;
-use crate::{
-    base::codec::{encode, read_all, split_version},
-    base::model::Format,
+pub use apolo_base::codec::CodecError;
+use apolo_base::{
+    codec::{encode, read_all, split_version},
+    model::Format,
 };
 
 /// The version of most commands.

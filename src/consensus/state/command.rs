@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{
+use apolo_base::model::{
     BootEpoch, Checkpoint, ClusterId, Epoch, Format, NodeId, Sequence, Session, SessionNumber,
     ShardHealth, ShardId, ShardTotal, TokenId, UnixMillis,
 };
@@ -228,7 +228,7 @@ pub struct GatewayLimits {
 
 /// Discord's session start limit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Limits"))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(rename = "Limits"))]
 pub struct IdentifyLimits {
     /// Identifies that may start at once, one a bucket.
     pub max_concurrency: u32,

@@ -1,10 +1,10 @@
 //! Gives any bytes to the readers of states and commands.
 
 use super::{decode_command, decode_state, encode_command, encode_state, take_state};
-use crate::base::model::Format;
+use apolo_base::model::Format;
 
 /// Both readers of a state agree, and what has been read can be written and read again.
-pub(crate) fn stored(bytes: &[u8]) {
+pub fn stored(bytes: &[u8]) {
     let state = decode_state(bytes).ok();
     assert!(state == take_state(bytes.to_vec()).ok());
     if let Some(state) = state {

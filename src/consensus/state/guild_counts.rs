@@ -7,7 +7,7 @@ use std::{cmp::Ordering, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{Checkpoint, Epoch, GuildId, SessionNumber, ShardId};
+use apolo_base::model::{Checkpoint, Epoch, GuildId, SessionNumber, ShardId};
 
 use super::shard::StaleCommand;
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{ShardId, UnixMillis};
+use apolo_base::model::{ShardId, UnixMillis};
 
 use super::{CommandRefusal, IdentifyLimits};
 
@@ -116,7 +116,7 @@ impl IdentifyLedger {
         Ok(bucket)
     }
 
-    pub(crate) fn grant(
+    pub fn grant(
         &mut self,
         shard: ShardId,
         purpose: IdentifyPurpose,
@@ -139,7 +139,7 @@ impl IdentifyLedger {
     /// Updates the limits with an answer from Discord. Within the same day, the lower `remaining` wins, because Discord
     /// may not have counted the latest grants yet. This rule must not change, because nodes of other versions apply the
     /// same entries. Any other interpretation of an answer has to happen before it is proposed.
-    pub(crate) fn observe(&mut self, mut seen: IdentifyLimits) {
+    pub fn observe(&mut self, mut seen: IdentifyLimits) {
         if let Some(known) = self.limits
             && self.is_of_day(seen.resets_at)
         {
@@ -148,18 +148,18 @@ impl IdentifyLedger {
         if self.limits.is_some_and(|known| known.max_concurrency != seen.max_concurrency) {
             // The buckets have changed, so it is unknown when each was last used. All of them count as in use until the
             // leader has waited long enough.
-            self.taken = (0..seen.max_concurrency.min(crate::base::model::SHARDS_MAX)).collect();
+            self.taken = (0..seen.max_concurrency.min(apolo_base::model::SHARDS_MAX)).collect();
         }
         self.limits = Some(seen);
     }
 
-    pub(crate) fn reopen(&mut self, buckets: &[u32]) {
+    pub fn reopen(&mut self, buckets: &[u32]) {
         for bucket in buckets {
             self.taken.remove(bucket);
         }
     }
 
-    pub(crate) const fn prove(&mut self) {
+    pub const fn prove(&mut self) {
         self.proven = true;
     }
 

@@ -21,8 +21,11 @@ mod cluster_config;
 mod codec;
 mod command;
 pub mod copies;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), expect(dead_code, reason = "other wings use only a part of it"))]
+pub mod fixtures;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod guild_counts;
 mod identify_ledger;
 pub mod jobs;
@@ -34,7 +37,7 @@ pub mod resharding;
 mod shard;
 mod shared;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod tokens;
 
 pub use cluster_config::ClusterConfig;
@@ -58,7 +61,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{
+use apolo_base::model::{
     ClusterId, Epoch, Format, IdentifyFields, LogIndex, NodeId, Session, SessionNumber, ShardId,
     ShardTotal, SystemHealth, TokenId, system_health,
 };

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::BootEpoch;
+use apolo_base::model::BootEpoch;
 
 /// A node in the replicated state.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use super::{
     Assignment, CommandRefusal, GONE_MAX, Lead, NodeLoss, NodePresence, NodeRecord, Outcome, Shard,
     ShardMove, ShardReport, State,
 };
-use crate::base::model::{BootEpoch, Epoch, Format, LogIndex, NodeId};
+use apolo_base::model::{BootEpoch, Epoch, Format, LogIndex, NodeId};
 
 /// More sessions than a shard begins between two messages to one of its voters.
 const SESSIONS_LEAP: u64 = 1 << 20;

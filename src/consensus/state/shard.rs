@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{
+use apolo_base::model::{
     Checkpoint, Epoch, NodeId, Sequence, Session, SessionNumber, ShardHealth, ShardStatus,
 };
 

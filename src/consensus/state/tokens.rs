@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{CommandRefusal, Outcome, State};
-use crate::base::model::{NodeId, TokenId, UnixMillis};
+use apolo_base::model::{NodeId, TokenId, UnixMillis};
 
 /// The longest lifetime of a token. A leaked token can be used until it expires.
 pub const TOKEN_LIFETIME_MAX: Duration = Duration::from_hours(24);

@@ -3,9 +3,9 @@
 
 use std::{fs, io, panic::catch_unwind, path::Path, sync::mpsc, thread, time::Duration};
 
-use crate::base::data_dir;
-use crate::base::log::warn;
-use crate::base::model::panic_text;
+use apolo_base::data_dir;
+use apolo_base::log::warn;
+use apolo_base::model::panic_text;
 
 use super::{
     Damage, DirectoryIdentity, OpenError, Repair, StoreOptions, StoredSnapshot,

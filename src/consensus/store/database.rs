@@ -5,7 +5,7 @@ use std::{fs::File, io, path::Path};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sled::{Config, Db, IVec, Mode, Tree};
 
-use crate::base::model::{BootEpoch, ClusterId, NodeId};
+use apolo_base::model::{BootEpoch, ClusterId, NodeId};
 
 use super::{
     Damage, LogPosition, StoredVote,

@@ -12,9 +12,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec;
-use crate::base::data_dir;
-use crate::base::model::{ClusterId, NodeId, UnixMillis};
+use apolo_base::codec;
+use apolo_base::data_dir;
+use apolo_base::model::{ClusterId, NodeId, UnixMillis};
 
 use super::sync;
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{OpenError, sync::FILE_MODE};
-use crate::base::data_dir::{self, LOCK, is_exposed, is_ours};
+use apolo_base::data_dir::{self, LOCK, is_exposed, is_ours};
 
 const MODE: u32 = 0o700;
 

@@ -26,7 +26,7 @@ use super::{
     snapshot,
     writer::{StoreWriter, WriteJob, note_failure},
 };
-use crate::base::log::{error, warn};
+use apolo_base::log::{error, warn};
 
 /// The most bytes of queued writes. Raft's log holds as much again. Checkpoints alone take hours to fill this. Beyond it
 /// the store fails, so the node ends with the cause instead of running out of memory.

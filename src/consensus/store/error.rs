@@ -4,7 +4,7 @@ use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use thiserror::Error;
 
-use crate::base::model::ClusterId;
+use apolo_base::model::ClusterId;
 
 use super::{DepartureMarker, LogPosition, Tombstone, room::is_lack_of_room};
 

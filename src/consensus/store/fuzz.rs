@@ -8,10 +8,10 @@ use super::{
     promise, quarantine,
     snapshot::{self, FoundSnapshot},
 };
-use crate::base::model::fuzz::parts;
+use apolo_base::model::fuzz::parts;
 
 /// Reads the bytes as each kind of file and value.
-pub(crate) fn stored(bytes: &[u8]) {
+pub fn stored(bytes: &[u8]) {
     chunks(bytes);
     facts(bytes);
     snapshots(bytes);

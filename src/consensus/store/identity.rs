@@ -13,8 +13,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::data_dir;
-use crate::base::model::{BootEpoch, ClusterId, NodeId};
+use apolo_base::data_dir;
+use apolo_base::model::{BootEpoch, ClusterId, NodeId};
 
 use super::{
     LogPosition, StoredVote,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
 use super::{Backend, Recovered, StoreWrite, StoredSnapshot, WriteDone, WriteError};
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// A store without a disk. Clones share their content, so a node can be restarted with its data.
 #[derive(Clone, Debug)]

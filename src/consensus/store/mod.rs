@@ -31,8 +31,8 @@ mod directory;
 mod disk;
 mod error;
 mod frame;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod identity;
 mod memory;
 mod open;
@@ -53,7 +53,7 @@ mod tests;
 mod write;
 mod writer;
 
-pub use crate::base::data_dir::locate;
+pub use apolo_base::data_dir::locate;
 pub use database::Barrier;
 pub use departure::{
     DepartureMarker, confirm_departure, has_left, intend_departure, meant_to_leave,
@@ -64,11 +64,11 @@ pub use error::{Damage, OpenError, WriteError};
 pub use identity::DirectoryIdentity;
 pub use memory::MemoryStore;
 pub use open::{OpenStore, Repair, StoreOptions, is_begun, open, set_aside};
-pub(crate) use preview::preview;
+pub use preview::preview;
 pub use promise::Promise;
 pub use pulse::Pulse;
 pub use quarantine::{Quarantine, Tombstone, quarantines};
-pub(crate) use reserved_space::release as release_reserved_space;
+pub use reserved_space::release as release_reserved_space;
 pub use reserved_space::space;
 #[cfg(test)]
 pub(crate) use tests::hold::Hold;

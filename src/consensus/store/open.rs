@@ -10,9 +10,9 @@ use std::{
 
 use rand::random_range;
 
-use crate::base::data_dir;
-use crate::base::log::{error, warn};
-use crate::base::model::{ClusterId, NodeId, UnixMillis};
+use apolo_base::data_dir;
+use apolo_base::log::{error, warn};
+use apolo_base::model::{ClusterId, NodeId, UnixMillis};
 
 use super::{
     Damage, DirectoryIdentity, DiskStore, OpenError, Promise, Recovered, Tombstone,

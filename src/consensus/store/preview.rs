@@ -5,8 +5,8 @@ use std::{fs, io, path::Path};
 use tempfile::TempDir;
 
 use super::{OpenError, OpenStore, Recovered, StoreOptions, directory::refused, is_begun, open};
-use crate::base::data_dir;
-use crate::base::model::NodeId;
+use apolo_base::data_dir;
+use apolo_base::model::NodeId;
 
 /// Returns the node and the content of a data directory, or `None` if it is new. Opening sled changes its files, so this
 /// opens a temporary copy.
@@ -14,7 +14,7 @@ use crate::base::model::NodeId;
 /// # Errors
 ///
 /// The error of the copy. Its paths are those of the copy too.
-pub(crate) fn preview(path: &Path) -> Result<Option<(NodeId, Recovered)>, OpenError> {
+pub fn preview(path: &Path) -> Result<Option<(NodeId, Recovered)>, OpenError> {
     if !is_begun(path) {
         return Ok(None);
     }

@@ -12,9 +12,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::CodecError;
-use crate::base::data_dir;
-use crate::base::model::{ClusterId, NodeId};
+use apolo_base::codec::CodecError;
+use apolo_base::data_dir;
+use apolo_base::model::{ClusterId, NodeId};
 
 use super::{sealed, sync};
 

@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// A write that takes this long is slow. A sync on an SSD takes a few milliseconds.
 const SLOW_FROM: Duration = Duration::from_millis(100);
@@ -43,7 +43,7 @@ impl Pulse {
     }
 
     /// The mean time of the recent slow writes, if there were several.
-    pub(crate) fn slow_writes(&self) -> Option<Duration> {
+    pub fn slow_writes(&self) -> Option<Duration> {
         let times = self.0.lock().unpoisoned();
         let recent = times.slow.iter().filter(|(ended, _)| ended.elapsed() < SLOW_KEPT_FOR);
         let (count, sum) =

@@ -13,8 +13,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::data_dir::{self, QUARANTINE_PREFIX};
-use crate::base::model::{ClusterId, NodeId, UnixMillis};
+use apolo_base::data_dir::{self, QUARANTINE_PREFIX};
+use apolo_base::model::{ClusterId, NodeId, UnixMillis};
 
 use super::{sealed, sync};
 

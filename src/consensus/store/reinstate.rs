@@ -13,7 +13,7 @@ use super::{
     identity::{FoundIdentity, IdentityFile},
     quarantine,
 };
-use crate::base::log::{info, warn};
+use apolo_base::log::{info, warn};
 
 /// Moves the newest quarantine back into use if it is intact. Returns `false` if it is not; then nothing has changed.
 pub(super) fn reinstate(

@@ -9,8 +9,8 @@ use std::{
 
 use rustix::fs::statvfs;
 
-use crate::base::data_dir;
-use crate::base::model::DiskSpace;
+use apolo_base::data_dir;
+use apolo_base::model::DiskSpace;
 
 use super::sync::{self, FILE_MODE};
 
@@ -59,7 +59,7 @@ fn space_by(directory: &Path, free: impl Fn() -> io::Result<u64>) -> io::Result<
 }
 
 /// Releases the reserved space. Returns `false` if there was none.
-pub(crate) fn release(directory: &Path) -> io::Result<bool> {
+pub fn release(directory: &Path) -> io::Result<bool> {
     let path = directory.join(data_dir::RESERVED_SPACE);
     let held = path.exists();
     sync::remove(&path)?;

@@ -14,7 +14,7 @@ use std::{
 use rustix::fs::statvfs;
 
 use super::{Pulse, WriteError};
-use crate::base::log::{info, warn};
+use apolo_base::log::{info, warn};
 
 /// The free bytes that a group of writes needs: four of sled's segments. It is a quarter of the reserved space, so that
 /// a node can work with that alone.

@@ -2,7 +2,7 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::base::codec::{self, CodecError};
+use apolo_base::codec::{self, CodecError};
 
 /// Encodes a value, preceded by its checksum.
 pub(super) fn encode(version: u8, value: &impl Serialize) -> Vec<u8> {

@@ -12,7 +12,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{LogPosition, SnapshotWriter, StoredSnapshot, room, sync};
-use crate::base::data_dir;
+use apolo_base::data_dir;
 
 const MAGIC: [u8; 8] = *b"apolo-sn";
 

@@ -152,12 +152,12 @@ fn acknowledged(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{BootEpoch, ClusterId, NodeId};
-    use crate::consensus::store::{
+    use crate::store::{
         Record, StoredVote,
         database::{Owner, Purged},
         frame::BrokenRecord,
     };
+    use apolo_base::model::{BootEpoch, ClusterId, NodeId};
 
     fn chained(seed: u32, positions: &[(u64, u64)]) -> Vec<Linked> {
         let mut chain = seed;

@@ -5,7 +5,7 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::base::model::ClusterId;
+use apolo_base::model::ClusterId;
 
 use super::{Promise, Pulse, WriteError};
 

@@ -11,8 +11,8 @@ use tokio::{
     time::Instant,
 };
 
-use crate::base::log::error;
-use crate::base::model::ClusterId;
+use apolo_base::log::error;
+use apolo_base::model::ClusterId;
 
 use super::{
     DirectoryIdentity, LogPosition, Promise, Pulse, Record, StoreWrite, StoredVote, WriteDone,

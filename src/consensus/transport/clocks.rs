@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::base::model::{Ahead, NodeId, UnixMillis, Unpoisoned as _};
+use apolo_base::model::{Ahead, NodeId, UnixMillis, Unpoisoned as _};
 
 use super::{CertificateIdentity, CertificateRole};
 

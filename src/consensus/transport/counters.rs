@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::PeerRefusal;
-use crate::base::log::warn;
+use apolo_base::log::warn;
 
 /// Counts since the transport was started. Prometheus gets the same numbers.
 #[derive(Debug, Default)]

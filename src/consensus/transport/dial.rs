@@ -15,7 +15,7 @@ use super::{
     router,
     shared::Shared,
 };
-use crate::base::log::debug;
+use apolo_base::log::debug;
 
 /// Keeps a peer connected: dials whenever there is no connection, with back-off and jitter.
 pub(super) async fn keep(shared: Arc<Shared>, slot: Arc<PeerSlot>) {

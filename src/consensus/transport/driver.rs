@@ -22,7 +22,7 @@ use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use tokio::{runtime::Handle, task::yield_now};
 
 use super::udp::PacketSocket;
-use crate::base::vital::vital;
+use apolo_base::vital::vital;
 
 thread_local! {
     /// The drivers that this thread has woken within [`sending_here`]. `None` outside of it.

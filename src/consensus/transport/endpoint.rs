@@ -13,7 +13,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
 };
 
-use crate::base::model::canonical;
+use apolo_base::model::canonical;
 
 use super::{
     CloseCode, ConnectionEnded, Credentials, JoinHandler, PeerRefusal, Timings,

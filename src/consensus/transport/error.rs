@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr, time::Duration};
 
 use thiserror::Error;
 
-use crate::base::model::NodeId;
+use apolo_base::model::NodeId;
 
 use super::{AuthorityError, Protocol};
 

@@ -36,7 +36,7 @@ impl ReceiveHalf for Pieces {
 }
 
 /// Reads the bytes as a hello, and as a stream. Its frames do not depend on how they arrive.
-pub(crate) fn received(bytes: &[u8]) {
+pub fn received(bytes: &[u8]) {
     let _ = (NodeHello::decode(bytes), NodeHello::decode(&[&MAGIC[..], bytes].concat()));
 
     let (mut expected, mut rest) = (Vec::new(), bytes);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout};
 
-use crate::base::model::{Ahead, CLOCK_OFF_MIN, UnixMillis, Unpoisoned as _};
+use apolo_base::model::{Ahead, CLOCK_OFF_MIN, UnixMillis, Unpoisoned as _};
 
 use super::{
     CloseCode, ConnectionEnded, Peer, StreamError,

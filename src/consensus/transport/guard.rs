@@ -8,8 +8,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::base::log::info;
-use crate::base::model::UnixMillis;
+use apolo_base::log::info;
+use apolo_base::model::UnixMillis;
 
 use super::{
     CloseCode, dial,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{BootEpoch, ClusterId, Format, Formats, NodeId, Profile, UnixMillis};
+use apolo_base::model::{BootEpoch, ClusterId, Format, Formats, NodeId, Profile, UnixMillis};
 
 use super::{CertificateIdentity, CertificateRole, CloseCode, limits::BUILD_MAX};
 

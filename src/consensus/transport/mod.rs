@@ -31,8 +31,8 @@ mod driver;
 mod endpoint;
 mod error;
 mod frame;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod greet;
 mod guard;
 mod hello;

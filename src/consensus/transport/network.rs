@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::base::model::NodeId;
+use apolo_base::model::NodeId;
 
 use super::{
     CertificateIdentity, CloseCode, ConnectionEnded, JoinHandler, StreamError, tls::Validity,

@@ -2,7 +2,7 @@
 
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-use crate::base::model::{BootEpoch, Profile};
+use apolo_base::model::{BootEpoch, Profile};
 
 use super::{
     CertificateIdentity, Clocks, Credentials, LocalHello, SimulatedSocket, TransportCounters,

@@ -11,8 +11,8 @@ use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::sync::watch;
 
-use crate::base::log::{debug, info};
-use crate::base::model::{BootEpoch, NodeId, Unpoisoned as _};
+use apolo_base::log::{debug, info};
+use apolo_base::model::{BootEpoch, NodeId, Unpoisoned as _};
 
 use super::{
     CloseCode, ConnectionEnded, Peer, debug_text::DebugText, hello::Mismatch, link::PeerLink,

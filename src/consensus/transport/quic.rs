@@ -11,7 +11,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use quinn::{ConnectionError, ReadError, RecvStream, SendStream, VarInt, WriteError};
 use rustls::pki_types::CertificateDer;
 
-use crate::base::model::canonical;
+use apolo_base::model::canonical;
 
 use super::{
     CloseCode, ConnectionEnded, StreamError, StreamRefused,

@@ -6,8 +6,8 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _};
 
-use crate::base::log::debug;
-use crate::base::model::NodeId;
+use apolo_base::log::debug;
+use apolo_base::model::NodeId;
 
 use super::{
     CloseCode, Peer, Protocol, Stream, StreamError, StreamRefused, allowed,

@@ -16,8 +16,8 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::base::log::warn;
-use crate::base::model::{BootEpoch, Format, NodeId, Unpoisoned as _};
+use apolo_base::log::warn;
+use apolo_base::model::{BootEpoch, Format, NodeId, Unpoisoned as _};
 
 use super::{
     Addresses, CloseCode, ConnectionEnded, JoinHandler, PathQuality, Peer, Protocol,
@@ -179,7 +179,7 @@ impl Transport {
     }
 
     /// The address of another process with this node's identity, if one has connected within this time.
-    pub(crate) fn twin(&self, within: Duration) -> Option<SocketAddr> {
+    pub fn twin(&self, within: Duration) -> Option<SocketAddr> {
         let seen = *self.shared.twin.lock().unpoisoned();
         seen.filter(|(at, _)| at.elapsed() < within).map(|(_, address)| address)
     }

@@ -10,8 +10,8 @@ use std::{
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::base::model::{BootEpoch, NodeId, Profile, UnixMillis, Unpoisoned as _};
-use crate::base::vital::vital;
+use apolo_base::model::{BootEpoch, NodeId, Profile, UnixMillis, Unpoisoned as _};
+use apolo_base::vital::vital;
 
 use super::{
     CertificateIdentity, Clocks, CloseCode, ConnectionEnded, Credentials, Timings,

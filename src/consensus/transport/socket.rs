@@ -7,8 +7,8 @@ use std::{
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::base::log::{debug, info, warn};
-use crate::base::model::without_ipv6;
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::without_ipv6;
 
 use super::limits::{SOCKET_BUFFER, SOCKET_BUFFER_WANTED};
 

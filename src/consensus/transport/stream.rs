@@ -5,7 +5,7 @@ use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::model::{BootEpoch, Format, NodeId};
+use apolo_base::model::{BootEpoch, Format, NodeId};
 
 use super::{
     CertificateRole, LogStanding, Protocol, StreamError, StreamRefused,

@@ -6,7 +6,7 @@ use super::{
     feed::{Intake, Level},
     port::{Dispatch, FeedMarker, GatewayItem},
 };
-use crate::base::log::error;
+use apolo_base::log::error;
 
 /// Places in the queue that only markers may take: enough for a dozen connections with [`MARKERS_PER_CONNECTION`] each.
 const MARKERS_RESERVED: usize = 64;
@@ -32,7 +32,7 @@ pub(super) struct ItemBatch {
 
 /// Why a dispatch was not accepted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum BatchRefusal {
+pub enum BatchRefusal {
     /// The limit on items or bytes is reached.
     Full,
     /// The receiver is gone.
@@ -128,16 +128,16 @@ impl ItemBatch {
 }
 
 /// For tests that take the place of a connection. Each item enters the queue at once.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Intake {
-    pub(crate) fn dispatch(&self, dispatch: Dispatch) -> Result<(), BatchRefusal> {
+    pub fn dispatch(&self, dispatch: Dispatch) -> Result<(), BatchRefusal> {
         let mut batch = ItemBatch::new(self.clone());
         batch.dispatch(dispatch)?;
         batch.flush();
         Ok(())
     }
 
-    pub(crate) fn mark(&self, marker: FeedMarker) {
+    pub fn mark(&self, marker: FeedMarker) {
         ItemBatch::new(self.clone()).mark(marker);
     }
 }
@@ -145,10 +145,8 @@ impl Intake {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        base::model::Sequence,
-        discord::gateway::{EventName, FeedLimits, feed},
-    };
+    use crate::gateway::{EventName, FeedLimits, feed};
+    use apolo_base::model::Sequence;
 
     fn dispatch(sequence: u64, bytes: usize) -> Dispatch {
         let name = EventName::new("TYPING_START");

@@ -20,8 +20,8 @@ use super::{
     status_publisher::StatusPublisher,
     turns::OwnTurn,
 };
-use crate::base::log::warn;
-use crate::base::model::{Checkpoint, Sequence, Session, SessionId, SessionNumber, ShardId};
+use apolo_base::log::warn;
+use apolo_base::model::{Checkpoint, Sequence, Session, SessionId, SessionNumber, ShardId};
 
 /// How often a shard logs that its heartbeats pass the checkpoint.
 const LOG_PASSED_EVERY: Duration = Duration::from_secs(60);

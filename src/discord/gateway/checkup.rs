@@ -18,13 +18,13 @@ use super::{
     identify_gate::IdentifyGate,
     link::{GatewayLink, SocketRead},
 };
-use crate::base::model::Token;
+use apolo_base::model::Token;
 
 /// How long Discord may take to answer a close frame.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Connects exactly as a shard does, as far as HELLO. It has no permit, so it sends no IDENTIFY.
-pub(crate) async fn await_hello(hosts: &Hosts, url: &str, token: &Token) -> Result<(), String> {
+pub async fn await_hello(hosts: &Hosts, url: &str, token: &Token) -> Result<(), String> {
     let profile = IdentifyProfile::new(token, Intents::empty());
     let config = profile.connection(&admitted(hosts, url)?, IdentifyGate::default());
     let mut link = GatewayLink::new(ShardId::ONE, config.build());
@@ -42,15 +42,12 @@ pub(crate) async fn await_hello(hosts: &Hosts, url: &str, token: &Token) -> Resu
 }
 
 /// A connection without twilight and compression, for steps that a shard never takes on purpose.
-pub(crate) struct BareSocket(WebSocketStream<Upgraded>);
+#[derive(Debug)]
+pub struct BareSocket(WebSocketStream<Upgraded>);
 
 impl BareSocket {
     /// Connects, if the URL is trusted with the token. A `proxy` takes the place of `HTTPS_PROXY`.
-    pub(crate) async fn open(
-        hosts: &Hosts,
-        url: &str,
-        proxy: Option<&str>,
-    ) -> Result<Self, String> {
+    pub async fn open(hosts: &Hosts, url: &str, proxy: Option<&str>) -> Result<Self, String> {
         let url = format!("{}/?v={API_VERSION}&encoding=json", admitted(hosts, url)?);
         let url = Url::parse(&url).map_err(|error| error.to_string())?;
         let stream = match proxy {
@@ -60,13 +57,13 @@ impl BareSocket {
         Ok(Self(ClientBuilder::new().take_over(stream)))
     }
 
-    pub(crate) async fn send(&mut self, op: u8, data: Value) -> Result<(), String> {
+    pub async fn send(&mut self, op: u8, data: Value) -> Result<(), String> {
         let payload = json!({ "op": op, "d": data }).to_string();
         self.0.send(Message::text(payload)).await.map_err(|_| closed_reason(None))
     }
 
     /// The next payload, or else the close code and the reason. Cancel safe.
-    pub(crate) async fn read(&mut self) -> Result<String, (Option<u16>, String)> {
+    pub async fn read(&mut self) -> Result<String, (Option<u16>, String)> {
         let code = loop {
             let Some(Ok(message)) = self.0.next().await else { break None };
             if let Some(text) = message.as_text() {
@@ -80,7 +77,7 @@ impl BareSocket {
     }
 
     /// Sends a close frame, and waits for the end of the connection.
-    pub(crate) async fn close(&mut self, code: u16) {
+    pub async fn close(&mut self, code: u16) {
         let closes = async {
             let _ = self.0.send(Message::close(CloseCode::try_from(code).ok(), "")).await;
             while let Some(Ok(_)) = self.0.next().await {}

@@ -12,7 +12,7 @@ use reqwest::header::{DATE, HeaderMap};
 use tokio::time::Instant;
 
 use super::retry_after::http_date;
-use crate::base::model::{UnixMillis, Unpoisoned as _};
+use apolo_base::model::{UnixMillis, Unpoisoned as _};
 
 /// The epoch of Discord's ids.
 const DISCORD_EPOCH_MS: u64 = 1_420_070_400_000;
@@ -28,7 +28,7 @@ const DRIFT_PARTS: u32 = 10_000;
 
 /// Discord's time, as far as a node has seen it. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DiscordClock(Arc<Mutex<Option<ClockReading>>>);
+pub struct DiscordClock(Arc<Mutex<Option<ClockReading>>>);
 
 /// A time that had passed at Discord by `at`.
 #[derive(Clone, Copy, Debug)]
@@ -41,22 +41,22 @@ struct ClockReading {
 
 impl DiscordClock {
     /// How long ago the thing with this id was made, at least. Zero while Discord's time is unknown.
-    pub(crate) fn age(&self, id: u64, now: Instant) -> Duration {
+    pub fn age(&self, id: u64, now: Instant) -> Duration {
         self.reading().map_or(Duration::ZERO, |it| it.time_at(now).since(made_at(id)))
     }
 
     /// How much older than its [`Self::age`] a thing may be.
-    pub(crate) fn error(&self) -> Duration {
+    pub fn error(&self) -> Duration {
         if self.reading().is_some_and(|it| it.is_exact) { Duration::ZERO } else { DATE_STEP }
     }
 
     /// Whether the thing with this id was certainly made within the last `time`.
-    pub(crate) fn is_younger_than(&self, id: u64, time: Duration, now: Instant) -> bool {
+    pub fn is_younger_than(&self, id: u64, time: Duration, now: Instant) -> bool {
         self.age(id, now) + self.error() < time
     }
 
     /// Discord's time. Until Discord has shown it, this is the machine's.
-    pub(crate) fn now(&self) -> UnixMillis {
+    pub fn now(&self) -> UnixMillis {
         self.reading().map_or_else(UnixMillis::now, |it| it.time_at(Instant::now()))
     }
 
@@ -66,12 +66,12 @@ impl DiscordClock {
     }
 
     /// Learns from an interaction that Discord has just made.
-    pub(crate) fn observe_live(&self, id: u64, now: Instant) {
+    pub fn observe_live(&self, id: u64, now: Instant) {
         self.advance(ClockReading { time: made_at(id), at: now, is_exact: true });
     }
 
     /// Learns from a successful answer. Others may come from a proxy, with a clock of its own.
-    pub(crate) fn observe_answer(&self, headers: &HeaderMap, now: Instant) {
+    pub fn observe_answer(&self, headers: &HeaderMap, now: Instant) {
         let date = headers.get(DATE).and_then(|it| it.to_str().ok()).and_then(http_date);
         let Some(time) = date else { return };
         // An answer is never replayed. So a clock that is far ahead of it has been misled, and starts anew.

@@ -25,8 +25,8 @@ use super::{
     status_publisher::ConnectionAlarm,
     stop::Stop,
 };
-use crate::base::log::info;
-use crate::base::model::{ShardId, when_woken};
+use apolo_base::log::info;
+use apolo_base::model::{ShardId, when_woken};
 
 /// How many payloads are handled before other tasks get their turn. This takes some hundred microseconds.
 ///

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::base::model::{Sequence, SessionNumber, Unpoisoned as _};
+use apolo_base::model::{Sequence, SessionNumber, Unpoisoned as _};
 
 /// The largest gateway command in bytes (Gateway docs, "Sending Events").
 pub const COMMAND_BYTES_MAX: usize = 4_096;
@@ -86,7 +86,7 @@ impl ReplayRequests {
     }
 
     /// Ends the session, so that the shard identifies anew. Does nothing if the shard has none.
-    pub(crate) fn end_session(&self) {
+    pub fn end_session(&self) {
         self.0.ending.notify_one();
     }
 
@@ -171,22 +171,22 @@ impl Commands {
     }
 
     /// Queues a heartbeat in addition to the regular ones. Returns whether it was accepted.
-    pub(crate) fn try_heartbeat(&self) -> bool {
+    pub fn try_heartbeat(&self) -> bool {
         self.try_send(HEARTBEAT.to_owned()).is_ok()
     }
 
     /// Sets whether new commands are refused. Waiting ones are still sent.
-    pub(crate) fn set_paused(&self, is_paused: bool) {
+    pub fn set_paused(&self, is_paused: bool) {
         self.shared.is_paused.store(is_paused, Ordering::Relaxed);
     }
 
     /// Sets whether new commands are refused, because the node has no lease.
-    pub(crate) fn set_lacks_lease(&self, lacks_lease: bool) {
+    pub fn set_lacks_lease(&self, lacks_lease: bool) {
         self.shared.lacks_lease.store(lacks_lease, Ordering::Relaxed);
     }
 
     /// When the last command was sent, or `now` if some are waiting.
-    pub(crate) fn last_used(&self, now: Instant) -> Option<Instant> {
+    pub fn last_used(&self, now: Instant) -> Option<Instant> {
         let is_waiting =
             [&self.sender, &self.requests].iter().any(|it| it.capacity() < it.max_capacity());
         if is_waiting { Some(now) } else { *self.shared.last_sent.lock().unpoisoned() }
@@ -194,7 +194,7 @@ impl Commands {
 }
 
 /// Whether a command asks for members, sounds or channels. Libraries send one for each guild, hundreds at once.
-pub(crate) fn is_request(json: &str) -> bool {
+pub fn is_request(json: &str) -> bool {
     #[derive(serde::Deserialize)]
     struct Command {
         op: u8,
@@ -268,8 +268,8 @@ impl Outbox {
 }
 
 /// A sender whose commands are never sent.
-#[cfg(test)]
-pub(crate) fn test_commands() -> Commands {
+#[cfg(any(test, feature = "testing"))]
+pub fn test_commands() -> Commands {
     Outbox::new().0
 }
 

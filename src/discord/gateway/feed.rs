@@ -19,7 +19,7 @@ use std::{
 use tokio::{sync::Notify, task::coop};
 
 use super::port::GatewayItem;
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// How many times as many items the queue of a paused shard holds. With usual events, its limit on bytes then comes first.
 const WIDE_FACTOR: usize = 16;
@@ -62,7 +62,7 @@ impl Level {
 }
 
 /// Creates a queue and returns its two ends.
-pub(crate) fn feed(limits: FeedLimits) -> (Intake, Feed) {
+pub fn feed(limits: FeedLimits) -> (Intake, Feed) {
     let shared = Arc::new(FeedState {
         limits,
         bytes_max: AtomicUsize::new(usize::MAX),
@@ -106,7 +106,7 @@ impl Feed {
     }
 
     /// Lowers the limit on bytes, or lifts that with `None`.
-    pub(crate) fn limit_bytes(&self, bytes: Option<usize>) {
+    pub fn limit_bytes(&self, bytes: Option<usize>) {
         self.shared.bytes_max.store(bytes.unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 
@@ -153,7 +153,7 @@ impl Drop for Feed {
 
 /// The sending end.
 #[derive(Clone, Debug)]
-pub(crate) struct Intake(Arc<FeedSender>);
+pub struct Intake(Arc<FeedSender>);
 
 impl Intake {
     pub(super) fn limits(&self) -> FeedLimits {
@@ -337,14 +337,12 @@ const _: () = assert!(size_of::<GatewayItem>() <= 128, "a full queue must stay b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        base::model::{Sequence, SessionNumber},
-        discord::gateway::{
-            EventName,
-            batch::{BatchRefusal, MARKERS_PER_CONNECTION},
-            port::{Dispatch, FeedMarker},
-        },
+    use crate::gateway::{
+        EventName,
+        batch::{BatchRefusal, MARKERS_PER_CONNECTION},
+        port::{Dispatch, FeedMarker},
     };
+    use apolo_base::model::{Sequence, SessionNumber};
 
     fn dispatch(bytes: usize) -> Dispatch {
         Dispatch {

@@ -6,10 +6,10 @@ use super::{
     EventName, PayloadLimits,
     payload::{PayloadEnvelope, PayloadExcess},
 };
-use crate::base::model::fuzz::reference;
+use apolo_base::model::fuzz::reference;
 
 /// Reads the envelope and the depth of a payload.
-pub(crate) fn payload(text: &str) {
+pub fn payload(text: &str) {
     let envelope = PayloadEnvelope::of(text);
     if let Some(name) = envelope.and_then(|envelope| envelope.name) {
         assert_eq!(EventName::new(name).as_str(), name);

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use twilight_gateway::queue::Queue;
 
 use super::port::{Permit, PermitError, Permits};
-use crate::base::model::{ShardId, Unpoisoned as _};
+use apolo_base::model::{ShardId, Unpoisoned as _};
 
 /// Holds the sender that twilight waits on. Each connection has its own.
 #[derive(Clone, Debug, Default)]

@@ -15,8 +15,8 @@ use super::{
     replay::ReplayBuffer,
     sequencer::DispatchVerdict,
 };
-use crate::base::log::{debug, warn};
-use crate::base::model::Sequence;
+use apolo_base::log::{debug, warn};
+use apolo_base::model::Sequence;
 
 /// The opcodes that Discord sends (Gateway docs, "Gateway Opcodes").
 mod opcode {

@@ -5,7 +5,7 @@
 use twilight_gateway::Intents;
 
 /// The intents of which a session needs one to get an event. Empty if it needs none.
-pub(crate) fn intents_needed(name: &str, has_guild: bool) -> Intents {
+pub fn intents_needed(name: &str, has_guild: bool) -> Intents {
     let either = |guild, direct| if has_guild { guild } else { direct };
     let begins = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
     match name {

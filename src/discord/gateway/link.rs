@@ -27,8 +27,8 @@ use twilight_gateway::{
 use super::{
     bridge::Bridge, dial::cause_of, identify_gate::IdentifyGate, sent_frames::NextHeartbeat,
 };
-#[cfg(simulation)]
-use {super::twin::TwinLink, crate::base::hooks::DiscordFrame};
+#[cfg(feature = "simulation")]
+use {super::twin::TwinLink, apolo_base::hooks::DiscordFrame};
 
 /// What a poll of the socket returned.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(super) struct GatewayLink {
     closing: bool,
     ended: bool,
     /// Is used instead of `shard` in the deterministic simulation.
-    #[cfg(simulation)]
+    #[cfg(feature = "simulation")]
     twin: Option<TwinLink>,
 }
 
@@ -63,8 +63,8 @@ impl GatewayLink {
     /// Connects to the `proxy_url` of `config`, once it is polled.
     pub(super) fn new(id: ShardId, mut config: Config<IdentifyGate>) -> Self {
         let url = config.proxy_url();
-        #[cfg(simulation)]
-        let url = url.filter(|_| crate::base::hooks::installed().is_none());
+        #[cfg(feature = "simulation")]
+        let url = url.filter(|_| apolo_base::hooks::installed().is_none());
         let (bridge, local) = url.map(Bridge::to).unzip();
         if let Some(local) = local {
             config = ConfigBuilder::from(config).proxy_url(local).build();
@@ -75,12 +75,12 @@ impl GatewayLink {
             opened: false,
             closing: false,
             ended: false,
-            #[cfg(simulation)]
+            #[cfg(feature = "simulation")]
             twin: TwinLink::dial(),
         }
     }
 
-    #[cfg(all(test, simulation))]
+    #[cfg(all(test, feature = "simulation"))]
     pub(super) fn with_twin(self, twin: TwinLink) -> Self {
         Self { twin: Some(twin), bridge: None, ..self }
     }
@@ -91,7 +91,7 @@ impl GatewayLink {
         cx: &mut Context<'_>,
         heartbeat: NextHeartbeat<'_>,
     ) -> Poll<SocketRead> {
-        #[cfg(simulation)]
+        #[cfg(feature = "simulation")]
         if let Some(twin) = &mut self.twin {
             let read = std::task::ready!(twin.poll_read(&self.shard, cx, heartbeat));
             (self.opened, self.ended) = (true, matches!(read, SocketRead::Closed(_)));
@@ -161,7 +161,7 @@ impl GatewayLink {
 
     /// Sends a command on the next poll.
     pub(super) fn send(&self, json: String) {
-        #[cfg(simulation)]
+        #[cfg(feature = "simulation")]
         if let Some(twin) = &self.twin {
             return twin.send(DiscordFrame::Text(json));
         }
@@ -183,7 +183,7 @@ impl GatewayLink {
         }
         self.closing = true;
         let frame = if ends_session { CloseFrame::NORMAL } else { CloseFrame::RESUME };
-        #[cfg(simulation)]
+        #[cfg(feature = "simulation")]
         if let Some(twin) = &self.twin {
             twin.send(DiscordFrame::Close(frame.code));
         }

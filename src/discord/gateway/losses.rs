@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Why events never reached a shard's queue. Nodes tell each other of it as JSON.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum EventLoss {
+pub enum EventLoss {
     /// Discord has refused the first RESUME after a move or a restart.
     RefusedResume,
     /// Discord has left events out of a replay.

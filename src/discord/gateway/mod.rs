@@ -34,15 +34,14 @@
 mod batch;
 mod between_connections;
 mod bridge;
-#[cfg(feature = "cli")]
-pub(crate) mod checkup;
+pub mod checkup;
 mod clock;
 mod connection;
 mod control;
-pub(crate) mod dial;
+pub mod dial;
 mod feed;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod hosts;
 mod identify_gate;
 mod intake;
@@ -60,7 +59,8 @@ mod reconnect;
 mod replay;
 mod rest;
 mod retry_after;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), expect(dead_code, reason = "other wings use only a part of it"))]
 mod script;
 mod sent_frames;
 mod sequencer;
@@ -71,20 +71,22 @@ mod supervisor;
 #[cfg(test)]
 mod tests;
 mod turns;
-#[cfg(simulation)]
+#[cfg(feature = "simulation")]
 mod twin;
 
-pub(crate) use clock::DiscordClock;
-pub(crate) use control::is_request;
+pub use batch::BatchRefusal;
+pub use clock::DiscordClock;
+#[cfg(any(test, feature = "testing"))]
+pub use control::test_commands;
 pub use control::{
-    COMMAND_BYTES_MAX, COMMANDS_WAITING_MAX, CommandError, Commands, ReplayRequests,
+    COMMAND_BYTES_MAX, COMMANDS_WAITING_MAX, CommandError, Commands, ReplayRequests, is_request,
 };
 pub use feed::{Feed, FeedLimits};
+pub use feed::{Intake, feed};
 pub use hosts::{DISCORD_API, Hosts, RefusedUrl, api_origin};
-pub(crate) use intents::intents_needed;
-pub use interactions::Interactions;
-pub(crate) use interactions::{InteractionRow, InteractionStage, StageAges};
-pub(crate) use losses::EventLoss;
+pub use intents::intents_needed;
+pub use interactions::{InteractionRow, InteractionStage, Interactions, StageAges};
+pub use losses::EventLoss;
 pub use name::EventName;
 pub use options::{GatewayOptions, IdentifyProfile, ResumePoint, Timers};
 pub use payload::PayloadLimits;
@@ -93,19 +95,14 @@ pub use port::{
     LostReason, Oddity, Permit, PermitError, Permits,
 };
 pub use reconnect::Backoff;
-pub(crate) use replay::{CommittedShard, HARMLESS_HOLE_MAX, ReplayBuffer};
+pub use replay::{CommittedShard, HARMLESS_HOLE_MAX, ReplayBuffer};
 pub use rest::{
     ApplicationInfo, DiscordRest, GatewayInfo, RestError, RestLimits, SessionStartLimit,
 };
-pub(crate) use status_publisher::ConnectionAlarm;
-pub use status_publisher::ReceivedSequence;
+#[cfg(any(test, feature = "testing"))]
+pub use script::{Granted, ScriptedGateway};
+pub use status_publisher::{ConnectionAlarm, ReceivedSequence};
 pub use stop::Stop;
 pub use supervisor::{Handles, Supervisor};
 pub use turns::ReconnectTurns;
 pub use twilight_gateway::{EventTypeFlags, Intents};
-#[cfg(test)]
-pub(crate) use {
-    control::test_commands,
-    feed::{Intake, feed},
-    script::{Granted, ScriptedGateway},
-};

@@ -9,7 +9,7 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::base::model::{Sequence, Session};
+use apolo_base::model::{Sequence, Session};
 
 /// The end of the resume URL of a session that counts from 0.
 const MARK: &str = "#counts-from-0";

@@ -11,7 +11,7 @@ use super::{
     feed::FeedLimits, hosts::Hosts, identify_gate::IdentifyGate, interactions::Interactions,
     payload::PayloadLimits, reconnect::Backoff, turns::ReconnectTurns,
 };
-use crate::base::model::{
+use apolo_base::model::{
     IdentifyFields, Sequence, Session, SessionNumber, ShardId, ShardTotal, Token,
 };
 
@@ -177,8 +177,8 @@ impl IdentifyProfile {
     }
 
     /// Takes the fields of the bot's own IDENTIFY, if they are known.
-    pub(crate) fn with_fields(self, fields: Option<&IdentifyFields>) -> Self {
-        let Some(IdentifyFields { os, browser, device, large_threshold }) = fields else {
+    pub fn with_fields(self, fields: Option<&IdentifyFields>) -> Self {
+        let Some(IdentifyFields { os, browser, device, large_threshold, .. }) = fields else {
             return self;
         };
         let members = large_threshold.unwrap_or_else(|| self.config.large_threshold());
@@ -231,7 +231,7 @@ mod tests {
         let profile = IdentifyProfile::new(&Token::parse("t0ken").unwrap(), Intents::GUILDS);
 
         let sent = [None, Some(100), Some(1_000)].map(|large_threshold| {
-            let fields = IdentifyFields { large_threshold, ..IdentifyFields::default() };
+            let fields = IdentifyFields::new(Default::default(), large_threshold);
             profile.clone().with_fields(Some(&fields)).config.large_threshold()
         });
 

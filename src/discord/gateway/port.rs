@@ -7,7 +7,7 @@ use thiserror::Error;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::name::EventName;
-use crate::base::model::{Sequence, Session, SessionNumber, ShardId, ShardStatus};
+use apolo_base::model::{Sequence, Session, SessionNumber, ShardId, ShardStatus};
 
 /// An item in a shard's queue. The order is that in which things happened.
 #[derive(Debug)]

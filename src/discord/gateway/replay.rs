@@ -9,8 +9,8 @@
 //!            └──────── at most ¾ of the buffer ────────┘
 //! ```
 
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{Checkpoint, Sequence};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{Checkpoint, Sequence};
 
 /// The events that Discord keeps for each guild of a session, and the least and the most in all (discord-api-docs #24).
 const EVENTS_OF_A_GUILD: u64 = 75;
@@ -18,48 +18,48 @@ const EVENTS_MIN: u64 = 100;
 const EVENTS_MAX: u64 = 3_500;
 
 /// A replay may lack this many numbers at its start without a lost event, because READY and each RESUMED use one up.
-pub(crate) const HARMLESS_HOLE_MAX: u64 = 3;
+pub const HARMLESS_HOLE_MAX: u64 = 3;
 
 /// How many events Discord keeps for a session.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct ReplayBuffer(u64);
+pub struct ReplayBuffer(u64);
 
 impl ReplayBuffer {
-    pub(crate) const SMALLEST: Self = Self(EVENTS_MIN);
-    pub(crate) const LARGEST: Self = Self(EVENTS_MAX);
+    pub const SMALLEST: Self = Self(EVENTS_MIN);
+    pub const LARGEST: Self = Self(EVENTS_MAX);
 
     /// The buffer of a session with this many guilds.
-    pub(crate) fn of(guilds: u32) -> Self {
+    pub fn of(guilds: u32) -> Self {
         Self((u64::from(guilds) * EVENTS_OF_A_GUILD).clamp(EVENTS_MIN, EVENTS_MAX))
     }
 
-    pub(crate) const fn events(self) -> u64 {
+    pub const fn events(self) -> u64 {
         self.0
     }
 
-    pub(crate) const fn quarter(self) -> u64 {
+    pub const fn quarter(self) -> u64 {
         self.0 / 4
     }
 
     /// How far anything may hold the checkpoint back on purpose. A commit and a failover need the rest.
-    pub(crate) const fn half(self) -> u64 {
+    pub const fn half(self) -> u64 {
         self.0 / 2
     }
 
     /// From this many events on, the buffer is nearly full.
-    pub(crate) const fn three_quarters(self) -> u64 {
+    pub const fn three_quarters(self) -> u64 {
         self.0 * 3 / 4
     }
 }
 
 /// What the cluster knows of a shard. Its agent tells the connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct CommittedShard {
-    pub(crate) checkpoint: Checkpoint,
+pub struct CommittedShard {
+    pub checkpoint: Checkpoint,
     /// The buffer of the checkpoint's session, by the guilds that the shard has counted.
-    pub(crate) buffer: ReplayBuffer,
+    pub buffer: ReplayBuffer,
     /// Whether the shard is stopping. Its session then has no future but the RESUME at its last checkpoint.
-    pub(crate) is_stopping: bool,
+    pub is_stopping: bool,
 }
 
 /// What a session has let Discord forget.

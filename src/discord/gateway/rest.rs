@@ -12,8 +12,8 @@ use tokio::{
 use url::Url;
 
 use super::{DiscordClock, dial, retry_after::retry_after};
-use crate::base::log::warn;
-use crate::base::model::{ApplicationId, Token, UnixMillis};
+use apolo_base::log::warn;
+use apolo_base::model::{ApplicationId, Token, UnixMillis};
 
 /// The answer to `GET /gateway/bot` (Gateway docs, "Get Gateway Bot"). Its values change, so it must not be cached for
 /// long.
@@ -198,7 +198,7 @@ impl DiscordRest {
     }
 
     /// Lets the answers set this clock.
-    pub(crate) fn setting(self, clock: DiscordClock) -> Self {
+    pub fn setting(self, clock: DiscordClock) -> Self {
         Self { clock, ..self }
     }
 
@@ -264,8 +264,8 @@ impl DiscordRest {
 
     async fn once<T: DeserializeOwned>(&self, path: &'static str) -> Result<T, RestRefusal> {
         let malformed = RestError::Malformed { path, reason: "not the JSON that was expected" };
-        #[cfg(simulation)]
-        if let Some(simulation) = crate::base::hooks::installed() {
+        #[cfg(feature = "simulation")]
+        if let Some(simulation) = apolo_base::hooks::installed() {
             let body = simulation.discord_answer(path);
             return serde_json::from_str(&body).map_err(|_| malformed.into());
         }

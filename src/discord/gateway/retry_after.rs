@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
 
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// Upper limit on a `Retry-After`. It is longer than any ban that Discord hands out, and short enough to be added to
 /// any timestamp.

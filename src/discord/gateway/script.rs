@@ -1,5 +1,7 @@
 //! A gateway for tests, which controls each connection step by step.
 
+#![expect(clippy::unwrap_used, reason = "only tests use it")]
+
 use std::{
     fmt,
     future::Future,
@@ -21,7 +23,7 @@ use tokio_websockets::{CloseCode, Message, ServerBuilder, WebSocketStream};
 use url::Url;
 
 use super::*;
-use crate::base::model::{
+use apolo_base::model::{
     Sequence, Session, SessionId, SessionNumber, ShardId, ShardTotal, Token, step_paused_clock,
 };
 
@@ -37,7 +39,7 @@ pub(super) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T 
 
 /// Grants every permit at once, and counts them. The first ones may already have expired.
 #[derive(Debug, Default)]
-pub(crate) struct Granted(pub(super) AtomicUsize, usize);
+pub struct Granted(pub(super) AtomicUsize, usize);
 
 impl Granted {
     /// The first `count` permits have expired when they are granted.
@@ -56,13 +58,14 @@ impl Permits for Granted {
 }
 
 /// The listening socket.
-pub(crate) struct ScriptedGateway {
+#[derive(Debug)]
+pub struct ScriptedGateway {
     listener: TcpListener,
 }
 
 impl ScriptedGateway {
     /// The test should pause its clock, which then goes on in steps.
-    pub(crate) async fn start() -> Self {
+    pub async fn start() -> Self {
         step_paused_clock();
         Self::at("127.0.0.1").await
     }
@@ -77,7 +80,7 @@ impl ScriptedGateway {
     }
 
     /// Options for a shard that starts a new session on this gateway, with waits that are short enough for a test.
-    pub(crate) fn options(&self) -> GatewayOptions {
+    pub fn options(&self) -> GatewayOptions {
         let token = Token::parse("secret").unwrap();
         drop(rustls::crypto::ring::default_provider().install_default());
         let mut options = GatewayOptions::new(
@@ -129,7 +132,7 @@ impl ScriptedGateway {
     }
 
     /// Accepts the next connection, and answers its IDENTIFY with READY for session `id`.
-    pub(crate) async fn ready(&self, id: &str) -> ScriptedPeer {
+    pub async fn ready(&self, id: &str) -> ScriptedPeer {
         self.ready_every(id, HEARTBEAT_MS).await
     }
 
@@ -157,7 +160,8 @@ impl ScriptedGateway {
 }
 
 /// The gateway's side of a connection.
-pub(crate) struct ScriptedPeer {
+#[derive(Debug)]
+pub struct ScriptedPeer {
     pub(super) path: String,
     stream: WebSocketStream<TcpStream>,
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::port::Oddity;
-use crate::base::model::Sequence;
+use apolo_base::model::Sequence;
 
 /// Tracks which sequence numbers of a session have been queued.
 ///

@@ -17,13 +17,13 @@ use super::{
     port::{ConnectionPhase, ConnectionStatus},
     replay::CommittedShard,
 };
-use crate::base::model::{
+use apolo_base::model::{
     Checkpoint, Sequence, Session, SessionNumber, ShardStatus, Unpoisoned as _,
 };
 
 /// What is wrong with the connection of a shard that is so busy that it has only seconds to resume.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum ConnectionAlarm {
+pub enum ConnectionAlarm {
     /// It is silent, and waits for the answer to a heartbeat.
     Silent,
     /// It has ended, and no other one has got a HELLO yet.
@@ -63,28 +63,28 @@ impl ReceivedSequence {
         self.heartbeats.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn alarm(&self) -> Option<ConnectionAlarm> {
+    pub fn alarm(&self) -> Option<ConnectionAlarm> {
         self.rare().alarm
     }
 
     /// Tells the connection which event its heartbeats should name. Until the first call, they name the last one.
-    pub(crate) fn set_committed(&self, committed: CommittedShard) {
+    pub fn set_committed(&self, committed: CommittedShard) {
         self.rare().committed = Some(committed);
     }
 
     /// The last event that Discord may have forgotten.
-    pub(crate) fn named(&self) -> Checkpoint {
+    pub fn named(&self) -> Checkpoint {
         self.rare().named
     }
 
     /// Whether Discord has left this event, or a later one of its session, out of a replay.
-    pub(crate) fn has_omitted_from(&self, event: Checkpoint) -> bool {
+    pub fn has_omitted_from(&self, event: Checkpoint) -> bool {
         let omitted = self.rare().omitted;
         omitted.session == event.session && omitted >= event
     }
 
     /// When each kind of loss has last happened.
-    pub(crate) fn losses(&self) -> BTreeMap<EventLoss, Instant> {
+    pub fn losses(&self) -> BTreeMap<EventLoss, Instant> {
         self.rare().losses.clone()
     }
 

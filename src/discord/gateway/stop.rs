@@ -65,7 +65,7 @@ impl Stop {
 
     /// A stop that pauses the supervisor while `paused` returns true. An open connection is still read, and sends its
     /// heartbeats. No connection is opened, and no IDENTIFY, RESUME, command or close frame is sent.
-    pub(crate) fn pausing(paused: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+    pub fn pausing(paused: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { paused: Some(Arc::new(paused)), ..Self::default() }
     }
 

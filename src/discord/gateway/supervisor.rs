@@ -26,8 +26,8 @@ use super::{
     status_publisher::{ReceivedSequence, StatusPublisher},
     stop::Stop,
 };
-use crate::base::log::{error, info, warn};
-use crate::base::model::Session;
+use apolo_base::log::{error, info, warn};
+use apolo_base::model::Session;
 
 /// After Discord has closed a connection with 4008 (rate limited): for how long commands are slowed down, and the least
 /// time between two of them. One a second is half of what Discord's limit allows.

@@ -23,8 +23,8 @@ use super::{
     payload::PayloadEnvelope,
     sent_frames::{NextHeartbeat, is_heartbeat},
 };
-use crate::base::hooks::{self, DiscordFrame, DiscordSocket};
-use crate::base::model::Unpoisoned as _;
+use apolo_base::hooks::{self, DiscordFrame, DiscordSocket};
+use apolo_base::model::Unpoisoned as _;
 
 const HEARTBEAT: u8 = 1;
 const HELLO: u8 = 10;

@@ -9,7 +9,7 @@ use super::{
     change::table::{DispatchEffect, VolatileChange, effect},
     queue::{CopyCondition, CopyId, CopyWork, WriteProgress},
 };
-use crate::base::model::{Sequence, SessionId, ShardId};
+use apolo_base::model::{Sequence, SessionId, ShardId};
 
 /// How many events a stalled disk or a missing standby may hold the checkpoint back: half of what a shard may deliver
 /// beyond it. Up to here the wait delays nothing, and saves a survey if the shard moves. Half of Discord's buffer may be less.
@@ -47,7 +47,7 @@ struct OpenSession {
 
 impl GuildCopy {
     /// An empty copy, for a node that keeps none.
-    pub(crate) const fn none() -> Self {
+    pub const fn none() -> Self {
         Self { open: None, is_wanted: false }
     }
 
@@ -98,14 +98,14 @@ impl GuildCopy {
     }
 
     /// Holds the checkpoint back by no more than so many events, which Discord can repeat.
-    pub(crate) fn hold_at_most(&mut self, events: u64) {
+    pub fn hold_at_most(&mut self, events: u64) {
         if let Some(open) = &mut self.open {
             open.unwritten_max = UNWRITTEN_MAX.min(events);
         }
     }
 
     /// Notes that Discord has left out the events after the last one that was taken, up to this one.
-    pub(crate) fn omit(&mut self, last: Sequence) {
+    pub fn omit(&mut self, last: Sequence) {
         if let Some(open) = &mut self.open {
             open.taken = open.taken.max(last);
             open.push(CopyWork::Omit(last));
@@ -113,7 +113,7 @@ impl GuildCopy {
     }
 
     /// Keeps [`GuildCopy::written`] at this checkpoint for a moment, until a standby follows. Call it before the first event.
-    pub(crate) fn await_standby(&self, checkpoint: Sequence) {
+    pub fn await_standby(&self, checkpoint: Sequence) {
         if let Some(open) = &self.open {
             open.push(CopyWork::AwaitStandby { checkpoint, events_max: open.unwritten_max });
         }

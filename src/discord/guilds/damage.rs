@@ -9,8 +9,8 @@ use metrics::counter;
 use tokio::time::Instant;
 
 use super::{shard::ShardCopy, window::Window};
-use crate::base::log::warn;
-use crate::base::model::{GuildId, ShardId};
+use apolo_base::log::warn;
+use apolo_base::model::{GuildId, ShardId};
 
 /// The kinds of files.
 #[derive(Clone, Copy, Debug)]

@@ -26,7 +26,7 @@ use super::{
     queue::Fill,
     shard::{ShardCopy, id},
 };
-use crate::base::model::{GuildId, Sequence};
+use apolo_base::model::{GuildId, Sequence};
 
 impl ShardCopy {
     /// Whether guilds may be missing that Discord will not send again.

@@ -10,7 +10,7 @@ use super::{
     queue::{CopyId, CopyWork, Fill, WorkQueue},
     shard::id,
 };
-use crate::base::model::{GuildId, Sequence};
+use apolo_base::model::{GuildId, Sequence};
 
 /// Adds guilds to the copy of a shard, from a survey or from another node's copy. Dropping it ends that.
 #[derive(Debug)]

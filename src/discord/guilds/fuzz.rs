@@ -19,7 +19,7 @@ use super::{
     shard::ShardCopy,
     volatile::VolatileParts,
 };
-use crate::base::model::{
+use apolo_base::model::{
     GuildId, Sequence, ShardId,
     fuzz::{joined, parsed, parts, reference},
 };
@@ -35,7 +35,7 @@ const KINDS: [RecordKind; 6] = [
 ];
 
 /// Compares the fields and elements that the scanners find with those that `serde_json` finds, at every depth.
-pub(crate) fn json(json: &str) {
+pub fn json(json: &str) {
     let _ = (field(json, "d"), elements(json), JsonNode::Raw(json).list("d"));
     if let Some(value) = reference(json) {
         compare(json, &value);
@@ -67,7 +67,7 @@ fn compare(json: &str, value: &Value) {
 ///
 /// If they are JSON, so is the guild after them. It is the same whether they are folded at once or one by one, because
 /// a copy folds them at any time.
-pub(crate) fn events(lines: &str) {
+pub fn events(lines: &str) {
     let mut lines = lines.lines();
     let (Some(own), Some(guild)) = (lines.next(), lines.next()) else { return };
     let own = own.parse().ok();
@@ -93,7 +93,7 @@ pub(crate) fn events(lines: &str) {
 ///
 /// Each part of the input is a record: kind, sequence, guild, the offset from which its body is compressed, and the
 /// body. The input itself follows, as a damaged end.
-pub(crate) fn files(input: &[u8]) {
+pub fn files(input: &[u8]) {
     let mut bytes = Vec::new();
     for part in parts(input) {
         let Some((&[kind, sequence, guild, plain], body)) = part.split_first_chunk() else { break };
@@ -133,7 +133,7 @@ fn use_copy(mut copy: ShardCopy) -> io::Result<()> {
 }
 
 /// A file of guilds and one of members, as [`files`] takes them.
-pub(crate) fn file_seeds() -> Vec<Vec<u8>> {
+pub fn file_seeds() -> Vec<Vec<u8>> {
     let record = |kind, sequence, plain: &[u8], text: &str| {
         let kind = KINDS.iter().position(|other| *other == kind).unwrap_or_default() as u8;
         [&[kind * 2 + 1, sequence, 1, plain.len() as u8], plain, text.as_bytes()].concat()

@@ -12,7 +12,7 @@ const REMEMBERED_MAX: usize = 256;
 
 /// The latest joins of a shard's guilds.
 #[derive(Debug, Default)]
-pub(crate) struct RecentJoins(VecDeque<Join>);
+pub struct RecentJoins(VecDeque<Join>);
 
 /// Both fields are hashes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -23,7 +23,7 @@ struct Join {
 
 impl RecentJoins {
     /// Takes the payload of a GUILD_MEMBER_ADD. Returns whether the same join was reported before.
-    pub(crate) fn is_repeated(&mut self, payload: &str) -> bool {
+    pub fn is_repeated(&mut self, payload: &str) -> bool {
         let Some(data) = field(payload, "d") else { return false };
         let [guild, user, joined_at] = fields(data, ["guild_id", "user", "joined_at"]);
         let [id, is_bot] = user.map(|user| fields(user, ["id", "bot"])).unwrap_or_default();
@@ -37,7 +37,7 @@ impl RecentJoins {
     }
 
     /// Takes the payload of a GUILD_MEMBER_REMOVE.
-    pub(crate) fn left(&mut self, payload: &str) {
+    pub fn left(&mut self, payload: &str) {
         let Some(data) = field(payload, "d") else { return };
         let [guild, user] = fields(data, ["guild_id", "user"]);
         let Join { member, .. } = Join::new(guild, user.and_then(|user| field(user, "id")), None);
@@ -45,7 +45,7 @@ impl RecentJoins {
     }
 
     /// Takes the payload of the GUILD_CREATE of a guild that the bot has joined. Its count includes the bot.
-    pub(crate) fn bot_joined(&mut self, payload: &str) {
+    pub fn bot_joined(&mut self, payload: &str) {
         let Some(data) = field(payload, "d") else { return };
         if let [guild, Some(joined_at)] = fields(data, ["id", "joined_at"]) {
             self.remember(Join::new(guild, None, Some(joined_at)));

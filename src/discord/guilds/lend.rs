@@ -13,7 +13,7 @@ use super::{
     queue::{CopyId, CopyWork},
     shard::ShardCopy,
 };
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// How long the checkpoint may wait for a standby that is behind. So a slow standby never stops a shard, and one that
 /// keeps up has everything that is committed.

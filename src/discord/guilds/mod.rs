@@ -45,7 +45,7 @@
 //! guild has, these are folded into a new whole guild. When much of the file is obsolete, the file is rewritten. `file`
 //! has the format, and `change` the rules.
 
-mod availability;
+pub mod availability;
 mod change;
 mod cleanup;
 mod copy;
@@ -53,8 +53,8 @@ mod damage;
 mod file;
 mod fill;
 mod filler;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod joins;
 mod lend;
 mod members;
@@ -82,22 +82,20 @@ use std::{
 use metrics::gauge;
 use tokio::{sync::watch, time::Instant};
 
-pub(crate) use availability::{Availability, availability, named_by_ready};
+pub use availability::{Availability, availability, named_by_ready};
 pub use change::table::changes_guilds;
 pub use copy::GuildCopy;
-pub(crate) use file::pack::{pack, unpack};
-pub(crate) use file::record::READY;
+pub use file::pack::{pack, unpack};
+pub use file::record::READY;
 pub use filler::GuildFiller;
-pub(crate) use joins::RecentJoins;
+pub use joins::RecentJoins;
 pub use lend::{CopyPosition, CopyUpdate, Feed, GuildRecords, Snapshot, StandbyRoom};
-pub use members::MemberList;
-pub(crate) use members::{KeptMember, MemberRequest};
-pub use reader::GuildReader;
-pub(crate) use reader::Revision;
+pub use members::{KeptMember, MemberList, MemberRequest};
+pub use reader::{GuildReader, Revision};
 
-use crate::base::log::warn;
-use crate::base::model::{Format, Sequence, SessionId, ShardId, ShardSet};
-use crate::base::vital::vital_thread;
+use apolo_base::log::warn;
+use apolo_base::model::{Format, Sequence, SessionId, ShardId, ShardSet};
+use apolo_base::vital::vital_thread;
 use queue::WorkQueue;
 use writer::{CopyWriter, FreeBytes};
 
@@ -123,11 +121,11 @@ pub struct Guilds {
 
 /// The sets of shards that need copies. Files are named by the keys of their shards.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct OpenSets {
-    pub(crate) live: ShardSet,
-    pub(crate) next: Option<ShardSet>,
+pub struct OpenSets {
+    pub live: ShardSet,
+    pub next: Option<ShardSet>,
     /// The newest set that this node knows of.
-    pub(crate) last: ShardSet,
+    pub last: ShardSet,
 }
 
 impl OpenSets {
@@ -153,7 +151,7 @@ impl Guilds {
     }
 
     /// The folder with the copies of a data directory.
-    pub(crate) fn folder_in(data_dir: &Path) -> PathBuf {
+    pub fn folder_in(data_dir: &Path) -> PathBuf {
         data_dir.join(FOLDER)
     }
 
@@ -173,14 +171,14 @@ impl Guilds {
     }
 
     /// Notes the intents of the shards' sessions, as bits. They decide whether guilds are shown with presences.
-    pub(crate) fn note_intents(&self, intents: u64) {
+    pub fn note_intents(&self, intents: u64) {
         if let Some(writer) = &self.writer {
             writer.queue.has_presences.store(intents & PRESENCES != 0, Ordering::Relaxed);
         }
     }
 
     /// Notes whether checkpoints follow their events only after a second. The copies are then written less often.
-    pub(crate) fn note_late_checkpoints(&self, are_late: bool) {
+    pub fn note_late_checkpoints(&self, are_late: bool) {
         if let Some(writer) = &self.writer {
             writer.queue.has_late_checkpoints.store(are_late, Ordering::Relaxed);
         }
@@ -196,7 +194,7 @@ impl Guilds {
     }
 
     /// Deletes the copies of all other sets, once they are no longer open.
-    pub(crate) fn note_sets(&self, sets: OpenSets) {
+    pub fn note_sets(&self, sets: OpenSets) {
         if let Some(writer) = &self.writer {
             writer.queue.push(writer.queue.new_copy(), queue::CopyWork::NoteSets(sets));
         }
@@ -223,8 +221,8 @@ impl WriterHandle {
     fn new(folder: PathBuf, free_bytes: FreeBytes) -> io::Result<Self> {
         let queue = Arc::new(WorkQueue::default());
         let work = Arc::clone(&queue);
-        #[cfg(simulation)]
-        if crate::base::hooks::installed().is_some() {
+        #[cfg(feature = "simulation")]
+        if apolo_base::hooks::installed().is_some() {
             tokio::spawn(CopyWriter::run_simulated(folder, work));
             return Ok(Self { queue, thread: None });
         }

@@ -18,8 +18,8 @@ use super::{
     volatile::VolatileParts,
     writer::path,
 };
-use crate::base::log::warn;
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
+use apolo_base::log::warn;
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// An open copy.
 pub(super) struct OpenCopy {

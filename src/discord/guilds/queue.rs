@@ -22,7 +22,7 @@ use super::{
     members::MemberWork,
     stall::StepTimer,
 };
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId, Unpoisoned as _};
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId, Unpoisoned as _};
 
 /// How long events are collected before they are written together. Checkpoints wait for this, and are reported four
 /// times a second.
@@ -406,13 +406,13 @@ impl WorkQueue {
     }
 
     /// Whether the waiting work must not wait for more.
-    #[cfg(simulation)]
+    #[cfg(feature = "simulation")]
     pub(super) fn is_urgent(&self) -> bool {
         let waiting = self.lock();
         waiting.is_urgent || waiting.is_closed
     }
 
-    #[cfg(simulation)]
+    #[cfg(feature = "simulation")]
     pub(super) fn is_empty(&self) -> bool {
         self.lock().work.is_empty()
     }

@@ -15,7 +15,7 @@ use super::{
     file::record::READY,
     queue::{CopyCondition, CopyId, CopyWork, WorkQueue},
 };
-use crate::base::model::{GuildId, Sequence};
+use apolo_base::model::{GuildId, Sequence};
 
 /// Shows the guilds of one shard. After the [`super::GuildCopy`] is dropped, it has no guilds.
 ///
@@ -38,7 +38,7 @@ struct Lack {
 
 /// Identifies a period in which a copy was complete and up to date.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Revision(u32);
+pub struct Revision(u32);
 
 #[derive(Clone, Debug)]
 struct Source {
@@ -80,7 +80,7 @@ impl GuildReader {
     }
 
     /// Like [`Self::ready`], but empty if READY is among what the copy [lacks](Self::is_lacking). `None` if it is closed.
-    pub(crate) async fn ready_or_empty(&self) -> Option<String> {
+    pub async fn ready_or_empty(&self) -> Option<String> {
         let (id, before, has_presences) = (READY, Sequence(u64::MAX), false);
         let ready =
             self.ask(|answer| CopyWork::Guild { id, before, has_presences, answer }).await?;
@@ -111,30 +111,30 @@ impl GuildReader {
     }
 
     /// Sets whether a process of the bot waits for missing guilds.
-    pub(crate) fn set_awaited(&self, is_awaited: bool) {
+    pub fn set_awaited(&self, is_awaited: bool) {
         self.lack.is_awaited.store(is_awaited, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_awaited(&self) -> bool {
+    pub fn is_awaited(&self) -> bool {
         self.lack.is_awaited.load(Ordering::Relaxed)
     }
 
     /// Sets whether guilds are missing that no other node has.
-    pub(crate) fn set_needs_survey(&self, needs_survey: bool) {
+    pub fn set_needs_survey(&self, needs_survey: bool) {
         self.lack.needs_survey.store(needs_survey, Ordering::Relaxed);
     }
 
-    pub(crate) fn needs_survey(&self) -> bool {
+    pub fn needs_survey(&self) -> bool {
         self.lack.needs_survey.load(Ordering::Relaxed)
     }
 
     /// Whether the file has not been read yet, so that the copy may still turn out to be incomplete.
-    pub(crate) fn is_opening(&self) -> bool {
+    pub fn is_opening(&self) -> bool {
         self.copy.as_ref().is_some_and(|copy| *copy.standing.borrow() == CopyCondition::Opening)
     }
 
     /// Like [`Self::is_lacking`], but after the copy has taken all events that wait for it.
-    pub(crate) async fn is_still_lacking(&self) -> bool {
+    pub async fn is_still_lacking(&self) -> bool {
         self.holds(READY).await;
         self.is_lacking()
     }
@@ -158,7 +158,7 @@ impl GuildReader {
     }
 
     /// Whether a guild that was just read may be outdated, or missing although the bot is in it.
-    pub(crate) fn is_outdated(&self) -> bool {
+    pub fn is_outdated(&self) -> bool {
         let is_outdated =
             |standing| matches!(standing, CopyCondition::Lacking | CopyCondition::GivenUp);
         self.copy.as_ref().is_some_and(|copy| is_outdated(*copy.standing.borrow()))
@@ -166,7 +166,7 @@ impl GuildReader {
 
     /// Returns `None` while guilds may be missing or outdated. Guilds that were read between two equal revisions are
     /// right. All others must be read again once there is a revision.
-    pub(crate) fn revision(&self) -> Option<Revision> {
+    pub fn revision(&self) -> Option<Revision> {
         match *self.copy.as_ref()?.standing.borrow() {
             CopyCondition::Whole { fills } => Some(Revision(fills)),
             _ => None,
@@ -174,7 +174,7 @@ impl GuildReader {
     }
 
     /// Waits until the copy has a [`revision`](Self::revision). Cancel safe.
-    pub(crate) async fn up_to_date(&self) {
+    pub async fn up_to_date(&self) {
         let Some(copy) = &self.copy else { return pending().await };
         let mut standing = copy.standing.clone();
         if standing.wait_for(|now| matches!(now, CopyCondition::Whole { .. })).await.is_err() {

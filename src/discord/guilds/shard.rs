@@ -21,7 +21,7 @@ use super::{
     },
     window::Window,
 };
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// How many guilds are folded before other work gets its turn. They take about 5 ms.
 const FOLDED_AT_ONCE: usize = 32;

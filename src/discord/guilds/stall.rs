@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// One step of the thread takes milliseconds. After this long, an interaction that waited for it still has 2 s.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(1);

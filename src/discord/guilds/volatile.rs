@@ -14,7 +14,7 @@ use super::{
     queue::{CopyWork, Fill},
     shard::id,
 };
-use crate::base::model::{GuildId, Sequence, fields_of};
+use apolo_base::model::{GuildId, Sequence, fields_of};
 
 /// The most bytes that the presences of a node's shards take together: about 60,000 with an activity.
 const PRESENCE_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::base::model::Sequence;
+use apolo_base::model::Sequence;
 
 /// A guild from another session or node may lack the changes of the last few seconds, because Discord's answer to an
 /// IDENTIFY may be slightly older than the events of the shard's own session.

@@ -45,17 +45,17 @@ pub struct CommandTimes {
 
 impl CommandsView {
     /// The parts of the way, with their names.
-    pub(crate) const fn parts(&self) -> [(&'static str, Option<CommandTimes>); 3] {
+    pub const fn parts(&self) -> [(&'static str, Option<CommandTimes>); 3] {
         [("apolo", self.apolo), ("bot", self.bot), ("discord", self.discord)]
     }
 
     /// The share that was answered in time, in words. It is rounded down, so that 100 % means all.
-    pub(crate) fn share(&self) -> Option<String> {
+    pub fn share(&self) -> Option<String> {
         self.in_time.saturating_mul(1_000).checked_div(self.received).map(percent)
     }
 
     /// What became of the others. Empty if there are none.
-    pub(crate) fn misses(&self) -> String {
+    pub fn misses(&self) -> String {
         let misses = [
             (self.undelivered, "did not reach the bot in time"),
             (self.unanswered, "got no answer from the bot"),
@@ -67,7 +67,7 @@ impl CommandsView {
     }
 
     /// The warning about a fall.
-    pub(crate) fn note(&self) -> Option<String> {
+    pub fn note(&self) -> Option<String> {
         let share = self.share().filter(|_| self.fallen)?;
         let usual = self.usual_per_mille.map(|it| format!(" (usually {})", percent(it)));
         Some(format!(

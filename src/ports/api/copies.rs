@@ -6,7 +6,7 @@ use super::{
     Readiness, StatusView,
     ready::{condition, gateway_readiness, of_the_node},
 };
-use crate::base::model::CopyUsage;
+use apolo_base::model::CopyUsage;
 
 /// The copies of the bot's command that the nodes run.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -111,7 +111,7 @@ pub(crate) fn update_readiness(view: &StatusView) -> Readiness {
 
 impl CopiesView {
     /// Keeps at most `rows_max` rows, preferably those that need attention.
-    pub(crate) fn abridge(&mut self, rows_max: usize) {
+    pub fn abridge(&mut self, rows_max: usize) {
         self.rows.sort_by_key(|row| (row.status == CopyStatus::Ready, row.restarts == 0));
         self.rows.truncate(rows_max);
         self.rows.sort_by_key(|row| row.bot_shard);
@@ -140,7 +140,7 @@ impl CopiesView {
 
 impl CopyRow {
     /// How messages call it.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         match self.bot_shard {
             Some(index) => format!("bot shard {index} on {}", self.node),
             None => format!("the bot on {}", self.node),
@@ -148,7 +148,7 @@ impl CopyRow {
     }
 
     /// Its crash in words, until it is ready again.
-    pub(crate) fn crash(&self) -> Option<String> {
+    pub fn crash(&self) -> Option<String> {
         let how = self.last_end.as_ref().filter(|_| self.status == CopyStatus::Crashed)?;
         Some(format!(
             "{} has ended ({how}), and is started again; `apolo logs` shows why",

@@ -172,7 +172,7 @@ impl GatewayView {
 
     /// Keeps at most `rows_max` bot shards and as many waiting processes, preferably those that need attention. The
     /// sums stay as they are.
-    pub(crate) fn abridge(&mut self, rows_max: usize) {
+    pub fn abridge(&mut self, rows_max: usize) {
         self.copies.iter_mut().for_each(|copies| copies.abridge(rows_max));
         self.bot_shards.sort_by_key(|row| {
             let backlog = row.backlog;
@@ -195,7 +195,7 @@ impl BacklogView {
     }
 
     /// Adds another part.
-    pub(crate) fn include(&mut self, part: Self) {
+    pub fn include(&mut self, part: Self) {
         self.events = self.events.saturating_add(part.events);
         self.bytes = self.bytes.saturating_add(part.bytes);
         self.oldest_ms = self.oldest_ms.max(part.oldest_ms);
@@ -245,34 +245,13 @@ impl WaitReason {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
-
-    /// A gateway with `total` connected bot shards.
-    pub(crate) fn gateway(total: u32) -> GatewayView {
-        let row = |bot_shard| BotShardRow {
-            bot_shard,
-            status: BotShardStatus::Connected,
-            process: Some(ProcessView {
-                address: "10.0.0.7".to_owned(),
-                library: "discord.js".to_owned(),
-                node: "apolo-0".to_owned(),
-            }),
-            backlog: BacklogView::default(),
-        };
-        GatewayView {
-            url: Some("http://127.0.0.1:7420/api".to_owned()),
-            total: Some(total),
-            connected: total,
-            serving: true,
-            bot_shards: (0..total).map(row).collect(),
-            ..GatewayView::default()
-        }
-    }
+    use crate::api::sample_gateway;
 
     #[test]
     fn a_bot_that_still_loads_after_an_outage_is_not_healthy() {
-        let mut view = gateway(1);
+        let mut view = sample_gateway(1);
         view.bot_shards[0].status = BotShardStatus::Loading;
         assert!(!view.is_degraded());
 
@@ -283,7 +262,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_bot_that_loads_without_a_ready_copy_is_not_healthy_however_new_its_events_are() {
-        let mut view = gateway(1);
+        let mut view = sample_gateway(1);
         view.bot_shards[0].status = BotShardStatus::Loading;
         view.bot_shards[0].backlog.oldest_ms = Some(100);
 
@@ -297,7 +276,7 @@ pub(super) mod tests {
 
     #[test]
     fn an_abridged_list_keeps_the_bot_shards_that_need_attention() {
-        let mut view = gateway(4_096);
+        let mut view = sample_gateway(4_096);
         view.bot_shards[4_000].status = BotShardStatus::Missing;
         view.bot_shards[3_000].backlog.oldest_ms = Some(61_000);
         view.bot_shards[2_000].backlog.dropped = 1;

@@ -24,7 +24,7 @@ pub struct HeldView {
 
 impl HeldView {
     /// Adds the part of another node.
-    pub(crate) const fn include(&mut self, other: Self) {
+    pub const fn include(&mut self, other: Self) {
         self.waiting += other.waiting;
         self.answered += other.answered;
         self.unanswered += other.unanswered;

@@ -1,11 +1,11 @@
 //! Which [`RequestError`] an error of the job queue is. HTTP and the WebSocket API were released with different codes.
 
 use super::RequestError;
-use crate::services::jobs::{JobRefusal, JobsError};
+use apolo_services::jobs::{JobRefusal, JobsError};
 
 impl RequestError {
     /// For HTTP and the commands.
-    pub(crate) fn for_http(error: JobsError) -> Self {
+    pub fn for_http(error: JobsError) -> Self {
         let why = error.to_string();
         match error {
             JobsError::Refused(

@@ -7,10 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::KvPage;
-use crate::base::model::{
+use apolo_base::model::{
     Epoch, JobId, LogIndex, RunToken, Sequence, SessionNumber, ShardId, UnixMillis,
 };
-use crate::consensus::state::jobs::{
+use apolo_consensus::state::jobs::{
     EventOrigin, JobPriority, JobRate, JobSpec, JobStart, JobStatus, NewJob,
 };
 
@@ -420,7 +420,7 @@ impl TryFrom<JobEvent> for EventOrigin {
 }
 
 /// JSON as it was written.
-pub(crate) fn bytes_of(json: Box<RawValue>) -> Bytes {
+pub fn bytes_of(json: Box<RawValue>) -> Bytes {
     Bytes::from(String::from(Box::<str>::from(json)))
 }
 

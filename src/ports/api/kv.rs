@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::state::kv::{Condition, KeyPath, KvOperation, ValueKind};
+use apolo_consensus::state::kv::{Condition, KeyPath, KvOperation, ValueKind};
 
 /// A request for the key-value data in one namespace.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// Which lines a caller wants.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

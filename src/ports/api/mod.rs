@@ -21,6 +21,8 @@ mod paths;
 mod ready;
 mod reshard;
 mod rest;
+#[cfg(any(test, feature = "testing"))]
+mod samples;
 mod source;
 mod tokens;
 mod troubles;
@@ -29,16 +31,13 @@ mod view;
 pub use commands::{CommandTimes, CommandsView};
 pub use copies::{CopiesView, CopyRow, CopyStatus};
 pub(crate) use copies::{copy_readiness, update_readiness};
-#[cfg(test)]
-pub(crate) use gateway::tests::gateway as sample_gateway;
 pub use gateway::{
     BacklogView, BotShardRow, BotShardStatus, GatewayView, ProcessView, WaitReason, WaitingProcess,
 };
 pub use held::HeldView;
-pub(crate) use jobs::bytes_of;
 pub use jobs::{
     JobAdded, JobEvent, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged,
-    JobsRequest, QueueRow, QueuesView, ScheduleRow,
+    JobsRequest, QueueRow, QueuesView, ScheduleRow, bytes_of,
 };
 pub use kv::{
     Expected, KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore,
@@ -46,24 +45,20 @@ pub use kv::{
 };
 pub use logs::{LogLine, LogsRequest, LogsView};
 pub use paths::{PathProblem, PathProblemKind};
-pub(crate) use ready::gateway_readiness;
-pub use ready::{Readiness, ReadinessCondition, readiness};
+pub use ready::{Readiness, ReadinessCondition, gateway_readiness, readiness};
 pub use reshard::{
     FullestShard, ReshardEnd, ReshardPlan, ReshardRequest, ReshardStage, ReshardView, SideSetView,
     SideShardRow,
 };
-#[cfg(test)]
-pub(crate) use rest::tests::rest as sample_rest;
-pub(crate) use rest::{INVALID_BANNED, INVALID_NEAR};
-pub use rest::{RestRouteRow, RestStatusCount, RestView};
+pub(crate) use rest::INVALID_NEAR;
+pub use rest::{INVALID_BANNED, RestRouteRow, RestStatusCount, RestView};
+#[cfg(any(test, feature = "testing"))]
+pub use samples::{sample_gateway, sample_rest, sample_view};
 pub use source::{
     BackupStream, ChangeRequest, ChangeResult, GuildProblem, NotStarted, Operations, Source,
 };
 pub use tokens::{TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};
 pub use troubles::Trouble;
-pub(crate) use view::own_commit;
-#[cfg(test)]
-pub(crate) use view::tests::view as sample_view;
 pub use view::{
     ConsumerGroup, ConsumersView, ExcessShards, HaltView, HealthBody, KvUsage, NodeRow, NodeSaid,
     NodeStatus, RaftRole, ShardHistory, ShardPhase, ShardRow, ShardTarget, StatusView, Unhalted,

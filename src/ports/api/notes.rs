@@ -161,10 +161,10 @@ fn without_guilds(view: &StatusView) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{Format, ShardId};
-    use crate::ports::api::{
-        BotShardStatus, NodeSaid, RaftRole, ShardRow, sample_gateway, view::tests::view,
+    use crate::api::{
+        BotShardStatus, NodeSaid, RaftRole, ShardRow, sample_gateway, sample_view as view,
     };
+    use apolo_base::model::{Format, ShardId};
 
     #[test]
     fn each_reason_why_events_miss_the_bot_is_noted() {

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{StatusView, Trouble};
-use crate::base::model::HealthStatus;
+use apolo_base::model::HealthStatus;
 
 /// A broken or slow path between two nodes, or from a node to Discord.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ pub enum PathProblemKind {
 
 impl StatusView {
     /// Adds these problems, and a trouble for each.
-    pub(crate) fn with_paths(mut self, paths: Vec<PathProblem>) -> Self {
+    pub fn with_paths(mut self, paths: Vec<PathProblem>) -> Self {
         self.troubles.extend(paths.iter().map(|problem| Trouble {
             kind: problem.kind.as_str().to_owned(),
             node: Some(problem.node.clone()),
@@ -60,7 +60,7 @@ impl StatusView {
 
 impl PathProblemKind {
     /// Its label in metrics and log lines.
-    pub(crate) const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::NoGateway => "noGateway",
             Self::NoApi => "noApi",
@@ -102,7 +102,7 @@ impl fmt::Display for PathProblem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::api::{gateway_readiness, readiness, sample_view};
+    use crate::api::{gateway_readiness, readiness, sample_view};
 
     #[test]
     fn only_a_node_that_alone_lacks_the_api_is_not_ready_for_the_gateway() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{DiskSpace, ShardStatus};
+use apolo_base::model::{DiskSpace, ShardStatus};
 
 use super::{
     ConsumerGroup, ConsumersView, PathProblemKind, ShardPhase, ShardRow, StatusView,
@@ -72,7 +72,7 @@ pub fn readiness(view: &StatusView) -> Readiness {
 ///
 /// An entry node serves the shards of all nodes, so its own shards and consumers don't count. Neither does the data
 /// format: a rolling upgrade waits for each node to be ready, and the format rises only after the last one.
-pub(crate) fn gateway_readiness(view: &StatusView) -> Readiness {
+pub fn gateway_readiness(view: &StatusView) -> Readiness {
     let mut conditions = of_the_node(view);
     conditions.extend(view.disk.map(disk));
     // If no node reaches the API, another entry node would do no better.
@@ -337,11 +337,8 @@ pub(super) fn condition(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{SessionNumber, ShardId};
-    use crate::ports::api::{
-        ExcessShards, HaltView, ShardTarget,
-        view::{STALL_MAX, tests::view},
-    };
+    use crate::api::{ExcessShards, HaltView, ShardTarget, sample_view as view, view::STALL_MAX};
+    use apolo_base::model::{SessionNumber, ShardId};
 
     fn failing(view: &StatusView) -> Vec<String> {
         let readiness = readiness(view);

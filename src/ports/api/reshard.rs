@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{ShardId, ShardStatus, ShardTotal};
-use crate::consensus::state::resharding::ReshardOptions;
+use apolo_base::model::{ShardId, ShardStatus, ShardTotal};
+use apolo_consensus::state::resharding::ReshardOptions;
 
 /// The default of the longest pause, in milliseconds. An interaction must be answered within 3 s.
 const PAUSE_MS_DEFAULT: u64 = 2_000;

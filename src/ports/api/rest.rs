@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 /// The number of invalid answers in ten minutes at which Discord bans an IP address.
-pub(crate) const INVALID_BANNED: u64 = 10_000;
+pub const INVALID_BANNED: u64 = 10_000;
 
 /// From this many invalid answers on, the ban is near.
 pub(crate) const INVALID_NEAR: u64 = 5_000;
@@ -68,7 +68,7 @@ pub struct RestStatusCount {
 
 impl RestView {
     /// Adds the requests of another node.
-    pub(crate) fn include(&mut self, other: &Self) {
+    pub fn include(&mut self, other: &Self) {
         self.waiting += other.waiting;
         self.invalid = self.invalid.max(other.invalid);
         self.alone.extend_from_slice(&other.alone);
@@ -98,7 +98,7 @@ impl RestView {
     }
 
     /// The warnings for the operator.
-    pub(crate) fn notes(&self) -> Vec<String> {
+    pub fn notes(&self) -> Vec<String> {
         let most = |of: fn(&RestRouteRow) -> u64| {
             let row = self.routes.iter().filter(|row| of(row) > 0).max_by_key(|row| of(row));
             row.map_or_else(String::new, |row| format!(", most of them for {}", row.route))
@@ -155,28 +155,13 @@ impl RestRouteRow {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
-
-    /// A bot that is near the ban because of one route.
-    pub(crate) fn rest() -> RestView {
-        let row = |route: &str, status, recently_invalid| RestRouteRow {
-            route: route.to_owned(),
-            statuses: vec![RestStatusCount { status, count: 6_000 }],
-            recently_invalid,
-            permits: 6_000,
-            wait_us_sum: 9_000_000,
-            wait_us_max: 80_000,
-            ..RestRouteRow::default()
-        };
-        let routes =
-            vec![row("PUT /guilds/:id/bans/:id", 403, 6_000), row("GET /users/:id", 200, 0)];
-        RestView { setting: "auto".to_owned(), invalid: 6_000, routes, ..RestView::default() }
-    }
+    use crate::api::sample_rest;
 
     #[test]
     fn the_requests_of_nodes_add_up_and_the_clusters_count_does_not() {
-        let (mut view, mut other) = (rest(), rest());
+        let (mut view, mut other) = (sample_rest(), sample_rest());
         other.routes[1].statuses[0].status = 404;
 
         view.include(&other);
@@ -189,9 +174,9 @@ pub(super) mod tests {
 
     #[test]
     fn the_warning_of_the_ban_names_its_route() {
-        assert_eq!(RestView { invalid: INVALID_NEAR - 1, ..rest() }.notes(), [""; 0]);
+        assert_eq!(RestView { invalid: INVALID_NEAR - 1, ..sample_rest() }.notes(), [""; 0]);
 
-        let notes = rest().notes();
+        let notes = sample_rest().notes();
 
         assert!(notes[0].contains("most of them for PUT /guilds/:id/bans/:id;"), "{notes:?}");
     }

@@ -10,9 +10,9 @@ use super::{
     JobsAnswer, JobsRequest, KvAnswer, KvRequest, LogsRequest, LogsView, RequestError, ReshardEnd,
     ReshardPlan, ReshardRequest, StatusView, TokenAnswer, TokenAsk, Unhalted,
 };
-use crate::base::model::{GuildId, ShardId, UnixMillis};
-use crate::consensus::state::kv::{RestoreStep, Restored};
-use crate::ports::timeline::Timeline;
+use crate::timeline::Timeline;
+use apolo_base::model::{GuildId, ShardId, UnixMillis};
+use apolo_consensus::state::kv::{RestoreStep, Restored};
 
 /// What the HTTP API shows. The node implements it.
 pub trait Source: Send + Sync + fmt::Debug + 'static {

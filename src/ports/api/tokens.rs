@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::ChangeResult;
-use crate::base::model::{TokenId, UnixMillis};
+use apolo_base::model::{TokenId, UnixMillis};
 
 /// A request about join tokens.
 #[derive(Clone, Debug, Eq, PartialEq)]

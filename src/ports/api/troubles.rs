@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{GatewayView, RestView, StatusView};
-use crate::base::model::HealthStatus;
+use apolo_base::model::HealthStatus;
 
 /// Something that is wrong with a node, the cluster or the bot. It fails no probe.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct Trouble {
 
 impl StatusView {
     /// Whether this node is out of touch with the leader that it names.
-    pub(crate) fn doubts_leader(&self) -> bool {
+    pub fn doubts_leader(&self) -> bool {
         self.troubles.iter().any(|trouble| matches!(&*trouble.kind, "noQuorum" | "noLeader"))
     }
 

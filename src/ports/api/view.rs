@@ -5,12 +5,12 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{CommandsView, GatewayView, PathProblem, QueuesView, ReshardView, RestView, Trouble};
-use crate::base::model::{
+use crate::timeline::TimelineEntry;
+use apolo_base::model::{
     DiskSpace, Format, Sequence, SessionNumber, ShardId, ShardStatus, SystemHealth, UnixMillis,
     WrongClock,
 };
-use crate::consensus::state::IdentifyLimits;
-use crate::ports::timeline::TimelineEntry;
+use apolo_consensus::state::IdentifyLimits;
 
 /// After this time, a write or a loop that has not finished counts as hanging. By then, three proposals in a row have
 /// failed. Storage that fails over or works off a backlog is faster.
@@ -226,11 +226,6 @@ pub struct NodeStatus {
     pub commit: Option<String>,
     /// The time since the process started, in milliseconds.
     pub uptime_ms: u64,
-}
-
-/// The commit that this program was built from, if `build.rs` has found one.
-pub(crate) fn own_commit() -> Option<String> {
-    Some(env!("COMMIT_OF_APOLO").to_owned()).filter(|commit| !commit.is_empty())
 }
 
 /// A node of the cluster. Its version, uptime, lag, round trip and newest format are present if it has just answered.
@@ -492,66 +487,13 @@ pub struct Unhalted {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
-    use crate::base::model::HealthStatus;
-
-    /// A node with `shards` connected shards.
-    pub(crate) fn view(shards: u32) -> StatusView {
-        let connected = |shard| ShardRow {
-            status: ShardStatus::Ready,
-            phase: ShardPhase::Connected,
-            here: true,
-            node: Some("apolo-0".to_owned()),
-            epoch: Some("1.7".to_owned()),
-            session: Some(SessionNumber(1)),
-            sequence: Sequence(20),
-            checkpoint: Sequence(18),
-            latency_ms: Some(41),
-            ..ShardRow::new(ShardId(shard))
-        };
-        StatusView {
-            node: NodeStatus { name: "apolo-0".to_owned(), ..NodeStatus::default() },
-            format: Format::MAX,
-            never_started: Vec::new(),
-            health: Some(SystemHealth {
-                status: HealthStatus::Healthy,
-                total_shards: shards,
-                ready_shards: shards,
-                total_guilds: 10,
-                total_members: 100,
-            }),
-            started: true,
-            waiting: None,
-            lease: true,
-            lacks: None,
-            nodes: Vec::new(),
-            leader: Some("apolo-0".to_owned()),
-            term: 1,
-            store_failure: None,
-            write_under_way_ms: Some(3),
-            disk: None,
-            wrong_clocks: Vec::new(),
-            paths: Vec::new(),
-            silent_ms: 900,
-            draining: false,
-            halted: None,
-            identifies: None,
-            target: None,
-            kept: KvUsage::default(),
-            consumers: None,
-            gateway: None,
-            rest: None,
-            resharding: None,
-            jobs: None,
-            shards: (0..shards).map(connected).collect(),
-            ..StatusView::default()
-        }
-    }
+    use crate::api::sample_view;
 
     #[test]
     fn the_body_of_health_is_the_seeds_with_more_beside_it() {
-        let body = serde_json::to_value(HealthBody::from(view(2))).unwrap();
+        let body = serde_json::to_value(HealthBody::from(sample_view(2))).unwrap();
 
         assert_eq!(body["status"], "healthy");
         assert_eq!(body["totalShards"], 2);
@@ -563,7 +505,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_status_view_round_trips_through_json() {
-        let sent = view(3);
+        let sent = sample_view(3);
 
         let json = serde_json::to_string(&sent).unwrap();
 

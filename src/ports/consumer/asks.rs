@@ -16,12 +16,12 @@ use super::{
     server::ConsumerHub,
     traffic,
 };
-use crate::base::log::error;
-use crate::base::model::{NodeId, ShardId};
-use crate::consensus::state::NodePresence;
-use crate::ports::api::{KvRequest, RequestError};
-use crate::ports::groups::{DeliverableEvent, Group, NotJoined, WantedEvents};
-use crate::services::ipc::{
+use crate::api::{KvRequest, RequestError};
+use crate::groups::{DeliverableEvent, Group, NotJoined, WantedEvents};
+use apolo_base::log::error;
+use apolo_base::model::{NodeId, ShardId};
+use apolo_consensus::state::NodePresence;
+use apolo_services::ipc::{
     Answers, Everyone, Failure, Ipc, IpcError, MessageId, Receiver, RequestOptions, TIMEOUT, Target,
 };
 

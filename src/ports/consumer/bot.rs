@@ -16,11 +16,11 @@ use super::{
     memory::{MemoryBudget, ReservedMemory},
     outgoing,
 };
-use crate::base::model::{GuildId, Sequence, Unpoisoned as _};
-use crate::discord::gateway::EventTypeFlags;
-use crate::ports::api::ConsumerGroup;
-use crate::ports::groups::{ConsumerId, DeliverableEvent, Group, Groups, Pool};
-use crate::shards::bot::{
+use crate::api::ConsumerGroup;
+use crate::groups::{ConsumerId, DeliverableEvent, Group, Groups, Pool};
+use apolo_base::model::{GuildId, Sequence, Unpoisoned as _};
+use apolo_discord::gateway::EventTypeFlags;
+use apolo_shards::bot::{
     Context, DeliveryPoint, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
 };
 
@@ -72,7 +72,7 @@ impl Consumers {
     }
 
     /// The groups that get the node's events, in any protocol.
-    pub(crate) fn all_groups(&self) -> &Groups {
+    pub fn all_groups(&self) -> &Groups {
         &self.0.groups
     }
 
@@ -214,7 +214,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::ports::groups::{Missed, WantedEvents};
+    use crate::groups::{Missed, WantedEvents};
 
     #[test]
     fn notices_do_not_wait_for_a_consumer_that_does_not_read() {

@@ -15,9 +15,9 @@ use super::{
     bot::{ConsumerLine, OutgoingFrame},
     outgoing,
 };
-use crate::base::model::Unpoisoned as _;
-use crate::ports::groups::ConsumerId;
-use crate::services::ipc::{Answer, Call, Failure, Handlers, MessageId, Receiver};
+use crate::groups::ConsumerId;
+use apolo_base::model::Unpoisoned as _;
+use apolo_services::ipc::{Answer, Call, Failure, Handlers, MessageId, Receiver};
 
 /// The maximum number of message names that a node's consumers can have handlers for.
 const EVENTS_MAX: usize = 4_096;

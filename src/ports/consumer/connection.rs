@@ -27,8 +27,8 @@ use super::{
     traffic,
     workers::ConsumerWorkers,
 };
-use crate::base::log::{debug, info, warn};
-use crate::ports::groups::{ConsumerId, count_connected};
+use crate::groups::{ConsumerId, count_connected};
+use apolo_base::log::{debug, info, warn};
 
 /// The maximum number of frames that wait to be sent, without events. If the outbox is full, messages are refused and
 /// notices are missed. An answer waits, which also delays the consumer's next requests.

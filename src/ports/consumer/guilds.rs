@@ -20,10 +20,10 @@ use tokio::{
 };
 
 use super::{Consumers, bot::OutgoingFrame, outgoing};
-use crate::base::model::{Epoch, GuildId, Sequence, ShardId, ShardTotal, Unpoisoned as _};
-use crate::discord::guilds::GuildReader;
-use crate::ports::groups::{ConsumerId, DeliverableEvent, Handed};
-use crate::shards::bot::Context;
+use crate::groups::{ConsumerId, DeliverableEvent, Handed};
+use apolo_base::model::{Epoch, GuildId, Sequence, ShardId, ShardTotal, Unpoisoned as _};
+use apolo_discord::guilds::GuildReader;
+use apolo_shards::bot::Context;
 
 /// How many guilds may be on their way to one consumer. They take about a megabyte.
 const ON_THEIR_WAY_MAX: usize = 64;

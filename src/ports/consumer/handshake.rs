@@ -3,8 +3,8 @@
 use http::{Request, StatusCode, header};
 use subtle::ConstantTimeEq as _;
 
-use crate::base::model::Token;
-use crate::ports::listener::accept_upgrade;
+use crate::listener::accept_upgrade;
+use apolo_base::model::Token;
 
 /// The path that consumers connect to.
 pub const PATH: &str = "/bot/v1";

@@ -10,15 +10,15 @@ use serde::{
 use serde_json::{Value, value::RawValue};
 use serde_path_to_error::Segment;
 
-use crate::base::model::{GuildId, ShardId};
-use crate::consensus::state::{
+use crate::api::{JobToAdd, JobsRequest, KvAsk, KvRequest};
+use crate::groups::{GROUP_DEFAULT, Group, WINDOW_DEFAULT, WINDOW_MAX, WantedEvents};
+use apolo_base::model::{GuildId, ShardId};
+use apolo_consensus::state::{
     jobs::{DELAY_MS_MAX, JobRefusal, JobStep, RunEnd, SLOTS_MAX},
     kv::KvOperation,
 };
-use crate::ports::api::{JobToAdd, JobsRequest, KvAsk, KvRequest};
-use crate::ports::groups::{GROUP_DEFAULT, Group, WINDOW_DEFAULT, WINDOW_MAX, WantedEvents};
-use crate::services::ipc::{DATA_MAX, MessageId, TIMEOUT_MAX};
-use crate::services::jobs::{JobEnd, JobId, NewJob, RunToken, Worker};
+use apolo_services::ipc::{DATA_MAX, MessageId, TIMEOUT_MAX};
+use apolo_services::jobs::{JobEnd, JobId, NewJob, RunToken, Worker};
 
 /// The maximum size of a frame. It has room for the longest message.
 pub(super) const FRAME_BYTES_MAX: usize = DATA_MAX + 16 * 1024;
@@ -487,8 +487,8 @@ impl<'de> Deserialize<'de> for MessageTarget {
 }
 
 /// Reads any text as a frame, and checks the jobs and writes in it as a node does.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(text: &str) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(text: &str) {
     match ConsumerCall::read(text).and_then(|call| call.ask) {
         Ok(ConsumerRequest::Kv { namespace, ask, .. }) => {
             let _ = KvOperation::try_from(KvRequest { namespace, ask }).map(|it| it.check());

@@ -5,8 +5,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use crate::base::model::Unpoisoned as _;
-use crate::ports::groups::ConsumerId;
+use crate::groups::ConsumerId;
+use apolo_base::model::Unpoisoned as _;
 
 /// The memory for all consumers of a node. Messages from other nodes have the same limit.
 const BYTES_MAX: usize = 64 * 1024 * 1024;

@@ -39,12 +39,10 @@ mod token;
 mod traffic;
 mod workers;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use incoming::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use incoming::fuzz;
 
-pub use crate::ports::groups::{GROUP_DEFAULT, Group, GroupError};
+pub use crate::groups::{GROUP_DEFAULT, Group, GroupError};
 pub use bot::Consumers;
-pub use server::{ConsumerServer, PATH};
+pub use server::{ConsumerHub, ConsumerServer, PATH};
 pub use token::{TOKEN_FILE, TokenError, token};
-
-pub(crate) use server::ConsumerHub;

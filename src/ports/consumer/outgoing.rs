@@ -4,12 +4,12 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::incoming::MessageTarget;
-use crate::base::model::{ClusterId, GuildId, ShardId, ShardTotal, UnixMillis};
-use crate::ports::api;
-use crate::ports::groups::{DeliverableEvent, Handed, Missed};
-use crate::services::ipc::{Call, IpcError, MessageKind, Receiver};
-use crate::services::jobs::{JobId, JobRecord, JobSpec, RunToken, nonce};
-use crate::shards::bot::{Context, Notice};
+use crate::api;
+use crate::groups::{DeliverableEvent, Handed, Missed};
+use apolo_base::model::{ClusterId, GuildId, ShardId, ShardTotal, UnixMillis};
+use apolo_services::ipc::{Call, IpcError, MessageKind, Receiver};
+use apolo_services::jobs::{JobId, JobRecord, JobSpec, RunToken, nonce};
+use apolo_shards::bot::{Context, Notice};
 
 /// The longest text of an error. It has room for a handler's own.
 const PROBLEM_BYTES_MAX: usize = 8 * 1024;
@@ -222,28 +222,8 @@ pub(super) fn shards_gone(shards: &[ShardId]) -> String {
 pub(super) fn notice(context: &Context, notice: &Notice) -> String {
     let (shard, session) = (context.shard(), context.session());
     let mut told = serde_json::json!({ "type": "notice", "shard": shard, "session": session });
-    let more = match notice {
-        Notice::ShardReady { resumed } => {
-            serde_json::json!({ "notice": "shardReady", "resumed": resumed })
-        }
-        Notice::ShardDisconnected { reason } => {
-            serde_json::json!({ "notice": "shardDisconnected", "reason": reason })
-        }
-        Notice::Resharded { to, .. } => {
-            serde_json::json!({ "notice": "resharded", "totalShards": to })
-        }
-        Notice::ShardDead { reason } => {
-            serde_json::json!({ "notice": "shardDead", "reason": reason })
-        }
-        Notice::SessionLost(range) => serde_json::json!({
-            "notice": "sessionLost",
-            "session": range.session,
-            "after": range.after,
-            "received": range.received,
-            "reason": range.reason.to_string(),
-        }),
-    };
-    if let (Some(told), serde_json::Value::Object(more)) = (told.as_object_mut(), more) {
+    if let (Some(told), serde_json::Value::Object(more)) = (told.as_object_mut(), notice.to_json())
+    {
         told.extend(more);
     }
     json(&told)

@@ -24,14 +24,14 @@ use super::{
     handshake, traffic,
     workers::ConsumerWorkers,
 };
-use crate::base::model::Token;
-use crate::base::vital::vital;
-use crate::consensus::state::State;
-use crate::ports::api::Source;
-use crate::ports::listener::{ConnectionPlaces, OpenPort, accept_each, switch_to_websocket};
-use crate::services::ipc::{Handlers, Ipc};
-use crate::services::jobs::Jobs;
-use crate::shards::agent::ShardRegistry;
+use crate::api::Source;
+use crate::listener::{ConnectionPlaces, OpenPort, accept_each, switch_to_websocket};
+use apolo_base::model::Token;
+use apolo_base::vital::vital;
+use apolo_consensus::state::State;
+use apolo_services::ipc::{Handlers, Ipc};
+use apolo_services::jobs::Jobs;
+use apolo_shards::agent::ShardRegistry;
 
 /// The maximum number of consumers. Further ones are refused, and should try again.
 const CONSUMERS_MAX: usize = 256;
@@ -50,15 +50,15 @@ const HEADERS_MAX: usize = 100;
 const BUFFER_BYTES_MAX: usize = 16 * 1024;
 
 /// The parts of the node that consumers use. They exist once the node is a member of a cluster.
-pub(crate) struct ConsumerHub {
-    pub(crate) consumers: Consumers,
-    pub(crate) ipc: Ipc,
-    pub(crate) jobs: Jobs,
-    pub(crate) registry: ShardRegistry,
-    pub(crate) source: Arc<dyn Source>,
-    pub(crate) states: watch::Receiver<Arc<State>>,
-    pub(crate) handlers: Handlers,
-    pub(crate) token: Token,
+pub struct ConsumerHub {
+    pub consumers: Consumers,
+    pub ipc: Ipc,
+    pub jobs: Jobs,
+    pub registry: ShardRegistry,
+    pub source: Arc<dyn Source>,
+    pub states: watch::Receiver<Arc<State>>,
+    pub handlers: Handlers,
+    pub token: Token,
 }
 
 impl fmt::Debug for ConsumerHub {
@@ -99,7 +99,7 @@ impl ConsumerServer {
         Self::start_on(listener.into())
     }
 
-    pub(crate) fn start_on(listener: OpenPort) -> Self {
+    pub fn start_on(listener: OpenPort) -> Self {
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let shared = Arc::new(SharedServer {
             services: OnceLock::new(),
@@ -119,7 +119,7 @@ impl ConsumerServer {
     }
 
     /// Accepts consumers from now on.
-    pub(crate) fn open(&self, hub: ConsumerHub) {
+    pub fn open(&self, hub: ConsumerHub) {
         let calls = Arc::new(Calls::new(hub.consumers.clone(), hub.handlers.clone()));
         let workers = ConsumerWorkers::new(hub.jobs.clone());
         let _ = self.shared.services.set(NodeServices { hub, calls, workers });

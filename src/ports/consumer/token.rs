@@ -10,7 +10,7 @@ use std::{
 use ring::rand::{SecureRandom as _, SystemRandom};
 use thiserror::Error;
 
-use crate::base::model::{Token, text};
+use apolo_base::model::{Token, text};
 
 /// The generated token's file in the data directory.
 pub const TOKEN_FILE: &str = "bot.token";

@@ -10,8 +10,8 @@ use super::{
     offer::{DeliverableEvent, Offer, OfferOutcome},
     pool::{ConsumerId, Offered},
 };
-use crate::base::log::warn;
-use crate::shards::bot::{EventOutcome, PendingOutcome};
+use apolo_base::log::warn;
+use apolo_shards::bot::{EventOutcome, PendingOutcome};
 
 /// Withdraws an offer when it is dropped, unless the event was handled. The deliverer no longer waits for it then.
 struct OfferGuard<C: Fn(u64, &[ConsumerId])> {

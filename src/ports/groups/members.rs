@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio_util::sync::CancellationToken;
 
 use super::pool::{ConsumerId, Handed};
-use crate::base::model::{ShardId, ShardShare};
+use apolo_base::model::{ShardId, ShardShare};
 
 /// The types of events that a consumer wants.
 #[derive(Clone, Debug, Eq, PartialEq)]

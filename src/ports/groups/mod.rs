@@ -39,8 +39,8 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use crate::base::model::{Unpoisoned as _, whole_millis};
-use crate::ports::api::ConsumerGroup;
+use crate::api::ConsumerGroup;
+use apolo_base::model::{Unpoisoned as _, whole_millis};
 use points::Points;
 use pool::GroupStanding;
 
@@ -55,7 +55,7 @@ const ASK_BACK_EVERY: Duration = Duration::from_millis(50);
 
 /// The groups of a node. Clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct Groups(Arc<GroupsState>);
+pub struct Groups(Arc<GroupsState>);
 
 #[derive(Debug)]
 struct GroupsState {

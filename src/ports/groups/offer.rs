@@ -9,10 +9,10 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::group::Group;
-use crate::base::model::{Epoch, Sequence, SessionNumber, ShardId, Unpoisoned as _};
-use crate::consensus::lease::Fence;
-use crate::discord::guilds::GuildReader;
-use crate::shards::bot::{Context, Event};
+use apolo_base::model::{Epoch, Sequence, SessionNumber, ShardId, Unpoisoned as _};
+use apolo_consensus::lease::Fence;
+use apolo_discord::guilds::GuildReader;
+use apolo_shards::bot::{Context, Event};
 
 /// An event, with the conditions under which it may be delivered.
 #[derive(Debug)]

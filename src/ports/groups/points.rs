@@ -8,8 +8,8 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 
-use crate::base::model::{ShardId, Unpoisoned as _};
-use crate::shards::bot::DeliveryPoint;
+use apolo_base::model::{ShardId, Unpoisoned as _};
+use apolo_shards::bot::DeliveryPoint;
 
 /// The latest answer of each shard, and the way to ask for new ones.
 #[derive(Debug)]
@@ -71,8 +71,8 @@ mod tests {
     use futures_util::future::join;
 
     use super::*;
-    use crate::base::model::{Epoch, Sequence, SessionNumber};
-    use crate::discord::guilds::GuildCopy;
+    use apolo_base::model::{Epoch, Sequence, SessionNumber};
+    use apolo_discord::guilds::GuildCopy;
 
     #[tokio::test]
     async fn a_shard_that_was_not_asked_for_is_not_returned() {

@@ -16,8 +16,8 @@ use super::{
     pool::{ConsumerId, Handed},
     traffic,
 };
-use crate::base::model::{Epoch, Sequence, SessionNumber, ShardId, ShardShare};
-use crate::shards::bot::{DeliveryPoint, Event};
+use apolo_base::model::{Epoch, Sequence, SessionNumber, ShardId, ShardShare};
+use apolo_shards::bot::{DeliveryPoint, Event};
 
 /// A place in a consumer group. When it is dropped, the unacknowledged events go to the next consumer.
 #[derive(Debug)]

@@ -19,11 +19,11 @@ use super::{
     offer::{DeliverableEvent, Offer, OfferOutcome},
     pool::{COPIES_BYTES_MAX, ConsumerId, GROUPS_MAX, Missed, NotJoined, Offered, Pool},
 };
-use crate::base::model::{Epoch, Sequence, SessionNumber, ShardId};
-use crate::consensus::lease::Fence;
-use crate::discord::gateway::EventName;
-use crate::discord::guilds::GuildCopy;
-use crate::shards::bot::Event;
+use apolo_base::model::{Epoch, Sequence, SessionNumber, ShardId};
+use apolo_consensus::lease::Fence;
+use apolo_discord::gateway::EventName;
+use apolo_discord::guilds::GuildCopy;
+use apolo_shards::bot::Event;
 
 fn now() -> Instant {
     Instant::now()

@@ -2,7 +2,7 @@
 
 use subtle::ConstantTimeEq;
 
-use crate::base::model::Token;
+use apolo_base::model::Token;
 
 /// How a request reached the node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

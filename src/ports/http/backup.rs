@@ -19,8 +19,8 @@ use super::{
     kv,
     shared::{CallerContext, Shared, bounded, refusal},
 };
-use crate::consensus::state::kv::{CHUNK_BYTES_MAX, RestoreId, RestorePlan, RestoreStep, Restored};
-use crate::ports::api::RequestError;
+use crate::api::RequestError;
+use apolo_consensus::state::kv::{CHUNK_BYTES_MAX, RestoreId, RestorePlan, RestoreStep, Restored};
 
 /// A restore consists of several short requests: `POST /api/v1/restore` with the plan, one request for each chunk, and
 /// `finish`. Each can be repeated and sent to any node, and none takes long.

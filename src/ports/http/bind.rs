@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr};
 use thiserror::Error;
 use tokio::net::TcpListener;
 
-use crate::base::model::without_ipv6;
+use apolo_base::model::without_ipv6;
 
 /// The purpose of a port.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -1,6 +1,7 @@
 //! The dashboard at `/`. Its files are compiled into the binary. It needs no build step, and loads nothing from other
 //! servers.
 
+use apolo_base::page_style;
 use axum::{
     Router,
     extract::Path,
@@ -54,13 +55,13 @@ const PAGE: &str = include_str!("dashboard/index.html");
 /// The dashboard's other files: name, type and content.
 const PARTS: &[(&str, &str, &str)] = &[
     ("commands.js", JS, include_str!("dashboard/commands.js")),
-    ("dashboard.css", CSS, include_str!("dashboard/dashboard.css")),
+    ("dashboard.css", CSS, page_style::STYLE_SHEET),
     ("dashboard.js", JS, include_str!("dashboard/dashboard.js")),
     ("details.js", JS, include_str!("dashboard/details.js")),
     ("copies.js", JS, include_str!("dashboard/copies.js")),
     ("gateway.js", JS, include_str!("dashboard/gateway.js")),
     ("health.js", JS, include_str!("dashboard/health.js")),
-    ("icon.svg", "image/svg+xml", include_str!("dashboard/icon.svg")),
+    ("icon.svg", "image/svg+xml", page_style::ICON),
     ("jobs.js", JS, include_str!("dashboard/jobs.js")),
     ("keys.js", JS, include_str!("dashboard/keys.js")),
     ("map.js", JS, include_str!("dashboard/map.js")),
@@ -143,7 +144,7 @@ mod tests {
     #[test]
     fn the_time_line_knows_every_kind_of_event() {
         let (.., timeline) = PARTS.iter().find(|(name, ..)| *name == "timeline.js").unwrap();
-        for kind in crate::ports::timeline::FactKind::ALL {
+        for kind in crate::timeline::FactKind::ALL {
             assert!(timeline.contains(&format!("  {}: [", kind.as_str())), "{}", kind.as_str());
         }
     }

@@ -9,8 +9,8 @@ use axum::{
 };
 
 use super::shared::{CallerContext, Shared, problem, refusal};
-use crate::base::model::GuildId;
-use crate::ports::api::GuildProblem;
+use crate::api::GuildProblem;
+use apolo_base::model::GuildId;
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new().route("/api/v1/guilds/{guild}", get(guild))

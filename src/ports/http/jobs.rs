@@ -14,8 +14,8 @@ use super::{
     kv::{NEXT, refused},
     shared::{CallerContext, Shared, bounded, refusal},
 };
-use crate::base::model::JobId;
-use crate::ports::api::{JobsRequest, RequestError};
+use crate::api::{JobsRequest, RequestError};
+use apolo_base::model::JobId;
 
 /// The maximum size of a request. It has room for the longest list of jobs that can be added at once, with spaces.
 const BODY_BYTES_MAX: usize = 512 * 1024;

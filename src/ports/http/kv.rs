@@ -12,7 +12,7 @@ use super::{
     audit::ReadOnlyMarker,
     shared::{CallerContext, Shared, bounded, problem, refusal},
 };
-use crate::ports::api::{KvAnswer, KvRequest, RequestError};
+use crate::api::{KvAnswer, KvRequest, RequestError};
 
 /// The maximum size of a request. It has room for a new and an expected value of 64 KiB each as hexadecimal digits, and
 /// for their keys.
@@ -77,7 +77,7 @@ pub(super) fn refused(why: RequestError) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::api::{KvPage, KvScore};
+    use crate::api::{KvPage, KvScore};
 
     #[test]
     fn an_answer_that_is_not_all_says_how_to_go_on() {

@@ -40,10 +40,10 @@ mod tokens;
 pub use bind::{BindError, Port, bind, bind_free};
 pub use server::{HttpOptions, HttpServer};
 pub use socket::{SOCKET_FILE, SocketPath};
-pub(crate) use streams::FORGOTTEN;
+pub use streams::FORGOTTEN;
 
 // The data types of this API. Programs use them under these paths.
-pub use crate::ports::api::{
+pub use crate::api::{
     BacklogView, BackupStream, BotShardRow, BotShardStatus, ChangeRequest, ChangeResult,
     ConsumerGroup, ConsumersView, ExcessShards, Expected, GatewayView, GuildProblem, HaltView,
     HealthBody, JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged,

@@ -26,11 +26,11 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::ports::api::{
+    use crate::api::{
         ChangeResult, HealthBody, JobsRequest, LogsView, Readiness, ReshardPlan, ReshardRequest,
         ShardHistory, StatusView, Unhalted,
     };
-    use crate::ports::http::{routes::Startup, shared::ProblemBody};
+    use crate::http::{routes::Startup, shared::ProblemBody};
 
     fn document() -> Value {
         serde_json::from_str(DOCUMENT).unwrap()
@@ -38,7 +38,7 @@ mod tests {
 
     /// The paths in the sources of this folder, with their methods.
     fn routes() -> BTreeMap<String, BTreeSet<String>> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/ports/http");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("http");
         let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
@@ -82,7 +82,7 @@ mod tests {
         let generated = format!("{by_hand}\"schemas\": {schemas}\n  }}\n}}\n");
 
         if env::var_os("APOLO_WRITE_DOCS").is_some() {
-            let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/ports/http/openapi.json");
+            let path = concat!(env!("CARGO_MANIFEST_DIR"), "/http/openapi.json");
             return fs::write(path, generated).unwrap();
         }
         assert!(

@@ -11,7 +11,7 @@ use super::{
     kv::refused,
     shared::{CallerContext, Shared, refusal},
 };
-use crate::ports::api::{RequestError, ReshardEnd, ReshardRequest};
+use crate::api::{RequestError, ReshardEnd, ReshardRequest};
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()

@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::model::{ShardId, Token};
-use crate::ports::api::{
+use crate::api::{
     ChangeRequest, HealthBody, LogsRequest, Source, copy_readiness, gateway_readiness, readiness,
     update_readiness,
 };
+use apolo_base::model::{ShardId, Token};
 
 use super::{
     access::ConnectionKind,

@@ -20,13 +20,13 @@ use tokio::{
 };
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 
-use crate::base::log::warn;
-use crate::base::model::{Token, canonical};
+use apolo_base::log::warn;
+use apolo_base::model::{Token, canonical};
 
 use super::{access::ConnectionKind, audit::ApiCaller, routes, socket::ApiSocket};
-use crate::base::vital::vital;
-use crate::ports::api::Source;
-use crate::ports::listener::{Busy, ConnectionPlaces, OpenPort, PortAddress};
+use crate::api::Source;
+use crate::listener::{Busy, ConnectionPlaces, OpenPort, PortAddress};
+use apolo_base::vital::vital;
 
 /// The maximum number of connections on the port, and also on the socket. A new connection then replaces an old one.
 const CONNECTIONS_MAX: usize = 512;
@@ -87,7 +87,7 @@ impl HttpServer {
         Ok(server)
     }
 
-    pub(crate) fn start_on(port: OpenPort, token: Option<Token>, source: Arc<dyn Source>) -> Self {
+    pub fn start_on(port: OpenPort, token: Option<Token>, source: Arc<dyn Source>) -> Self {
         let stop = CancellationToken::new();
         let routes = routes::router(source, token, stop.clone());
         let server = Self { routes, address: port.address(), stop, tasks: TaskTracker::new() };
@@ -95,7 +95,7 @@ impl HttpServer {
         server
     }
 
-    pub(crate) fn address(&self) -> PortAddress {
+    pub fn address(&self) -> PortAddress {
         self.address.clone()
     }
 
@@ -228,7 +228,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::ports::api::{ChangeRequest, ChangeResult, StatusView, Unhalted, sample_view};
+    use crate::api::{ChangeRequest, ChangeResult, StatusView, Unhalted, sample_view};
 
     /// Longer than any time limit. The test's clock is paused, so nothing really waits.
     const FOR_EVER: Duration = Duration::from_secs(3_600);
@@ -237,7 +237,7 @@ mod tests {
     #[derive(Debug)]
     struct Stuck;
 
-    use crate::ports::api::Operations;
+    use crate::api::Operations;
 
     impl Source for Stuck {
         fn view(&self) -> StatusView {

@@ -15,8 +15,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{access, access::ConnectionKind, status_cache::StatusCache};
-use crate::base::model::Token;
-use crate::ports::api::Source;
+use crate::api::Source;
+use apolo_base::model::Token;
 
 /// How much of a refused body is read. A caller rarely sends more by mistake.
 const BODY_READ_MAX: usize = 16 * 1024 * 1024;

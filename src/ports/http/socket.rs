@@ -9,7 +9,7 @@ use std::{
 
 use tokio::net::UnixListener;
 
-use crate::base::system::{DirectoryAlias, SOCKET_PATH_BYTES_MAX};
+use apolo_base::system::{DirectoryAlias, SOCKET_PATH_BYTES_MAX};
 
 /// The socket's name in the data directory.
 pub const SOCKET_FILE: &str = "apolo.sock";

@@ -12,8 +12,8 @@ use super::{
     shared::{CallerContext, Shared, problem, refusal},
     status_cache::without_shards,
 };
-use crate::base::model::ShardId;
-use crate::ports::api::{HealthBody, ShardHistory, StatusView};
+use crate::api::{HealthBody, ShardHistory, StatusView};
+use apolo_base::model::ShardId;
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()

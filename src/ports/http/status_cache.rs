@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use serde_json::Value;
 use tokio::{sync::Mutex, time::Instant};
 
-use crate::ports::api::{Readiness, ShardRow, Source, StatusView, readiness};
+use crate::api::{Readiness, ShardRow, Source, StatusView, readiness};
 
 /// How long a status is shared. This is half the time between two messages to a reader.
 const FRESH: Duration = Duration::from_millis(500);

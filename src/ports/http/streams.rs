@@ -30,9 +30,9 @@ use super::{
     shared::{Shared, problem},
     status_cache::StatusCache,
 };
-use crate::base::model::ShardId;
-use crate::ports::api::{ShardRow, Source};
-use crate::ports::timeline::TimelineEntry;
+use crate::api::{ShardRow, Source};
+use crate::timeline::TimelineEntry;
+use apolo_base::model::ShardId;
 
 /// The maximum number of readers of each stream. The readers of `status` share the work of getting the status, but each
 /// gets its own messages. Further readers are refused, and browsers try again.
@@ -233,7 +233,7 @@ where
 }
 
 /// The number of requested events that the node no longer has. The header is missing if it has all.
-pub(crate) const FORGOTTEN: header::HeaderName = header::HeaderName::from_static("apolo-forgotten");
+pub const FORGOTTEN: header::HeaderName = header::HeaderName::from_static("apolo-forgotten");
 
 /// The header with which nginx's buffering is turned off.
 const X_ACCEL_BUFFERING: header::HeaderName = header::HeaderName::from_static("x-accel-buffering");
@@ -261,8 +261,8 @@ mod tests {
     use futures_util::future::join_all;
 
     use super::*;
-    use crate::base::model::Sequence;
-    use crate::ports::api::{StatusView, sample_view};
+    use crate::api::{StatusView, sample_view};
+    use apolo_base::model::Sequence;
 
     /// Counts how often its status is requested.
     #[derive(Debug, Default)]

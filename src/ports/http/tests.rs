@@ -17,10 +17,10 @@ use tokio::{
 };
 
 use super::*;
-use crate::base::model::Token;
-use crate::base::model::step_paused_clock;
-use crate::ports::api::Operations;
-use crate::ports::api::sample_view;
+use crate::api::Operations;
+use crate::api::sample_view;
+use apolo_base::model::Token;
+use apolo_base::model::step_paused_clock;
 
 #[derive(Debug)]
 struct Fake {

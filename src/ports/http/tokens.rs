@@ -9,7 +9,7 @@ use axum::{
 };
 
 use super::shared::{CallerContext, Shared, answer, problem, refusal};
-use crate::ports::api::{TokenAsk, TokenRequest};
+use crate::api::{TokenAsk, TokenRequest};
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()

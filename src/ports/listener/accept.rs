@@ -6,7 +6,7 @@ use tokio::{net::TcpStream, time::sleep};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{Busy, ConnectionPlaces, OpenPort};
-use crate::base::log::warn;
+use apolo_base::log::warn;
 
 /// The pause after a failed attempt to accept a connection. The usual reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

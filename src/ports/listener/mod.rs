@@ -7,6 +7,6 @@ mod places;
 mod upgrade;
 
 pub(crate) use accept::accept_each;
-pub(crate) use open_port::{OpenPort, PortAddress, free_port};
+pub use open_port::{OpenPort, PortAddress, free_port};
 pub(crate) use places::{Busy, ConnectionPlaces};
 pub(crate) use upgrade::{accept_upgrade, switch_to_websocket};

@@ -20,8 +20,8 @@ use tokio::{
     sync::watch,
 };
 
-use crate::base::log::{info, warn};
-use crate::base::system;
+use apolo_base::log::{info, warn};
+use apolo_base::system;
 
 /// The ports that give way. The scripts in `cli/launch` have the same numbers.
 const GIVE_WAY: RangeInclusive<u16> = 3000..=3002;
@@ -38,7 +38,7 @@ const WAITING_MAX: i32 = 4_096;
 
 /// A listening port.
 #[derive(Debug)]
-pub(crate) struct OpenPort {
+pub struct OpenPort {
     listener: TcpListener,
     address: PortAddress,
     /// Where bots ask for the port, and the port's name in the log.
@@ -47,10 +47,10 @@ pub(crate) struct OpenPort {
 
 /// The address of a port that may move.
 #[derive(Clone, Debug)]
-pub(crate) struct PortAddress(watch::Sender<SocketAddr>);
+pub struct PortAddress(watch::Sender<SocketAddr>);
 
 /// Asks the node that has this port by default to leave it. Returns where it went.
-pub(crate) fn free_port(port: u16) -> io::Result<u16> {
+pub fn free_port(port: u16) -> io::Result<u16> {
     let mut node = unix::UnixStream::connect_addr(&socket_of(port)?)?;
     node.set_read_timeout(Some(FREED_WITHIN))?;
     let mut moved = [0; 2];
@@ -60,7 +60,7 @@ pub(crate) fn free_port(port: u16) -> io::Result<u16> {
 
 impl OpenPort {
     /// Listens on another port than that of `taken`, and says so.
-    pub(crate) async fn instead_of(taken: SocketAddr, name: &str, why: &str) -> io::Result<Self> {
+    pub async fn instead_of(taken: SocketAddr, name: &str, why: &str) -> io::Result<Self> {
         let (ip, from) = (taken.ip(), taken.port());
         let ports = ELSEWHERE.step_by(10).map(|port| port + from % 10).chain([0]);
         let addresses: Vec<_> = ports.map(|port| SocketAddr::new(ip, port)).collect();
@@ -70,7 +70,7 @@ impl OpenPort {
     }
 
     /// Lets the port move when a bot wants it.
-    pub(crate) fn giving_way(mut self, name: &'static str) -> Self {
+    pub fn giving_way(mut self, name: &'static str) -> Self {
         let port = self.address.now().port();
         if GIVE_WAY.contains(&port) {
             match listen_for_requests(port) {
@@ -81,7 +81,7 @@ impl OpenPort {
         self
     }
 
-    pub(crate) fn address(&self) -> PortAddress {
+    pub fn address(&self) -> PortAddress {
         self.address.clone()
     }
 
@@ -123,7 +123,7 @@ impl From<TcpListener> for OpenPort {
 }
 
 impl PortAddress {
-    pub(crate) fn now(&self) -> SocketAddr {
+    pub fn now(&self) -> SocketAddr {
         *self.0.borrow()
     }
 }

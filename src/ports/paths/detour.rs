@@ -15,9 +15,9 @@ use tokio::{
 };
 
 use super::{PathReport, Paths, Reach, VERSION, report::LinkFault};
-use crate::base::codec;
-use crate::base::model::NodeId;
-use crate::consensus::transport::{Protocol, Stream, StreamError, StreamReceiver, StreamSender};
+use apolo_base::codec;
+use apolo_base::model::NodeId;
+use apolo_consensus::transport::{Protocol, Stream, StreamError, StreamReceiver, StreamSender};
 
 /// How long each step of opening a detour may take: two long round trips, and a lost packet.
 const OPEN_WITHIN: Duration = Duration::from_secs(1);

@@ -5,20 +5,20 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::report::{LinkFault, NAMED_MAX};
-use crate::base::model::{NodeId, Profile, whole_millis};
+use apolo_base::model::{NodeId, Profile, whole_millis};
 
 /// How long a fault must last before it is reported. By then, a node that has died counts as lost.
 const LASTS: Duration = Duration::from_secs(3);
 
 /// The faults of this node's links, and since when each has lasted.
 #[derive(Debug)]
-pub(crate) struct LinkWatch {
+pub struct LinkWatch {
     slow_from: Duration,
     faults: BTreeMap<NodeId, (LinkFault, Instant)>,
 }
 
 impl LinkWatch {
-    pub(crate) const fn new(profile: Profile) -> Self {
+    pub const fn new(profile: Profile) -> Self {
         // Several times what is usual within a region, or more than between continents.
         let slow_from = Duration::from_millis(match profile {
             Profile::Lan | Profile::Fast => 60,
@@ -28,7 +28,7 @@ impl LinkWatch {
     }
 
     /// Takes the round trip to each running node, or `None` without a connection. Returns the lasting faults.
-    pub(crate) fn observe(
+    pub fn observe(
         &mut self,
         round_trips: impl IntoIterator<Item = (NodeId, Option<Duration>)>,
         now: Instant,

@@ -21,13 +21,13 @@ mod report;
 pub(crate) mod tests;
 mod urgent;
 
-pub(crate) use {
-    links::LinkWatch,
-    probe::Probe,
-    reach::{DiscordPath, Reach},
-    report::PathReport,
-    urgent::{GatewayDetail, UrgentLosses},
-};
+pub use links::LinkWatch;
+pub use probe::Probe;
+pub(crate) use reach::DiscordPath;
+pub use reach::Reach;
+pub use report::PathReport;
+pub(crate) use urgent::GatewayDetail;
+pub use urgent::UrgentLosses;
 
 use std::{
     collections::BTreeMap,
@@ -38,27 +38,27 @@ use std::{
 
 use tokio::{sync::Notify, time::Instant};
 
-use crate::base::codec;
-use crate::base::model::{Format, NodeId, Unpoisoned as _, whole_millis};
-use crate::consensus::state::State;
-use crate::consensus::transport::{self, Protocol, StreamRefused, Transport};
-use crate::ports::api::PathProblem;
+use crate::api::PathProblem;
+use apolo_base::codec;
+use apolo_base::model::{Format, NodeId, Unpoisoned as _, whole_millis};
+use apolo_consensus::state::State;
+use apolo_consensus::transport::{self, Protocol, StreamRefused, Transport};
 use detour::DetourServers;
 use report::{LinkFault, NAMED_MAX, PathNews};
 
 const VERSION: u8 = 1;
 
 /// How often a node sends its report to each voter.
-pub(crate) const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
+pub const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
 
 /// How long a report is used. One or two exchanges may fail.
 const KEPT_FOR: Duration = Duration::from_secs(4);
 
 /// What this node knows of the cluster's paths. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Paths {
-    pub(crate) gateway: DiscordPath,
-    pub(crate) api: DiscordPath,
+pub struct Paths {
+    pub gateway: DiscordPath,
+    pub api: DiscordPath,
     transport: Transport,
     known: Arc<Mutex<KnownPaths>>,
     servers: Arc<DetourServers>,
@@ -78,7 +78,7 @@ struct KnownPaths {
 
 impl Paths {
     /// Starts to answer other nodes. Their detours run on the runtime of the caller.
-    pub(crate) fn serve(transport: &Transport) -> Self {
+    pub fn serve(transport: &Transport) -> Self {
         let paths = Self {
             gateway: DiscordPath::default(),
             api: DiscordPath::default(),
@@ -97,12 +97,12 @@ impl Paths {
         paths
     }
 
-    pub(crate) fn set_own_links(&self, links: Vec<(NodeId, LinkFault)>) {
+    pub fn set_own_links(&self, links: Vec<(NodeId, LinkFault)>) {
         self.known().own_links = links;
     }
 
     /// Sends this node's report to a voter, and keeps the answer. Returns `None` if there is none.
-    pub(crate) async fn exchange(&self, voter: NodeId) -> Option<()> {
+    pub async fn exchange(&self, voter: NodeId) -> Option<()> {
         self.can_ask(voter).then_some(())?;
         let request = self.write(&PathNews { own: self.own(), others: Vec::new() });
         let answer = self.transport.request(voter, Protocol::Paths, &request, EXCHANGE_EVERY).await;
@@ -114,7 +114,7 @@ impl Paths {
     }
 
     /// The current reports, including this node's.
-    pub(crate) fn reports(&self) -> BTreeMap<NodeId, PathReport> {
+    pub fn reports(&self) -> BTreeMap<NodeId, PathReport> {
         let own = (self.transport.identity().node, self.own());
         let known = self.known();
         let mut reports: BTreeMap<_, _> =
@@ -125,7 +125,7 @@ impl Paths {
     }
 
     /// The details of the current reports, including this node's, with their ages of now.
-    pub(crate) fn gateway_details(&self) -> BTreeMap<NodeId, GatewayDetail> {
+    pub fn gateway_details(&self) -> BTreeMap<NodeId, GatewayDetail> {
         let own = (self.transport.identity().node, self.gateway.detail());
         let known = self.known();
         let others = known.details.iter().map(|(node, (at, it))| {
@@ -137,12 +137,12 @@ impl Paths {
     }
 
     /// Completes when another node has begun to report an urgent loss. Only one task may wait for it.
-    pub(crate) async fn urgent_report(&self) {
+    pub async fn urgent_report(&self) {
         self.urgent_reports.notified().await;
     }
 
     /// The problems of all nodes, with the names that they have in `state`.
-    pub(crate) fn problems(&self, state: &State) -> Vec<PathProblem> {
+    pub fn problems(&self, state: &State) -> Vec<PathProblem> {
         report::problems(&self.reports(), self.transport.identity().node, |node| {
             state.nodes().get(&node).map_or_else(|| node.to_string(), |it| it.name.clone())
         })
@@ -194,8 +194,8 @@ impl Paths {
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<PathNews>(bytes);
     codec::fuzz::<(PathNews, GatewayDetail)>(bytes);
     codec::fuzz::<detour::Destination>(bytes);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Client;
 use url::Url;
 
-use crate::discord::gateway::dial;
+use apolo_discord::gateway::dial;
 
 /// A 404 is an answer too, so the host need not have this file.
 const PATH: &str = "/robots.txt";
@@ -15,7 +15,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// The probe of one host.
 #[derive(Debug)]
-pub(crate) struct Probe {
+pub struct Probe {
     client: Client,
     url: Url,
     /// The WebSocket's URL, if the host is a gateway.
@@ -24,7 +24,7 @@ pub(crate) struct Probe {
 
 impl Probe {
     /// Takes the same way as the shards to a gateway, or as REST requests to the API.
-    pub(crate) fn new(host: &Url) -> Self {
+    pub fn new(host: &Url) -> Self {
         let mut url = dial::as_http(host);
         url.set_path(PATH);
         url.set_query(None);
@@ -35,15 +35,15 @@ impl Probe {
         Self { client, url, gateway: host.scheme().starts_with("ws").then_some(gateway) }
     }
 
-    pub(crate) async fn is_answered(&self) -> bool {
+    pub async fn is_answered(&self) -> bool {
         tokio::time::timeout(ANSWER_WITHIN, self.ask()).await.unwrap_or(false)
     }
 
     async fn ask(&self) -> bool {
-        #[cfg(simulation)]
-        if let Some(simulation) = crate::base::hooks::installed() {
+        #[cfg(feature = "simulation")]
+        if let Some(simulation) = apolo_base::hooks::installed() {
             let hello = simulation.dial_discord().received.recv().await;
-            return matches!(hello, Some(crate::base::hooks::DiscordFrame::Text(_)));
+            return matches!(hello, Some(apolo_base::hooks::DiscordFrame::Text(_)));
         }
         let answer = self.client.head(self.url.clone()).send().await;
         match (answer.map(|answer| answer.status().as_u16()), &self.gateway) {

@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::GatewayDetail;
-use crate::base::model::whole_millis;
+use apolo_base::model::whole_millis;
 
 /// The least time between two probes. A probe that has no answer by then counts as missed, but goes on.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const TRAFFIC_COUNTS_FOR: Duration = Duration::from_secs(90);
 
 /// What a node knows of its path to one of Discord's hosts. New variants are added at the end.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) enum Reach {
+pub enum Reach {
     /// Nothing speaks against it.
     #[default]
     Assumed,
@@ -61,7 +61,7 @@ impl Reach {
 
 /// This node's path to one of Discord's hosts. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DiscordPath {
+pub struct DiscordPath {
     evidence: watch::Sender<Evidence>,
     doubts: Arc<Notify>,
 }
@@ -135,7 +135,7 @@ impl Evidence {
 }
 
 impl DiscordPath {
-    pub(crate) fn reach(&self) -> Reach {
+    pub fn reach(&self) -> Reach {
         self.evidence.borrow().reach(Instant::now())
     }
 
@@ -144,7 +144,7 @@ impl DiscordPath {
     }
 
     /// Completes when a loss of the host becomes urgent, after this call.
-    pub(crate) fn urgent_loss(&self) -> impl Future<Output = ()> + use<> {
+    pub fn urgent_loss(&self) -> impl Future<Output = ()> + use<> {
         let (mut evidence, mut was_urgent) = (self.evidence.subscribe(), self.detail().is_urgent);
         async move {
             let has_begun = |it: &Evidence| {
@@ -156,7 +156,7 @@ impl DiscordPath {
     }
 
     /// Sets whether a busy shard has no connection, while no other shard has traffic.
-    pub(crate) fn set_urgent(&self, is_urgent: bool) {
+    pub fn set_urgent(&self, is_urgent: bool) {
         self.evidence.send_modify(|it| {
             it.is_urgent = is_urgent;
             it.hurry();
@@ -164,34 +164,34 @@ impl DiscordPath {
     }
 
     /// Notes that something has come from the host.
-    pub(crate) fn note_traffic(&self) {
+    pub fn note_traffic(&self) {
         self.evidence.send_modify(|it| it.heard = Some(Instant::now()));
     }
 
     /// Notes that no shard is connected. Earlier traffic then no longer outweighs the probes.
-    pub(crate) fn note_disconnected(&self) {
+    pub fn note_disconnected(&self) {
         self.evidence.send_modify(|it| it.heard = it.heard.filter(|_| it.missed < MISSED_MAX));
     }
 
     /// Sets whether the host is lost for all nodes.
-    pub(crate) fn set_outage(&self, is_outage: bool) {
+    pub fn set_outage(&self, is_outage: bool) {
         self.evidence.send_modify(|it| it.is_outage = is_outage);
     }
 
     /// Probes the host.
-    pub(crate) fn doubt(&self) {
+    pub fn doubt(&self) {
         self.doubts.notify_one();
     }
 
     /// Probes the host, unless it was heard recently.
-    pub(crate) fn check(&self) {
+    pub fn check(&self) {
         if self.evidence.borrow().heard.is_none_or(|at| at.elapsed() >= QUIET_MAX) {
             self.doubt();
         }
     }
 
     /// After each doubt, probes until there is an answer.
-    pub(crate) async fn run<F: Future<Output = bool>>(&self, probe: impl Fn() -> F) -> Infallible {
+    pub async fn run<F: Future<Output = bool>>(&self, probe: impl Fn() -> F) -> Infallible {
         loop {
             self.doubts.notified().await;
             let mut probes = FuturesUnordered::new();

@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Reach;
-use crate::base::model::NodeId;
-use crate::ports::api::{PathProblem, PathProblemKind};
+use crate::api::{PathProblem, PathProblemKind};
+use apolo_base::model::NodeId;
 
 /// The most links in a report, reports that a voter passes on, and problems in a status. More would tell nothing new.
 pub(super) const NAMED_MAX: usize = 32;
 
 /// One node's paths.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct PathReport {
-    pub(crate) gateway: Reach,
-    pub(crate) api: Reach,
+pub struct PathReport {
+    pub gateway: Reach,
+    pub api: Reach,
     pub(crate) links: Vec<(NodeId, LinkFault)>,
 }
 
 /// What is wrong with a link between two nodes. New variants are added at the end.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) enum LinkFault {
+pub enum LinkFault {
     Down,
     Slow { round_trip_ms: u64 },
 }
@@ -35,7 +35,7 @@ pub(super) struct PathNews {
 }
 
 impl PathReport {
-    pub(crate) fn has_lost_discord(&self) -> bool {
+    pub fn has_lost_discord(&self) -> bool {
         self.gateway == Reach::Lost || self.api == Reach::Lost
     }
 

@@ -9,9 +9,9 @@ use super::{
     detour::{Destination, STEADY_AFTER},
     *,
 };
-use crate::base::model::{BootEpoch, ClusterId};
-use crate::consensus::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
-use crate::ports::api::PathProblemKind;
+use crate::api::PathProblemKind;
+use apolo_base::model::{BootEpoch, ClusterId};
+use apolo_consensus::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
 
 const SOON: Duration = Duration::from_secs(20);
 

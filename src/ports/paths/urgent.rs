@@ -11,7 +11,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::base::model::NodeId;
+use apolo_base::model::NodeId;
 
 /// How long before the report of a loss a witness may have heard from Discord. The lost node has probed for twice as
 /// long, and a witness notes its traffic up to half a second late.
@@ -19,7 +19,7 @@ const HEARD_BEFORE_MAX: Duration = Duration::from_secs(1);
 
 /// What a node adds to its report about the gateway. Version 0.2.0 sends none.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct GatewayDetail {
+pub struct GatewayDetail {
     /// Whether the gateway is lost, and a busy shard has no connection.
     pub(crate) is_urgent: bool,
     /// How long ago the node has heard from the gateway, unless it has recently missed a probe.
@@ -28,12 +28,12 @@ pub(crate) struct GatewayDetail {
 
 /// The nodes with an urgent loss, and since when each is known.
 #[derive(Debug, Default)]
-pub(crate) struct UrgentLosses(BTreeMap<NodeId, Instant>);
+pub struct UrgentLosses(BTreeMap<NodeId, Instant>);
 
 impl UrgentLosses {
     /// Returns the nodes with an urgent loss, and the **witnesses**: those that have heard from the gateway since the
     /// latest of these losses.
-    pub(crate) fn observe(
+    pub fn observe(
         &mut self,
         details: &BTreeMap<NodeId, GatewayDetail>,
         now: Instant,

@@ -3,11 +3,11 @@
 use serde::de::IgnoredAny;
 
 use super::connection::bot_payload::BotPayload;
-use crate::base::model::{GuildId, ShardTotal};
-use crate::discord::guilds::MemberRequest;
+use apolo_base::model::{GuildId, ShardTotal};
+use apolo_discord::guilds::MemberRequest;
 
 /// Reads a frame. A command goes to shards that exist, as JSON.
-pub(crate) fn payload(text: &str) {
+pub fn payload(text: &str) {
     super::own_api::fuzz(text);
     let _ = MemberRequest::read(GuildId(1), text);
     let Some(BotPayload::Command(command)) = BotPayload::read(text) else { return };

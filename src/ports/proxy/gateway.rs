@@ -6,40 +6,40 @@ use serde_json::Value;
 use tokio::{sync::watch, time::Instant};
 
 use super::IntentVerdict;
-use crate::base::model::{Format, ShardTotal, Token};
-use crate::consensus::lease::OwnLease;
-use crate::discord::gateway::Interactions;
-use crate::ports::relay::Relay;
-use crate::shards::held::HeldCommands;
-use crate::shards::lookup::GuildLookup;
+use crate::relay::Relay;
+use apolo_base::model::{Format, ShardTotal, Token};
+use apolo_consensus::lease::OwnLease;
+use apolo_discord::gateway::Interactions;
+use apolo_shards::held::HeldCommands;
+use apolo_shards::lookup::GuildLookup;
 
 /// The parts of the node that the cluster's gateway uses once the node is a member of a cluster.
 #[derive(Debug)]
-pub(crate) struct GatewayPort {
-    pub(crate) relay: Relay,
-    pub(crate) lookup: GuildLookup,
-    pub(crate) messages: super::BotMessages,
-    pub(crate) interactions: Interactions,
+pub struct GatewayPort {
+    pub relay: Relay,
+    pub lookup: GuildLookup,
+    pub messages: super::BotMessages,
+    pub interactions: Interactions,
     /// Set under `--hold-commands`.
-    pub(crate) held: Option<HeldCommands>,
-    pub(crate) ending: super::EndingSessions,
-    pub(crate) supervised: super::SupervisedConnections,
+    pub held: Option<HeldCommands>,
+    pub ending: super::EndingSessions,
+    pub supervised: super::SupervisedConnections,
     /// When a process that will report that it is ready was last loading guilds.
-    pub(crate) loading_at: Mutex<Option<Instant>>,
+    pub loading_at: Mutex<Option<Instant>>,
     /// Events are sent only while the node has a lease, because its claims may move without one.
-    pub(crate) lease: OwnLease,
+    pub lease: OwnLease,
     /// The bot's token. Bots use the same one here as at Discord.
-    pub(crate) token: Token,
+    pub token: Token,
     /// Whether this node starts the bot.
-    pub(crate) runs_bot: bool,
+    pub runs_bot: bool,
     /// Whether new processes wait instead of taking over.
-    pub(crate) has_spares: bool,
+    pub has_spares: bool,
     /// The presence for a bot that sets none.
-    pub(crate) presence: Option<Value>,
+    pub presence: Option<Value>,
     /// The name of this machine or pod.
-    pub(crate) machine: String,
+    pub machine: String,
     /// Set if the cluster learns its intents from the bot.
-    pub(crate) verdicts: Option<watch::Receiver<IntentVerdict>>,
+    pub verdicts: Option<watch::Receiver<IntentVerdict>>,
 }
 
 impl GatewayPort {

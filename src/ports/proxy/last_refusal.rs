@@ -7,14 +7,14 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// How long a refusal is shown. Most libraries exit after one, and the operator looks some minutes later.
 const SHOWN_FOR: Duration = Duration::from_mins(10);
 
 /// The advice for the last refused bot. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LastRefusal(Arc<Mutex<Option<(Instant, String)>>>);
+pub struct LastRefusal(Arc<Mutex<Option<(Instant, String)>>>);
 
 impl LastRefusal {
     pub(super) fn note(&self, advice: &str) {
@@ -23,7 +23,7 @@ impl LastRefusal {
     }
 
     /// When a bot was refused and why, if that was recently.
-    pub(crate) fn recent(&self) -> Option<String> {
+    pub fn recent(&self) -> Option<String> {
         let (at, advice) = self.0.lock().unpoisoned().clone()?;
         let ago = at.elapsed();
         (ago < SHOWN_FOR).then(|| format!("a bot was refused {} s ago: {advice}", ago.as_secs()))

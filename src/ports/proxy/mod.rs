@@ -19,8 +19,8 @@
 //! encrypted, and by default only this machine can reach them.
 
 mod connection;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod gateway;
 mod guilds;
 mod last_refusal;
@@ -33,19 +33,16 @@ mod session;
 mod supervised;
 mod traffic;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use rest::fuzz_detour;
+pub use connection::admission::IntentVerdict;
+pub use gateway::GatewayPort;
+pub use last_refusal::LastRefusal;
+pub use own_api::BotMessages;
+pub use per_node::Hub;
+#[cfg(any(test, feature = "testing"))]
+pub use rest::fuzz_detour;
+pub use rest::{PortKind, RestPort, discord_reader, discord_sender, serve_rest_detours};
 pub use server::Server;
-#[cfg(simulation)]
-pub(crate) use server::SimulatedPort;
-pub use supervised::StartId;
-pub(crate) use {
-    connection::admission::IntentVerdict,
-    gateway::GatewayPort,
-    last_refusal::LastRefusal,
-    own_api::BotMessages,
-    per_node::Hub,
-    rest::{PortKind, RestPort, discord_reader, discord_sender, serve_rest_detours},
-    session::ending::{EndingSessions, HeldEvents},
-    supervised::{BotStart, ClaimBar, SupervisedConnections},
-};
+#[cfg(feature = "simulation")]
+pub use server::SimulatedPort;
+pub use session::ending::{EndingSessions, HeldEvents};
+pub use supervised::{BotStart, ClaimBar, StartId, SupervisedConnections};

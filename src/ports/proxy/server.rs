@@ -35,14 +35,14 @@ use super::{
     rest::{NO_HOST, NOT_READY, PortKind, Rest, RestPort, gateway_url, refuse},
     traffic,
 };
-use crate::base::log::warn;
-use crate::base::model::{BOT_SHARDS_MAX, PortProcess, Token};
-use crate::base::vital::vital;
-use crate::discord::gateway::RefusedUrl;
-use crate::ports::listener::{
+use crate::listener::{
     Busy, ConnectionPlaces, OpenPort, accept_each, accept_upgrade, switch_to_websocket,
 };
-use crate::shards::lookup::count_refused_query;
+use apolo_base::log::warn;
+use apolo_base::model::{BOT_SHARDS_MAX, PortProcess, Token};
+use apolo_base::vital::vital;
+use apolo_discord::gateway::RefusedUrl;
+use apolo_shards::lookup::count_refused_query;
 
 /// The maximum number of connections for HTTP requests. A new connection then replaces the oldest idle one.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -110,7 +110,7 @@ enum Behind {
 
 impl Server {
     /// Tells, at any later time, which processes the per-node port has.
-    pub(crate) fn processes(&self) -> impl Fn() -> Vec<PortProcess> + Send + Sync + use<> {
+    pub fn processes(&self) -> impl Fn() -> Vec<PortProcess> + Send + Sync + use<> {
         let behind = Arc::downgrade(&self.shared.behind);
         move || match behind.upgrade().as_deref().and_then(OnceLock::get) {
             Some(Behind::Node(hub)) => hub.processes(),
@@ -123,7 +123,7 @@ impl Server {
     /// # Errors
     ///
     /// If the token must not be sent to `api`.
-    pub(crate) fn start(
+    pub fn start(
         listener: impl Into<OpenPort>,
         api: &Url,
         token: Token,
@@ -170,13 +170,13 @@ impl Server {
     }
 
     /// Lets bots connect. Call it once the node is a member of its cluster.
-    pub(crate) fn open(&self, hub: Hub) {
+    pub fn open(&self, hub: Hub) {
         let _ = self.shared.behind.set(Behind::Node(Arc::new(hub)));
         self.shared.is_member.send_replace(true);
     }
 
     /// The same for the cluster's gateway. Bots are refused until all nodes can read claims.
-    pub(crate) fn open_gateway(&self, gateway: GatewayPort) {
+    pub fn open_gateway(&self, gateway: GatewayPort) {
         let _ = self.shared.behind.set(Behind::Cluster(gateway));
         let shared = Arc::clone(&self.shared);
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
@@ -189,12 +189,12 @@ impl Server {
     }
 
     /// Why this port has last refused a bot.
-    pub(crate) fn last_refusal(&self) -> LastRefusal {
+    pub fn last_refusal(&self) -> LastRefusal {
         self.shared.rest.last_refusal.clone()
     }
 
     /// Completes when the port has stopped, and its last requests have their answers.
-    pub(crate) fn requests_finished(&self) -> impl Future<Output = ()> + use<> {
+    pub fn requests_finished(&self) -> impl Future<Output = ()> + use<> {
         let (stop, requests) = (self.stop.clone(), self.requests.clone());
         async move {
             stop.cancelled().await;
@@ -218,17 +218,17 @@ impl Drop for Server {
 }
 
 /// Accepts connections in memory, for the deterministic simulation.
-#[cfg(simulation)]
+#[cfg(feature = "simulation")]
 #[derive(Debug)]
-pub(crate) struct SimulatedPort {
+pub struct SimulatedPort {
     shared: Arc<EndpointState>,
     runtime: tokio::runtime::Handle,
 }
 
-#[cfg(simulation)]
+#[cfg(feature = "simulation")]
 impl Server {
     /// Its connections are served on the caller's runtime.
-    pub(crate) fn simulated_port(&self) -> SimulatedPort {
+    pub fn simulated_port(&self) -> SimulatedPort {
         SimulatedPort {
             shared: Arc::clone(&self.shared),
             runtime: tokio::runtime::Handle::current(),
@@ -236,20 +236,20 @@ impl Server {
     }
 }
 
-#[cfg(simulation)]
+#[cfg(feature = "simulation")]
 impl SimulatedPort {
     /// As many bytes as a socket buffers by default.
     const BUFFER_BYTES: usize = 128 * 1024;
 
     /// Returns the client's end of a new connection.
-    pub(crate) fn connect(&self, from: IpAddr) -> tokio::io::DuplexStream {
+    pub fn connect(&self, from: IpAddr) -> tokio::io::DuplexStream {
         let (near, far) = tokio::io::duplex(Self::BUFFER_BYTES);
         let serving = serve_requests(far, from, Arc::clone(&self.shared), Busy::default());
         self.runtime.spawn(self.shared.stop.clone().run_until_cancelled_owned(serving));
         near
     }
 
-    pub(crate) fn publish_dropped(&self) {
+    pub fn publish_dropped(&self) {
         if let Some(Behind::Cluster(port)) = self.shared.behind.get() {
             port.relay.backlogs().publish_dropped();
         }

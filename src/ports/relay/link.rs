@@ -26,13 +26,13 @@ use super::{
     message::{ToEntry, ToOwner},
     owner::Owner,
 };
-use crate::base::codec::{self, CodecError};
-use crate::base::log::debug;
-use crate::base::model::{NodeId, Unpoisoned as _};
-use crate::consensus::transport::{
+use crate::paths::Paths;
+use apolo_base::codec::{self, CodecError};
+use apolo_base::log::debug;
+use apolo_base::model::{NodeId, Unpoisoned as _};
+use apolo_consensus::transport::{
     FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,
 };
-use crate::ports::paths::Paths;
 
 const VERSION: u8 = 1;
 
@@ -321,8 +321,8 @@ fn split<T: DeserializeOwned>(
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<Tagged<ToOwner>>(bytes);
     codec::fuzz::<Tagged<ToEntry>>(bytes);
     let _ = split::<Tagged<ToOwner>>(&mut bytes.to_vec(), drop);
@@ -331,8 +331,8 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::Checkpoint;
-    use crate::ports::relay::Listing;
+    use crate::relay::Listing;
+    use apolo_base::model::Checkpoint;
 
     #[test]
     fn a_retired_stream_keeps_a_channel_until_its_start_has_had_time_to_arrive() {

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId};
-use crate::shards::backlog::{Acknowledgement, Delivery, ListedGuild, Subscribe};
+use apolo_base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId};
+use apolo_shards::backlog::{Acknowledgement, Delivery, ListedGuild, Subscribe};
 
 /// From an entry node to a shard's owner.
 #[derive(Debug, Deserialize, Serialize)]
@@ -86,10 +86,10 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::codec::{decode, encode};
-    use crate::base::model::{LogIndex, SessionNumber};
-    use crate::discord::gateway::EventName;
-    use crate::shards::backlog::{Needs, WaitingEvent};
+    use apolo_base::codec::{decode, encode};
+    use apolo_base::model::{LogIndex, SessionNumber};
+    use apolo_discord::gateway::EventName;
+    use apolo_shards::backlog::{Needs, WaitingEvent};
 
     fn recorded<T: Serialize + for<'de> Deserialize<'de>>(message: &T) -> String {
         let bytes = encode(1, message);

@@ -26,8 +26,8 @@ mod tickets;
 mod timers;
 mod upkeep;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use link::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use link::fuzz;
 
 pub(crate) use {
     channel::{Inbox, Outlet, Tagged},
@@ -44,36 +44,36 @@ use std::{
 use tokio::{runtime, sync::watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::model::{BootEpoch, NodeId, ShardId, Unpoisoned as _};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{State, claims::Ticket};
-use crate::consensus::transport::{Protocol, Transport};
-use crate::ports::groups::Groups;
-use crate::ports::paths::Paths;
-use crate::shards::agent::ShardRegistry;
-use crate::shards::backlog::Backlogs;
+use crate::groups::Groups;
+use crate::paths::Paths;
+use apolo_base::model::{BootEpoch, NodeId, ShardId, Unpoisoned as _};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{State, claims::Ticket};
+use apolo_consensus::transport::{Protocol, Transport};
+use apolo_shards::agent::ShardRegistry;
+use apolo_shards::backlog::Backlogs;
 use link::Link;
 use owner::Owner;
 use predecessor::MovingSubscriptions;
 
 /// What the relay needs.
 #[derive(Debug)]
-pub(crate) struct RelayOptions {
-    pub(crate) boot: BootEpoch,
-    pub(crate) raft: RaftHandle,
-    pub(crate) transport: Transport,
-    pub(crate) paths: Paths,
-    pub(crate) registry: ShardRegistry,
-    pub(crate) groups: Groups,
+pub struct RelayOptions {
+    pub boot: BootEpoch,
+    pub raft: RaftHandle,
+    pub transport: Transport,
+    pub paths: Paths,
+    pub registry: ShardRegistry,
+    pub groups: Groups,
     /// The most bytes in a shard's backlog.
-    pub(crate) backlog_size: usize,
+    pub backlog_size: usize,
     /// Ends the relay's tasks.
-    pub(crate) stop: CancellationToken,
+    pub stop: CancellationToken,
 }
 
 /// A node's part of the relay. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Relay(Arc<RelayState>);
+pub struct Relay(Arc<RelayState>);
 
 #[derive(Debug)]
 struct RelayState {
@@ -93,7 +93,7 @@ struct RelayState {
 
 impl Relay {
     /// Starts to serve other nodes, on the runtime of the caller.
-    pub(crate) fn new(options: RelayOptions) -> Self {
+    pub fn new(options: RelayOptions) -> Self {
         let RelayOptions { boot, raft, transport, paths, registry, groups, backlog_size, stop } =
             options;
         let backlogs = Backlogs::new(backlog_size, raft.states());
@@ -138,7 +138,7 @@ impl Relay {
     }
 
     /// The backlogs of this node's shards.
-    pub(crate) fn backlogs(&self) -> &Backlogs {
+    pub fn backlogs(&self) -> &Backlogs {
         &self.0.owner.backlogs
     }
 

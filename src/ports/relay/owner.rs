@@ -14,13 +14,13 @@ use super::{
     message::{Listing, Request, ToEntry, ToOwner},
     predecessor::{MovingSubscriptions, OwnerChannel},
 };
-use crate::base::log::warn;
-use crate::base::model::{BotShard, Format, GuildId, Sequence, ShardId};
-use crate::consensus::state::State;
-use crate::discord::gateway::{CommandError, Commands};
-use crate::discord::guilds::{GuildReader, MemberRequest};
-use crate::shards::agent::{ShardRegistry, ShardTap};
-use crate::shards::backlog::{Backlogs, Needs, Subscribe, SubscribeRefusal};
+use apolo_base::log::warn;
+use apolo_base::model::{BotShard, Format, GuildId, Sequence, ShardId};
+use apolo_consensus::state::State;
+use apolo_discord::gateway::{CommandError, Commands};
+use apolo_discord::guilds::{GuildReader, MemberRequest};
+use apolo_shards::agent::{ShardRegistry, ShardTap};
+use apolo_shards::backlog::{Backlogs, Needs, Subscribe, SubscribeRefusal};
 
 /// How long a subscription waits for a complete copy of the guilds. After that, the process gets the events with the
 /// guilds that there are, and the others later.

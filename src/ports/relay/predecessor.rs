@@ -21,9 +21,9 @@ use super::{
     message::{ToEntry, ToOwner},
     owner::Owner,
 };
-use crate::base::model::{BotShard, Epoch, Format, ShardId, Unpoisoned as _};
-use crate::discord::gateway::Intents;
-use crate::shards::backlog::Subscription;
+use apolo_base::model::{BotShard, Epoch, Format, ShardId, Unpoisoned as _};
+use apolo_discord::gateway::Intents;
+use apolo_shards::backlog::Subscription;
 
 /// How long the next channel may take. An entry node needs a round trip, unless it is lost.
 const MOVES_WITHIN: Duration = Duration::from_secs(5);

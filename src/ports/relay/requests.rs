@@ -14,9 +14,9 @@ use super::{
     channel::{Inbox, Outlet, next},
     message::{Request, ToEntry, ToOwner},
 };
-use crate::base::log::warn;
-use crate::base::model::{BotShard, GuildId, Sequence, ShardId, shard_for_guild};
-use crate::discord::guilds::READY;
+use apolo_base::log::warn;
+use apolo_base::model::{BotShard, GuildId, Sequence, ShardId, shard_for_guild};
+use apolo_discord::guilds::READY;
 
 /// How long an owner may take to answer. It reads a few guilds from its disk at most.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);

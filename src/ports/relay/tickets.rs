@@ -9,9 +9,9 @@ use std::{
 use tokio::{sync::watch, time::sleep};
 
 use super::Relay;
-use crate::base::log::debug;
-use crate::base::model::{Format, IdentifyFields, SessionId, Unpoisoned as _};
-use crate::consensus::state::{
+use apolo_base::log::debug;
+use apolo_base::model::{Format, IdentifyFields, SessionId, Unpoisoned as _};
+use apolo_consensus::state::{
     Command, Outcome, State,
     claims::{
         BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Claims, Mailbox, Ticket, Waiter,

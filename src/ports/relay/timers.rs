@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::consensus::state::claims::{
+use apolo_consensus::state::claims::{
     ClaimCommand, ClaimRequest, Claims, Demand, TakeoverPause, Ticket,
 };
 
@@ -68,7 +68,7 @@ impl ClaimTimers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::state::claims::{ClaimChange, tests::Cluster};
+    use apolo_consensus::state::claims::{ClaimChange, fixtures::Cluster};
 
     #[test]
     fn a_released_claim_ends_after_three_minutes_or_after_ten_seconds_if_a_spare_waits() {

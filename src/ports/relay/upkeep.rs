@@ -17,13 +17,13 @@ use tokio::{
 };
 
 use super::{Relay, timers::ClaimTimers};
-use crate::base::hooks::memory_folder;
-use crate::base::log::{info, warn};
-use crate::base::model::BotShard;
-use crate::consensus::raft::Beat;
-use crate::consensus::state::State;
-use crate::consensus::state::claims::{BacklogNote, ClaimCommand, ClaimStatus};
-use crate::shards::backlog::{SentMarks, WithoutRepeats};
+use apolo_base::hooks::memory_folder;
+use apolo_base::log::{info, warn};
+use apolo_base::model::BotShard;
+use apolo_consensus::raft::Beat;
+use apolo_consensus::state::State;
+use apolo_consensus::state::claims::{BacklogNote, ClaimCommand, ClaimStatus};
+use apolo_shards::backlog::{SentMarks, WithoutRepeats};
 
 /// How often each loop looks for work.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 
 impl Relay {
     /// Runs until the relay is stopped.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         let is_calm = AtomicBool::new(false);
         tokio::select! {
             () = self.0.stop.cancelled() => {}
@@ -55,7 +55,7 @@ impl Relay {
     }
 
     /// Lets no process get an event that another one may have read. Call it before the first shard starts.
-    pub(crate) fn forbid_repeats(&self, data_dir: &Path) {
+    pub fn forbid_repeats(&self, data_dir: &Path) {
         let path = memory_folder(data_dir).join(format!("apolo-sent-{}", self.me().0));
         let groups = self.0.groups.clone();
         self.backlogs().forbid_repeats(WithoutRepeats {

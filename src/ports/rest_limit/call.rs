@@ -11,8 +11,8 @@ use super::{
     outcome::{Outcome, OutcomeKind, WaitUnit},
     route::{RequestKey, RestRoute},
 };
-use crate::base::log::{error, info};
-use crate::base::model::Unpoisoned as _;
+use apolo_base::log::{error, info};
+use apolo_base::model::Unpoisoned as _;
 
 /// How long after its grant a permit may be used. The global limit leaves this much room.
 const PERMIT_FRESH_FOR: Duration = Duration::from_millis(100);

@@ -13,12 +13,12 @@ use super::{
     permits::Permits,
     wire::{self, RestMessage},
 };
-use crate::base::codec::CodecError;
-use crate::base::log::debug;
-use crate::base::model::NodeId;
-use crate::consensus::lease::Timing;
-use crate::consensus::raft::Leadership;
-use crate::consensus::transport::{
+use apolo_base::codec::CodecError;
+use apolo_base::log::debug;
+use apolo_base::model::NodeId;
+use apolo_consensus::lease::Timing;
+use apolo_consensus::raft::Leadership;
+use apolo_consensus::transport::{
     FrameBatch, Peer, Protocol, Stream, StreamError, StreamReceiver, StreamSender, Transport,
     TransportError,
 };
@@ -34,12 +34,12 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// What the limiter needs of its cluster.
 #[derive(Debug)]
-pub(crate) struct RestCluster {
-    pub(crate) me: NodeId,
-    pub(crate) transport: Transport,
-    pub(crate) leadership: watch::Receiver<Leadership>,
+pub struct RestCluster {
+    pub me: NodeId,
+    pub transport: Transport,
+    pub leadership: watch::Receiver<Leadership>,
     /// Heartbeats are as frequent as lease renewals.
-    pub(crate) timing: Timing,
+    pub timing: Timing,
 }
 
 /// Why a stream has ended.
@@ -57,7 +57,7 @@ enum LinkError {
 
 impl RestLimiter {
     /// Gets permits from whichever node leads, and grants them to nodes that ask. Runs until Raft has stopped.
-    pub(crate) async fn share(&self, cluster: RestCluster) {
+    pub async fn share(&self, cluster: RestCluster) {
         let serving = self.clone();
         cluster
             .transport

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! [`RestLimiter::run`] must run from the start, and [`RestLimiter::share`] once the node is a member. Each request
-//! begins with [`RestLimiter::call`].
+//! begins with `RestLimiter::call`.
 
 mod call;
 mod limiter;
@@ -41,27 +41,27 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::base::log::{info, warn};
-use crate::base::model::{ApplicationId, UnixMillis, Unpoisoned as _};
-use crate::ports::api::{INVALID_NEAR, RestView};
+use crate::api::{INVALID_NEAR, RestView};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{ApplicationId, UnixMillis, Unpoisoned as _};
 use call::RestCall;
 use limiter::{INVALID_THROTTLED, Limiter};
 pub(crate) use limiter::{Refusal, RefusalReason};
-pub(crate) use link::RestCluster;
+pub use link::RestCluster;
 pub(crate) use outcome::{UNKNOWN_WEBHOOK, WaitUnit};
 use permits::Permits;
 use route::RestRoute;
 pub(crate) use route::{Caller, RestRequest};
 use stats::RestStats;
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;
 
 /// The longest time between two looks at the limiter, to forget what is old and to log what has changed.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// A node's part of the rate limit. Clones share everything.
 #[derive(Clone, Debug)]
-pub(crate) struct RestLimiter(Arc<SharedLimiter>);
+pub struct RestLimiter(Arc<SharedLimiter>);
 
 #[derive(Debug)]
 struct SharedLimiter {
@@ -76,7 +76,7 @@ struct SharedLimiter {
 
 impl RestLimiter {
     /// A limiter with this global limit. Without one, it learns the limit from Discord.
-    pub(crate) fn new(global: Option<u32>) -> Self {
+    pub fn new(global: Option<u32>) -> Self {
         // An alert on the increase of a counter misses its first value.
         for reason in RefusalReason::ALL {
             counter!("apolo_rest_refused_total", "reason" => reason.as_str()).increment(0);
@@ -94,7 +94,7 @@ impl RestLimiter {
     }
 
     /// Names the bot, so that the webhooks of its interactions can be told from others.
-    pub(crate) fn set_application(&self, application: ApplicationId) {
+    pub fn set_application(&self, application: ApplicationId) {
         let _set_once = self.0.application.set(application);
     }
 
@@ -110,7 +110,7 @@ impl RestLimiter {
     }
 
     /// Lets waiting requests go when their time has come. It never ends.
-    pub(crate) async fn run(&self) {
+    pub async fn run(&self) {
         let mut logged = LoggedLimits::default();
         loop {
             let (wake, limit, invalid) = {
@@ -127,7 +127,7 @@ impl RestLimiter {
     }
 
     /// The limits as this node knows them, with its own requests. `name` is the node's.
-    pub(crate) fn view(&self, name: &str) -> RestView {
+    pub fn view(&self, name: &str) -> RestView {
         let mut view = self.change(|permits, now| {
             let [own, anonymous_limit] = permits.limiter.limits();
             let is_shared = permits.is_shared();
@@ -166,7 +166,7 @@ impl RestLimiter {
 }
 
 /// Sets the gauges from a node's own view.
-pub(crate) fn publish(view: &RestView) {
+pub fn publish(view: &RestView) {
     gauge!("apolo_rest_limit").set(view.limit.map_or(f64::INFINITY, f64::from));
     gauge!("apolo_rest_waiting").set(view.waiting as f64);
     gauge!("apolo_rest_invalid_answers").set(view.invalid as f64);

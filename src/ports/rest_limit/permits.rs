@@ -14,7 +14,7 @@ use super::{
     route::RequestKey,
     wire::{FromLeader, ToLeader},
 };
-use crate::base::model::NodeId;
+use apolo_base::model::NodeId;
 
 /// The most requests of a node that wait. This is half of a port's connections, so interactions always find room.
 pub(super) const WAITING_MAX: usize = 512;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use http::Method;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-use crate::base::model::{ApplicationId, UnixMillis};
+use apolo_base::model::{ApplicationId, UnixMillis};
 
 /// The most segments of a path that are part of its route. Discord's longest paths have seven.
 const SEGMENTS_MAX: usize = 10;
@@ -190,7 +190,7 @@ pub(super) mod tests {
     use super::*;
 
     /// The route of a request such as `GET /users/1` or `PATCH /channels/1 {}`, by the application 7.
-    pub(in crate::ports::rest_limit) fn route(request: &str, caller: Option<Caller>) -> RestRoute {
+    pub(in crate::rest_limit) fn route(request: &str, caller: Option<Caller>) -> RestRoute {
         let (method, path) = request.split_once(" /").unwrap();
         let (path, body) = path.split_once(' ').unwrap_or((path, ""));
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
@@ -203,7 +203,7 @@ pub(super) mod tests {
         )
     }
 
-    pub(in crate::ports::rest_limit) fn key(request: &str) -> RequestKey {
+    pub(in crate::rest_limit) fn key(request: &str) -> RequestKey {
         route(request, Some(Caller::Bot)).key
     }
 

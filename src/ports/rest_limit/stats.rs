@@ -7,8 +7,8 @@ use metrics::{Counter, counter, histogram};
 use tokio::time::Instant;
 
 use super::limiter::{InvalidAnswers, RefusalReason};
-use crate::base::log::warn;
-use crate::ports::api::{RestRouteRow, RestStatusCount};
+use crate::api::{RestRouteRow, RestStatusCount};
+use apolo_base::log::warn;
 
 /// The most routes with a label of their own. Discord has a few hundred, of which a bot uses some dozens.
 const ROUTES_MAX: usize = 200;

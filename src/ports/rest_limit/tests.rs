@@ -8,13 +8,13 @@ use tokio::{sync::watch, task::JoinSet, time::sleep};
 use uuid::Uuid;
 
 use super::{outcome::millis, *};
-use crate::base::model::{BootEpoch, ClusterId, NodeId};
-use crate::consensus::lease::Timing;
-use crate::consensus::raft::Leadership;
-use crate::consensus::transport::{
+use apolo_base::model::{BootEpoch, ClusterId, NodeId};
+use apolo_consensus::lease::Timing;
+use apolo_consensus::raft::Leadership;
+use apolo_consensus::transport::{
     CertificateIdentity, NetworkConditions, SimulatedNetwork, Transport, TransportOptions,
 };
-use crate::simulator::{HiddenLimit, LimitSign, RestAttempt, RestLimits, RestRules};
+use apolo_simulator::{HiddenLimit, LimitSign, RestAttempt, RestLimits, RestRules};
 
 /// The time to Discord, and the time back.
 const WAY: Duration = Duration::from_millis(20);
@@ -191,8 +191,8 @@ async fn requests_go_on_within_a_second_when_the_leader_or_the_quorum_is_lost() 
 async fn a_replaced_connection_to_the_leader_refuses_no_request_and_delays_none_for_a_second() {
     for (dials, other) in [(0, 1), (1, 0)] {
         // A request that was counted twice would leave no room for the channel's second one.
-        let discord =
-            RestLimits { global: 10_000, bucket_size: 2, bucket_ms: 60_000, ..Default::default() };
+        let discord = RestLimits::default()
+            .with(|it| (it.global, it.bucket_size, it.bucket_ms) = (10_000, 2, 60_000));
         let cluster = Cluster::start(None, discord, 0).await;
         let slow = NetworkConditions { delay: millis(10), ..NetworkConditions::default() };
         cluster.network.set_conditions_everywhere(slow);
@@ -233,8 +233,8 @@ fn a_replaced_stream_neither_takes_a_permit_nor_ends_its_successor() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_knows_the_limit_the_pauses_and_the_old_leaders_invalid_answers() {
-    let discord =
-        RestLimits { global: 80, bucket_size: 0, bucket_ms: 60_000, ..RestLimits::default() };
+    let discord = RestLimits::default()
+        .with(|it| (it.global, it.bucket_size, it.bucket_ms) = (80, 0, 60_000));
     let cluster = Cluster::start(None, discord, 0).await;
     cluster.load(&[0], 100, 1).await;
     sleep(millis(2_000)).await;
@@ -251,7 +251,7 @@ async fn a_new_leader_knows_the_limit_the_pauses_and_the_old_leaders_invalid_ans
 
 #[tokio::test(start_paused = true)]
 async fn a_limit_that_was_learned_without_a_leader_does_not_slow_the_cluster() {
-    let discord = RestLimits { global: 120, ..RestLimits::default() };
+    let discord = RestLimits::default().with(|it| it.global = 120);
     let cluster = Cluster::start(None, discord, 1).await;
     cluster.load(&[1, 2], 200, 1).await;
     assert!(cluster.nodes[1].view("one").limit < Some(120));
@@ -318,7 +318,8 @@ async fn a_permit_that_was_not_used_in_time_is_asked_for_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_ban_stops_only_its_node_and_ends() {
-    let discord = RestLimits { ban_after: 1, forbidden_channels: vec![1], ..RestLimits::default() };
+    let discord =
+        RestLimits::default().with(|it| (it.ban_after, it.forbidden_channels) = (1, vec![1]));
     let cluster = Cluster::start(None, discord, 0).await;
     cluster.post(1, "channels/1/messages").await.0.unwrap();
     sleep(millis(1_000)).await;
@@ -335,7 +336,8 @@ async fn a_ban_stops_only_its_node_and_ends() {
 async fn a_route_that_cloudflare_refuses_stops_no_other() {
     let hidden =
         vec![HiddenLimit::new("POST /invites/*", 0, 3_600_000).shown_as(LimitSign::Cloudflare)];
-    let cluster = Cluster::start(None, RestLimits { hidden, ..RestLimits::default() }, 0).await;
+    let cluster =
+        Cluster::start(None, RestLimits::default().with(|it| it.hidden = hidden), 0).await;
     for nth in 0..100 {
         assert_ne!(cluster.post(1, &format!("invites/{nth}")).await.0, Ok(200));
     }
@@ -350,7 +352,8 @@ async fn a_route_that_cloudflare_refuses_stops_no_other() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_request_is_held_at_every_node_and_a_different_one_at_none() {
     let hidden = vec![HiddenLimit::new("POST /channels/1/pins/1", 0, 600_000)];
-    let cluster = Cluster::start(None, RestLimits { hidden, ..RestLimits::default() }, 0).await;
+    let cluster =
+        Cluster::start(None, RestLimits::default().with(|it| it.hidden = hidden), 0).await;
     assert_eq!(cluster.post(1, "channels/1/pins/1").await.0, Ok(429));
     sleep(millis(10)).await;
 

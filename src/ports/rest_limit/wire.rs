@@ -8,7 +8,7 @@ use super::{
     outcome::Outcome,
     route::{RequestDetail, RequestKey},
 };
-use crate::base::codec::{self, CodecError};
+use apolo_base::codec::{self, CodecError};
 
 /// The version of these messages.
 const VERSION: u8 = 1;
@@ -75,8 +75,8 @@ pub(super) fn decode<T: RestMessage>(bytes: &[u8]) -> Result<Vec<T>, CodecError>
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<Vec<ToLeader>>(bytes);
     let _ = decode::<ToLeader>(bytes);
     codec::fuzz::<Vec<FromLeader>>(bytes);
@@ -85,7 +85,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::rest_limit::{
+    use crate::rest_limit::{
         Caller, Refusal, RefusalReason,
         outcome::{BucketHeaders, LimitScope, OutcomeKind},
     };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Fact, FactKind, diff::name};
-use crate::consensus::state::copies::{BotCopy, Copies, CopyId, StartReason};
-use crate::consensus::state::{Drain, State};
+use apolo_consensus::state::copies::{BotCopy, Copies, CopyId, StartReason};
+use apolo_consensus::state::{Drain, State};
 
 pub(super) fn changes(before: &State, after: &State) -> Vec<Fact> {
     let (old, new) = (before.copies(), after.copies());
@@ -113,8 +113,8 @@ fn of_the_deploy(old: &Copies, new: &Copies) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::NodeId;
-    use crate::consensus::state::copies::{CopyCommand, CopyReport, CopyStep, tests::Hosts};
+    use apolo_base::model::NodeId;
+    use apolo_consensus::state::copies::{CopyCommand, CopyReport, CopyStep, fixtures::Hosts};
 
     fn told(hosts: &mut Hosts, command: CopyCommand) -> String {
         let before = hosts.0.clone();

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{Fact, FactKind};
-use crate::base::model::{NodeId, ShardId, ShardStatus};
-use crate::consensus::state::{Drain, NodePresence, NodeRecord, Shard, State};
+use apolo_base::model::{NodeId, ShardId, ShardStatus};
+use apolo_consensus::state::{Drain, NodePresence, NodeRecord, Shard, State};
 
 /// The name of a node, or its id if the node is unknown.
 pub(super) fn name(state: &State, node: NodeId) -> String {

@@ -4,7 +4,7 @@ use std::{fmt::Write as _, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{ShardId, UnixMillis, whole_millis};
+use apolo_base::model::{ShardId, UnixMillis, whole_millis};
 
 /// How many shards a sentence lists. The others are only counted.
 const SHARDS_NAMED_MAX: usize = 8;
@@ -136,7 +136,7 @@ impl FactKind {
     }
 
     /// Whether it is about the bot's copies. These kinds are newer still.
-    pub(crate) const fn is_of_a_copy(self) -> bool {
+    pub const fn is_of_a_copy(self) -> bool {
         matches!(
             self,
             Self::CopyStarted
@@ -206,7 +206,7 @@ impl Fact {
     }
 
     /// The bot has got its first process, or has lost its last one.
-    pub(crate) const fn of_the_bot(has_process: bool) -> Self {
+    pub const fn of_the_bot(has_process: bool) -> Self {
         Self::new(if has_process { FactKind::BotConnected } else { FactKind::BotMissing })
     }
 

@@ -8,7 +8,7 @@ use std::{
 use tokio::sync::watch;
 
 use super::{Fact, TimelineEntry};
-use crate::base::model::{UnixMillis, Unpoisoned as _};
+use apolo_base::model::{UnixMillis, Unpoisoned as _};
 
 /// The most entries that are kept. This is about a day of a quiet cluster, or a whole failover of a large one.
 pub const ENTRIES_MAX: usize = 1_024;

@@ -9,8 +9,8 @@ use super::{
     diff::{self, MovedShard, name},
     spans::OpenSpans,
 };
-use crate::base::model::{NodeId, ShardId};
-use crate::consensus::state::{Drain, NodePresence, State};
+use apolo_base::model::{NodeId, ShardId};
+use apolo_consensus::state::{Drain, NodePresence, State};
 
 /// Turns changes of the state into facts. If it misses some states in between, it reports the result of their changes.
 #[derive(Debug)]
@@ -43,11 +43,7 @@ impl Narrator {
 
     /// Sets how long a follower is silent before it is declared lost, and a leader before it is replaced. Only the
     /// leader hears every node, so the others derive a node's last sign of life from these times.
-    pub(crate) const fn with_silences(
-        mut self,
-        lost_after: Duration,
-        replaced_after: Duration,
-    ) -> Self {
+    pub const fn with_silences(mut self, lost_after: Duration, replaced_after: Duration) -> Self {
         (self.lost_after, self.replaced_after) = (lost_after, replaced_after);
         self
     }
@@ -59,8 +55,8 @@ impl Narrator {
         let leader = |state: &State| state.lead().map(|lead| lead.node);
         if let Some(former) = leader(&before).filter(|node| Some(*node) != leader(state)) {
             // With leases from the voters, a leader is lost like any other node.
-            self.former_leader = (state.format() < crate::base::model::Format::VOTER_LEASES)
-                .then_some((former, now));
+            self.former_leader =
+                (state.format() < apolo_base::model::Format::VOTER_LEASES).then_some((former, now));
         }
         for id in newly_lost(&before, state) {
             let silence = self.silence(&before, id, now);

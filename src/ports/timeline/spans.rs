@@ -11,8 +11,8 @@ use super::{
     Fact, FactKind,
     diff::{MovedShard, name},
 };
-use crate::base::model::{NodeId, ShardId, ShardStatus};
-use crate::consensus::state::{NodePresence, State};
+use apolo_base::model::{NodeId, ShardId, ShardStatus};
+use apolo_consensus::state::{NodePresence, State};
 
 /// A failover of one node's shards, or a handoff from one node to another.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

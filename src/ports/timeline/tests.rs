@@ -4,11 +4,11 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::*;
-use crate::base::model::{
+use apolo_base::model::{
     ApplicationId, BootEpoch, ClusterId, LogIndex, NodeId, ShardHealth, ShardId, ShardStatus,
     ShardTotal, UnixMillis,
 };
-use crate::consensus::state::{
+use apolo_consensus::state::{
     ClusterConfig, Command, NodeLoss, Outcome, ShardMove, ShardReport, State,
 };
 

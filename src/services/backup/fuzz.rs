@@ -1,10 +1,10 @@
 //! Gives any bytes to the reader of backups, with and without right checksums.
 
 use super::{BackupTrailer, FRAME, FrameKind, PREAMBLE, read, seed};
-use crate::consensus::state::kv::chained;
+use apolo_consensus::state::kv::chained;
 
 /// Reads a file as it is, and with its checksums repaired.
-pub(crate) fn file(bytes: &[u8]) {
+pub fn file(bytes: &[u8]) {
     for file in [bytes, &repaired(bytes)] {
         let _ = read(file).map_err(|error| error.to_string());
     }

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::JobId;
-use crate::consensus::state::jobs::{JOB_BATCH_BYTES_MAX, JOB_STEPS_MAX, JobStep, SavedItem};
+use apolo_base::model::JobId;
+use apolo_consensus::state::jobs::{JOB_BATCH_BYTES_MAX, JOB_STEPS_MAX, JobStep, SavedItem};
 
 /// The most bytes of one part. With the rest of its step, it fits into one batch.
 pub(super) const PART_BYTES_MAX: usize = JOB_BATCH_BYTES_MAX - 1_024;

@@ -22,8 +22,8 @@
 //!  frame = kind u8 · length u32 · crc32 of the payload · crc32 of those three · payload        (little-endian)
 //! ```
 
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod jobs;
 mod read;
 #[cfg(test)]
@@ -36,7 +36,7 @@ pub use write::{frames, frames_up_to, frames_with_jobs};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{ClusterId, Format, UnixMillis};
+use apolo_base::model::{ClusterId, Format, UnixMillis};
 
 /// The newest version of the format.
 pub const VERSION: u32 = 2;
@@ -144,5 +144,5 @@ pub fn default_version(format: Format) -> u32 {
 
 /// The digest of a file without chunks. The chunks are added to it.
 fn seed(header: &[u8]) -> [u8; 32] {
-    crate::consensus::state::kv::chained(&[0; 32], header)
+    apolo_consensus::state::kv::chained(&[0; 32], header)
 }

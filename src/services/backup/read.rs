@@ -8,7 +8,7 @@ use super::{
     JobCounts, MAGIC, PREAMBLE, SHORT_BYTES_MAX, VERSION, VERSION_WITHOUT_JOBS, decode_jobs,
     jobs::PART_BYTES_MAX, seed,
 };
-use crate::consensus::state::kv::{BackupItem, CHUNK_BYTES_MAX, KeyPath, chained, decode_chunk};
+use apolo_consensus::state::kv::{BackupItem, CHUNK_BYTES_MAX, KeyPath, chained, decode_chunk};
 
 /// A complete and intact backup.
 #[derive(Clone, Debug, Eq, PartialEq)]

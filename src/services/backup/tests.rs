@@ -8,8 +8,8 @@ use super::{
     write::{encode, frame, header, preamble},
     *,
 };
-use crate::base::model::{Format, LogIndex};
-use crate::consensus::state::{
+use apolo_base::model::{Format, LogIndex};
+use apolo_consensus::state::{
     Command, State,
     jobs::{JobBatch, JobSpec, JobStart, JobStep, JobsState, NewJob},
     kv::{
@@ -134,7 +134,7 @@ fn assert_has_jobs_of(state: &State, bytes: &[u8]) {
 
 #[test]
 fn a_file_of_version_2_is_still_read() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/backup/backup-v2.apolo");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/backup/backup-v2.apolo");
     let (golden, state) = (std::fs::read(path).unwrap(), with_jobs(b"[1]", &[0, 500]));
 
     assert_eq!(file_of_first_release(Some(state.jobs())), golden);

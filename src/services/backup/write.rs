@@ -6,8 +6,8 @@ use super::{
     BackupCounts, BackupHeader, BackupTrailer, FRAME, FrameKind, JOBS_LEFT_OUT, JobCounts,
     JobsHeader, MAGIC, PREAMBLE, VERSION, VERSION_WITHOUT_JOBS, jobs::parts, seed,
 };
-use crate::base::model::{ClusterId, UnixMillis};
-use crate::consensus::state::{
+use apolo_base::model::{ClusterId, UnixMillis};
+use apolo_consensus::state::{
     State,
     jobs::JobsState,
     kv::{KvState, Value, chained},

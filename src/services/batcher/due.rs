@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::base::log::debug;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, State};
+use apolo_base::log::debug;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, State};
 
 /// The pause between two of these batches. So what is due shortly after one another is done together, at most this much
 /// later.

@@ -22,9 +22,9 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use crate::base::model::BootEpoch;
-use crate::consensus::raft::{ProposeError, RaftHandle};
-use crate::consensus::state::{Command, Outcome, kv::BatchSender};
+use apolo_base::model::BootEpoch;
+use apolo_consensus::raft::{ProposeError, RaftHandle};
+use apolo_consensus::state::{Command, Outcome, kv::BatchSender};
 
 /// The pause between two proposals of the same batch, while its outcome is unknown.
 const RETRY: Duration = Duration::from_millis(20);
@@ -119,7 +119,7 @@ impl<C: BatchedChange> BatchQueue<C> {
     }
 
     /// A queue of a node that has stopped, for tests.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn stopped() -> Self {
         Self(mpsc::channel(1).0)
     }

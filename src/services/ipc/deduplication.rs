@@ -169,7 +169,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::ShardId;
+    use apolo_base::model::ShardId;
 
     fn key(n: u128) -> Key {
         (Receiver::Shard(ShardId(0)), MessageId(Uuid::from_u128(n)))

@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 use super::message::DATA_MAX;
-use crate::base::model::{NodeId, ShardId};
+use apolo_base::model::{NodeId, ShardId};
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]

@@ -17,8 +17,8 @@ use super::{
     message::{DATA_MAX, MessageId, MessageKind, Receiver, Sender},
     wire::Failure,
 };
-use crate::base::log::error;
-use crate::base::model::{UnixMillis, Unpoisoned as _};
+use apolo_base::log::error;
+use apolo_base::model::{UnixMillis, Unpoisoned as _};
 
 /// The longest error text of a handler, in bytes. It must fit into a frame.
 const SAID_MAX: usize = 4_096;
@@ -43,7 +43,8 @@ pub struct Call {
 }
 
 /// A handler's answer as JSON, or why there is none.
-pub(crate) type Answer = Result<Bytes, Failure>;
+#[doc(hidden)]
+pub type Answer = Result<Bytes, Failure>;
 type Run = dyn Fn(Call, Bytes) -> BoxFuture<'static, Answer> + Send + Sync;
 
 /// The message handlers of a node, by event name. Clones share them.
@@ -90,7 +91,8 @@ impl Handlers {
     }
 
     /// Handles messages of this event with `run`, which takes and returns JSON.
-    pub(crate) fn route<F>(&self, event: String, idempotent: bool, run: F)
+    #[doc(hidden)]
+    pub fn route<F>(&self, event: String, idempotent: bool, run: F)
     where
         F: Fn(Call, Bytes) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
     {
@@ -99,7 +101,8 @@ impl Handlers {
     }
 
     /// Removes the handler of this event.
-    pub(crate) fn remove(&self, event: &str) {
+    #[doc(hidden)]
+    pub fn remove(&self, event: &str) {
         self.0.write().unpoisoned().remove(event);
     }
 

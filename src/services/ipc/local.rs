@@ -27,8 +27,8 @@ use super::{
     traffic,
     wire::{Address, Failure},
 };
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{BootEpoch, Epoch, NodeId, ShardId, Unpoisoned as _};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{BootEpoch, Epoch, NodeId, ShardId, Unpoisoned as _};
 
 /// The most bytes of messages whose handlers are running or waiting.
 const BYTES_MAX: usize = 64 * 1024 * 1024;

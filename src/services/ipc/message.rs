@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::base::model::{NodeId, ShardId};
+use apolo_base::model::{NodeId, ShardId};
 
 /// The maximum size of a message's data as JSON, in bytes.
 pub const DATA_MAX: usize = 512 * 1024;

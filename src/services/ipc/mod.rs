@@ -40,15 +40,14 @@ mod tests;
 mod traffic;
 mod wire;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;
 
 pub use client::{Answers, Ipc, Options, RequestOptions, TIMEOUT, TIMEOUT_MAX};
 pub use error::IpcError;
-pub(crate) use handlers::Answer;
-pub use handlers::{Call, Handlers};
+pub use handlers::{Answer, Call, Handlers};
 pub use local::Residents;
 pub use message::{DATA_MAX, MessageId, MessageKind, Receiver, Sender};
-pub(crate) use plane::Plane;
+pub use plane::Plane;
 pub use route::{Everyone, Target};
-pub(crate) use wire::Failure;
+pub use wire::Failure;

@@ -1,9 +1,9 @@
 //! The separate kinds of messages that a node carries.
 
 use super::deduplication::RECEIVER_MAX;
-use crate::base::model::ShardTotal;
-use crate::consensus::state::State;
-use crate::consensus::transport::Protocol;
+use apolo_base::model::ShardTotal;
+use apolo_consensus::state::State;
+use apolo_consensus::transport::Protocol;
 
 /// How many handlers may run for one receiver at once. Further messages for it wait, and other receivers are not
 /// affected.
@@ -12,7 +12,8 @@ const HANDLERS_MAX: usize = 64;
 /// A kind of messages. Each has its own handlers, limits and streams, so a flood of one kind does not queue before the
 /// others. Nodes below format 10 know only the first.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Plane {
+#[doc(hidden)]
+pub enum Plane {
     /// The bot's messages to the cluster's shards and nodes.
     Shards,
     /// The bot's messages to its processes. A shard's number here is the index of a bot shard.

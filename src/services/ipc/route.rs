@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{error::IpcError, message::Receiver, plane::Plane};
-use crate::base::model::{BootEpoch, Epoch, GuildId, NodeId, ShardId, shard_for_guild};
-use crate::consensus::state::{NodePresence, State};
+use apolo_base::model::{BootEpoch, Epoch, GuildId, NodeId, ShardId, shard_for_guild};
+use apolo_consensus::state::{NodePresence, State};
 
 /// The receiver of a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -14,8 +14,8 @@ use super::{
     message::Sender,
     wire::{self, Failure, Json, ReplyFrame, RequestFrame},
 };
-use crate::base::log::{debug, warn};
-use crate::consensus::transport::{Peer, Protocol, Stream, StreamError, StreamRefused, Transport};
+use apolo_base::log::{debug, warn};
+use apolo_consensus::transport::{Peer, Protocol, Stream, StreamError, StreamRefused, Transport};
 
 /// How long a request frame may take to arrive once its stream is open.
 const REQUEST_WITHIN: Duration = Duration::from_secs(10);

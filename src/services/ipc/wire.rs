@@ -12,8 +12,8 @@ use super::{
     message::{MessageId, MessageKind, Receiver},
     route::ReceiverEpoch,
 };
-use crate::base::codec::{self, CodecError};
-use crate::base::model::{BootEpoch, ShardId, UnixMillis};
+use apolo_base::codec::{self, CodecError};
+use apolo_base::model::{BootEpoch, ShardId, UnixMillis};
 
 /// The version of both frames.
 const VERSION: u8 = 1;
@@ -89,7 +89,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for Json<'a> {
 
 /// Why there is no answer.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Failure {
+#[doc(hidden)]
+pub enum Failure {
     /// The receiver does not run here under that epoch. The handler has not run, and will not.
     Moved,
     /// No handler is registered for the event.
@@ -156,8 +157,9 @@ impl<'a> RequestFrame<'a> {
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub fn fuzz(bytes: &[u8]) {
     let _ = (RequestFrame::read(bytes), decode::<ReplyFrame<'_>>(bytes));
     super::shared_stream::fuzz(bytes);
 }
@@ -167,7 +169,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{Epoch, LogIndex, NodeId};
+    use apolo_base::model::{Epoch, LogIndex, NodeId};
 
     #[test]
     fn messages_of_version_1_are_still_read_and_written_the_same() {

@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::dispatcher::{DispatcherNotice, ServerId};
-use crate::base::model::{JobId, RunToken};
-use crate::consensus::lease::Fence;
-use crate::consensus::state::jobs::JobRecord;
+use apolo_base::model::{JobId, RunToken};
+use apolo_consensus::lease::Fence;
+use apolo_consensus::state::jobs::JobRecord;
 
 /// A job that a [`JobServer`] is to run.
 #[derive(Debug)]
@@ -26,7 +26,8 @@ pub struct AssignedJob {
     /// removed.
     pub cancelled: CancellationToken,
     /// The lease under which this node got the job.
-    pub(crate) fence: Fence,
+    #[doc(hidden)]
+    pub fence: Fence,
     /// Tells the dispatcher when the run is over.
     pub(super) _running: RunGuard,
 }
@@ -34,13 +35,15 @@ pub struct AssignedJob {
 impl AssignedJob {
     /// Whether a handler may still begin. If the process was frozen while the job was on its way to the handler, another
     /// node may have done it since.
-    pub(crate) fn may_begin(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_begin(&self) -> bool {
         !self.fence.is_down()
     }
 
     /// A job that no node was given, for tests of what holds one.
-    #[cfg(test)]
-    pub(crate) fn sample(id: JobId, run: RunToken, job: JobRecord) -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn sample(id: JobId, run: RunToken, job: JobRecord) -> Self {
         let running = RunGuard { run, notices: mpsc::unbounded_channel().0 };
         let (cancelled, fence) = (CancellationToken::new(), Fence::default());
         Self { id, run, job, cancelled, fence, _running: running }

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 use super::cron::CronSchedule;
-use crate::base::log::{debug, warn};
-use crate::base::model::UnixMillis;
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::state::{
+use apolo_base::log::{debug, warn};
+use apolo_base::model::UnixMillis;
+use apolo_consensus::raft::{Leadership, RaftHandle};
+use apolo_consensus::state::{
     Command,
     jobs::{JOB_STEPS_MAX, JobBatch, JobStep, JobsState, Schedule},
 };
@@ -26,11 +26,11 @@ pub trait ClusterClock: fmt::Debug + Send + Sync {
 }
 
 /// The clock of this machine, for tests.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MachineClock;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl ClusterClock for MachineClock {
     fn now(&self) -> Option<UnixMillis> {
         Some(UnixMillis::now())
@@ -100,7 +100,8 @@ impl Planned {
 }
 
 /// When a schedule adds its next job.
-pub(crate) fn next_time(schedule: &Schedule) -> Option<UnixMillis> {
+#[doc(hidden)]
+pub fn next_time(schedule: &Schedule) -> Option<UnixMillis> {
     CronSchedule::parse(&schedule.pattern, &schedule.zone).ok()?.next(schedule.last)
 }
 
@@ -118,7 +119,7 @@ pub(super) async fn run(raft: RaftHandle, clock: Arc<dyn ClusterClock>) {
     let mut calendar = Calendar::default();
     loop {
         // 1. Wait until this node leads and something has a date.
-        let has_dates = |state: &Arc<crate::consensus::state::State>| state.jobs().has_dates();
+        let has_dates = |state: &Arc<apolo_consensus::state::State>| state.jobs().has_dates();
         if states.wait_for(has_dates).await.is_err() {
             return;
         }

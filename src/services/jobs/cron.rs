@@ -4,7 +4,7 @@ use croner::{Cron, parser::CronParser};
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 use thiserror::Error;
 
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// A pattern that is not one, or a time zone that does not exist.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
@@ -67,8 +67,9 @@ fn millis(at: &ZonedDateTime) -> Option<UnixMillis> {
 }
 
 /// Takes three lines: a pattern, a zone, and a time. The next time is after it, and the latest one is not.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(lines: &str) {
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub fn fuzz(lines: &str) {
     let mut lines = lines.split('\n');
     let (pattern, zone) = (lines.next().unwrap_or_default(), lines.next().unwrap_or("UTC"));
     let now = UnixMillis(lines.next().and_then(|now| now.parse().ok()).unwrap_or(1 << 40));

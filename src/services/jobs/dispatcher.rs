@@ -19,11 +19,11 @@ use super::{
     Jobs,
     assigned::{AssignedJob, RunGuard},
 };
-use crate::base::hooks::{PausePoint, pause};
-use crate::base::log::warn;
-use crate::base::model::{BootEpoch, Format, JobId, NodeId, RunToken};
-use crate::consensus::lease::{Fence, OwnLease};
-use crate::consensus::state::{
+use apolo_base::hooks::{PausePoint, pause};
+use apolo_base::log::warn;
+use apolo_base::model::{BootEpoch, Format, JobId, NodeId, RunToken};
+use apolo_consensus::lease::{Fence, OwnLease};
+use apolo_consensus::state::{
     State,
     jobs::{JobRecord, JobStep, NodeLife, SLOTS_MAX},
 };

@@ -3,8 +3,8 @@
 use thiserror::Error;
 
 use super::ScheduleError;
-use crate::consensus::state::jobs::JobRefusal;
-use crate::services::batcher::SubmitError;
+use crate::batcher::SubmitError;
+use apolo_consensus::state::jobs::JobRefusal;
 
 /// Why an operation on the job queue failed.
 #[derive(Debug, Error)]

@@ -14,8 +14,8 @@
 //!  handler ◀── AssignedJob ◀── Dispatcher ◀──────────────────────────────┘
 //! ```
 //!
-//! In code: a bot registers workers with [`Apolo::work`](crate::Apolo::work), and adds jobs with
-//! [`Context::jobs`](crate::Context::jobs).
+//! In code: a bot registers workers with `Apolo::work`, and adds jobs with
+//! `Context::jobs`.
 
 mod assigned;
 mod calendar;
@@ -30,24 +30,21 @@ mod tests;
 mod traffic;
 mod worker;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use cron::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use cron::fuzz;
 
 pub use assigned::{AssignedJob, JobServer};
-pub use calendar::ClusterClock;
-pub(crate) use calendar::next_time;
+pub use calendar::{ClusterClock, next_time};
 pub use cron::ScheduleError;
 pub use error::JobsError;
 pub use queue::{AddJob, JobQueue};
-pub use running::{IntoJobEnd, JobEnd, JobError, RunningJob};
+pub use running::{IntoJobEnd, JobEnd, JobError, RunningJob, nonce};
 pub(crate) use traffic::QueueLabels;
-pub use worker::{Worker, Workers};
-
-pub(crate) use {running::nonce, worker::FinishedRun};
+pub use worker::{FinishedRun, Worker, Workers};
 
 #[doc(no_inline)]
-pub use crate::base::model::{JobId, RunToken};
-pub use crate::consensus::state::jobs::{
+pub use apolo_base::model::{JobId, RunToken};
+pub use apolo_consensus::state::jobs::{
     AddedJob, JobPriority, JobRate, JobRecord, JobRefusal, JobSpec, JobStart, JobStatus, NewJob,
     QueueLimits, Schedule,
 };
@@ -60,14 +57,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::model::{BootEpoch, Format};
-use crate::consensus::lease::OwnLease;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{
+use crate::batcher::{BatchQueue, DueWork};
+use apolo_base::model::{BootEpoch, Format};
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{
     Command, State,
     jobs::{ERROR_BYTES_MAX, JobBatch, JobOutcome, JobStep, RunEnd},
 };
-use crate::services::batcher::{BatchQueue, DueWork};
 use cron::CronSchedule;
 use dispatcher::{Dispatcher, DispatcherNotice};
 use traffic::Traffic;
@@ -160,8 +157,9 @@ impl Jobs {
     }
 
     /// The job queue of a node that has stopped, for tests of what holds one.
-    #[cfg(test)]
-    pub(crate) fn stopped(states: watch::Receiver<Arc<State>>) -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn stopped(states: watch::Receiver<Arc<State>>) -> Self {
         let (notices, _) = mpsc::unbounded_channel();
         let (steps, traffic) = (BatchQueue::stopped(), Traffic::default());
         Self {
@@ -210,7 +208,8 @@ impl Jobs {
     }
 
     /// Accepts jobs again after [`Jobs::close`].
-    pub(crate) fn reopen(&self) {
+    #[doc(hidden)]
+    pub fn reopen(&self) {
         let _ = self.notices.send(DispatcherNotice::Reopen);
     }
 
@@ -362,12 +361,14 @@ impl Jobs {
     }
 
     /// The queues that have metrics of their own.
-    pub(crate) const fn labels(&self) -> &QueueLabels {
+    #[doc(hidden)]
+    pub const fn labels(&self) -> &QueueLabels {
         self.traffic.labels()
     }
 
     /// The job of this run, if the run is not over. Waits for a moment if this node has not applied its beginning yet.
-    pub(crate) async fn current(&self, id: JobId, run: RunToken) -> Option<JobRecord> {
+    #[doc(hidden)]
+    pub async fn current(&self, id: JobId, run: RunToken) -> Option<JobRecord> {
         let mut states = self.states.clone();
         let has_begun = states.wait_for(|state| state.jobs().has_given(run));
         let _ = timeout(CATCH_UP_WITHIN, has_begun).await;
@@ -375,7 +376,8 @@ impl Jobs {
     }
 
     /// Gives a job back that this node can't run.
-    pub(crate) async fn give_back(&self, id: JobId, run: RunToken) {
+    #[doc(hidden)]
+    pub async fn give_back(&self, id: JobId, run: RunToken) {
         // Only fails if the node has stopped. Then the job is returned because the node's start is over.
         let _ = self.end(id, run, JobEnd::new(RunEnd::Returned)).await;
     }

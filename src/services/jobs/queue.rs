@@ -7,8 +7,8 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use serde::Serialize;
 
 use super::{Jobs, JobsError};
-use crate::base::model::{JobId, UnixMillis, whole_millis};
-use crate::consensus::state::jobs::{
+use apolo_base::model::{JobId, UnixMillis, whole_millis};
+use apolo_consensus::state::jobs::{
     AddedJob, EventOrigin, JobOutcome, JobPriority, JobRecord, JobSpec, JobStart, JobStep, NewJob,
     QueueLimits,
 };
@@ -27,13 +27,15 @@ impl JobQueue {
     }
 
     /// The queue as the handler of an event sees it.
-    pub(crate) fn for_event(self, event: EventOrigin) -> Self {
+    #[doc(hidden)]
+    pub fn for_event(self, event: EventOrigin) -> Self {
         Self { event: Some(event), ..self }
     }
 
     /// Describes a job. It is added when you await what this returns:
     ///
     /// ```no_run
+    /// # use apolo_services as apolo;
     /// # async fn add(queue: apolo::jobs::JobQueue) -> Result<(), apolo::jobs::JobsError> {
     /// use std::time::Duration;
     ///
@@ -73,6 +75,7 @@ impl JobQueue {
     /// A time is skipped while the last job has not ended. If several were missed, one job is added.
     ///
     /// ```no_run
+    /// # use apolo_services as apolo;
     /// # async fn add(queue: apolo::jobs::JobQueue) -> Result<(), apolo::jobs::JobsError> {
     /// queue.schedule("digest", "0 9 * * 1-5", "Europe/Berlin", &()).await?;
     /// # Ok(())

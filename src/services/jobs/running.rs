@@ -6,12 +6,12 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::{AddJob, AssignedJob, JobQueue, Jobs, JobsError};
-use crate::base::model::{ClusterId, JobId, RunToken, whole_millis};
-use crate::consensus::state::{
+use crate::kv::Kv;
+use apolo_base::model::{ClusterId, JobId, RunToken, whole_millis};
+use apolo_consensus::state::{
     jobs::{JobRecord, NewJob, RunEnd},
     kv::{Condition, KeyPath, KvOperation},
 };
-use crate::services::kv::Kv;
 
 /// An error of a job's handler. It is logged, and counts as a failed attempt.
 pub type JobError = Box<dyn Error + Send + Sync>;
@@ -118,7 +118,8 @@ impl RunningJob {
 }
 
 /// The nonce for a Discord message that a job sends.
-pub(crate) fn nonce(cluster: Option<ClusterId>, job: JobId) -> String {
+#[doc(hidden)]
+pub fn nonce(cluster: Option<ClusterId>, job: JobId) -> String {
     // At most 25 characters: part of the cluster's id, because a new cluster counts jobs from 1 again.
     let cluster = cluster.map_or(0, |ClusterId(id)| id.as_u64_pair().0 >> 32);
     format!("{cluster:08x}{:x}", job.0)
@@ -140,7 +141,8 @@ impl JobEnd {
     }
 
     /// An end with which these jobs are added and these keys are written.
-    pub(crate) const fn with(how: RunEnd, jobs: Vec<NewJob>, writes: Vec<KvOperation>) -> Self {
+    #[doc(hidden)]
+    pub const fn with(how: RunEnd, jobs: Vec<NewJob>, writes: Vec<KvOperation>) -> Self {
         Self { how, jobs, writes }
     }
 

@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use crate::base::model::UnixMillis;
-use crate::consensus::state::{
+use crate::batcher::BatchedChange;
+use apolo_base::model::UnixMillis;
+use apolo_consensus::state::{
     Command, Outcome,
     jobs::{
         DATE_MS_MAX, JOB_BATCH_BYTES_MAX, JOB_STEPS_MAX, JobBatch, JobOutcome, JobRefusal,
@@ -11,7 +12,6 @@ use crate::consensus::state::{
     },
     kv::BatchSender,
 };
-use crate::services::batcher::BatchedChange;
 
 /// The years 2001 to 2286 in seconds. In milliseconds, these are days in early 1970, which no caller means.
 const DATES_IN_SECONDS: Range<u64> = 1_000_000_000..10_000_000_000;

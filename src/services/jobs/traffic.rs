@@ -9,8 +9,8 @@ use std::{
 use metrics::{counter, histogram};
 use tokio::time::Instant;
 
-use crate::base::model::{RunToken, Unpoisoned as _};
-use crate::consensus::state::jobs::{JobRecord, JobStatus, QUEUES_MAX, RunEnd};
+use apolo_base::model::{RunToken, Unpoisoned as _};
+use apolo_consensus::state::jobs::{JobRecord, JobStatus, QUEUES_MAX, RunEnd};
 
 /// The label of queues for which there is no room. It has brackets, as no name that people choose.
 const OTHERS: &str = "(others)";
@@ -25,11 +25,12 @@ pub(super) struct Traffic {
 /// The queues that have metrics of their own: the first ones that this process has seen, because metrics are never
 /// removed, but queues come and go.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct QueueLabels(Arc<Mutex<BTreeSet<Arc<str>>>>);
+#[doc(hidden)]
+pub struct QueueLabels(Arc<Mutex<BTreeSet<Arc<str>>>>);
 
 impl QueueLabels {
     /// The label of a queue.
-    pub(crate) fn of(&self, queue: &str) -> String {
+    pub fn of(&self, queue: &str) -> String {
         let mut known = self.0.lock().unpoisoned();
         if !known.contains(queue) {
             if known.len() >= QUEUES_MAX {
@@ -41,7 +42,7 @@ impl QueueLabels {
     }
 
     /// All labels of queues so far.
-    pub(crate) fn known(&self) -> Vec<String> {
+    pub fn known(&self) -> Vec<String> {
         let known = self.0.lock().unpoisoned();
         known.iter().map(|queue| queue.to_string()).collect()
     }

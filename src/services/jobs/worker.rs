@@ -8,11 +8,11 @@ use serde::de::DeserializeOwned;
 use tokio::{runtime::Handle, task::JoinSet, time::timeout};
 
 use super::{AssignedJob, IntoJobEnd, JobEnd, JobError, JobRefusal, Jobs, JobsError, RunningJob};
-use crate::base::log::{error, warn};
-use crate::base::model::{JobId, RunToken, panic_text, whole_millis};
-use crate::base::vital::vital;
-use crate::consensus::state::jobs::{JobRecord, RunEnd};
-use crate::services::kv::Kv;
+use crate::kv::Kv;
+use apolo_base::log::{error, warn};
+use apolo_base::model::{JobId, RunToken, panic_text, whole_millis};
+use apolo_base::vital::vital;
+use apolo_consensus::state::jobs::{JobRecord, RunEnd};
 
 /// The first pause after a failed attempt. It doubles with each one: 12 attempts take 68 minutes, since Discord can be
 /// away for an hour.
@@ -55,28 +55,33 @@ impl Worker {
     }
 
     /// How many jobs it handles at once.
-    pub(crate) const fn slots(&self) -> u32 {
+    #[doc(hidden)]
+    pub const fn slots(&self) -> u32 {
         self.at_once
     }
 
     /// The same with another number of slots.
-    pub(crate) const fn with_slots(self, at_once: u32) -> Self {
+    #[doc(hidden)]
+    pub const fn with_slots(self, at_once: u32) -> Self {
         Self { at_once, ..self }
     }
 
     /// The time limit of an attempt.
-    pub(crate) const fn time_limit(&self) -> Duration {
+    #[doc(hidden)]
+    pub const fn time_limit(&self) -> Duration {
         self.within
     }
 
     /// The error of an attempt that has reached the time limit.
-    pub(crate) fn too_late(&self) -> String {
+    #[doc(hidden)]
+    pub fn too_late(&self) -> String {
         format!("it took longer than {:?}", self.within)
     }
 
     /// Reports how a run ended. An error means that the attempt has failed, and so does a refusal of what comes with the
     /// end: the job is then tried again later, unless it has no attempts left.
-    pub(crate) async fn finish(
+    #[doc(hidden)]
+    pub async fn finish(
         &self,
         jobs: &Jobs,
         (id, run): (JobId, RunToken),
@@ -116,7 +121,8 @@ impl Worker {
 
 /// The outcome of reporting the end of a run.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum FinishedRun {
+#[doc(hidden)]
+pub enum FinishedRun {
     /// It has ended as reported.
     Ended,
     /// It was over already, and nothing was changed: the job was returned, removed, or given to another worker.
@@ -165,7 +171,8 @@ impl Workers {
     }
 
     /// Handles jobs until the node stops. Handlers run on `runtime`.
-    pub(crate) fn start(&self, jobs: &Jobs, kv: &Kv, runtime: &Handle) {
+    #[doc(hidden)]
+    pub fn start(&self, jobs: &Jobs, kv: &Kv, runtime: &Handle) {
         for (queue, worker, run) in &self.0 {
             let server = jobs.serve(queue.clone(), worker.at_once);
             let (jobs, kv, worker, run) = (jobs.clone(), kv.clone(), *worker, Arc::clone(run));
@@ -227,8 +234,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::base::model::UnixMillis;
-    use crate::services::jobs::{JobSpec, JobStatus};
+    use crate::jobs::{JobSpec, JobStatus};
+    use apolo_base::model::UnixMillis;
 
     #[test]
     fn pauses_double_and_the_twelfth_attempt_is_the_last() {

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::consensus::state::kv::{Compacted, KvRefusal};
+use apolo_consensus::state::kv::{Compacted, KvRefusal};
 
 /// Why an operation failed.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]

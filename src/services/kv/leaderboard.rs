@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{KvError, Namespace, ValueKind, namespace::wrong_kind};
-use crate::consensus::state::{
+use apolo_consensus::state::{
     State,
     kv::{KeyPath, KvOperation, Scores, Value},
 };

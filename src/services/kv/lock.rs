@@ -9,9 +9,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Kv, KvError, KvRefusal, Namespace, namespace::millis};
-use crate::base::model::Unpoisoned as _;
-use crate::consensus::lease::Moment;
-use crate::consensus::state::kv::{KeyPath, KvOperation, KvOutcome};
+use apolo_base::model::Unpoisoned as _;
+use apolo_consensus::lease::Moment;
+use apolo_consensus::state::kv::{KeyPath, KvOperation, KvOutcome};
 
 /// The shortest time to live (TTL) of a lock. The lock is renewed three times within it. Use at least 10 s if the lock
 /// must survive the election of a new leader.

@@ -34,12 +34,12 @@ pub use lock::{LOCK_TTL_MIN, Lock};
 pub use namespace::{Consistency, Found, Namespace, PutOptions};
 pub use watch::{Change, Watch};
 
-pub use crate::consensus::state::kv::{
+pub use apolo_consensus::state::kv::{
     Compacted, Condition, KEY_BYTES_MAX, KeyChange, KvRefusal, MEMBERS_MAX, NAME_BYTES_MAX,
     NAMESPACE_BYTES_MAX, TOTAL_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, ValueKind,
 };
 #[doc(hidden)]
-pub use crate::consensus::state::kv::{
+pub use apolo_consensus::state::kv::{
     KeyChange as UserChange, KvRefusal as UserRefusal, ValueKind as Kind,
 };
 
@@ -51,15 +51,15 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{BootEpoch, NodeId};
-use crate::consensus::lease::Clock;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{
+use crate::batcher::{BatchQueue, BatchedChange, DueWork, SubmitError};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{BootEpoch, NodeId};
+use apolo_consensus::lease::Clock;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{
     Command, Outcome, State,
     kv::{BATCH_BYTES_MAX, BATCH_OPS_MAX, BatchSender, KvBatch, KvOperation, KvOutcome},
 };
-use crate::services::batcher::{BatchQueue, BatchedChange, DueWork, SubmitError};
 
 /// The most operations that may wait on one node. This is one batch of small operations, or at most 16 MiB with the
 /// longest values.
@@ -125,8 +125,9 @@ impl Kv {
     }
 
     /// Access to a node that has stopped, for tests.
-    #[cfg(test)]
-    pub(crate) fn stopped(states: values::Receiver<Arc<State>>) -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    pub fn stopped(states: values::Receiver<Arc<State>>) -> Self {
         let (writes, (reads, _)) = (BatchQueue::stopped(), mpsc::channel(1));
         let (node, clock, within) = (NodeId(1), Clock::Boottime, WITHIN);
         Self { node, writes, reads, states, clock, within }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use super::{Condition, Kv, KvError, KvRefusal, Leaderboard, ValueKind, Watch};
-use crate::consensus::state::{
+use apolo_consensus::state::{
     State,
     kv::{KeyEntry, KeyPath, KvOperation, KvOutcome, Value},
 };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::{FutureExt as _, join_all};
 
 use super::*;
-use crate::consensus::raft::tests::cluster::Cluster;
+use apolo_consensus::raft::fixtures::Cluster;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

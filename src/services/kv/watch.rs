@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::watch;
 
 use super::{KeyChange, Kv, KvError};
-use crate::consensus::state::State;
+use apolo_consensus::state::State;
 
 /// How many changes are taken from a state at a time. This limits the memory that a slow reader needs.
 const PAGE: usize = 256;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::model::{Epoch, NodeId, ShardId};
-use crate::consensus::state::State;
+use apolo_base::model::{Epoch, NodeId, ShardId};
+use apolo_consensus::state::State;
 
 /// A step towards running exactly the shards that this node owns.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -61,13 +61,13 @@ pub(super) mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
-    use crate::consensus::placement;
-    use crate::consensus::state::{ClusterConfig, Command, ShardMove};
+    use apolo_base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
+    use apolo_consensus::placement;
+    use apolo_consensus::state::{ClusterConfig, Command, ShardMove};
 
     const ME: NodeId = NodeId(1);
 
-    pub(in crate::shards::agent) fn state() -> (State, Epoch) {
+    pub(in crate::agent) fn state() -> (State, Epoch) {
         let total = ShardTotal::new(3).unwrap();
         let mut state = State::default();
         let boot = BootEpoch(1);

@@ -9,12 +9,12 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::ownership::fence_of_owner;
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::log::info;
-use crate::consensus::lease::{Fence, OwnLease};
-use crate::consensus::state::State;
-use crate::shards::backlog::Backlogs;
-use crate::shards::bot::ShardContext;
+use crate::backlog::Backlogs;
+use crate::bot::ShardContext;
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::log::info;
+use apolo_consensus::lease::{Fence, OwnLease};
+use apolo_consensus::state::State;
 
 /// Takes a shard from one lease of its node to the next.
 pub(super) struct Lapses {

@@ -33,17 +33,15 @@ mod start;
 mod survey;
 mod tap;
 
-#[cfg(feature = "cli")]
-pub(crate) use deliver::resharding::fingerprint::fingerprint;
+pub use deliver::resharding::fingerprint::fingerprint;
 pub use deliver::{outcome::OutcomeTotals, progress::Progress};
 pub use health::token::TokenStanding;
 pub use report::live_guild_counts::ShardGuildTotals;
 pub use report_sender::LocalReports;
+pub(crate) use shard_registry::RegisteredShard;
 pub use shard_registry::{ShardNow, ShardRegistry};
-pub(crate) use {
-    shard_registry::RegisteredShard,
-    tap::{EventTag, SentProbe, ShardActivity, ShardTap},
-};
+pub use tap::ShardTap;
+pub(crate) use tap::{EventTag, SentProbe, ShardActivity};
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -56,26 +54,26 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::hooks::{PausePoint, pause};
-use crate::base::log::{info, warn};
-use crate::base::model::{BootEpoch, NodeId, ShardId, UnixMillis};
-use crate::base::vital::vital;
-use crate::consensus::lease::OwnLease;
-use crate::consensus::promises::Voter;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{ShardReport, State};
-use crate::consensus::transport::Transport;
-use crate::discord::gateway::{self, FatalClose, Permits};
-use crate::discord::guilds::Guilds;
-use crate::services::ipc::Ipc;
-use crate::services::jobs::Jobs;
-use crate::services::kv::Kv;
-use crate::shards::backlog::Backlogs;
-use crate::shards::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
-use crate::shards::leader_leases::renew_with_leader;
-use crate::shards::lookup::GuildLookup;
+use crate::backlog::Backlogs;
+use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
+use crate::leader_leases::renew_with_leader;
+use crate::lookup::GuildLookup;
+use apolo_base::hooks::{PausePoint, pause};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{BootEpoch, NodeId, ShardId, UnixMillis};
+use apolo_base::vital::vital;
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::promises::Voter;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{ShardReport, State};
+use apolo_consensus::transport::Transport;
+use apolo_discord::gateway::{self, FatalClose, Permits};
+use apolo_discord::guilds::Guilds;
+use apolo_services::ipc::Ipc;
+use apolo_services::jobs::Jobs;
+use apolo_services::kv::Kv;
 
-use crate::shards::standby::Copies;
+use crate::standby::Copies;
 use decide::{CurrentShards, ShardAction, decide};
 use health::halted::Halts;
 use health::silence::Silence;
@@ -101,7 +99,7 @@ const FATAL_MAX: usize = 16;
 const STOP_MARGIN: Duration = Duration::from_secs(1);
 
 /// How long jobs may take to finish. After that, they are returned, and start on another node.
-pub(crate) const JOBS_WITHIN: Duration = Duration::from_secs(8);
+pub const JOBS_WITHIN: Duration = Duration::from_secs(8);
 
 /// What an agent needs.
 #[derive(Debug)]
@@ -119,7 +117,7 @@ pub struct AgentOptions {
     /// The node's lease. The agent renews it.
     pub lease: OwnLease,
     /// Asks the voters for the lease.
-    pub(crate) voter: Voter,
+    pub voter: Voter,
     /// The connections to other nodes, such as the leader.
     pub transport: Option<Transport>,
     /// Passes reports to the leader's loop if this node leads.
@@ -146,7 +144,7 @@ pub struct AgentOptions {
     /// Gets the close codes. If only this node's token is wrong, the cluster's identifies are not halted.
     pub token: TokenStanding,
     /// Keep the shards' events for processes on the cluster's gateway.
-    pub(crate) backlogs: Option<Backlogs>,
+    pub backlogs: Option<Backlogs>,
     /// No shard starts until this is cancelled.
     pub may_start: Option<CancellationToken>,
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{Epoch, ShardId};
-use crate::consensus::lease::{Fence, OwnLease};
-use crate::consensus::state::{Shard, State};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{Epoch, ShardId};
+use apolo_consensus::lease::{Fence, OwnLease};
+use apolo_consensus::state::{Shard, State};
 
 /// The fence for a shard that is to start under `epoch`, or `None` if it must not start.
 ///
@@ -31,8 +31,8 @@ mod tests {
     use tokio::time::Instant;
 
     use super::{super::decide::tests::state, *};
-    use crate::base::model::LogIndex;
-    use crate::consensus::lease::{Clock, Timing};
+    use apolo_base::model::LogIndex;
+    use apolo_consensus::lease::{Clock, Timing};
 
     const SHARD: ShardId = ShardId(0);
 

@@ -12,8 +12,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::base::model::ShardId;
-use crate::discord::gateway::{Permit, PermitError, Permits};
+use apolo_base::model::ShardId;
+use apolo_discord::gateway::{Permit, PermitError, Permits};
 
 /// If the guild copies are behind for this long, the disk probably hangs, and shards identify all the same.
 const BEHIND_MAX: Duration = Duration::from_secs(60);

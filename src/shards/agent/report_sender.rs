@@ -8,11 +8,11 @@ use tokio::{
     time::timeout,
 };
 
-use crate::base::model::{BootEpoch, NodeId};
-use crate::consensus::lease::{self, LeaseAnswer, LeaseRenewal, Timing};
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::state::ShardReport;
-use crate::consensus::transport::{Protocol, Transport};
+use apolo_base::model::{BootEpoch, NodeId};
+use apolo_consensus::lease::{self, LeaseAnswer, LeaseRenewal, Timing};
+use apolo_consensus::raft::{Leadership, RaftHandle};
+use apolo_consensus::state::ShardReport;
+use apolo_consensus::transport::{Protocol, Transport};
 
 /// Operators filter by this target.
 const TARGET: &str = "apolo::agent::lease_renewer";

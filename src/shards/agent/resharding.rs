@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{Agent, shard::RunningShard, tap::ComparedSets};
-use crate::base::log::warn;
-use crate::base::model::{Format, ShardId, ShardSet, ShardTotal};
-use crate::consensus::state::{Command, Shard, State, resharding::ReshardCommand};
-use crate::discord::gateway::{FatalClose, Intents};
-use crate::discord::guilds::OpenSets;
-use crate::shards::bot::Notice;
+use crate::bot::Notice;
+use apolo_base::log::warn;
+use apolo_base::model::{Format, ShardId, ShardSet, ShardTotal};
+use apolo_consensus::state::{Command, Shard, State, resharding::ReshardCommand};
+use apolo_discord::gateway::{FatalClose, Intents};
+use apolo_discord::guilds::OpenSets;
 
 /// The sets of shards, as this process has last seen them.
 #[derive(Debug, Default)]

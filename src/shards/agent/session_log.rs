@@ -6,11 +6,11 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::sleep;
 
 use super::deliver::SessionLog;
-use crate::base::log::warn;
-use crate::base::model::{Epoch, Sequence, Session, SessionNumber, ShardId};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::resharding::{CallChanges, ReshardCommand};
-use crate::consensus::state::{
+use apolo_base::log::warn;
+use apolo_base::model::{Epoch, Sequence, Session, SessionNumber, ShardId};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::resharding::{CallChanges, ReshardCommand};
+use apolo_consensus::state::{
     Command, Outcome,
     claims::{BacklogNote, ClaimCommand},
 };
@@ -91,9 +91,9 @@ impl SessionLog for RaftSessionLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{ApplicationId, BootEpoch, ClusterId, NodeId, SessionId, ShardTotal};
-    use crate::consensus::placement;
-    use crate::consensus::state::ClusterConfig;
+    use apolo_base::model::{ApplicationId, BootEpoch, ClusterId, NodeId, SessionId, ShardTotal};
+    use apolo_consensus::placement;
+    use apolo_consensus::state::ClusterConfig;
 
     const ME: NodeId = NodeId(1);
 

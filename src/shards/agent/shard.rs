@@ -24,16 +24,16 @@ use super::{
     },
     survey::Surveyed,
 };
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::log::warn;
-use crate::base::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _, when_woken};
-use crate::base::vital::vital;
-use crate::consensus::state::{ClusterConfig, Shard};
-use crate::discord::gateway::{
+use crate::bot::{GuildTotals, ShardContext};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::log::warn;
+use apolo_base::model::{Epoch, Session, ShardId, ShardStatus, Unpoisoned as _, when_woken};
+use apolo_base::vital::vital;
+use apolo_consensus::state::{ClusterConfig, Shard};
+use apolo_discord::gateway::{
     CommittedShard, ConnectionPhase, ConnectionStatus, Exit, FatalClose, Feed, ReceivedSequence,
     ReplayBuffer, Stop, Supervisor,
 };
-use crate::shards::bot::{GuildTotals, ShardContext};
 
 /// How long handlers may run after a stop. Together with closing the connection and the last commit, this stays within
 /// the 10 s that an orderly exit may take.

@@ -10,26 +10,26 @@ use tokio_util::sync::CancellationToken;
 
 use super::deliver::progress::Progress;
 use super::tap::ShardTap;
-use crate::base::model::{Epoch, Sequence, ShardId, ShardStatus, Unpoisoned as _};
-use crate::discord::gateway::{
+use apolo_base::model::{Epoch, Sequence, ShardId, ShardStatus, Unpoisoned as _};
+use apolo_discord::gateway::{
     Commands, ConnectionStatus, EventLoss, ReceivedSequence, ReplayRequests,
 };
-use crate::discord::guilds::GuildReader;
+use apolo_discord::guilds::GuildReader;
 
 /// The shards of this node. Clones share the same list.
 #[derive(Clone, Debug, Default)]
 pub struct ShardRegistry(Arc<Mutex<BTreeMap<ShardId, RegisteredShard>>>);
 
 #[derive(Clone, Debug)]
-pub(crate) struct RegisteredShard {
+pub struct RegisteredShard {
     pub(crate) epoch: Epoch,
     pub(super) key: ShardId,
-    pub(crate) tap: Arc<ShardTap>,
+    pub tap: Arc<ShardTap>,
     pub(super) progress: Arc<Mutex<Progress>>,
-    pub(crate) status: watch::Receiver<ConnectionStatus>,
-    pub(crate) received: ReceivedSequence,
-    pub(crate) commands: Commands,
-    pub(crate) guilds: GuildReader,
+    pub status: watch::Receiver<ConnectionStatus>,
+    pub received: ReceivedSequence,
+    pub commands: Commands,
+    pub guilds: GuildReader,
     /// Stops the shard. The agent then starts it again if the node still owns it.
     pub(super) stop: CancellationToken,
     pub(super) control: ReplayRequests,
@@ -100,7 +100,7 @@ impl ShardRegistry {
     }
 
     /// Whether a shard runs here, and has identified or resumed on its present connection.
-    pub(crate) fn is_connected(&self, shard: ShardId) -> bool {
+    pub fn is_connected(&self, shard: ShardId) -> bool {
         self.with_live(shard, |entry| entry.status.borrow().shard) == Some(ShardStatus::Ready)
     }
 
@@ -114,7 +114,7 @@ impl ShardRegistry {
     }
 
     /// Ends the session of a shard that runs here, so that it identifies anew. Returns false as [`Self::respawn`] does.
-    pub(crate) fn end_session(&self, shard: ShardId) -> bool {
+    pub fn end_session(&self, shard: ShardId) -> bool {
         let end =
             |it: &RegisteredShard| (!it.stop.is_cancelled()).then(|| it.control.end_session());
         self.with_live(shard, end).flatten().is_some()
@@ -127,7 +127,7 @@ impl ShardRegistry {
     }
 
     /// The shard with this key and its id, if it runs here.
-    pub(crate) fn with_key(&self, key: ShardId) -> Option<(ShardId, RegisteredShard)> {
+    pub fn with_key(&self, key: ShardId) -> Option<(ShardId, RegisteredShard)> {
         let entries = self.0.lock().unpoisoned();
         let mut found =
             [key.number(), key.side()].into_iter().filter_map(|id| entries.get_key_value(&id));
@@ -135,7 +135,7 @@ impl ShardRegistry {
     }
 
     /// When the live shards that run here have last lost events, for each cause.
-    pub(crate) fn losses(&self) -> Vec<(ShardId, EventLoss, Instant)> {
+    pub fn losses(&self) -> Vec<(ShardId, EventLoss, Instant)> {
         let entries = self.0.lock().unpoisoned();
         let live = entries.iter().filter(|(shard, _)| !shard.is_side());
         let of = |(shard, entry): (&ShardId, &RegisteredShard)| {
@@ -146,7 +146,7 @@ impl ShardRegistry {
     }
 
     /// The shards of both sets that run here.
-    pub(crate) fn running(&self) -> Vec<(ShardId, RegisteredShard)> {
+    pub fn running(&self) -> Vec<(ShardId, RegisteredShard)> {
         let entries = self.0.lock().unpoisoned();
         entries
             .iter()

@@ -16,15 +16,15 @@ use super::{
     shard_registry::RegisteredShard,
     survey::Surveyed,
 };
-use crate::base::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
-use crate::consensus::lease::Fence;
-use crate::consensus::state::{ClusterConfig, Shard, State};
-use crate::discord::gateway::{
+use crate::backlog::BacklogFeed;
+use crate::bot::{ClosureBot, DynBot, ShardContext};
+use apolo_base::model::{Checkpoint, Epoch, SessionNumber, ShardId, ShardTotal};
+use apolo_consensus::lease::Fence;
+use apolo_consensus::state::{ClusterConfig, Shard, State};
+use apolo_discord::gateway::{
     self, Commands, Intents, ReplayBuffer, ReplayRequests, ResumePoint, Supervisor,
 };
-use crate::discord::guilds::{GuildCopy, GuildReader};
-use crate::shards::backlog::BacklogFeed;
-use crate::shards::bot::{ClosureBot, DynBot, ShardContext};
+use apolo_discord::guilds::{GuildCopy, GuildReader};
 
 /// A shard as this node owns it.
 #[derive(Clone, Copy)]

@@ -8,15 +8,15 @@ use tokio::{
     time::Instant,
 };
 
-use crate::base::model::{BotShard, Checkpoint, GuildId, LogIndex, Sequence, Unpoisoned as _};
-use crate::discord::gateway::{EventName, Intents};
+use apolo_base::model::{BotShard, Checkpoint, GuildId, LogIndex, Sequence, Unpoisoned as _};
+use apolo_discord::gateway::{EventName, Intents};
 
 /// How many fingerprints wait for the leader, which asks ten times a second. If more come, it begins again.
 const FINGERPRINTS_MAX: usize = 16_384;
 
 /// What a running shard shares with a resharding.
 #[derive(Debug)]
-pub(crate) struct ShardTap {
+pub struct ShardTap {
     /// Tells this run of the shard from others in the same epoch.
     pub(crate) run: u64,
     pub(super) orders: watch::Sender<TapOrders>,
@@ -137,7 +137,7 @@ impl ShardTap {
     }
 
     /// Waits for a VOICE_SERVER_UPDATE of a bot shard, and takes its data. `None` once the shard has stopped. Cancel safe.
-    pub(crate) async fn voice_server(&self, bot_shard: BotShard) -> Option<String> {
+    pub async fn voice_server(&self, bot_shard: BotShard) -> Option<String> {
         loop {
             let changed = self.has_voice_server.notified();
             {

@@ -6,10 +6,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::WaitingEvent;
-use crate::base::model::{Checkpoint, GuildId, Sequence, ShardId, field_of};
-use crate::discord::gateway::{EventName, Intents, intents_needed};
-use crate::discord::guilds::changes_guilds;
-use crate::shards::bot::guild_of;
+use crate::bot::guild_of;
+use apolo_base::model::{Checkpoint, GuildId, Sequence, ShardId, field_of};
+use apolo_discord::gateway::{EventName, Intents, intents_needed};
+use apolo_discord::guilds::changes_guilds;
 
 /// The memory of an entry besides its payload: the entry itself, room for it in a queue that has doubled, and the
 /// payload's counter.

@@ -5,8 +5,8 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 use super::{Arrival, BacklogFlow, Backlogs, Delivery, KeptByDiscord, SharedBacklog};
-use crate::base::model::{Checkpoint, Sequence};
-use crate::consensus::state::claims::BacklogNote;
+use apolo_base::model::{Checkpoint, Sequence};
+use apolo_consensus::state::claims::BacklogNote;
 
 /// How often a stopping shard checks whether a process has fallen silent.
 const SETTLED_EVERY: Duration = Duration::from_millis(100);

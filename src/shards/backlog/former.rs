@@ -17,8 +17,8 @@ use super::{
     queue::{DropReason, EventQueue},
     send::{Predecessor, Reader},
 };
-use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, ShardId, ShardTotal};
-use crate::discord::gateway::Intents;
+use apolo_base::model::{BotShard, Checkpoint, Epoch, GuildId, ShardId, ShardTotal};
+use apolo_discord::gateway::Intents;
 
 /// How long a former process that acknowledges nothing may keep a new one waiting.
 const BLOCKS_FOR: Duration = Duration::from_secs(5);

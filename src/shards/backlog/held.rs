@@ -11,9 +11,9 @@ use super::{
     send::ReaderId,
     shard::{Run, ShardBacklog},
 };
-use crate::base::model::{BotShard, Checkpoint, GuildId};
-use crate::discord::gateway::EventName;
-use crate::shards::held::{HELD_BEFORE, HeldCommands, Offer, WaitingCommand, WaitingCommands};
+use crate::held::{HELD_BEFORE, HeldCommands, Offer, WaitingCommand, WaitingCommands};
+use apolo_base::model::{BotShard, Checkpoint, GuildId};
+use apolo_discord::gateway::EventName;
 
 impl ShardBacklog {
     /// Holds the interactions that are due, and sends the held ones. Call it several times a second.

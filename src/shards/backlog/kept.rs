@@ -8,9 +8,9 @@ use super::{
     queue::DropReason,
     shard::{Run, ShardBacklog},
 };
-use crate::base::model::{Checkpoint, Sequence};
-use crate::consensus::state::claims::BacklogNote;
-use crate::discord::gateway::ReplayBuffer;
+use apolo_base::model::{Checkpoint, Sequence};
+use apolo_consensus::state::claims::BacklogNote;
+use apolo_discord::gateway::ReplayBuffer;
 
 /// Which events Discord can still repeat.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

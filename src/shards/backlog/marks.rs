@@ -14,14 +14,14 @@ use std::{
 use rustix::process::geteuid;
 
 use super::{Delivery, Sink};
-use crate::base::model::{BootEpoch, Checkpoint, Sequence, ShardId, Unpoisoned as _};
+use apolo_base::model::{BootEpoch, Checkpoint, Sequence, ShardId, Unpoisoned as _};
 
 /// The room for a shard's boot epoch, session number and sequence. It divides a page, so a kill can't tear a write.
 const SLOT_BYTES: u64 = 32;
 
 /// The file with the marks of a node's shards.
 #[derive(Debug)]
-pub(crate) struct SentMarks {
+pub struct SentMarks {
     path: PathBuf,
     boot: BootEpoch,
     file: Mutex<Option<File>>,
@@ -40,7 +40,7 @@ pub(super) struct SentMark {
 
 impl SentMarks {
     /// Opens or creates the file. If that fails, there are no marks.
-    pub(crate) fn open(path: PathBuf, boot: BootEpoch) -> Self {
+    pub fn open(path: PathBuf, boot: BootEpoch) -> Self {
         // All users can create files and links in this folder.
         let is_own = fs::symlink_metadata(&path)
             .is_ok_and(|it| it.is_file() && it.nlink() == 1 && it.uid() == geteuid().as_raw());

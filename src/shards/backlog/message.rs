@@ -4,27 +4,27 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence};
-use crate::discord::gateway::EventName;
+use apolo_base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence};
+use apolo_discord::gateway::EventName;
 
 /// Asks for the events that a shard has for a bot shard.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-pub(crate) struct Subscribe {
-    pub(crate) bot_shard: BotShard,
+pub struct Subscribe {
+    pub bot_shard: BotShard,
     /// The epoch of the process's claim.
-    pub(crate) claim: Epoch,
-    pub(crate) needs: Needs,
+    pub claim: Epoch,
+    pub needs: Needs,
     /// The process has got all events up to this one in its session, perhaps from an earlier owner.
-    pub(crate) written: Checkpoint,
+    pub written: Checkpoint,
     /// It has handled all events up to this one.
-    pub(crate) handled: Checkpoint,
+    pub handled: Checkpoint,
     /// How many bytes of events may be on their way to the process.
-    pub(crate) window: u32,
+    pub window: u32,
 }
 
 /// What an entry node needs before the events.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) enum Needs {
+pub enum Needs {
     /// The guilds, because the process lacks them or has missed changes.
     Guilds,
     /// The ids of the guilds, because the process has resumed its session here.
@@ -35,20 +35,20 @@ pub(crate) enum Needs {
 
 /// Says how far a process has come.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Acknowledgement {
+pub struct Acknowledgement {
     /// All events up to this one have been written to the process.
-    pub(crate) written: Checkpoint,
+    pub written: Checkpoint,
     /// All events up to this one are handled.
-    pub(crate) handled: Checkpoint,
+    pub handled: Checkpoint,
     /// Later events that no process may get again.
-    pub(crate) singles: Vec<Checkpoint>,
+    pub singles: Vec<Checkpoint>,
     /// How many bytes of events have left the entry node since the last acknowledgement.
-    pub(crate) credit: u32,
+    pub credit: u32,
 }
 
 /// What a backlog sends to an entry node.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) enum Delivery {
+pub enum Delivery {
     Event(WaitingEvent),
     /// The shard is stopping. Events count as handled as soon as the process has read them.
     Hurry,
@@ -68,32 +68,32 @@ pub(crate) enum Delivery {
 
 /// An event on its way to a process.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct WaitingEvent {
-    pub(crate) position: Checkpoint,
+pub struct WaitingEvent {
+    pub position: Checkpoint,
     #[serde(with = "by_name")]
-    pub(crate) name: EventName,
-    pub(crate) guild: Option<GuildId>,
+    pub name: EventName,
+    pub guild: Option<GuildId>,
     /// The whole payload.
-    pub(crate) raw: Arc<String>,
+    pub raw: Arc<String>,
     /// Whether it comes ahead of earlier events. It needs an acknowledgement of its own.
-    pub(crate) is_early: bool,
+    pub is_early: bool,
     /// Whether a process may have got it before.
-    pub(crate) is_repeated: bool,
+    pub is_repeated: bool,
     /// How long it has been in the backlog.
-    pub(crate) waited_ms: u32,
+    pub waited_ms: u32,
 }
 
 /// A guild that a process has, or must get.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct ListedGuild {
-    pub(crate) guild: GuildId,
+pub struct ListedGuild {
+    pub guild: GuildId,
     /// The process needs the guild as it was before this event. `None` if Discord has not sent the guild yet.
-    pub(crate) before: Option<Sequence>,
+    pub before: Option<Sequence>,
 }
 
 impl WaitingEvent {
     /// How much of the window it takes.
-    pub(crate) fn bytes(&self) -> u32 {
+    pub fn bytes(&self) -> u32 {
         u32::try_from(self.raw.len()).unwrap_or(u32::MAX)
     }
 }
@@ -101,7 +101,7 @@ impl WaitingEvent {
 mod by_name {
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    use crate::discord::gateway::EventName;
+    use apolo_discord::gateway::EventName;
 
     pub(super) fn serialize<S: Serializer>(name: &EventName, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(name.as_str())

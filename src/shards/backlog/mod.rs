@@ -34,19 +34,18 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use {
-    entry::Arrival,
-    feed::{BacklogFeed, BacklogLimits},
-    kept::KeptByDiscord,
-    marks::SentMarks,
-    message::{Acknowledgement, Delivery, ListedGuild, Needs, Subscribe, WaitingEvent},
-    opening::{Opening, SubscribeRefusal},
-    queue::DropReason,
-    repeats::WithoutRepeats,
-    send::Sink,
-    shard::BacklogFlow,
-    subscription::Subscription,
-};
+pub(crate) use entry::Arrival;
+pub(crate) use feed::{BacklogFeed, BacklogLimits};
+pub(crate) use kept::KeptByDiscord;
+pub use marks::SentMarks;
+pub use message::{Acknowledgement, Delivery, ListedGuild, Needs, Subscribe, WaitingEvent};
+pub(crate) use opening::Opening;
+pub use opening::SubscribeRefusal;
+pub use queue::DropReason;
+pub use repeats::WithoutRepeats;
+pub(crate) use send::Sink;
+pub(crate) use shard::BacklogFlow;
+pub use subscription::Subscription;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -63,16 +62,16 @@ use tokio::{
     time::Instant,
 };
 
-use crate::base::log::warn;
-use crate::base::model::{
+use crate::held::{HeldCommands, WaitingCommands};
+use apolo_base::log::warn;
+use apolo_base::model::{
     BotShard, Checkpoint, Epoch, Format, ShardId, ShardTotal, Unpoisoned as _,
 };
-use crate::consensus::state::{
+use apolo_consensus::state::{
     Shard, State,
     claims::{BacklogNote, ClaimStatus},
 };
-use crate::discord::gateway::Interactions;
-use crate::shards::held::{HeldCommands, WaitingCommands};
+use apolo_discord::gateway::Interactions;
 use marks::SentMark;
 use shard::{Run, ShardBacklog};
 
@@ -94,7 +93,7 @@ const ANSWER_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 
 /// The backlogs of a node's shards. Clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct Backlogs(Arc<BacklogsState>);
+pub struct Backlogs(Arc<BacklogsState>);
 
 #[derive(Debug)]
 struct BacklogsState {
@@ -134,19 +133,19 @@ struct DroppedEvents {
 
 /// The totals of this node's backlogs for one bot shard.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct BacklogStatus {
+pub struct BacklogStatus {
     /// How many events are not handled yet.
-    pub(crate) events: u64,
-    pub(crate) bytes: u64,
+    pub events: u64,
+    pub bytes: u64,
     /// How long the oldest of them has waited.
-    pub(crate) oldest: Option<Duration>,
+    pub oldest: Option<Duration>,
     /// How many events this node has dropped since it has started.
-    pub(crate) dropped: u64,
+    pub dropped: u64,
 }
 
 impl Backlogs {
     /// Backlogs of at most `size` bytes each. They get no events before [`Backlogs::serve`].
-    pub(crate) fn new(size: usize, states: watch::Receiver<Arc<State>>) -> Self {
+    pub fn new(size: usize, states: watch::Receiver<Arc<State>>) -> Self {
         Self(Arc::new(BacklogsState {
             size,
             states,
@@ -162,42 +161,42 @@ impl Backlogs {
     }
 
     /// Sets whether the bot's events go to the backlogs, or to another kind of process.
-    pub(crate) fn serve(&self, is_serving: bool) {
+    pub fn serve(&self, is_serving: bool) {
         self.0.is_serving.store(is_serving, SeqCst);
         self.shards().values().for_each(|shared| shared.changed.notify_one());
     }
 
     /// Lets no process get an event that another one may have read. Call it before the first shard starts.
-    pub(crate) fn forbid_repeats(&self, without_repeats: WithoutRepeats) {
+    pub fn forbid_repeats(&self, without_repeats: WithoutRepeats) {
         let _ = self.0.without_repeats.set(without_repeats);
     }
 
-    pub(crate) fn forbids_repeats(&self) -> bool {
+    pub fn forbids_repeats(&self) -> bool {
         self.0.without_repeats.get().is_some()
     }
 
     /// Removes the file that says how far events were sent. A node that stops in good order does not need it.
-    pub(crate) fn remove_marks(&self) {
+    pub fn remove_marks(&self) {
         if let Some(without_repeats) = self.0.without_repeats.get() {
             without_repeats.marks.remove();
         }
     }
 
     /// Lets commands wait while their process is away.
-    pub(crate) fn hold_commands(&self, held: HeldCommands) {
+    pub fn hold_commands(&self, held: HeldCommands) {
         let _ = self.0.held.set(held);
     }
 
     /// Counts no interaction as dropped whose answer is noted there.
-    pub(crate) fn follow_answers(&self, interactions: Interactions) {
+    pub fn follow_answers(&self, interactions: Interactions) {
         let _ = self.0.interactions.set(interactions);
     }
 
-    pub(crate) fn held(&self) -> Option<&HeldCommands> {
+    pub fn held(&self) -> Option<&HeldCommands> {
         self.0.held.get()
     }
 
-    pub(crate) fn is_serving(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         self.0.is_serving.load(SeqCst)
     }
 
@@ -242,7 +241,7 @@ impl Backlogs {
     }
 
     /// Subscribes to a shard that runs here. The sink gets events after [`Subscription::start`].
-    pub(crate) fn subscribe(
+    pub fn subscribe(
         &self,
         shard: ShardId,
         subscribe: Subscribe,
@@ -256,7 +255,7 @@ impl Backlogs {
     }
 
     /// Follows the claims, frees the backlogs of shards that have moved, and reports dropped events. Each shard then checks its limits.
-    pub(crate) fn tidy(&self) {
+    pub fn tidy(&self) {
         let (shards, now) = (self.shards().clone(), Instant::now());
         let state = Arc::clone(&self.0.states.borrow());
         self.follow_nodes(&state);
@@ -290,14 +289,14 @@ impl Backlogs {
     }
 
     /// Publishes the queues' counts of dropped events, as the next [`Backlogs::tidy`] would.
-    #[cfg(simulation)]
-    pub(crate) fn publish_dropped(&self) {
+    #[cfg(feature = "simulation")]
+    pub fn publish_dropped(&self) {
         let shards = self.shards().clone();
         shards.values().for_each(|shared| self.collect_dropped(&mut shared.lock()));
     }
 
     /// Whether all shards run, and their processes keep up. [`Backlogs::tidy`] is not urgent then.
-    pub(crate) fn are_calm(&self) -> bool {
+    pub fn are_calm(&self) -> bool {
         let shards = self.shards().clone();
         shards.values().all(|shared| {
             let backlog = shared.lock();
@@ -310,7 +309,7 @@ impl Backlogs {
     }
 
     /// The note for the next owner of each running shard. Call [`Backlogs::noted`] for each note that is committed.
-    pub(crate) fn notes(&self) -> Vec<(ShardId, Epoch, Option<BacklogNote>)> {
+    pub fn notes(&self) -> Vec<(ShardId, Epoch, Option<BacklogNote>)> {
         let note = |(shard, shared): (ShardId, Arc<SharedBacklog>)| {
             let mut backlog = shared.lock();
             let checkpoint = backlog.checkpoint();
@@ -321,13 +320,13 @@ impl Backlogs {
         shards.into_iter().filter_map(note).collect()
     }
 
-    pub(crate) fn noted(&self, shard: ShardId, note: &BacklogNote) {
+    pub fn noted(&self, shard: ShardId, note: &BacklogNote) {
         let Some(shared) = self.shards().get(&shard).cloned() else { return };
         shared.lock().noted(note);
     }
 
     /// Counts events that will never reach a bot shard.
-    pub(crate) fn count_dropped(&self, bot_shard: BotShard, reason: DropReason, events: u64) {
+    pub fn count_dropped(&self, bot_shard: BotShard, reason: DropReason, events: u64) {
         counter!("apolo_backlog_events_dropped_total", "reason" => reason.as_str())
             .increment(events);
         let mut dropped = self.dropped();
@@ -339,13 +338,13 @@ impl Backlogs {
     }
 
     /// The same for the interaction with this id, unless an earlier process turns out to have answered it.
-    pub(crate) fn count_unless_answered(&self, bot_shard: BotShard, reason: DropReason, id: u64) {
+    pub fn count_unless_answered(&self, bot_shard: BotShard, reason: DropReason, id: u64) {
         let due = Instant::now() + ANSWER_KNOWN_WITHIN;
         self.dropped().maybe_answered.push_back((due, bot_shard, reason, id));
     }
 
     /// The status of each bot shard that can have events of this node's shards, or has lost some here.
-    pub(crate) fn status(&self) -> BTreeMap<BotShard, BacklogStatus> {
+    pub fn status(&self) -> BTreeMap<BotShard, BacklogStatus> {
         let (shards, now) = (self.shards().clone(), Instant::now());
         let mut all: BTreeMap<BotShard, BacklogStatus> = BTreeMap::new();
         for shared in shards.values() {

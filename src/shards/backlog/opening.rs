@@ -13,15 +13,15 @@ use super::{
     queue::{DropReason, EventQueue},
     send::{Careful, Reader, ReaderId, Sink},
 };
-use crate::base::log::warn;
-use crate::base::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
+use apolo_base::log::warn;
+use apolo_base::model::{BotShard, Checkpoint, GuildId, Sequence, ShardId};
 
 /// The most events in a group of suspects. A long backlog then takes longer, but a crash costs few events.
 const GROUP_MAX: usize = 128;
 
 /// Why there is no subscription.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum SubscribeRefusal {
+pub enum SubscribeRefusal {
     /// The shard is stopping, a later claim has subscribed, or the events go to another kind of process.
     NotNow,
     /// The process has missed events, and needs its guilds anew.
@@ -30,14 +30,14 @@ pub(crate) enum SubscribeRefusal {
 
 /// The waiting changes of a bot shard's guilds, at the moment of a subscription.
 #[derive(Debug)]
-pub(crate) struct Opening {
+pub struct Opening {
     bot_shard: BotShard,
     /// The last event that the shard had taken.
-    pub(crate) taken: Checkpoint,
+    pub taken: Checkpoint,
     /// The event before the first one that waits.
-    pub(crate) after: Checkpoint,
+    pub after: Checkpoint,
     /// Under `--repeats off`, whether an old process has got a later one. The next owner would not know that.
-    pub(crate) has_lent: bool,
+    pub has_lent: bool,
     /// Each guild's first waiting change, and whether that is a join.
     firsts: BTreeMap<GuildId, (Sequence, bool)>,
     /// The guilds that the bot leaves with a waiting event.
@@ -49,7 +49,7 @@ pub(crate) struct Opening {
 impl Opening {
     /// The guilds that the process is in before its first event. `held` are those of the guild copy after
     /// [`taken`](Self::taken), and `unavailable` those that the cluster knows only by their ids.
-    pub(crate) fn list(
+    pub fn list(
         &self,
         held: Vec<GuildId>,
         unavailable: impl Iterator<Item = GuildId>,

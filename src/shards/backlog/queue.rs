@@ -11,13 +11,13 @@ use super::{
     send::{Predecessor, Reader, ReaderId},
     shard::RECENT_MAX,
 };
-use crate::base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
-use crate::discord::gateway::Interactions;
-use crate::shards::bot::Suspects;
+use crate::bot::Suspects;
+use apolo_base::model::{BotShard, Checkpoint, Epoch, Sequence, SessionNumber};
+use apolo_discord::gateway::Interactions;
 
 /// Why events were dropped.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum DropReason {
+pub enum DropReason {
     /// The backlog had no room for them.
     Size,
     /// They had waited too long for a process.

@@ -17,13 +17,13 @@ use super::{
     queue::{DropReason, EventQueue},
     shard::{Run, ShardBacklog},
 };
-use crate::base::model::{Checkpoint, Epoch, Sequence};
+use apolo_base::model::{Checkpoint, Epoch, Sequence};
 
 /// What a node's backlogs need under `--repeats off`.
-pub(crate) struct WithoutRepeats {
-    pub(crate) marks: Arc<SentMarks>,
+pub struct WithoutRepeats {
+    pub marks: Arc<SentMarks>,
     /// Whether events may also have gone to processes beside the node. For those, the next owner must mark its repeats.
-    pub(crate) had_consumers: Box<dyn Fn() -> bool + Send + Sync>,
+    pub had_consumers: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl fmt::Debug for WithoutRepeats {

@@ -13,8 +13,8 @@ use super::{
     entry::{EntryKind, Stage},
     queue::EventQueue,
 };
-use crate::base::model::{Checkpoint, GuildId, ShardId};
-use crate::discord::gateway::Intents;
+use apolo_base::model::{Checkpoint, GuildId, ShardId};
+use apolo_discord::gateway::Intents;
 
 /// How many windows of interactions may be sent beyond the window. They are rare, so this only bounds a flood.
 const EARLY_WINDOWS_MAX: i64 = 4;

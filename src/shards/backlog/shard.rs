@@ -15,11 +15,11 @@ use super::{
     queue::{DropReason, EventQueue},
     send::{ReaderId, Sink},
 };
-use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId, ShardTotal};
-use crate::consensus::state::claims::{BacklogNote, ClaimStatus, Claims};
-use crate::discord::guilds::{Availability, availability, named_by_ready};
-use crate::shards::bot::Event;
-use crate::shards::held::WaitingCommands;
+use crate::bot::Event;
+use crate::held::WaitingCommands;
+use apolo_base::model::{BotShard, Checkpoint, Epoch, GuildId, Sequence, ShardId, ShardTotal};
+use apolo_consensus::state::claims::{BacklogNote, ClaimStatus, Claims};
+use apolo_discord::guilds::{Availability, availability, named_by_ready};
 
 /// How many of the last events a backlog remembers, so that the next owner can skip the handled ones among them. That is
 /// more than half of Discord's largest buffer.

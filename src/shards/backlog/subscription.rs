@@ -9,12 +9,12 @@ use super::{
     queue::EventQueue,
     send::{Reader, ReaderId, Sink},
 };
-use crate::base::model::{BotShard, Checkpoint, ShardId};
-use crate::discord::gateway::Intents;
+use apolo_base::model::{BotShard, Checkpoint, ShardId};
+use apolo_discord::gateway::Intents;
 
 /// A place in a shard's backlog. When it is dropped, nothing is known about the events that were sent last.
 #[derive(Debug)]
-pub(crate) struct Subscription {
+pub struct Subscription {
     pub(super) shared: Arc<SharedBacklog>,
     pub(super) shard: ShardId,
     pub(super) bot_shard: BotShard,
@@ -23,35 +23,35 @@ pub(crate) struct Subscription {
 
 impl Subscription {
     /// The process has its guilds, and gets events from now on.
-    pub(crate) fn start(&self) {
+    pub fn start(&self) {
         self.shared.lock().refuse_waiting(Instant::now());
         self.change(|queue, now| queue.start(self.id, now));
     }
 
     /// The process gets its guilds from an incomplete copy, and so can't resume until it has got them anew.
-    pub(crate) fn note_incomplete_guilds(&self) {
+    pub fn note_incomplete_guilds(&self) {
         self.change(|queue, _| {
             queue.got_incomplete_guilds |= queue.reader.as_ref().is_some_and(|it| it.id == self.id);
         });
     }
 
     /// The process gets no more events, and has not got these interactions.
-    pub(crate) fn give_back(&self, events: &[Checkpoint]) {
+    pub fn give_back(&self, events: &[Checkpoint]) {
         self.shared.lock().give_back((self.bot_shard, self.id), events);
     }
 
-    pub(crate) fn acknowledge(&self, acknowledgement: &Acknowledgement) {
+    pub fn acknowledge(&self, acknowledgement: &Acknowledgement) {
         self.shared.lock().acknowledge((self.bot_shard, self.id), acknowledgement, Instant::now());
         self.shared.changed.notify_one();
     }
 
     /// The process gets no more events. If it has crashed, those that it had are suspected.
-    pub(crate) fn release(&self, has_crashed: bool) {
+    pub fn release(&self, has_crashed: bool) {
         self.change(|queue, _| drop(queue.release(self.id, self.shard, has_crashed)));
     }
 
     /// The process has handed over. From now on, `sink` gets the events that need not wait for its successor.
-    pub(crate) fn assist(&self, intents: Intents, sink: Sink) {
+    pub fn assist(&self, intents: Intents, sink: Sink) {
         let sink = self.shared.marking(sink);
         self.change(|queue, now| {
             if let Some(reader) = queue.release(self.id, self.shard, false) {
@@ -61,7 +61,7 @@ impl Subscription {
     }
 
     /// The process that has handed over gets no more events.
-    pub(crate) fn relieve(&self) {
+    pub fn relieve(&self) {
         self.change(|queue, _| queue.relieve(self.id));
         if let Some(former) =
             self.shared.lock().former.iter_mut().find(|it| it.reader.id == self.id)

@@ -7,8 +7,8 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;
 
 use super::{Context, DynBot, Event, HandlerError, HandlerResult, KnownGuilds, Notice};
-use crate::base::model::{GuildId, Sequence};
-use crate::discord::gateway::EventTypeFlags;
+use apolo_base::model::{GuildId, Sequence};
+use apolo_discord::gateway::EventTypeFlags;
 
 type EventHandler = Arc<dyn Fn(Context, Event) -> BoxFuture<'static, HandlerResult> + Send + Sync>;
 type NoticeHandler = Arc<dyn Fn(Context, Notice) -> BoxFuture<'static, ()> + Send + Sync>;

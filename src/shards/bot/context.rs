@@ -7,18 +7,18 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::model::{
+use crate::lookup::GuildLookup;
+use apolo_base::model::{
     ClusterId, Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, SystemHealth,
     Unpoisoned as _, shard_for_guild,
 };
-use crate::consensus::lease::Fence;
-use crate::consensus::state::{State, jobs::EventOrigin};
-use crate::discord::gateway::{CommandError, Commands};
-use crate::discord::guilds::GuildReader;
-use crate::services::ipc::Ipc;
-use crate::services::jobs::{JobQueue, Jobs};
-use crate::services::kv::Kv;
-use crate::shards::lookup::GuildLookup;
+use apolo_consensus::lease::Fence;
+use apolo_consensus::state::{State, jobs::EventOrigin};
+use apolo_discord::gateway::{CommandError, Commands};
+use apolo_discord::guilds::GuildReader;
+use apolo_services::ipc::Ipc;
+use apolo_services::jobs::{JobQueue, Jobs};
+use apolo_services::kv::Kv;
 
 /// Where an event came from, and access to the shard, [messages](Self::ipc), [key-value data](Self::kv) and
 /// [jobs](Self::jobs). Cheap to clone.
@@ -151,17 +151,20 @@ impl Context {
     }
 
     /// The fence, which closes when this node loses the shard or its lease.
-    pub(crate) fn fence(&self) -> &Fence {
+    #[doc(hidden)]
+    pub fn fence(&self) -> &Fence {
         &self.shared.fence
     }
 
     /// Cancelled when the shard accepts no more events, some seconds before [`cancelled`](Self::cancelled).
-    pub(crate) fn stopping(&self) -> &CancellationToken {
+    #[doc(hidden)]
+    pub fn stopping(&self) -> &CancellationToken {
         &self.shared.stopping
     }
 
     /// The node's copy of the shard's guilds.
-    pub(crate) fn guilds(&self) -> &GuildReader {
+    #[doc(hidden)]
+    pub fn guilds(&self) -> &GuildReader {
         &self.shared.guilds
     }
 
@@ -196,7 +199,7 @@ impl Context {
         &self.shared.kv
     }
 
-    /// A queue of jobs, which survive this process. See [`jobs`](crate::jobs).
+    /// A queue of jobs, which survive this process. See [`jobs`](apolo_services::jobs).
     #[must_use]
     pub fn jobs(&self, queue: impl Into<Arc<str>>) -> JobQueue {
         let EventPosition { session, sequence, .. } = self.position;

@@ -10,8 +10,8 @@ use twilight_model::gateway::event::{
 };
 
 use super::{one_pass, route::guild_of};
-use crate::base::model::{GuildId, data_within};
-use crate::discord::gateway::EventName;
+use apolo_base::model::{GuildId, data_within};
+use apolo_discord::gateway::EventName;
 
 /// An event from Discord: its name, its JSON and, unless the bot wants raw events only, its typed form.
 #[derive(Debug)]
@@ -34,7 +34,8 @@ impl Event {
     }
 
     /// A copy of the event that is not decoded.
-    pub(crate) fn raw_copy(&self) -> Self {
+    #[doc(hidden)]
+    pub fn raw_copy(&self) -> Self {
         Self::undecoded(self.name.clone(), Arc::clone(&self.raw))
     }
 

@@ -8,15 +8,16 @@ use twilight_model::gateway::{
 };
 
 use super::{Event, one_pass};
-use crate::base::model::data_within;
-use crate::base::model::{
+use apolo_base::model::data_within;
+use apolo_base::model::{
     GuildId,
     fuzz::{parsed, reference},
 };
-use crate::discord::gateway::EventName;
+use apolo_discord::gateway::EventName;
 
 /// Finds the data and the guild of a payload, and decodes it.
-pub(crate) fn payload(text: &str) {
+#[doc(hidden)]
+pub fn payload(text: &str) {
     let name = text.split('"').nth(3).unwrap_or_default();
     let decoded = Event::decode(EventName::new(name), Arc::new(text.to_owned()));
     let event = decoded.unwrap_or_else(|(event, _)| event);

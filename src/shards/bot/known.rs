@@ -8,8 +8,8 @@ use std::{
 use tokio::sync::watch;
 
 use super::{Context, Event};
-use crate::base::model::{Epoch, GuildId, Sequence, ShardId, Unpoisoned as _};
-use crate::discord::gateway::EventName;
+use apolo_base::model::{Epoch, GuildId, Sequence, ShardId, Unpoisoned as _};
+use apolo_discord::gateway::EventName;
 
 /// The event that contains a whole guild.
 const WHOLE: &str = "GUILD_CREATE";

@@ -9,8 +9,9 @@
 mod closure;
 mod context;
 mod event;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod fuzz;
 mod known;
 mod notice;
 mod one_pass;
@@ -21,26 +22,24 @@ mod suspects;
 
 pub use closure::{ClosureBot, IntoHandlerResult};
 pub use context::{Context, GuildTotals, SendError};
+pub(crate) use context::{EventPosition, ShardContext};
 pub use event::{DecodeError, Event};
+pub(crate) use known::KnownGuilds;
 pub use notice::{LostRange, Notice};
 #[doc(hidden)]
 pub use outcome::{EventOutcome, PendingOutcome};
 #[doc(hidden)]
 pub use point::DeliveryPoint;
-pub(crate) use {
-    context::{EventPosition, ShardContext},
-    known::KnownGuilds,
-    route::guild_of,
-    suspects::{EventIdentity, Suspects},
-};
+pub use route::guild_of;
+pub use suspects::{EventIdentity, Suspects};
 
 use std::{error::Error, fmt, future, sync::Arc};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;
 
-use crate::base::model::{GuildId, Sequence};
-use crate::discord::gateway::EventTypeFlags;
+use apolo_base::model::{GuildId, Sequence};
+use apolo_discord::gateway::EventTypeFlags;
 
 /// An error from a handler. It is logged and counted, and the event is not delivered again.
 pub type HandlerError = Box<dyn Error + Send + Sync>;
@@ -51,6 +50,7 @@ pub type HandlerResult = Result<(), HandlerError>;
 /// A bot: the functions that handle events and notices.
 ///
 /// ```
+/// # mod apolo { pub use {apolo_base::model::*, apolo_shards::{bot::*, lookup}, twilight_model}; }
 /// use apolo::{Bot, Context, Event, HandlerResult, twilight_model::gateway::event::DispatchEvent};
 ///
 /// struct Greeter;
@@ -151,14 +151,15 @@ pub trait DynBot: Send + Sync + fmt::Debug + 'static {
 }
 
 /// Implements [`DynBot`] for any [`Bot`].
-pub(crate) struct Erased<B> {
+#[doc(hidden)]
+pub struct Erased<B> {
     bot: B,
     /// The guilds that the bot knows, if it wants guilds.
     known: Option<KnownGuilds>,
 }
 
 impl<B: Bot> Erased<B> {
-    pub(crate) fn new(bot: B) -> Self {
+    pub fn new(bot: B) -> Self {
         let known = bot.wants_guilds().then(KnownGuilds::default);
         Self { bot, known }
     }

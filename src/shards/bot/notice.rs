@@ -1,7 +1,8 @@
 //! Notices about a bot's shards.
 
-use crate::base::model::{Sequence, SessionNumber, ShardTotal};
-use crate::discord::gateway::LostReason;
+use apolo_base::model::{Sequence, SessionNumber, ShardTotal};
+use apolo_discord::gateway::LostReason;
+use serde_json::{Value, json};
 
 /// Something that happened to a shard. [`Context::shard`](super::Context::shard) returns which one.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -33,6 +34,35 @@ pub enum Notice {
         /// The number of shards now.
         to: ShardTotal,
     },
+}
+
+impl Notice {
+    /// Its fields in a frame of the WebSocket API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        match self {
+            Self::ShardReady { resumed } => {
+                json!({ "notice": "shardReady", "resumed": resumed })
+            }
+            Self::ShardDisconnected { reason } => {
+                json!({ "notice": "shardDisconnected", "reason": reason })
+            }
+            Self::Resharded { to, .. } => {
+                json!({ "notice": "resharded", "totalShards": to })
+            }
+            Self::ShardDead { reason } => {
+                json!({ "notice": "shardDead", "reason": reason })
+            }
+            Self::SessionLost(range) => json!({
+                "notice": "sessionLost",
+                "session": range.session,
+                "after": range.after,
+                "received": range.received,
+                "reason": range.reason.to_string(),
+            }),
+        }
+    }
 }
 
 /// The events that may be missing after a session was dropped.

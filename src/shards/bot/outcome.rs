@@ -12,6 +12,7 @@ use super::{HandlerError, HandlerResult};
 
 /// How the delivery of an event ends.
 #[derive(Debug)]
+#[doc(hidden)]
 pub enum EventOutcome {
     /// The bot has handled the event.
     Handled,
@@ -25,6 +26,7 @@ pub enum EventOutcome {
 }
 
 /// Waits for an [`EventOutcome`].
+#[doc(hidden)]
 pub enum PendingOutcome {
     /// A handler. It is kept as it is, because a second box would cost an allocation for each event.
     Handler(BoxFuture<'static, HandlerResult>),

@@ -6,10 +6,11 @@
 //! The search looks at the members of the payload's `d`, and skips their values. So it does not confuse the event's own
 //! `guild_id` with one further inside, such as that of a quoted message.
 
-use crate::base::model::{GuildId, field_of};
+use apolo_base::model::{GuildId, field_of};
 
 /// Returns the guild of an event with this name, if it has one.
-pub(crate) fn guild_of(name: &str, json: &str) -> Option<GuildId> {
+#[doc(hidden)]
+pub fn guild_of(name: &str, json: &str) -> Option<GuildId> {
     let key = match name {
         "GUILD_CREATE" | "GUILD_UPDATE" | "GUILD_DELETE" => "id",
         _ => "guild_id",

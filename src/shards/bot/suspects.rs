@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::model::{Sequence, SessionNumber, ShardId};
+use apolo_base::model::{Sequence, SessionNumber, ShardId};
 
 /// Identifies an event.
-pub(crate) type EventIdentity = (ShardId, SessionNumber, Sequence);
+#[doc(hidden)]
+pub type EventIdentity = (ShardId, SessionNumber, Sequence);
 
 /// After this many crashes, an event is suspected. A single crash may have any cause, such as a `kill -9`.
 const DEATHS_MAX: u32 = 2;
@@ -22,7 +23,8 @@ const GROUP_MIN: usize = 8;
 
 /// Counts the crashes for each unhandled event.
 #[derive(Debug, Default)]
-pub(crate) struct Suspects {
+#[doc(hidden)]
+pub struct Suspects {
     deaths: BTreeMap<EventIdentity, u32>,
     /// The group on which a third process crashed.
     condemned: BTreeSet<EventIdentity>,
@@ -31,7 +33,7 @@ pub(crate) struct Suspects {
 impl Suspects {
     /// Records that a process has crashed while these events were unhandled. Earlier suspects that are not among them
     /// are cleared. With `in_groups`, the events are a single group, which is then skipped.
-    pub(crate) fn died(&mut self, with: impl Iterator<Item = EventIdentity>, in_groups: bool) {
+    pub fn died(&mut self, with: impl Iterator<Item = EventIdentity>, in_groups: bool) {
         if in_groups {
             self.condemned = with.collect();
             if self.condemned.is_empty() {
@@ -46,7 +48,7 @@ impl Suspects {
     }
 
     /// The size of the groups in which these events have to be sent. `None` if none is suspected.
-    pub(crate) fn group(&self, waiting: impl Iterator<Item = EventIdentity>) -> Option<usize> {
+    pub fn group(&self, waiting: impl Iterator<Item = EventIdentity>) -> Option<usize> {
         let is_suspect =
             |place: &EventIdentity| self.deaths.get(place).is_some_and(|it| *it >= DEATHS_MAX);
         let suspects = waiting.filter(is_suspect).count();
@@ -54,7 +56,7 @@ impl Suspects {
     }
 
     /// Whether to skip an event. Returns `true` once for each.
-    pub(crate) fn is_condemned(&mut self, place: EventIdentity) -> bool {
+    pub fn is_condemned(&mut self, place: EventIdentity) -> bool {
         self.condemned.remove(&place)
     }
 }

@@ -4,9 +4,9 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::base::codec::CodecError;
-use crate::base::model::NodeId;
-use crate::consensus::lease::{decode, encode};
+use apolo_base::codec::CodecError;
+use apolo_base::model::NodeId;
+use apolo_consensus::lease::{decode, encode};
 
 /// A request that only the leader can carry out, and that is more than one log entry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -142,8 +142,8 @@ impl AdminResult {
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     let _ = (AdminRequest::decode(bytes), AdminResult::decode(bytes));
 }
 

@@ -9,10 +9,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::base::log::warn;
-use crate::base::model::NodeId;
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use apolo_base::log::warn;
+use apolo_base::model::NodeId;
+use apolo_consensus::raft::{Leadership, RaftHandle};
+use apolo_consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
 
 use super::admin_request::{AdminRefusal, AdminRequest, AdminResponse, AdminResult};
 

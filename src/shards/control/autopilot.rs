@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use crate::base::model::{BootEpoch, Format, NodeId};
-use crate::consensus::lease::Moment;
-use crate::consensus::raft::ClusterMembers;
-use crate::consensus::state::{Drain, NodePresence, NodeRecord};
+use apolo_base::model::{BootEpoch, Format, NodeId};
+use apolo_consensus::lease::Moment;
+use apolo_consensus::raft::ClusterMembers;
+use apolo_consensus::state::{Drain, NodePresence, NodeRecord};
 
 /// The most voters. With more, every commit would wait for more disks, and the cluster would hardly survive more
 /// failures in practice.

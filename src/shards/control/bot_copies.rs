@@ -5,13 +5,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::model::NodeId;
-use crate::base::vital::vital;
-use crate::consensus::lease::OwnLease;
-use crate::consensus::placement::{HostMemory, HostNews, plan_copies};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::copies::{CopyCommand, CopyStep, StartReason};
-use crate::consensus::state::{Command, Outcome, State};
+use apolo_base::model::NodeId;
+use apolo_base::vital::vital;
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::placement::{HostMemory, HostNews, plan_copies};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::copies::{CopyCommand, CopyStep, StartReason};
+use apolo_consensus::state::{Command, Outcome, State};
 
 /// Operators filter by this target, and so does the short log of `apolo run`.
 const TARGET: &str = "apolo::node::copies::leader";
@@ -26,7 +26,7 @@ const RETRY: Duration = Duration::from_millis(100);
 const STALLED_FROM: Duration = Duration::from_secs(2);
 
 /// Starts the task, which runs until `stop`. `exchange` tells the other nodes how long the last start took.
-pub(crate) fn place_bot_copies(
+pub fn place_bot_copies(
     raft: &RaftHandle,
     lease: &OwnLease,
     hang_timeout: Option<Duration>,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::base::log::{info, warn};
-use crate::base::model::NodeId;
-use crate::consensus::lease::Moment;
-use crate::consensus::placement;
-use crate::consensus::state::State;
+use apolo_base::log::{info, warn};
+use apolo_base::model::NodeId;
+use apolo_consensus::lease::Moment;
+use apolo_consensus::placement;
+use apolo_consensus::state::State;
 
 /// How long the first shards wait for nodes that have not started yet. The nodes have just agreed to form the cluster,
 /// so they start within seconds of each other, even on a slow machine.
@@ -56,8 +56,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
-    use crate::consensus::state::{ClusterConfig, Command};
+    use apolo_base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
+    use apolo_consensus::state::{ClusterConfig, Command};
 
     /// A cluster of three nodes, of which the first `started` have started, with four shards that have no owner.
     fn new_cluster(started: u64) -> State {

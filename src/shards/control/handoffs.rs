@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::base::model::{Epoch, NodeId, ShardId, ShardStatus};
-use crate::consensus::lease::Moment;
-use crate::consensus::placement::{self, GatewayReach, LeaderObservations, NodeGroups};
-use crate::consensus::state::{ShardMove, State};
+use apolo_base::model::{Epoch, NodeId, ShardId, ShardStatus};
+use apolo_consensus::lease::Moment;
+use apolo_consensus::placement::{self, GatewayReach, LeaderObservations, NodeGroups};
+use apolo_consensus::state::{ShardMove, State};
 
 /// How long a node that could not connect one of its shards gets no shards that work elsewhere.
 const AVOID: Duration = Duration::from_mins(5);
@@ -112,8 +112,8 @@ mod tests {
     use tokio::time::{Instant, advance};
 
     use super::*;
-    use crate::consensus::lease::Clock;
-    use crate::consensus::placement::{STUCK_AFTER, tests::World};
+    use apolo_consensus::lease::Clock;
+    use apolo_consensus::placement::{STUCK_AFTER, fixtures::World};
 
     #[tokio::test(start_paused = true)]
     async fn the_last_shard_to_return_after_an_outage_is_not_stuck_yet() {

@@ -5,12 +5,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{LeaderLoop, transfer::transfer};
-use crate::base::log::{debug, info, warn};
-use crate::base::model::{Format, whole_millis};
-use crate::consensus::placement;
-use crate::consensus::promises::Verdict;
-use crate::consensus::raft::Proposer;
-use crate::consensus::state::{Command, NodeLoss, NodePresence, State};
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::{Format, whole_millis};
+use apolo_consensus::placement;
+use apolo_consensus::promises::Verdict;
+use apolo_consensus::raft::Proposer;
+use apolo_consensus::state::{Command, NodeLoss, NodePresence, State};
 
 /// A node gives the leadership away because of a broken link only once in this time. There may be no voter that
 /// reaches all nodes.

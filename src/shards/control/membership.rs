@@ -6,10 +6,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::autopilot::{Autopilot, MembersView, MembershipChange};
-use crate::base::log::{info, warn};
-use crate::consensus::lease::OwnLease;
-use crate::consensus::raft::{Proposer, RaftHandle};
-use crate::consensus::state::{Command, State};
+use apolo_base::log::{info, warn};
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::raft::{Proposer, RaftHandle};
+use apolo_consensus::state::{Command, State};
 
 /// The pause between two checks. No change is urgent.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -29,13 +29,13 @@ mod report_receiver;
 mod reports;
 mod transfer;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use admin_request::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use admin_request::fuzz;
 
 pub use admin_request::{AdminRefusal, AdminRequest, AdminResponse};
 pub use admin_server::{AdminError, AdminServer};
 pub use autopilot::VOTERS_MAX;
-pub(crate) use bot_copies::place_bot_copies;
+pub use bot_copies::place_bot_copies;
 pub use reports::report_pause;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -46,15 +46,15 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::log::{debug, info};
-use crate::base::model::{Format, NodeId, ShardStatus};
-use crate::consensus::lease::OwnLease;
-use crate::consensus::placement::{self, GatewayReach, NodeGroups};
-use crate::consensus::promises::{Verdicts, Voter};
-use crate::consensus::raft::{Leadership, Proposer, RaftHandle};
-use crate::consensus::state::{Command, ShardReport, State};
-use crate::shards::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
-use crate::shards::leader_leases::LeaderLeases;
+use crate::identify::{LocalPermits, PermitIssuer, PermitNews, PermitServer};
+use crate::leader_leases::LeaderLeases;
+use apolo_base::log::{debug, info};
+use apolo_base::model::{Format, NodeId, ShardStatus};
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::placement::{self, GatewayReach, NodeGroups};
+use apolo_consensus::promises::{Verdicts, Voter};
+use apolo_consensus::raft::{Leadership, Proposer, RaftHandle};
+use apolo_consensus::state::{Command, ShardReport, State};
 
 use admin_request::AdminResult;
 use admin_server::PendingRequest;
@@ -131,7 +131,7 @@ impl LeaderLoop {
     /// Creates the loop, which does not run yet, and the channels to it. With a transport, it also serves the other
     /// nodes.
     #[must_use]
-    pub(crate) fn new(voter: &Voter, options: ControlOptions) -> (Self, LoopHandles) {
+    pub fn new(voter: &Voter, options: ControlOptions) -> (Self, LoopHandles) {
         let (raft, lease, transport) =
             (voter.raft.clone(), voter.lease.clone(), voter.transport.as_ref());
         let (permits, asks) = LocalPermits::new();
@@ -168,12 +168,12 @@ impl LeaderLoop {
     }
 
     /// The channel for what the nodes say about their consumer groups.
-    pub(crate) fn groups(&self) -> watch::Sender<BTreeMap<NodeId, NodeGroups>> {
+    pub fn groups(&self) -> watch::Sender<BTreeMap<NodeId, NodeGroups>> {
         self.groups.clone()
     }
 
     /// The channel for what the nodes say about their paths to Discord's gateway.
-    pub(crate) fn reach(&self) -> watch::Sender<GatewayReach> {
+    pub fn reach(&self) -> watch::Sender<GatewayReach> {
         self.reach.clone()
     }
 
@@ -344,10 +344,10 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::base::model::BootEpoch;
-    use crate::consensus::lease::{Clock, Timing};
-    use crate::consensus::raft::tests::cluster::Cluster;
-    use crate::consensus::state::{NodeLoss, NodePresence};
+    use apolo_base::model::BootEpoch;
+    use apolo_consensus::lease::{Clock, Timing};
+    use apolo_consensus::raft::fixtures::Cluster;
+    use apolo_consensus::state::{NodeLoss, NodePresence};
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_was_lost_is_present_again_once_it_leads() {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::model::NodeId;
-use crate::consensus::raft::{ClusterMembers, Proposer, RaftHandle};
-use crate::consensus::state::{Command, CommandRefusal, NodePresence, NodeRecord, Outcome, State};
+use apolo_base::model::NodeId;
+use apolo_consensus::raft::{ClusterMembers, Proposer, RaftHandle};
+use apolo_consensus::state::{Command, CommandRefusal, NodePresence, NodeRecord, Outcome, State};
 
 use super::admin_request::{AdminRefusal, AdminResponse};
 
@@ -173,8 +173,8 @@ async fn leave_members(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::BootEpoch;
-    use crate::consensus::state::Drain;
+    use apolo_base::model::BootEpoch;
+    use apolo_consensus::state::Drain;
 
     fn seen<'a>(
         members: &'a ClusterMembers,

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use crate::base::model::{Format, NodeId};
-use crate::consensus::lease::{self, LeaseAnswer, LeaseRefusal, LeaseRenewal};
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::state::ShardReport;
-use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
-use crate::shards::leader_leases::LeaderLeases;
+use crate::leader_leases::LeaderLeases;
+use apolo_base::model::{Format, NodeId};
+use apolo_consensus::lease::{self, LeaseAnswer, LeaseRefusal, LeaseRenewal};
+use apolo_consensus::raft::{Leadership, RaftHandle};
+use apolo_consensus::state::ShardReport;
+use apolo_consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
 
 /// Operators filter by this target.
 const TARGET: &str = "apolo::control::lease_server";

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::{task::JoinHandle, time::Instant};
 
-use crate::base::model::{Checkpoint, NodeId, Sequence, ShardId};
-use crate::consensus::raft::Proposer;
-use crate::consensus::state::{Command, ShardReport, State, encode_command};
+use apolo_base::model::{Checkpoint, NodeId, Sequence, ShardId};
+use apolo_consensus::raft::Proposer;
+use apolo_consensus::state::{Command, ShardReport, State, encode_command};
 
 /// The most reports in one entry. Each has at most 48 bytes, so an entry stays below 128 KiB.
 const ENTRY_MAX: usize = 2_048;
@@ -130,12 +130,12 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{
+    use apolo_base::model::{
         ApplicationId, BootEpoch, ClusterId, LogIndex, Session, SessionId, SessionNumber,
         ShardHealth, ShardTotal,
     };
-    use crate::consensus::placement;
-    use crate::consensus::state::ClusterConfig;
+    use apolo_consensus::placement;
+    use apolo_consensus::state::ClusterConfig;
 
     /// A state with one node that owns this many shards, each in its first session.
     fn state(shards: u32) -> State {
@@ -166,7 +166,7 @@ mod tests {
 
     /// A report for every shard that its events are handled up to `sequence`.
     fn all_at(state: &State, sequence: u64) -> Vec<ShardReport> {
-        let report = |(shard, held): (&ShardId, &crate::consensus::state::Shard)| {
+        let report = |(shard, held): (&ShardId, &apolo_consensus::state::Shard)| {
             ShardReport::new(*shard, held.epoch().unwrap()).at(SessionNumber(1), Sequence(sequence))
         };
         state.shards().iter().map(report).collect()

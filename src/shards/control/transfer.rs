@@ -9,11 +9,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::log::{info, warn};
-use crate::base::model::NodeId;
-use crate::consensus::raft::{ClusterMembers, Leadership, Proposer, RaftHandle};
-use crate::consensus::state::{Command, Drain, NodePresence, NodeRecord, Outcome, State};
-use crate::shards::leader_leases::LeaderLeases;
+use crate::leader_leases::LeaderLeases;
+use apolo_base::log::{info, warn};
+use apolo_base::model::NodeId;
+use apolo_consensus::raft::{ClusterMembers, Leadership, Proposer, RaftHandle};
+use apolo_consensus::state::{Command, Drain, NodePresence, NodeRecord, Outcome, State};
 
 use super::admin_request::{AdminRefusal, AdminResponse};
 
@@ -170,8 +170,8 @@ async fn hand_over(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::BootEpoch;
-    use crate::consensus::state::Drain;
+    use apolo_base::model::BootEpoch;
+    use apolo_consensus::state::Drain;
 
     struct Rig {
         members: ClusterMembers,

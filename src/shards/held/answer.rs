@@ -23,8 +23,8 @@ use super::{
         ApiError, BotCall, MESSAGE_LATER, MessageName, Record, UNKNOWN_WEBHOOK, UPDATE_LATER,
     },
 };
-use crate::base::config::Note;
-use crate::base::model::Unpoisoned as _;
+use apolo_base::config::Note;
+use apolo_base::model::Unpoisoned as _;
 
 /// After this time without an answer, the note says that the command may have run.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ struct BotRequest {
 impl HeldCommands {
     /// Answers a request whose path has a marked token. `segments` is that path below the API's root. A node that holds
     /// no commands has no record, and forwards nothing either.
-    pub(crate) async fn answer(
+    pub async fn answer(
         held: Option<&Self>,
         head: &Parts,
         segments: &[&str],

@@ -12,7 +12,7 @@ use super::{
     json::{read_object, write_value},
     notes::webhook,
 };
-use crate::base::config::Note;
+use apolo_base::config::Note;
 
 /// The payload with the present message, or what becomes of a click that must not run.
 pub(super) type PresentClick = Result<Arc<String>, (HoldOutcome, Note)>;

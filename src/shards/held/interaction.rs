@@ -126,7 +126,7 @@ impl HeldInteraction {
 }
 
 /// Whether a path of Discord's API may have a marked token. This is quick, because every request is checked.
-pub(crate) fn is_marked(path: &str) -> bool {
+pub fn is_marked(path: &str) -> bool {
     let mut segments = path.split('/');
     path.contains(MARK)
         && segments.any(|it| matches!(it, "interactions" | "webhooks"))
@@ -139,7 +139,7 @@ pub(super) fn note_of(token: &str) -> Option<u64> {
 }
 
 /// The `d` of an interaction, if its message lacks the field `interaction`, and can be given one.
-pub(crate) fn with_interaction(data: &str) -> Option<String> {
+pub fn with_interaction(data: &str) -> Option<String> {
     if !data.contains(r#""interaction_metadata""#) || data.contains(r#""interaction":"#) {
         return None;
     }

@@ -24,8 +24,8 @@
 mod answer;
 mod body;
 mod click;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub mod fuzz;
 mod interaction;
 mod json;
 mod notes;
@@ -35,11 +35,10 @@ pub(crate) mod tests;
 mod translate;
 mod waiting;
 
-pub(crate) use {
-    interaction::{is_marked, with_interaction},
-    queue::CommandQueue,
-    waiting::{HELD_AFTER, HELD_BEFORE, Offer, WaitingCommand, WaitingCommands},
-};
+pub use interaction::{is_marked, with_interaction};
+pub use queue::CommandQueue;
+pub use waiting::HELD_AFTER;
+pub(crate) use waiting::{HELD_BEFORE, Offer, WaitingCommand, WaitingCommands};
 
 use std::{
     collections::BTreeMap,
@@ -61,11 +60,11 @@ use tokio::{
 };
 use tokio_util::task::TaskTracker;
 
-use crate::base::config::HoldNotes;
-use crate::base::log::info;
-use crate::base::model::Unpoisoned as _;
-use crate::discord::gateway::DiscordClock;
 use answer::SharedRecord;
+use apolo_base::config::HoldNotes;
+use apolo_base::log::info;
+use apolo_base::model::Unpoisoned as _;
+use apolo_discord::gateway::DiscordClock;
 
 /// The memory for a node's held commands.
 const ROOM_BYTES: usize = 16 * 1024 * 1024;
@@ -90,12 +89,12 @@ const FINISH_WITHIN: Duration = Duration::from_secs(2);
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Sends a request to Discord's API. If no answer comes, it makes one with the status 502.
-pub(crate) type DiscordSender =
+pub type DiscordSender =
     Box<dyn Fn(Request<Bytes>) -> BoxFuture<'static, Response<Bytes>> + Send + Sync>;
 
 /// A node's part in holding commands, as an owner and as an entry node. Clones share it.
 #[derive(Clone)]
-pub(crate) struct HeldCommands(Arc<HeldState>);
+pub struct HeldCommands(Arc<HeldState>);
 
 struct HeldState {
     /// How long a command may wait.
@@ -120,7 +119,7 @@ struct HeldState {
 
 /// What has become of a command that came while the bot was away.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum HoldOutcome {
+pub enum HoldOutcome {
     Answered,
     /// A process has got it, and has not answered within 10 s.
     Unanswered,
@@ -138,7 +137,7 @@ impl HoldOutcome {
 
 impl HeldCommands {
     /// Lets commands wait for at most `within`.
-    pub(crate) fn new(
+    pub fn new(
         within: Duration,
         notes: HoldNotes,
         clock: DiscordClock,
@@ -167,12 +166,12 @@ impl HeldCommands {
     }
 
     /// How many commands of this node's shards wait now.
-    pub(crate) fn waiting(&self) -> u64 {
+    pub fn waiting(&self) -> u64 {
         self.0.waiting.load(Relaxed)
     }
 
     /// How many commands have had this outcome at this node.
-    pub(crate) fn total(&self, outcome: HoldOutcome) -> u64 {
+    pub fn total(&self, outcome: HoldOutcome) -> u64 {
         self.0.outcomes[outcome as usize].load(Relaxed)
     }
 
@@ -192,7 +191,7 @@ impl HeldCommands {
     }
 
     /// Waits until the notes of stopped shards say that their commands did not run.
-    pub(crate) async fn finish(&self) {
+    pub async fn finish(&self) {
         self.0.tasks.close();
         let _ = timeout(FINISH_WITHIN, self.0.tasks.wait()).await;
     }

@@ -15,9 +15,9 @@ use super::{
     interaction::{HeldInteraction, Interaction},
     translate::{EPHEMERAL, MESSAGE, UPDATE_LATER, id_of},
 };
-use crate::base::config::Note;
-use crate::base::log::debug;
-use crate::base::model::Unpoisoned as _;
+use apolo_base::config::Note;
+use apolo_base::log::debug;
+use apolo_base::model::Unpoisoned as _;
 
 /// How long Discord may take to answer. After that, it is in doubt what it has done.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);

@@ -19,7 +19,7 @@ use super::{
     click::PresentClick,
     interaction::{HeldInteraction, Interaction},
 };
-use crate::base::config::Note;
+use apolo_base::config::Note;
 
 /// A message is read again if its click could not be written within this time.
 const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ const PLACE_FOR: Duration = Duration::from_secs(1);
 
 /// The owners bound its length. `T` tells the owner which event is meant.
 #[derive(Debug)]
-pub(crate) struct CommandQueue<T> {
+pub struct CommandQueue<T> {
     /// By the interaction's id, which orders the commands of all shards.
     unwritten: BTreeMap<u64, QueuedCommand<T>>,
     places: Vec<Place<T>>,
@@ -79,12 +79,12 @@ impl<T> Default for CommandQueue<T> {
 }
 
 impl<T> CommandQueue<T> {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.unwritten.is_empty() && self.places.is_empty()
     }
 
     /// Adds a payload with a marked token, which has `waited` at its owner.
-    pub(crate) fn push(&mut self, event: T, raw: Arc<String>, waited: Duration, now: Instant) {
+    pub fn push(&mut self, event: T, raw: Arc<String>, waited: Duration, now: Instant) {
         let Some(interaction) = HeldInteraction::read(&raw) else { return };
         let (id, deadline) =
             (interaction.interaction.id, now + interaction.within.saturating_sub(waited));
@@ -94,7 +94,7 @@ impl<T> CommandQueue<T> {
     }
 
     /// Takes an interaction that the process gets without a note. Held clicks on its message wait for its handler.
-    pub(crate) fn note_live(&mut self, raw: &str, now: Instant) {
+    pub fn note_live(&mut self, raw: &str, now: Instant) {
         let click = if self.unwritten.is_empty() { None } else { Interaction::read(raw) };
         let Some(source) = click.and_then(|it| it.source) else { return };
         for command in self.unwritten.values_mut().filter(|it| it.source() == Some(source)) {
@@ -104,7 +104,7 @@ impl<T> CommandQueue<T> {
 
     /// The payload that must be written now, if a place is free. From now on, the node translates its answers. Call it
     /// periodically.
-    pub(crate) fn write_next(&mut self, held: &HeldCommands, now: Instant) -> Option<Arc<String>> {
+    pub fn write_next(&mut self, held: &HeldCommands, now: Instant) -> Option<Arc<String>> {
         let (id, present) = self.prepare(held, now)?;
         let QueuedCommand { event, interaction, .. } = self.unwritten.remove(&id)?;
         if let Err((outcome, note)) = present {
@@ -142,7 +142,7 @@ impl<T> CommandQueue<T> {
     }
 
     /// Removes and returns the events that have left their places, or have expired.
-    pub(crate) fn take_finished(&mut self, held: &HeldCommands, now: Instant) -> Vec<T> {
+    pub fn take_finished(&mut self, held: &HeldCommands, now: Instant) -> Vec<T> {
         let left =
             self.places.extract_if(.., |it| it.called_back.is_cancelled() || now >= it.until);
         let mut finished: Vec<T> = left.map(|it| it.event).collect();
@@ -154,7 +154,7 @@ impl<T> CommandQueue<T> {
     }
 
     /// Empties the queue. Returns the events that were written, and those that were not.
-    pub(crate) fn close(&mut self, now: Instant) -> (Vec<T>, Vec<T>) {
+    pub fn close(&mut self, now: Instant) -> (Vec<T>, Vec<T>) {
         self.closed_at = Some(now);
         let unwritten = std::mem::take(&mut self.unwritten);
         let written = self.places.drain(..).map(|it| it.event).collect();
@@ -162,7 +162,7 @@ impl<T> CommandQueue<T> {
     }
 
     /// Waits until [`Self::take_finished`] frees a place. Cancel safe.
-    pub(crate) async fn place_freed(&self) {
+    pub async fn place_freed(&self) {
         let Some(oldest) = self.places.first() else { return pending().await };
         let callbacks: Vec<_> =
             self.places.iter().map(|it| Box::pin(it.called_back.cancelled())).collect();

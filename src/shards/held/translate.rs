@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::interaction::{HeldInteraction, add_interaction};
-use crate::base::config::{HoldNotes, Note};
+use apolo_base::config::{HoldNotes, Note};
 
 /// The types of callbacks.
 pub(super) const MESSAGE: u64 = 4;

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::oneshot::error::TryRecvError, time::Instant};
 
 use super::{HeldCommands, interaction::Interaction, notes::NoteTask};
-use crate::base::model::{Checkpoint, Epoch, GuildId};
+use apolo_base::model::{Checkpoint, Epoch, GuildId};
 
 /// An interaction is held when it is this old, and no process has got it. Discord allows 3 s.
-pub(crate) const HELD_AFTER: Duration = Duration::from_secs(2);
+pub const HELD_AFTER: Duration = Duration::from_secs(2);
 
 /// After this time, an acknowledgement would reach Discord too late.
 pub(crate) const HELD_BEFORE: Duration = Duration::from_millis(2_800);

@@ -14,11 +14,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::log::debug;
-use crate::base::model::{NodeId, ShardId, Unpoisoned as _};
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::transport::{Protocol, Transport};
-use crate::discord::gateway::{Permit, PermitError, Permits};
+use apolo_base::log::debug;
+use apolo_base::model::{NodeId, ShardId, Unpoisoned as _};
+use apolo_consensus::raft::{Leadership, RaftHandle};
+use apolo_consensus::transport::{Protocol, Transport};
+use apolo_discord::gateway::{Permit, PermitError, Permits};
 
 use super::wire::{self, PermitAnswer, PermitGrant, PermitRequest};
 
@@ -177,8 +177,8 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::consensus::raft::tests::cluster::Cluster;
-    use crate::shards::identify::LocalPermits;
+    use crate::identify::LocalPermits;
+    use apolo_consensus::raft::fixtures::Cluster;
 
     #[tokio::test(start_paused = true)]
     async fn a_shard_of_the_leader_asks_again_when_another_request_has_displaced_its_own() {

@@ -7,11 +7,11 @@ use tokio::{
     time::Instant,
 };
 
-use crate::base::log::debug;
-use crate::base::model::ShardId;
-use crate::consensus::raft::Proposer;
-use crate::consensus::state::{Command, CommandRefusal, IdentifyPurpose, Outcome, State};
-use crate::discord::gateway::Permit;
+use apolo_base::log::debug;
+use apolo_base::model::ShardId;
+use apolo_consensus::raft::Proposer;
+use apolo_consensus::state::{Command, CommandRefusal, IdentifyPurpose, Outcome, State};
+use apolo_discord::gateway::Permit;
 
 use super::{
     limiter::{IdentifyRateLimiter, IdentifySteps, PERMIT_LIFETIME, WaitingShard},
@@ -198,9 +198,9 @@ const fn is_over(outcome: &Outcome) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{Epoch, UnixMillis};
-    use crate::consensus::raft::{Leadership, tests::cluster::Cluster};
-    use crate::shards::identify::limiter::{BUCKET_PERIOD, TAKEOVER_WAIT};
+    use crate::identify::limiter::{BUCKET_PERIOD, TAKEOVER_WAIT};
+    use apolo_base::model::{Epoch, UnixMillis};
+    use apolo_consensus::raft::{Leadership, fixtures::Cluster};
 
     #[tokio::test(start_paused = true)]
     async fn a_request_under_an_old_epoch_is_ended_so_that_its_shard_asks_again() {

@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{Epoch, ShardId};
-use crate::consensus::state::{IdentifyLedger, IdentifyPurpose};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{Epoch, ShardId};
+use apolo_consensus::state::{IdentifyLedger, IdentifyPurpose};
 
 /// How long after the proposal of its grant a permit is valid. Later, another node may lead.
 ///
@@ -182,8 +182,8 @@ pub fn identify_time(shards: u32, max_concurrency: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{ShardTotal, UnixMillis};
-    use crate::consensus::state::{GatewayLimits, IdentifyLimits};
+    use apolo_base::model::{ShardTotal, UnixMillis};
+    use apolo_consensus::state::{GatewayLimits, IdentifyLimits};
 
     /// A limiter with a ledger whose token is proven, and a record of all identifies.
     struct Fixture {

@@ -3,8 +3,8 @@
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::base::model::ShardId;
-use crate::discord::gateway::{Permit, PermitError, Permits};
+use apolo_base::model::ShardId;
+use apolo_discord::gateway::{Permit, PermitError, Permits};
 
 /// How many requests may be on their way to the leader's loop. Each shard has at most one.
 const ASKS_MAX: usize = 1_024;

@@ -14,7 +14,7 @@
 //! 3. The leader's loop in `control` hands them to the issuer (`issuer.rs`), which commits the grants.
 //! 4. The [`limiter`] says which shards are next. It is pure.
 //!
-//! The replicated [`IdentifyLedger`](crate::state::IdentifyLedger) contains everything that must survive a change of
+//! The replicated `IdentifyLedger` contains everything that must survive a change of
 //! the leader. Connections ask for permits through a trait in `gateway`, which knows nothing of clusters.
 
 mod client;
@@ -24,8 +24,8 @@ mod local;
 mod server;
 mod wire;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;
 
 pub use client::ClusterPermits;
 pub(crate) use issuer::{PermitIssuer, PermitNews};

@@ -12,11 +12,11 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::base::log::warn;
-use crate::base::model::{NodeId, ShardId, Unpoisoned as _};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
-use crate::discord::gateway::{Permit, Permits as _};
+use apolo_base::log::warn;
+use apolo_base::model::{NodeId, ShardId, Unpoisoned as _};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
+use apolo_discord::gateway::{Permit, Permits as _};
 
 use super::{
     LocalPermits,
@@ -31,7 +31,7 @@ const HOLD: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// How many shards of one node can wait at the same time: as many as a bot can have.
-const WAITING_MAX: usize = crate::base::model::SHARDS_MAX as usize;
+const WAITING_MAX: usize = apolo_base::model::SHARDS_MAX as usize;
 
 /// Answers requests for permits on the leader.
 #[derive(Clone, Debug)]
@@ -187,7 +187,7 @@ impl PermitServer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft::tests::cluster::Cluster;
+    use apolo_consensus::raft::fixtures::Cluster;
 
     #[tokio::test(start_paused = true)]
     async fn a_node_gets_no_place_in_the_queue_for_a_shard_that_it_does_not_own() {

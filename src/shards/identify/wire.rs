@@ -6,8 +6,8 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::base::codec::{self, CodecError};
-use crate::base::model::ShardId;
+use apolo_base::codec::{self, CodecError};
+use apolo_base::model::ShardId;
 
 /// The version of these messages.
 const VERSION: u8 = 1;
@@ -52,8 +52,8 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<PermitRequest>(bytes);
     codec::fuzz::<PermitAnswer>(bytes);
 }

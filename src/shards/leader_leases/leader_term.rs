@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{BootEpoch, NodeId};
-use crate::consensus::lease::{Moment, Timing};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{BootEpoch, NodeId};
+use apolo_consensus::lease::{Moment, Timing};
 
 /// When a leader last had proof that it still leads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

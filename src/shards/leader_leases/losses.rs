@@ -1,11 +1,11 @@
 //! Takes the shards of nodes that no longer renew their leases, and takes back nodes that renew again.
 
 use super::LeaderLeases;
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{NodeId, whole_millis};
-use crate::consensus::placement;
-use crate::consensus::raft::Proposer;
-use crate::consensus::state::{Command, NodeLoss, NodePresence, ShardReport, State};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{NodeId, whole_millis};
+use apolo_consensus::placement;
+use apolo_consensus::raft::Proposer;
+use apolo_consensus::state::{Command, NodeLoss, NodePresence, ShardReport, State};
 
 /// A loss has the same log target in every format.
 const TARGET: &str = "apolo::control::losses";

@@ -25,11 +25,11 @@ use std::{
 
 use tokio::sync::Notify;
 
-use crate::base::hooks::{PausePoint, pause};
-use crate::base::model::{BootEpoch, NodeId, Unpoisoned as _};
-use crate::consensus::lease::{LeaseAnswer, LeaseRefusal, OwnLease, Translation};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{NodePresence, NodeRecord};
+use apolo_base::hooks::{PausePoint, pause};
+use apolo_base::model::{BootEpoch, NodeId, Unpoisoned as _};
+use apolo_consensus::lease::{LeaseAnswer, LeaseRefusal, OwnLease, Translation};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{NodePresence, NodeRecord};
 
 use leader_term::{KnownNode, LeaderTerm, NoGrant, Quorum};
 

@@ -9,11 +9,11 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::base::hooks::{PausePoint, pause};
-use crate::base::model::{Format, LogIndex, NodeId};
-use crate::consensus::lease::{LeaseAnswer, LeaseRefusal, Moment, OwnLease, Translation};
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::state::State;
+use apolo_base::hooks::{PausePoint, pause};
+use apolo_base::model::{Format, LogIndex, NodeId};
+use apolo_consensus::lease::{LeaseAnswer, LeaseRefusal, Moment, OwnLease, Translation};
+use apolo_consensus::raft::{Leadership, RaftHandle};
+use apolo_consensus::state::State;
 
 /// Operators filter by this target.
 const TARGET: &str = "apolo::agent::lease_renewer";

@@ -17,7 +17,7 @@ use super::{
     ANSWER_WITHIN, DiscordReader, UNKNOWN_GUILD, UNKNOWN_MEMBER, UNKNOWN_USER,
     error::{LookupError, unavailable},
 };
-use crate::base::model::{GuildId, Unpoisoned as _};
+use apolo_base::model::{GuildId, Unpoisoned as _};
 
 /// How long an answer is used again: for the queries of one page. A change of the member's roles may show this late.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(2);

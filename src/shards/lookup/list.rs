@@ -2,8 +2,8 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
-use crate::base::model::{GuildId, shard_for_guild};
-use crate::consensus::state::{GuildSize, State};
+use apolo_base::model::{GuildId, shard_for_guild};
+use apolo_consensus::state::{GuildSize, State};
 
 /// The most guilds on a page.
 pub const PAGE_MAX: usize = 1_000;

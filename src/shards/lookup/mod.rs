@@ -1,7 +1,7 @@
 //! Finds any guild of the bot, its members and their permissions, at any node.
 //!
 //! - A guild comes from the copy of the node that runs its shard. Nodes of a bot in Rust keep copies only if the bot has
-//!   [`on_guild`](crate::Apolo::on_guild). Lists of guilds come from the replicated state, and need no copy.
+//!   `Apolo::on_guild`. Lists of guilds come from the replicated state, and need no copy.
 //! - A query waits up to 10 s for a shard that moves, or that has no connection to Discord. Then the guild is
 //!   [`LookupError::Unavailable`], and never [`LookupError::UnknownGuild`].
 //! - Queries are paced, so that a flood of them leaves processor time for events.
@@ -40,14 +40,14 @@ use twilight_model::guild::{Guild, Member, Permissions};
 
 pub use error::LookupError;
 pub use list::{GuildPage, ListedGuild, PAGE_MAX};
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;
 
-use crate::base::model::{Format, GuildId, ShardId, shard_for_guild};
-use crate::consensus::state::State;
-use crate::discord::gateway::DiscordClock;
-use crate::discord::guilds::GuildReader;
-use crate::services::ipc::{self, Ipc, IpcError, Plane, RequestOptions, Residents, Target};
+use apolo_base::model::{Format, GuildId, ShardId, shard_for_guild};
+use apolo_consensus::state::State;
+use apolo_discord::gateway::DiscordClock;
+use apolo_discord::guilds::GuildReader;
+use apolo_services::ipc::{self, Ipc, IpcError, Plane, RequestOptions, Residents, Target};
 use error::unavailable;
 use fetch::MemberFetches;
 use pace::Pace;
@@ -61,17 +61,21 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Discord's error codes for an unknown guild, member and user.
-pub(crate) const UNKNOWN_GUILD: u64 = 10_004;
-pub(crate) const UNKNOWN_MEMBER: u64 = 10_007;
+#[doc(hidden)]
+pub const UNKNOWN_GUILD: u64 = 10_004;
+#[doc(hidden)]
+pub const UNKNOWN_MEMBER: u64 = 10_007;
 const UNKNOWN_USER: u64 = 10_013;
 
 /// Sends a `GET` for a path below Discord's `/api/v10/`.
-pub(crate) type DiscordReader =
+#[doc(hidden)]
+pub type DiscordReader =
     Box<dyn Fn(String) -> BoxFuture<'static, Result<(StatusCode, Bytes), String>> + Send + Sync>;
 
 /// Queries about the bot's guilds. Cheap to clone.
 ///
 /// ```no_run
+/// # mod apolo { pub use {apolo_base::model::*, apolo_shards::{bot::*, lookup}, twilight_model}; }
 /// # async fn run(context: apolo::Context, guild: apolo::GuildId, user: u64) -> Result<(), apolo::lookup::LookupError> {
 /// use apolo::twilight_model::guild::Permissions;
 ///
@@ -103,7 +107,8 @@ impl fmt::Debug for GuildLookup {
 impl GuildLookup {
     /// Also answers the queries of other nodes, from the `copies` of this node's shards. Each comes with whether its
     /// shard is connected to Discord.
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         options: ipc::Options,
         copies: impl Fn(ShardId) -> Option<(GuildReader, bool)> + Send + Sync + 'static,
         discord: Weak<DiscordReader>,
@@ -197,7 +202,8 @@ impl GuildLookup {
     }
 
     /// A guild as its copy has it, also during an outage, or without a connection to Discord.
-    pub(crate) async fn stored_guild(
+    #[doc(hidden)]
+    pub async fn stored_guild(
         &self,
         guild: GuildId,
         within: Duration,
@@ -206,7 +212,8 @@ impl GuildLookup {
     }
 
     /// Ends all queries.
-    pub(crate) async fn close(&self) {
+    #[doc(hidden)]
+    pub async fn close(&self) {
         self.0.ipc.close().await;
     }
 
@@ -338,6 +345,7 @@ fn counted<T>(answer: Result<T, LookupError>) -> Result<T, LookupError> {
 }
 
 /// Counts a query for which its port had no room.
-pub(crate) fn count_refused_query() {
+#[doc(hidden)]
+pub fn count_refused_query() {
     counter!("apolo_guild_queries_total", "outcome" => "unavailable").increment(1);
 }

@@ -11,10 +11,10 @@ use super::{
     list,
     wire::{GuildQuery, OwnerAnswer},
 };
-use crate::base::model::{Format, Sequence, ShardId};
-use crate::consensus::state::State;
-use crate::discord::guilds::{Availability, GuildReader, KeptMember, availability};
-use crate::services::ipc::{self, Failure, Receiver};
+use apolo_base::model::{Format, Sequence, ShardId};
+use apolo_consensus::state::State;
+use apolo_discord::guilds::{Availability, GuildReader, KeptMember, availability};
+use apolo_services::ipc::{self, Failure, Receiver};
 
 /// The name of a query as a message.
 pub(super) const EVENT: &str = "guild";

@@ -5,7 +5,7 @@ use std::{sync::Mutex, thread::available_parallelism, time::Duration};
 use tokio::time::{Instant, sleep_until};
 
 use super::error::{LookupError, unavailable};
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// How many queries a node starts in a second, for each of its cores.
 const RATE_A_CORE: u32 = 4_000;

@@ -16,7 +16,7 @@ use twilight_model::{
 };
 
 use super::LookupError;
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// These need the permission to send messages.
 const OF_MESSAGES: Permissions = Permissions::ATTACH_FILES

@@ -8,14 +8,14 @@ use tempfile::TempDir;
 use twilight_model::{gateway::Intents, guild::Permissions as P};
 
 use super::*;
-use crate::base::model::{
+use apolo_base::model::{
     ApplicationId, BootEpoch, Checkpoint, ClusterId, Epoch, LogIndex, NodeId, Sequence, Session,
     SessionId, SessionNumber, ShardTotal, UnixMillis,
 };
-use crate::consensus::state::{
+use apolo_consensus::state::{
     ClusterConfig, Command, GuildCountReport, GuildSize, Outcome, ShardMove,
 };
-use crate::discord::guilds::{GuildCopy, Guilds};
+use apolo_discord::guilds::{GuildCopy, Guilds};
 
 const GUILD: GuildId = GuildId(5);
 

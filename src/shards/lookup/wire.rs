@@ -4,10 +4,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::{LookupError, unavailable};
-use crate::base::codec::{self, CodecError};
-use crate::base::model::GuildId;
-use crate::discord::guilds::{pack, unpack};
-use crate::services::ipc::DATA_MAX;
+use apolo_base::codec::{self, CodecError};
+use apolo_base::model::GuildId;
+use apolo_discord::guilds::{pack, unpack};
+use apolo_services::ipc::DATA_MAX;
 
 const VERSION: u8 = 1;
 
@@ -76,8 +76,9 @@ pub(super) fn read_answer(bytes: &[u8]) -> Result<Option<String>, LookupError> {
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub fn fuzz(bytes: &[u8]) {
     let _ = (GuildQuery::decode(bytes), read_answer(bytes));
 }
 

@@ -18,14 +18,14 @@ use super::{
     problem::Problem,
     wire::{NodeSample, SampleRequest, ShardSample},
 };
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{Checkpoint, Format, LogIndex, Sequence, ShardId, UnixMillis};
-use crate::consensus::state::{
+use crate::agent::{EventTag, ShardActivity};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{Checkpoint, Format, LogIndex, Sequence, ShardId, UnixMillis};
+use apolo_consensus::state::{
     State,
     resharding::{ReshardOptions, ReshardProgress, SkippedEvents, Switch},
 };
-use crate::discord::gateway::ReplayBuffer;
-use crate::shards::agent::{EventTag, ShardActivity};
+use apolo_discord::gateway::ReplayBuffer;
 
 /// How soon an event must find its pair.
 const PAIRED_WITHIN: Duration = Duration::from_secs(1);
@@ -426,7 +426,7 @@ fn intents_problem(state: &State) -> Option<Problem> {
 }
 
 /// Names a process on the cluster's gateway that has asked for more than these intents.
-pub(crate) fn needs_other_intents(state: &State, intents: u64) -> Option<Problem> {
+pub fn needs_other_intents(state: &State, intents: u64) -> Option<Problem> {
     let removed = state.cluster_config()?.intents & !intents;
     let mut processes = state.claims().held().map(|claim| &claim.process);
     processes.find(|it| it.intents & removed != 0).map(|it| Problem::NeedsIntents(it.bot_shard))

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::model::GuildId;
-use crate::consensus::state::State;
+use apolo_base::model::GuildId;
+use apolo_consensus::state::State;
 
 /// How many guilds the live shards are asked about. Each costs a read of their guild copies.
 const DOUBTED_MAX: usize = 16;

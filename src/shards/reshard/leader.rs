@@ -16,11 +16,11 @@ use super::{
     problem::Problem,
     wire::{NamedSample, NodeRequest, NodeSample},
 };
-use crate::base::hooks::{self, PausePoint, spawn_blocking};
-use crate::base::log::{info, warn};
-use crate::base::model::{Format, ShardId, ShardSet, UnixMillis};
-use crate::consensus::raft::{Leadership, Proposer};
-use crate::consensus::state::{
+use apolo_base::hooks::{self, PausePoint, spawn_blocking};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{Format, ShardId, ShardSet, UnixMillis};
+use apolo_consensus::raft::{Leadership, Proposer};
+use apolo_consensus::state::{
     Command, Outcome, State,
     resharding::{Attempt, ReshardCommand, SideSet, Switch},
 };
@@ -60,7 +60,7 @@ struct Leading<'a> {
 
 impl Resharder {
     /// Leads each resharding for as long as this node leads the cluster. Returns when Raft has ended.
-    pub(crate) async fn run(self) {
+    pub async fn run(self) {
         let (mut states, mut leadership) = (self.raft.cluster_states(), self.raft.leadership());
         loop {
             let set = states.borrow_and_update().resharding().side.as_ref().map(|side| side.set);

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use crate::base::model::ShardId;
-use crate::shards::agent::EventTag;
+use crate::agent::EventTag;
+use apolo_base::model::ShardId;
 
 /// How many events of a type may lack a pair in any case. That is about one for each second of a comparison.
 const UNPAIRED_FREE: u64 = 15;

@@ -39,20 +39,18 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
-use tokio::{
-    sync::watch,
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
-pub(crate) use {comparison::needs_other_intents, wire::NodeFacts};
+pub use comparison::needs_other_intents;
+pub use wire::NodeFacts;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;
 
-use crate::base::model::{Format, NodeId};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{NodePresence, State};
-use crate::consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
-use crate::shards::agent::ShardRegistry;
+use crate::agent::ShardRegistry;
+use apolo_base::model::{Format, NodeId};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{NodePresence, State};
+use apolo_consensus::transport::{self, Peer, Protocol, StreamRefused, Transport};
 use sampler::{ReadFacts, ReadObjection, Sampler};
 use wire::{NodeRequest, decode, encode};
 
@@ -60,7 +58,7 @@ use wire::{NodeRequest, decode, encode};
 const FACTS_WITHIN: Duration = Duration::from_secs(3);
 
 /// The one objection that concerns only the number of shards.
-pub(crate) const FIXED_TOTAL: &str = "was started with --total-shards";
+pub const FIXED_TOTAL: &str = "was started with --total-shards";
 
 /// A node's part in reshardings. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -68,15 +66,11 @@ pub struct Resharder {
     raft: RaftHandle,
     transport: Transport,
     sampler: Sampler,
-    /// What keeps the cluster from adding shards by itself, while it has too few.
-    pub(crate) obstacle: watch::Sender<Option<String>>,
-    /// Whether this node learns the intents from its bot.
-    pub(crate) learns_intents: bool,
 }
 
 impl Resharder {
     /// Also starts to answer other nodes.
-    pub(crate) fn new(
+    pub fn new(
         raft: RaftHandle,
         transport: Transport,
         registry: ShardRegistry,
@@ -93,16 +87,16 @@ impl Resharder {
             }
         };
         transport.register(Protocol::Reshard, transport::answer(answer));
-        Self { raft, transport, sampler, obstacle: watch::Sender::default(), learns_intents: false }
+        Self { raft, transport, sampler }
     }
 
     /// The name of each running node, and its facts if it answers.
-    pub(crate) async fn facts(&self, state: &State) -> Vec<(String, Option<NodeFacts>)> {
+    pub async fn facts(&self, state: &State) -> Vec<(String, Option<NodeFacts>)> {
         self.ask_running(state, &NodeRequest::Facts).await
     }
 
     /// Why the shards must not change by themselves. Every running node has to agree.
-    pub(crate) async fn objection(&self, state: &State, changes_total: bool) -> Option<String> {
+    pub async fn objection(&self, state: &State, changes_total: bool) -> Option<String> {
         let counts = |objection: &str| changes_total || objection != FIXED_TOTAL;
         if let Some(own) = (self.sampler.objection)().filter(|it| counts(it)) {
             return Some(format!("this node {own}"));
@@ -134,7 +128,7 @@ impl Resharder {
         answers.into_iter().map(named).collect()
     }
 
-    pub(crate) const fn raft(&self) -> &RaftHandle {
+    pub const fn raft(&self) -> &RaftHandle {
         &self.raft
     }
 
@@ -157,7 +151,7 @@ impl Resharder {
         join_all(nodes.into_iter().map(ask)).await
     }
 
-    pub(crate) fn state(&self) -> Arc<State> {
+    pub fn state(&self) -> Arc<State> {
         Arc::clone(&self.raft.states().borrow())
     }
 }

@@ -10,8 +10,8 @@ use std::{
 use tokio::time::Instant;
 
 use super::mismatches::Mismatches;
-use crate::base::model::{Sequence, ShardId};
-use crate::shards::agent::EventTag;
+use crate::agent::EventTag;
+use apolo_base::model::{Sequence, ShardId};
 
 /// How long an overdue event is remembered, so that its pair is recognised as late.
 const OVERDUE_KEPT_FOR: Duration = Duration::from_secs(30);

@@ -2,10 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-use crate::base::model::{BotShard, GuildId, ShardId};
+use apolo_base::model::{BotShard, GuildId, ShardId};
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Problem {
+pub enum Problem {
     Unconnected(ShardId),
     Moves(ShardId),
     Restarted(ShardId),

@@ -9,10 +9,10 @@ use super::wire::{
     NamedSample, NodeFacts, NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample,
     encode,
 };
-use crate::base::hooks::spawn_blocking;
-use crate::base::model::{GuildId, Sequence, ShardId, Unpoisoned as _};
-use crate::discord::gateway::ConnectionPhase;
-use crate::shards::agent::{RegisteredShard, SentProbe, ShardActivity, ShardRegistry};
+use crate::agent::{RegisteredShard, SentProbe, ShardActivity, ShardRegistry};
+use apolo_base::hooks::spawn_blocking;
+use apolo_base::model::{GuildId, Sequence, ShardId, Unpoisoned as _};
+use apolo_discord::gateway::ConnectionPhase;
 
 /// The most events in one sample, at up to 23 bytes each. Leaving out more makes the comparison begin again. A node
 /// would need 300,000 events a second for that.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::base::codec::{self, CodecError};
-use crate::base::model::{Checkpoint, Epoch, GuildId, PortProcess, Sequence, ShardId};
-use crate::shards::agent::ShardActivity;
+use crate::agent::ShardActivity;
+use apolo_base::codec::{self, CodecError};
+use apolo_base::model::{Checkpoint, Epoch, GuildId, PortProcess, Sequence, ShardId};
 
 const VERSION: u8 = 1;
 
@@ -27,13 +27,13 @@ pub(super) type NamedSample = (NodeSample, BTreeSet<String>);
 
 /// What decides whether a node can take part in a resharding.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub(crate) struct NodeFacts {
-    pub(crate) free_bytes: Option<u64>,
+pub struct NodeFacts {
+    pub free_bytes: Option<u64>,
     /// The size of its copies of guilds.
-    pub(crate) copy_bytes: u64,
+    pub copy_bytes: u64,
     /// Whether it was started with `--new-sessions`.
-    pub(crate) renews_sessions: bool,
-    pub(crate) processes: Vec<PortProcess>,
+    pub renews_sessions: bool,
+    pub processes: Vec<PortProcess>,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -86,8 +86,8 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<NodeRequest>(bytes);
     codec::fuzz::<NodeFacts>(bytes);
     codec::fuzz::<NodeSample>(bytes);

@@ -1,6 +1,6 @@
 //! Chooses a shard's standby. Pure.
 
-use crate::base::model::{NodeId, ShardId};
+use apolo_base::model::{NodeId, ShardId};
 
 /// Returns the node with the highest hash (rendezvous hashing). Every owner of a shard therefore chooses the same one.
 /// When a node joins or leaves, only its own shards change their standby.

@@ -12,11 +12,11 @@ use super::{
     intake::CopyAssembler,
     message::{CopyRequest, Item, Reaches, decode, encode},
 };
-use crate::base::log::{debug, info};
-use crate::base::model::{NodeId, SessionId, ShardId};
-use crate::consensus::state::{Drain, NodePresence, NodeRecord, State};
-use crate::consensus::transport::{Protocol, Transport};
-use crate::discord::guilds::GuildReader;
+use apolo_base::log::{debug, info};
+use apolo_base::model::{NodeId, SessionId, ShardId};
+use apolo_consensus::state::{Drain, NodePresence, NodeRecord, State};
+use apolo_consensus::transport::{Protocol, Transport};
+use apolo_discord::guilds::GuildReader;
 
 /// How long a node may take to answer. After that it counts as unreachable.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);

@@ -23,12 +23,10 @@ use super::{
     message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
     sending::{Frame, PART_MAX, SendProgress, Sending},
 };
-use crate::base::log::{debug, info};
-use crate::base::model::{NodeId, ShardId};
-use crate::consensus::transport::{
-    Protocol, StreamError, StreamRefused, Transport, TransportError,
-};
-use crate::discord::guilds::{CopyUpdate, Feed, Guilds, StandbyRoom};
+use apolo_base::log::{debug, info};
+use apolo_base::model::{NodeId, ShardId};
+use apolo_consensus::transport::{Protocol, StreamError, StreamRefused, Transport, TransportError};
+use apolo_discord::guilds::{CopyUpdate, Feed, Guilds, StandbyRoom};
 
 /// How long the standby may take to answer.
 const WITHIN: Duration = Duration::from_secs(10);
@@ -355,9 +353,9 @@ mod tests {
     use uuid::Uuid;
 
     use super::{super::keep, *};
-    use crate::base::model::{BootEpoch, ClusterId, Sequence, SessionId};
-    use crate::consensus::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
-    use crate::discord::guilds::GuildCopy;
+    use apolo_base::model::{BootEpoch, ClusterId, Sequence, SessionId};
+    use apolo_consensus::transport::{CertificateIdentity, SimulatedNetwork, TransportOptions};
+    use apolo_discord::guilds::GuildCopy;
 
     const SHARD: ShardId = ShardId(0);
 

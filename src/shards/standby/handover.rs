@@ -6,10 +6,10 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{fetch::ask_reaches, others};
-use crate::base::model::{NodeId, ShardId};
-use crate::consensus::state::State;
-use crate::consensus::transport::Transport;
-use crate::discord::guilds::{CopyPosition, Guilds};
+use apolo_base::model::{NodeId, ShardId};
+use apolo_consensus::state::State;
+use apolo_consensus::transport::Transport;
+use apolo_discord::guilds::{CopyPosition, Guilds};
 
 /// The longest wait. A fetch usually takes a fraction of a second.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -19,7 +19,7 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// This node's copies, which other nodes may still need. It keeps their files open.
 #[derive(Debug)]
-pub(crate) struct CopyHandover {
+pub struct CopyHandover {
     pub(super) me: NodeId,
     pub(super) guilds: Guilds,
     pub(super) transport: Transport,
@@ -27,7 +27,7 @@ pub(crate) struct CopyHandover {
 
 impl CopyHandover {
     /// Waits until no owner in this state needs a copy from this one.
-    pub(crate) fn wait(&self, state: &State) -> impl Future<Output = ()> + use<> {
+    pub fn wait(&self, state: &State) -> impl Future<Output = ()> + use<> {
         let owners = others(state, self.me).into_iter().map(|owner| {
             wait_for_owner(self.guilds.clone(), self.transport.clone(), owner, needs(state, owner))
         });

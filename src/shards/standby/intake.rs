@@ -1,6 +1,6 @@
 //! Writes guilds from another node into this node's copy.
 
-use crate::discord::guilds::{GuildFiller, GuildRecords};
+use apolo_discord::guilds::{GuildFiller, GuildRecords};
 
 use super::message::Item;
 

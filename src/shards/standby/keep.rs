@@ -9,11 +9,11 @@ use super::{
     message::{CopyRequest, Item, Reaches, ReceivedPositions, decode, encode},
     sending::{Frame, SendProgress, Sending},
 };
-use crate::base::log::{debug, info};
-use crate::base::model::{NodeId, Sequence, ShardId};
-use crate::consensus::state::State;
-use crate::consensus::transport::{Peer, Protocol, Stream, StreamRefused, Transport};
-use crate::discord::guilds::{GuildCopy, Guilds};
+use apolo_base::log::{debug, info};
+use apolo_base::model::{NodeId, Sequence, ShardId};
+use apolo_consensus::state::State;
+use apolo_consensus::transport::{Peer, Protocol, Stream, StreamRefused, Transport};
+use apolo_discord::guilds::{GuildCopy, Guilds};
 
 /// How long a frame may take to arrive.
 const FRAME_WITHIN: Duration = Duration::from_secs(10);
@@ -22,7 +22,7 @@ const FRAME_WITHIN: Duration = Duration::from_secs(10);
 pub(super) const QUIET_MAX: Duration = Duration::from_secs(60);
 
 /// The most shards that one request may name. No node has more.
-const SHARDS_MAX: usize = crate::base::model::SHARDS_MAX as usize;
+const SHARDS_MAX: usize = apolo_base::model::SHARDS_MAX as usize;
 
 /// Serves the requests of other nodes.
 #[derive(Clone, Debug)]

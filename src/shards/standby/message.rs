@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::base::codec;
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
-use crate::discord::guilds::CopyPosition;
+use apolo_base::codec;
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
+use apolo_discord::guilds::CopyPosition;
 
 /// The version of the messages. A node with another version is treated as one that keeps no copies.
 const VERSION: u8 = 1;
@@ -86,8 +86,8 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<CopyRequest>(bytes);
     codec::fuzz::<Reaches>(bytes);
     codec::fuzz::<Item>(bytes);

@@ -12,8 +12,8 @@
 //! A new owner resumes at once and fetches the copy in the meantime: from the old owner after a handoff, from the
 //! standby after a loss. A node that keeps no copies refuses the stream, and the owner chooses another one.
 //!
-//! Order of calls: [`Copies::new`] starts to serve other nodes. [`Copies::arrange`] is called with every report, and
-//! chooses the standbys. [`Copies::fetch`] is called when a shard has come here and its copy is incomplete.
+//! Order of calls: `Copies::new` starts to serve other nodes. `Copies::arrange` is called with every report, and
+//! chooses the standbys. `Copies::fetch` is called when a shard has come here and its copy is incomplete.
 //! [`CopyHandover::wait`] is called before the node stops or leaves.
 //!
 //! A new owner resumes at once, but its checkpoint waits up to 2 s for its standby. After that it passes every other
@@ -28,9 +28,9 @@ mod keep;
 mod message;
 mod sending;
 
-pub(crate) use handover::CopyHandover;
-#[cfg(any(test, fuzzing))]
-pub(crate) use message::fuzz;
+pub use handover::CopyHandover;
+#[cfg(any(test, feature = "testing"))]
+pub use message::fuzz;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,11 +45,11 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::base::model::{NodeId, SessionId, ShardId};
-use crate::base::vital::vital;
-use crate::consensus::state::{Drain, NodePresence, State};
-use crate::consensus::transport::Transport;
-use crate::discord::guilds::{GuildReader, Guilds};
+use apolo_base::model::{NodeId, SessionId, ShardId};
+use apolo_base::vital::vital;
+use apolo_consensus::state::{Drain, NodePresence, State};
+use apolo_consensus::transport::Transport;
+use apolo_discord::guilds::{GuildReader, Guilds};
 use choose::standby;
 use fetch::CopyFetcher;
 use give::CopySender;

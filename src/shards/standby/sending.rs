@@ -1,7 +1,7 @@
 //! Sends a whole copy to another node, guild by guild, so that only one guild is in memory at a time.
 
-use crate::base::model::{GuildId, Sequence, ShardId};
-use crate::discord::guilds::{GuildRecords, Guilds, Snapshot};
+use apolo_base::model::{GuildId, Sequence, ShardId};
+use apolo_discord::guilds::{GuildRecords, Guilds, Snapshot};
 
 use super::message::Item;
 
@@ -131,8 +131,8 @@ mod tests {
     #[test]
     fn a_large_record_goes_in_parts() {
         let snapshot = Snapshot {
-            held: crate::discord::guilds::CopyPosition {
-                session: crate::base::model::SessionId(String::new()),
+            held: apolo_discord::guilds::CopyPosition {
+                session: apolo_base::model::SessionId(String::new()),
                 position: Sequence(1),
             },
             own: None,

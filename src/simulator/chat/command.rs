@@ -7,7 +7,7 @@ use super::{
     say::Say,
     transcript::TurnKind,
 };
-use crate::simulator::{
+use crate::{
     core::{SimulatorCore, lock},
     rest::{compose::attachment, offer},
     world::{HOME_CHANNEL, elements, id_of, option_type, owner_id},

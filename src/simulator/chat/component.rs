@@ -8,7 +8,7 @@ use super::{
     say::Say,
     transcript::{EntryKind, TurnKind},
 };
-use crate::simulator::{
+use crate::{
     core::lock,
     world::{elements, id_of},
 };

@@ -5,34 +5,35 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 use serde_json::{Value, json};
 
 use super::EntryKind;
-use crate::base::model::GuildId;
-use crate::simulator::{
+use crate::{
     Simulator,
     core::{SimulatorCore, lock},
     rest::offer,
     world::HOME,
 };
+use apolo_base::model::GuildId;
 
 /// A command's access to the chat of its simulator.
 #[derive(Clone, Debug)]
-pub(crate) struct ChatLink {
+#[doc(hidden)]
+pub struct ChatLink {
     core: Arc<SimulatorCore>,
     warnings_taken: usize,
 }
 
 impl ChatLink {
-    pub(crate) const GUILD: GuildId = HOME;
+    pub const GUILD: GuildId = HOME;
 
-    pub(crate) fn of(simulator: &Simulator) -> Self {
+    pub fn of(simulator: &Simulator) -> Self {
         Self { core: simulator.core.clone(), warnings_taken: 0 }
     }
 
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         self.core.edge.origin("http") + "/simulator/chat"
     }
 
     /// Keeps the registered commands in this file. Call it before the first IDENTIFY.
-    pub(crate) fn keep_commands_in(&self, file: &Path) {
+    pub fn keep_commands_in(&self, file: &Path) {
         let read = lock(&self.core.rest.commands).keep_in(file.to_owned());
         if let Err(error) = read {
             self.core
@@ -41,16 +42,16 @@ impl ChatLink {
         }
     }
 
-    pub(crate) fn command_count(&self) -> usize {
+    pub fn command_count(&self) -> usize {
         offer(&self.core).len()
     }
 
-    pub(crate) fn has_changed_commands(&self) -> bool {
+    pub fn has_changed_commands(&self) -> bool {
         lock(&self.core.rest.commands).are_changed
     }
 
     /// Shows the processes of `apolo dev`, and returns the buttons that were pressed since the last call.
-    pub(crate) fn show(&self, stage: Value, awaits_bot: bool) -> BTreeSet<String> {
+    pub fn show(&self, stage: Value, awaits_bot: bool) -> BTreeSet<String> {
         let mut pressed = BTreeSet::new();
         self.core.chat.0.send_if_modified(|it| {
             let is_new = it.stage != stage || it.awaits_bot != awaits_bot;
@@ -63,13 +64,13 @@ impl ChatLink {
     }
 
     /// Adds a line to the chat, in the colour of one of the dashboard's states.
-    pub(crate) fn note(&self, state: &str, text: &str) {
+    pub fn note(&self, state: &str, text: &str) {
         let note = json!({ "text": text, "state": state });
         self.core.chat.0.send_modify(|it| it.push(EntryKind::Note, note, None));
     }
 
     /// The warnings since the last call, for the terminal.
-    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
+    pub fn take_warnings(&mut self) -> Vec<String> {
         let new = self.core.chat.0.borrow().warnings[self.warnings_taken..].to_vec();
         self.warnings_taken += new.len();
         new

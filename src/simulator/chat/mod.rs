@@ -12,14 +12,12 @@
 
 mod command;
 mod component;
-#[cfg(feature = "cli")]
 mod link;
 mod room;
 mod routes;
 mod say;
 mod transcript;
 
-#[cfg(feature = "cli")]
-pub(crate) use link::ChatLink;
+pub use link::ChatLink;
 pub(super) use routes::router;
 pub(super) use transcript::{Chat, EntryKind};

@@ -3,8 +3,7 @@
 use serde_json::{Value, json};
 
 use super::transcript::{Turn, TurnKind};
-use crate::base::model::UnixMillis;
-use crate::simulator::{
+use crate::{
     core::{SimulatorCore, lock},
     rest::{ChannelPlace, announce, compose, direct},
     world::{
@@ -12,6 +11,7 @@ use crate::simulator::{
         user,
     },
 };
+use apolo_base::model::UnixMillis;
 
 /// All permissions, as bits. The owner and the bot have them.
 const EVERYTHING: &str = "9007199254740991";

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use apolo_base::page_style;
 use axum::{
     Json, Router,
     extract::{Path, Query, Request, State},
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{room::Room, say::say};
-use crate::simulator::{
+use crate::{
     core::SimulatorCore,
     http::error,
     rest::{Core, offer},
@@ -33,8 +34,8 @@ const FILES: &[(&str, &str, &str)] = &[
     ("stage.js", JS, include_str!("page/stage.js")),
     ("text.js", JS, include_str!("page/text.js")),
     ("transcript.js", JS, include_str!("page/transcript.js")),
-    ("dashboard.css", "text/css", include_str!("../../ports/http/dashboard/dashboard.css")),
-    ("icon.svg", "image/svg+xml", include_str!("../../ports/http/dashboard/icon.svg")),
+    ("dashboard.css", "text/css", page_style::STYLE_SHEET),
+    ("icon.svg", "image/svg+xml", page_style::ICON),
 ];
 
 const JS: &str = "text/javascript";
@@ -46,7 +47,7 @@ const POLICY: &str =
 /// How long the page's request waits for a change. Not every change of the guild wakes it, so this is short.
 const POLL_MAX: Duration = Duration::from_secs(2);
 
-pub(in crate::simulator) fn router(core: &Arc<SimulatorCore>) -> Router<Arc<SimulatorCore>> {
+pub(crate) fn router(core: &Arc<SimulatorCore>) -> Router<Arc<SimulatorCore>> {
     Router::new()
         .route("/chat", get(async || file("index.html")))
         .route("/chat/", get(async || file("index.html")))

@@ -18,7 +18,7 @@ use super::{
     room::Room,
     transcript::{Entry, EntryKind},
 };
-use crate::simulator::{
+use crate::{
     core::SimulatorCore,
     http::error,
     rest::{

@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::Instant};
 
-use crate::base::model::{UnixMillis, whole_millis};
-use crate::simulator::world::{HOME, ShardWorld, id_of, owner_id, user};
+use crate::world::{HOME, ShardWorld, id_of, owner_id, user};
+use apolo_base::model::{UnixMillis, whole_millis};
 
 /// How many entries, turns and warnings are kept: more than a person scrolls back.
 const KEPT_MAX: usize = 500;
@@ -20,7 +20,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The chat's state. No other lock may be taken while it is borrowed.
 #[derive(Debug, Default)]
-pub(in crate::simulator) struct Chat(pub(super) watch::Sender<Transcript>);
+pub(crate) struct Chat(pub(super) watch::Sender<Transcript>);
 
 #[derive(Debug, Default)]
 pub(super) struct Transcript {
@@ -52,7 +52,7 @@ pub(super) struct Entry {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::simulator) enum EntryKind {
+pub(crate) enum EntryKind {
     /// The user's message.
     Said,
     /// The user's interaction.
@@ -83,7 +83,7 @@ pub(super) enum TurnKind {
 
 /// A message or an interaction of the user.
 #[derive(Clone, Debug)]
-pub(in crate::simulator) struct Turn {
+pub(crate) struct Turn {
     pub(super) id: u64,
     pub(super) kind: TurnKind,
     pub(super) channel: u64,
@@ -111,7 +111,7 @@ impl Turn {
     }
 
     /// Marks a message as an answer to this interaction. Libraries find their collectors and views by that.
-    pub(in crate::simulator) fn mark(&self, message: &mut Value) {
+    pub(crate) fn mark(&self, message: &mut Value) {
         let mut about =
             json!({ "id": self.id.to_string(), "type": self.kind as u8, "user": user(owner_id()) });
         if let Some(name) = &self.command {
@@ -130,7 +130,7 @@ impl Turn {
 
 impl Chat {
     /// Adapts a new part of the world to `apolo dev`. Elsewhere, the bot joins the chat's guild at its first use.
-    pub(in crate::simulator) fn prepare(&self, world: &mut ShardWorld) {
+    pub(crate) fn prepare(&self, world: &mut ShardWorld) {
         let transcript = self.0.borrow();
         if !transcript.stage.is_null() {
             world.stop_inventing();
@@ -153,12 +153,12 @@ impl Chat {
     }
 
     /// The interaction with this token, if it comes from the chat.
-    pub(in crate::simulator) fn turn(&self, token: &str) -> Option<Turn> {
+    pub(crate) fn turn(&self, token: &str) -> Option<Turn> {
         self.0.borrow().turns.iter().find(|it| it.token.as_deref() == Some(token)).cloned()
     }
 
     /// Returns whether the interaction was acknowledged before.
-    pub(in crate::simulator) fn set_acknowledged(&self, token: &str, is: bool) -> bool {
+    pub(crate) fn set_acknowledged(&self, token: &str, is: bool) -> bool {
         let mut was = false;
         self.0.send_if_modified(|it| {
             let turn = it.turns.iter_mut().find(|it| it.token.as_deref() == Some(token));
@@ -169,7 +169,7 @@ impl Chat {
     }
 
     /// Records something that the bot has done, with the token of the interaction that it has used.
-    pub(in crate::simulator) fn answer(&self, kind: EntryKind, data: Value, token: Option<&str>) {
+    pub(crate) fn answer(&self, kind: EntryKind, data: Value, token: Option<&str>) {
         let replied_to = id_of(&data["message_reference"]["message_id"]);
         let is_named = |turn: &&Turn| match token {
             Some(_) => turn.token.as_deref() == token,
@@ -193,13 +193,13 @@ impl Chat {
     }
 
     /// Records that the bot has changed the guild.
-    pub(in crate::simulator) fn moderated(&self, event: &str, name: &Value) {
+    pub(crate) fn moderated(&self, event: &str, name: &Value) {
         let data = json!({ "event": event, "name": name });
         self.0.send_modify(|it| it.push(EntryKind::Moderation, data, None));
     }
 
     /// Tells the author in the chat and in the terminal, unless that was done before.
-    pub(in crate::simulator) fn warn_once(&self, text: String) {
+    pub(crate) fn warn_once(&self, text: String) {
         self.0.send_if_modified(|it| {
             let is_new = it.warnings.len() < KEPT_MAX && !it.warnings.contains(&text);
             if is_new {
@@ -211,7 +211,7 @@ impl Chat {
     }
 
     /// Lets the page read the commands again.
-    pub(in crate::simulator) fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         self.0.send_modify(|it| it.revision += 1);
     }
 }

@@ -19,11 +19,11 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::{invalid, no_content, ok, unknown};
-use crate::base::model::UnixMillis;
-use crate::simulator::{
+use crate::{
     core::{SimulatorCore, lock},
     world::new_id,
 };
+use apolo_base::model::UnixMillis;
 
 /// How many commands an application may have in one scope (API docs, "Registering a Command").
 const COMMANDS_MAX: usize = 110;
@@ -33,13 +33,12 @@ type Scope = Option<u64>;
 
 /// The commands, by scope and id.
 #[derive(Debug, Default)]
-pub(in crate::simulator) struct Commands {
+pub(crate) struct Commands {
     made: u64,
     all: BTreeMap<(Scope, u64), Value>,
     /// The file that keeps them for the next run.
     file: Option<PathBuf>,
     /// Whether a request has changed them in this run.
-    #[cfg(feature = "cli")]
     pub are_changed: bool,
 }
 
@@ -66,9 +65,8 @@ fn key(ids: &BTreeMap<String, String>) -> (Scope, u64) {
 
 impl Commands {
     /// Reads the commands of earlier runs from this file, and writes all changes to it.
-    #[cfg(feature = "cli")]
-    pub(in crate::simulator) fn keep_in(&mut self, file: PathBuf) -> io::Result<()> {
-        use crate::simulator::world::id_of;
+    pub(crate) fn keep_in(&mut self, file: PathBuf) -> io::Result<()> {
+        use crate::world::id_of;
         let kept: Vec<Value> = match fs::read(self.file.insert(file)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             bytes => serde_json::from_slice(&bytes?)?,
@@ -79,7 +77,6 @@ impl Commands {
     }
 
     fn save(&mut self) -> io::Result<()> {
-        #[cfg(feature = "cli")]
         {
             self.are_changed = true;
         }
@@ -155,7 +152,7 @@ fn publish(core: &SimulatorCore) {
 }
 
 /// The commands that users can use.
-pub(in crate::simulator) fn offer(core: &SimulatorCore) -> Arc<[Value]> {
+pub(crate) fn offer(core: &SimulatorCore) -> Arc<[Value]> {
     lock(&core.rest.commands).all.values().cloned().collect()
 }
 
@@ -173,7 +170,7 @@ async fn replace(
     }
     if commands.len() > COMMANDS_MAX {
         let message = "Maximum number of application commands reached";
-        return crate::simulator::http::error(StatusCode::BAD_REQUEST, 30_032, message);
+        return crate::http::error(StatusCode::BAD_REQUEST, 30_032, message);
     }
     let scope = scope(&ids);
     let named = |known: &Value| commands.iter().any(|command| command["name"] == known["name"]);

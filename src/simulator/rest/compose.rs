@@ -5,20 +5,20 @@ use jiff::{Timestamp, civil::DateTime, tz::Offset};
 use serde_json::{Value, json};
 
 use super::{Refusal, body::Sent, invalid};
-use crate::base::model::UnixMillis;
-use crate::simulator::{
+use crate::{
     http::error,
     world::{elements, id_of, text_of_time},
 };
+use apolo_base::model::UnixMillis;
 
 /// The maximum length of a message's content, in characters (API docs, "Create Message").
-pub(in crate::simulator) const CONTENT_CHARS_MAX: usize = 2_000;
+pub(crate) const CONTENT_CHARS_MAX: usize = 2_000;
 
 /// The `flags` bit of a message that only one user sees.
 pub(super) const EPHEMERAL: u64 = 1 << 6;
 
 /// The `flags` bit of a message whose content follows later.
-pub(in crate::simulator) const LOADING: u64 = 1 << 7;
+pub(crate) const LOADING: u64 = 1 << 7;
 
 /// The `flags` bit of a message that consists of components alone.
 const COMPONENTS_V2: u64 = 1 << 15;
@@ -29,16 +29,12 @@ const EDITABLE: u64 = COMPONENTS_V2 | (1 << 2);
 /// The type of a message that replies to another one.
 const REPLY: u8 = 19;
 
-pub(in crate::simulator) fn flags(message: &Value) -> u64 {
+pub(crate) fn flags(message: &Value) -> u64 {
     message["flags"].as_u64().unwrap_or(0)
 }
 
 /// A message without content.
-pub(in crate::simulator) fn blank(
-    (id, channel): (u64, u64),
-    author: &Value,
-    now: UnixMillis,
-) -> Value {
+pub(crate) fn blank((id, channel): (u64, u64), author: &Value, now: UnixMillis) -> Value {
     json!({
         "id": id.to_string(), "channel_id": channel.to_string(), "type": 0, "author": author, "content": "",
         "timestamp": text_of_time(now), "edited_timestamp": null, "tts": false, "pinned": false, "flags": 0,
@@ -145,11 +141,7 @@ pub(super) fn discords_time(field: &str, given: &Value) -> Result<Value, Refusal
 }
 
 /// A file's description. Its bytes are not kept.
-pub(in crate::simulator) fn attachment(
-    (id, channel): (u64, u64),
-    name: &str,
-    size: usize,
-) -> Value {
+pub(crate) fn attachment((id, channel): (u64, u64), name: &str, size: usize) -> Value {
     let url = format!("https://cdn.discordapp.com/attachments/{channel}/{id}/{name}");
     json!({ "id": id.to_string(), "filename": name, "size": size, "url": url, "proxy_url": url })
 }

@@ -10,17 +10,17 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::simulator::{core::SimulatorCore, http::error};
+use crate::{core::SimulatorCore, http::error};
 
 /// Marks the answer for an unknown path.
 #[derive(Clone, Copy, Debug)]
 struct NoRoute;
 
-pub(in crate::simulator) async fn no_route() -> Response {
+pub(crate) async fn no_route() -> Response {
     (Extension(NoRoute), error(StatusCode::NOT_FOUND, 0, "404: Not Found")).into_response()
 }
 
-pub(in crate::simulator) async fn name_gaps(
+pub(crate) async fn name_gaps(
     State(core): State<Arc<SimulatorCore>>,
     request: Request,
     next: Next,

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::limits::{RestAttempt, RestLimits, RestRules, Ruling};
-use crate::base::model::UnixMillis;
-use crate::simulator::{
+use crate::{
     core::{SimulatorCore, lock},
     world::bot_id,
 };
+use apolo_base::model::UnixMillis;
 
 /// The most requests that are recorded, which take about 20 MB. Older ones are forgotten.
 const RECORDS_MAX: usize = 100_000;
@@ -39,22 +39,22 @@ pub struct RestRecord {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::simulator) struct RestGate {
+pub(crate) struct RestGate {
     rules: Option<RestRules>,
     records: VecDeque<RestRecord>,
 }
 
 impl RestGate {
     /// Begins anew with these limits, or with none.
-    pub(in crate::simulator) fn set(&mut self, limits: Option<RestLimits>) {
+    pub(crate) fn set(&mut self, limits: Option<RestLimits>) {
         *self = Self { rules: limits.map(RestRules::new), records: VecDeque::new() };
     }
 
-    pub(in crate::simulator) fn limits(&self) -> Option<&RestLimits> {
+    pub(crate) fn limits(&self) -> Option<&RestLimits> {
         self.rules.as_ref().map(|rules| &rules.limits)
     }
 
-    pub(in crate::simulator) fn records(&self) -> Vec<RestRecord> {
+    pub(crate) fn records(&self) -> Vec<RestRecord> {
         self.records.iter().cloned().collect()
     }
 
@@ -70,7 +70,7 @@ impl RestGate {
 }
 
 /// Answers a request of the API within the limits. Its path has no `/api/v10`, and its extensions have its address.
-pub(in crate::simulator) async fn limit(
+pub(crate) async fn limit(
     State(core): State<Arc<SimulatorCore>>,
     request: Request,
     next: Next,

@@ -12,12 +12,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{ChannelPlace, ok, part_with, place, unknown, unknown_channel, unknown_guild};
-use crate::base::model::GuildId;
-use crate::simulator::{
+use crate::{
     core::SimulatorCore,
     payload,
     world::{MembersQuery, bot_id, direct_channel, elements, id_of, user},
 };
+use apolo_base::model::GuildId;
 
 /// The fields that only GUILD_CREATE has, and `GET /guilds/{id}` does not.
 const GATEWAY_ONLY: [&str; 12] = [
@@ -115,7 +115,7 @@ pub(super) fn channel_value(core: &SimulatorCore, id: u64) -> Option<Value> {
 }
 
 /// The direct message channel of the bot and this user.
-pub(in crate::simulator) fn direct(recipient: u64) -> Value {
+pub(crate) fn direct(recipient: u64) -> Value {
     let id = direct_channel(recipient).unwrap_or_default().to_string();
     let recipients = Vec::from_iter(user(recipient));
     json!({ "id": id, "type": 1, "flags": 0, "last_message_id": null, "recipients": recipients })

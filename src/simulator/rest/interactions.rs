@@ -19,14 +19,14 @@ use super::{
     no_content, ok, unknown,
     uses::answered_twice,
 };
-use crate::base::model::GuildId;
-use crate::simulator::{
+use crate::{
     chat::EntryKind,
     core::{SimulatorCore, lock},
     http::error,
     truth::InteractionTruth,
     world::{direct_recipient, place_of_token},
 };
+use apolo_base::model::GuildId;
 
 /// Types of answers (API docs, "Interaction Callback Type").
 mod answer {

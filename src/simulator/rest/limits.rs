@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::hidden::{HiddenLimit, LimitSign};
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -73,6 +73,17 @@ pub struct RestLimits {
     pub hidden: Vec<HiddenLimit>,
 }
 
+#[cfg(feature = "testing")]
+impl RestLimits {
+    /// Changes some of the limits. Other crates can't do that in a struct expression.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
+        change(&mut self);
+        self
+    }
+}
+
 impl Default for RestLimits {
     fn default() -> Self {
         Self {
@@ -97,17 +108,18 @@ impl Default for RestLimits {
 
 /// What the limits look at in a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RestAttempt<'a> {
-    pub(crate) method: &'a str,
+#[doc(hidden)]
+pub struct RestAttempt<'a> {
+    pub method: &'a str,
     /// Below `/api/v10`.
-    pub(crate) path: &'a str,
-    pub(crate) body: &'a [u8],
+    pub path: &'a str,
+    pub body: &'a [u8],
     /// Without a version in the URL, waits are named in milliseconds.
-    pub(crate) is_unversioned: bool,
+    pub is_unversioned: bool,
 }
 
 impl<'a> RestAttempt<'a> {
-    pub(crate) const fn new(method: &'a str, path: &'a str) -> Self {
+    pub const fn new(method: &'a str, path: &'a str) -> Self {
         Self { method, path, body: &[], is_unversioned: false }
     }
 }
@@ -123,16 +135,18 @@ struct Allowance {
 
 /// What the limits say about a request.
 #[derive(Debug, Default)]
-pub(crate) struct Ruling {
-    pub(crate) headers: HeaderMap,
+#[doc(hidden)]
+pub struct Ruling {
+    pub headers: HeaderMap,
     /// The status and the body, if the request is not carried out.
-    pub(crate) refusal: Option<(StatusCode, String)>,
+    pub refusal: Option<(StatusCode, String)>,
     is_unversioned: bool,
 }
 
 /// The limits, and how much of them is used.
 #[derive(Debug)]
-pub(crate) struct RestRules {
+#[doc(hidden)]
+pub struct RestRules {
     pub(super) limits: RestLimits,
     /// The accepted requests of the last second: the bot's, and those of each address without a token.
     globals: BTreeMap<Option<IpAddr>, VecDeque<Instant>>,
@@ -144,7 +158,7 @@ pub(crate) struct RestRules {
 }
 
 impl RestRules {
-    pub(crate) const fn new(limits: RestLimits) -> Self {
+    pub const fn new(limits: RestLimits) -> Self {
         Self {
             limits,
             globals: BTreeMap::new(),
@@ -156,7 +170,7 @@ impl RestRules {
     }
 
     /// Counts a request from an address, with or without a token.
-    pub(crate) fn judge(
+    pub fn judge(
         &mut self,
         attempt: RestAttempt<'_>,
         (address, has_token): (IpAddr, bool),

@@ -22,14 +22,14 @@ use super::{
     guilds::direct,
     no_content, ok, part_with, place, unknown, unknown_channel,
 };
-use crate::base::model::{ShardId, UnixMillis};
-use crate::simulator::{
+use crate::{
     chat::EntryKind,
     core::{SimulatorCore, lock},
     http::error,
     payload,
     world::{EventKind, WorldEvent, bot_id, elements, id_of, text_of_time, user},
 };
+use apolo_base::model::{ShardId, UnixMillis};
 
 /// How many messages are kept of the chat, and how many of other channels. Bots mostly edit their latest messages.
 const KEPT_MAX: usize = 1_000;
@@ -39,7 +39,7 @@ const AT_ONCE_MAX: usize = 100;
 
 /// The latest messages of the bot and of the chat's user.
 #[derive(Debug, Default)]
-pub(in crate::simulator) struct Messages {
+pub(crate) struct Messages {
     by_id: BTreeMap<u64, (Value, ChannelPlace)>,
     /// Their ids, with the token of those in `originals`. The chat has its own queue, so that it outlasts busy guilds.
     queues: [VecDeque<(u64, Option<String>)>; 2],
@@ -48,12 +48,7 @@ pub(in crate::simulator) struct Messages {
 }
 
 impl Messages {
-    pub(in crate::simulator) fn keep(
-        &mut self,
-        message: &Value,
-        place: ChannelPlace,
-        original_of: Option<&str>,
-    ) {
+    pub(crate) fn keep(&mut self, message: &Value, place: ChannelPlace, original_of: Option<&str>) {
         let (id, token) = (id_of(message).unwrap_or(0), original_of.map(str::to_owned));
         self.by_id.insert(id, (message.clone(), place));
         self.originals.extend(token.clone().map(|token| (token, id)));
@@ -67,12 +62,12 @@ impl Messages {
         }
     }
 
-    pub(in crate::simulator) fn find(&self, id: u64) -> Option<Value> {
+    pub(crate) fn find(&self, id: u64) -> Option<Value> {
         self.by_id.get(&id).map(|(message, _)| message.clone())
     }
 
     /// The chat's messages, the newest first.
-    pub(in crate::simulator) fn in_chat(&self) -> impl Iterator<Item = &Value> {
+    pub(crate) fn in_chat(&self) -> impl Iterator<Item = &Value> {
         self.by_id.values().rev().filter(|(_, place)| place.is_in_chat()).map(|(it, _)| it)
     }
 
@@ -149,7 +144,7 @@ pub(super) fn send(
 }
 
 /// Sends an event to the sessions that see a channel. Ephemeral and deferred messages have none.
-pub(in crate::simulator) fn announce(
+pub(crate) fn announce(
     core: &SimulatorCore,
     place: ChannelPlace,
     [in_guild, direct]: [EventKind; 2],

@@ -43,7 +43,7 @@ use super::{
     part::WorldPart,
     world::{HOME, direct_recipient, is_recent, new_id, owner_id},
 };
-use crate::base::model::{GuildId, UnixMillis};
+use apolo_base::model::{GuildId, UnixMillis};
 
 pub(super) use commands::offer;
 pub(super) use gaps::{name_gaps, no_route};
@@ -52,8 +52,7 @@ pub(super) use gate::limit;
 pub(super) use guilds::direct;
 pub use hidden::{HiddenLimit, LimitSign};
 pub use limits::RestLimits;
-#[cfg(test)]
-pub(crate) use limits::{RestAttempt, RestRules};
+pub use limits::{RestAttempt, RestRules};
 pub(super) use messages::announce;
 pub(super) use uses::{interact, seen};
 

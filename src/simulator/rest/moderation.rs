@@ -16,8 +16,7 @@ use super::{
     Answer, ChannelPlace, Core, Refusal, body::Sent, compose::discords_time, guilds, invalid,
     no_content, ok, part_with, place, unknown, unknown_channel, unknown_guild,
 };
-use crate::base::model::GuildId;
-use crate::simulator::{
+use crate::{
     core::SimulatorCore,
     http::error,
     part::PartState,
@@ -26,6 +25,7 @@ use crate::simulator::{
         Edits, EventKind, HOME, bot_id, elements, id_of, user,
     },
 };
+use apolo_base::model::GuildId;
 
 /// The fields that a request can set.
 const CHANNEL_FIELDS: &str = "name type topic nsfw position parent_id rate_limit_per_user bitrate user_limit permission_overwrites";

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{Refusal, unknown};
-use crate::base::model::{GuildId, UnixMillis};
-use crate::simulator::{
+use crate::{
     core::{SimulatorCore, lock},
     http::error,
     world::{EventKind, HappenError, WorldEvent, id_of, id_of_token, is_altered_token, token_of},
 };
+use apolo_base::model::{GuildId, UnixMillis};
 
 /// How long the first answer may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ const KEPT_MAX: usize = 20_000;
 
 /// The interactions by their ids.
 #[derive(Debug, Default)]
-pub(in crate::simulator) struct Uses(BTreeMap<u64, Use>);
+pub(crate) struct Uses(BTreeMap<u64, Use>);
 
 #[derive(Debug)]
 struct Use {
@@ -94,7 +94,7 @@ pub(super) fn answered_twice() -> Response {
 }
 
 /// Sends an interaction with this `data`, and returns its id. With a `message`, it is the use of a component.
-pub(in crate::simulator) fn interact(
+pub(crate) fn interact(
     core: &SimulatorCore,
     (guild, user): (GuildId, u64),
     data: &Value,
@@ -135,7 +135,7 @@ pub(in crate::simulator) fn interact(
 }
 
 /// The messages that were sent for an interaction, as they are now. `None` until its first answer.
-pub(in crate::simulator) fn seen(core: &SimulatorCore, id: u64) -> Option<Vec<Value>> {
+pub(crate) fn seen(core: &SimulatorCore, id: u64) -> Option<Vec<Value>> {
     let ids = lock(&core.rest.uses).0.get(&id).filter(|it| it.is_acknowledged)?.messages.clone();
     let messages = lock(&core.rest.messages);
     Some(ids.into_iter().filter_map(|id| messages.find(id)).collect())

@@ -9,7 +9,7 @@ use super::{
     profile::{Facet, Guild, User},
     snowflake::scramble,
 };
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// What events have changed in a guild, except its number of members.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -117,8 +117,8 @@ impl Guild {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::GuildId;
-    use crate::simulator::world::lists::Role;
+    use crate::world::lists::Role;
+    use apolo_base::model::GuildId;
 
     #[test]
     fn a_copy_of_a_guild_stays_as_it_was() {

@@ -11,7 +11,7 @@ const EDITS_MAX: usize = 5_000;
 
 /// A list of a guild that the bot can change.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::simulator) enum EditedList {
+pub(crate) enum EditedList {
     Channels,
     Roles,
     Members,
@@ -19,7 +19,7 @@ pub(in crate::simulator) enum EditedList {
 
 /// The bot's changes to one guild.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(in crate::simulator) struct Edits {
+pub(crate) struct Edits {
     /// Whole objects by their id. `None` for one that was removed.
     pub objects: BTreeMap<u64, (EditedList, Option<Value>)>,
     /// Ban objects by their user's id.
@@ -28,7 +28,7 @@ pub(in crate::simulator) struct Edits {
 
 impl EditedList {
     /// Its field in GUILD_CREATE.
-    pub(in crate::simulator) const fn key(self) -> &'static str {
+    pub(crate) const fn key(self) -> &'static str {
         match self {
             Self::Channels => "channels",
             Self::Roles => "roles",
@@ -38,7 +38,7 @@ impl EditedList {
 }
 
 impl Edits {
-    pub(in crate::simulator) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.objects.len() + self.bans.len() >= EDITS_MAX
     }
 

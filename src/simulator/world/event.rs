@@ -31,12 +31,12 @@ impl WorldEvent {
     }
 
     /// An event with this data.
-    pub(in crate::simulator) fn of(kind: EventKind, data: &Value) -> Self {
+    pub(crate) fn of(kind: EventKind, data: &Value) -> Self {
         Self { data: data.to_string(), ..Self::new(kind, Json::default()) }
     }
 
     /// Shows a message's content only to sessions with the intent for it.
-    pub(in crate::simulator) fn protect(&mut self, content: &Value) {
+    pub(crate) fn protect(&mut self, content: &Value) {
         let (key, value) = ("\"content\":", content.to_string());
         let start = self.data.find(&format!("{key}{value}")).map(|at| at + key.len());
         self.content.extend(start.map(|start| start..start + value.len()));

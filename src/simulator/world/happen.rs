@@ -12,7 +12,7 @@ use super::{
     shard_world::ShardWorld,
     snowflake::{Random, scramble},
 };
-use crate::base::model::{GuildId, UnixMillis, shard_for_guild};
+use apolo_base::model::{GuildId, UnixMillis, shard_for_guild};
 
 /// Why an event can't happen in a guild.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]

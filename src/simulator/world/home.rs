@@ -11,13 +11,13 @@ use super::{
     profile::{Guild, GuildScale},
     shard_world::ShardWorld,
 };
-use crate::base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, UnixMillis, shard_for_guild};
+use apolo_base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, UnixMillis, shard_for_guild};
 
 /// Its time is a multiple of all numbers up to 26. So it is usually on the first shard, which starts first.
-pub(in crate::simulator) const HOME: GuildId = GuildId(214_169_155_200 << 22);
+pub(crate) const HOME: GuildId = GuildId(214_169_155_200 << 22);
 
 /// Its first text channel.
-pub(in crate::simulator) const HOME_CHANNEL: u64 = HOME.0 + 2;
+pub(crate) const HOME_CHANNEL: u64 = HOME.0 + 2;
 
 /// The owner, and a few users to try commands on.
 const MEMBERS: u32 = 6;
@@ -26,13 +26,13 @@ const MEMBERS: u32 = 6;
 const EVERYONE_MAY: &str = "1071698660929";
 
 /// The user who owns this guild and the bot's application.
-pub(in crate::simulator) fn owner_id() -> u64 {
+pub(crate) fn owner_id() -> u64 {
     Guild::new(HOME, MEMBERS).member(0).id()
 }
 
 impl ShardWorld {
     /// Lets the bot join the chat's guild. `None` if it is in it, or if this shard can't have it.
-    pub(in crate::simulator) fn join_home(&mut self, now: UnixMillis) -> Option<WorldEvent> {
+    pub(crate) fn join_home(&mut self, now: UnixMillis) -> Option<WorldEvent> {
         let (shard, total) = self.place();
         let is_full = self.guild_count() as u64 >= DISCORD_GUILDS_PER_SHARD_MAX;
         if self.has_guild(HOME) || shard_for_guild(HOME, total) != shard || is_full {

@@ -4,7 +4,7 @@ use super::{
     profile::{Facet, Guild, User, channel_type},
     snowflake::scramble,
 };
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// An element of a list that events change.
 pub(super) trait Listed: Clone {

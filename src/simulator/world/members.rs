@@ -4,7 +4,7 @@ use super::{
     payload::member::user_name,
     profile::{Guild, User},
 };
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// A REQUEST_GUILD_MEMBERS.
 #[derive(Clone, Debug, Eq, PartialEq)]

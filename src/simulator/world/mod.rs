@@ -63,7 +63,7 @@ pub use profile::{Guild, bot_id};
 pub use shard_world::ShardWorld;
 pub use snowflake::snowflakes;
 
-use crate::base::model::ShardTotal;
+use apolo_base::model::ShardTotal;
 
 /// The options of a simulated world.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

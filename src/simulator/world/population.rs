@@ -8,7 +8,7 @@ use super::{
     profile::{Guild, GuildScale},
     snowflake::{Random, guild_of_shard, scramble},
 };
-use crate::base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, ShardId, ShardTotal};
+use apolo_base::model::{DISCORD_GUILDS_PER_SHARD_MAX, GuildId, ShardId, ShardTotal};
 
 /// The median number of members of a guild.
 const MEMBERS_MEDIAN: f64 = 60.0;

@@ -6,7 +6,7 @@ use super::{
     changes::Changes,
     snowflake::{WORLD_END, scramble, snowflake_at, time_of},
 };
-use crate::base::model::{ApplicationId, GuildId, UnixMillis};
+use apolo_base::model::{ApplicationId, GuildId, UnixMillis};
 
 /// A guild, in the state that it had when this value was created.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -26,7 +26,7 @@ pub struct Guild {
 
 /// How many channels, roles and other things a guild begins with.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::simulator) enum GuildScale {
+pub(crate) enum GuildScale {
     /// Like a new guild: a few members, two roles and [`TINY_CHANNELS`].
     Tiny,
     /// A GUILD_CREATE has 15 kB on average, and 43 kB at p99.
@@ -350,6 +350,7 @@ const USER_FIRST: u64 = 1_431_475_200_000;
 /// REST API use the same one.
 ///
 /// ```
+/// # mod apolo { pub use apolo_simulator as simulator; }
 /// use apolo::simulator::world::bot_id;
 ///
 /// assert_eq!(bot_id(7), bot_id(7));

@@ -3,7 +3,7 @@
 use rand::RngExt as _;
 
 use super::{profile::User, snowflake::Random};
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// How many messages a shard remembers. They take about 3 KB.
 const KEPT: usize = 64;

@@ -19,7 +19,7 @@ use super::{
     snowflake::{Mint, Random, scramble},
     write::Json,
 };
-use crate::base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
+use apolo_base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
 
 /// One shard's guilds and their events. Everything is determined by the options and the shard.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct ShardWorld {
     /// The scale of the guilds that the bot joins.
     scale: GuildScale,
     /// Whether new messages forward others.
-    pub(in crate::simulator) forwards: bool,
+    pub(crate) forwards: bool,
     joins: u64,
     leaves: u64,
 }
@@ -68,14 +68,14 @@ impl ShardWorld {
         }
     }
 
-    /// Gives the guilds the sizes of [`Simulator::use_real_sizes`](crate::simulator::Simulator::use_real_sizes). Call this
+    /// Gives the guilds the sizes of [`Simulator::use_real_sizes`](crate::Simulator::use_real_sizes). Call this
     /// before the first event.
     pub fn use_real_sizes(&mut self) {
         self.set_scale(GuildScale::Real);
     }
 
     /// Sets the scale of all guilds, also of those that the bot joins later. Call this before the first event.
-    pub(in crate::simulator) fn set_scale(&mut self, scale: GuildScale) {
+    pub(crate) fn set_scale(&mut self, scale: GuildScale) {
         self.scale = scale;
         self.population.set_scale(scale);
     }
@@ -139,20 +139,12 @@ impl ShardWorld {
     }
 
     /// The same for a session that has just begun.
-    pub(in crate::simulator) fn guild_after_ready(
-        &self,
-        guild: &Guild,
-        view: GuildView,
-    ) -> WorldEvent {
+    pub(crate) fn guild_after_ready(&self, guild: &Guild, view: GuildView) -> WorldEvent {
         self.render_guild(guild, (!guild.unavailable).then_some(Arrival::Listed), view)
     }
 
     /// The data of a GUILD_CREATE as a session sees it. `None` for other events.
-    pub(in crate::simulator) fn arrival_as_seen(
-        &self,
-        event: &WorldEvent,
-        view: GuildView,
-    ) -> Option<String> {
+    pub(crate) fn arrival_as_seen(&self, event: &WorldEvent, view: GuildView) -> Option<String> {
         let (guild, arrival) = event.arrived.as_ref()?;
         Some(self.render_guild(guild, Some(*arrival), view).data)
     }
@@ -293,17 +285,17 @@ impl ShardWorld {
     }
 
     /// Sets the slash commands that the bot has registered.
-    pub(in crate::simulator) fn learn_commands(&mut self, commands: Arc<[Value]>) {
+    pub(crate) fn learn_commands(&mut self, commands: Arc<[Value]>) {
         self.commands = commands;
     }
 
     /// Lets users cause no interaction before the bot has registered a command.
-    pub(in crate::simulator) const fn stop_inventing(&mut self) {
+    pub(crate) const fn stop_inventing(&mut self) {
         self.invents = false;
     }
 
     /// The bot's changes to a guild that it is in.
-    pub(in crate::simulator) fn edits_mut(&mut self, guild: GuildId) -> Option<&mut Edits> {
+    pub(crate) fn edits_mut(&mut self, guild: GuildId) -> Option<&mut Edits> {
         let place = self.population.find(guild)?;
         Some(self.population.guild_mut(place).edits_mut())
     }
@@ -337,7 +329,7 @@ impl ShardWorld {
     }
 
     /// The same, with the members' presences if `presences` is set.
-    pub(in crate::simulator) fn chunk_with(
+    pub(crate) fn chunk_with(
         &self,
         query: &MembersQuery,
         index: u32,

@@ -3,7 +3,7 @@
 
 use rand::{RngExt as _, SeedableRng as _, rngs::Xoshiro256PlusPlus};
 
-use crate::base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
+use apolo_base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
 
 /// The random number generator. It is fast and small, and gives the same numbers on every platform.
 pub(super) type Random = Xoshiro256PlusPlus;
@@ -28,6 +28,7 @@ const BELOW_TIME: u32 = 22;
 /// are random. The same seed gives the same ids.
 ///
 /// ```
+/// # mod apolo { pub use apolo_simulator as simulator; }
 /// use apolo::simulator::world::snowflakes;
 ///
 /// assert_eq!(snowflakes(7, 1_000).count(), 1_000);
@@ -109,7 +110,7 @@ const fn assemble(since_epoch: u64, low: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::shard_for_guild;
+    use apolo_base::model::shard_for_guild;
 
     #[test]
     fn a_shards_guild_is_routed_to_it() {

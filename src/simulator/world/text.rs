@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use jiff::{Timestamp, tz::Offset};
 
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// Appends a number in decimal.
 pub(super) fn push_number(text: &mut String, number: impl itoa::Integer) {

@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, ops::Range};
 
 use super::text::{push_escaped, push_hex, push_number, push_time};
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// A JSON text that is being written.
 ///

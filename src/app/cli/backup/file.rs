@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::CommandFailure;
-use crate::services::backup::FILE_BYTES_MAX;
+use apolo_services::backup::FILE_BYTES_MAX;
 
 /// Checks whether a backup can be written to this path, as far as this is known before the backup is made.
 pub(super) fn check(path: &Path, force: bool) -> Result<(), CommandFailure> {

@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{CommandFailure, restore::RETRY};
 use crate::app::cli::{client::ApiClient, failure::Again};
-use crate::base::model::JobId;
-use crate::ports::api::JobsChanged;
-use crate::services::backup::BackupJobs;
+use apolo_base::model::JobId;
+use apolo_ports::api::JobsChanged;
+use apolo_services::backup::BackupJobs;
 
 /// How long a request is repeated while no node answers: longer than an election and a restart.
 const REPEAT_FOR: Duration = Duration::from_secs(30);

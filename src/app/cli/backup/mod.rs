@@ -23,8 +23,8 @@ use super::{
     configure::{configure, warn},
     output::say_bytes,
 };
-use crate::base::config::ClientFlags;
-use crate::services::backup::{FILE_BYTES_MAX, VERSION, VERSION_WITHOUT_JOBS, read};
+use apolo_base::config::ClientFlags;
+use apolo_services::backup::{FILE_BYTES_MAX, VERSION, VERSION_WITHOUT_JOBS, read};
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\

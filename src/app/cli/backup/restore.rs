@@ -19,10 +19,10 @@ use crate::app::cli::{
     failure::Again,
     output::{say, say_json, thousands},
 };
-use crate::base::config::ClientFlags;
-use crate::base::model::whole_millis;
-use crate::consensus::state::kv::{RESTORE_MS_MAX, RestoreId, RestorePlan, Restored};
-use crate::services::backup::{Backup, JobCounts, read};
+use apolo_base::config::ClientFlags;
+use apolo_base::model::whole_millis;
+use apolo_consensus::state::kv::{RESTORE_MS_MAX, RestoreId, RestorePlan, Restored};
+use apolo_services::backup::{Backup, JobCounts, read};
 
 /// The default time limit of a restore.
 const WITHIN: Duration = Duration::from_secs(20);

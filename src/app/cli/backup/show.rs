@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::CommandFailure;
 use crate::app::cli::output::{date, thousands};
-use crate::consensus::state::kv::TOTAL_BYTES_MAX;
-use crate::services::backup::{
+use apolo_consensus::state::kv::TOTAL_BYTES_MAX;
+use apolo_services::backup::{
     Backup, BackupCounts, BackupHeader, JobCounts, VERSION, VERSION_WITHOUT_JOBS,
 };
 
@@ -128,7 +128,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{ClusterId, UnixMillis};
+    use apolo_base::model::{ClusterId, UnixMillis};
 
     fn header(counts: BackupCounts) -> BackupHeader {
         BackupHeader {

@@ -6,10 +6,10 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::watch;
 
 use super::recorder::Recorder;
-use crate::base::model::{GuildId, Sequence};
-use crate::discord::gateway::EventTypeFlags;
-use crate::ports::consumer::Consumers;
-use crate::shards::bot::{
+use apolo_base::model::{GuildId, Sequence};
+use apolo_discord::gateway::EventTypeFlags;
+use apolo_ports::consumer::Consumers;
+use apolo_shards::bot::{
     Bot as _, Context, DeliveryPoint, DynBot, Event, EventOutcome, HandlerResult, Notice,
     PendingOutcome,
 };

@@ -7,8 +7,8 @@ use crate::app::cli::{
     CommandFailure,
     output::{reached, say, thousands},
 };
-use crate::base::config::{Config, Origin};
-use crate::ports::api::BacklogView;
+use apolo_base::config::{Config, Origin};
+use apolo_ports::api::BacklogView;
 
 /// Whether the user has set the gateway's address. It is then an error if the port is in use.
 pub(super) fn is_given(config: &Config) -> bool {

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::app::cli::output::{say, table, thousands};
 use crate::app::node::identify_time;
-use crate::base::model::{ShardId, ShardStatus};
-use crate::shards::agent::ShardNow;
+use apolo_base::model::{ShardId, ShardStatus};
+use apolo_shards::agent::ShardNow;
 
 /// How often the table is drawn on a terminal.
 const DRAW_EVERY: Duration = Duration::from_millis(500);
@@ -168,7 +168,7 @@ const TITLES: &[&str] = &[
     ">checkpoint",
 ];
 
-fn row(now: &ShardNow, state: &crate::consensus::state::State, rate: f64) -> Vec<String> {
+fn row(now: &ShardNow, state: &apolo_consensus::state::State, rate: f64) -> Vec<String> {
     let checkpoint = state.shards().get(&now.shard).map(|shard| shard.checkpoint().sequence.0);
     let latency = now.status.latency.map(|span| format!("{:.1} ms", span.as_secs_f64() * 1_000.0));
     vec![

@@ -36,12 +36,12 @@ use super::{
 };
 use crate::app::node::{Node, NodeError, Options, shutdown_requested};
 use crate::app::supervisor::{BotRules, Supervisor};
-use crate::base::config::{Config, Environment, Intents, NodeFlags, Origin, load};
-use crate::base::model::{ShardTotal, Token};
-use crate::base::telemetry;
-use crate::ports::consumer::PATH;
-use crate::ports::http::{self, Port};
-use crate::simulator::{self, Simulator, Truth};
+use apolo_base::config::{Config, Environment, Intents, NodeFlags, Origin, load};
+use apolo_base::model::{ShardTotal, Token};
+use apolo_base::telemetry;
+use apolo_ports::consumer::PATH;
+use apolo_ports::http::{self, Port};
+use apolo_simulator::{self as simulator, Simulator, Truth};
 
 use bot::DevBot;
 use panel::Panel;
@@ -257,7 +257,9 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), CommandFailure> 
     let (sender, seen) = watch::channel(PolledNodes::default());
     if panel.has_bot() {
         // By its socket, because the HTTP port gives way to a bot that wants it.
-        let client = ApiClient::new(&Config { endpoint: None, ..config.clone() })?;
+        let mut local = config.clone();
+        local.endpoint = None;
+        let client = ApiClient::new(&local)?;
         tokio::spawn(poll::poll([client].into(), sender));
     }
     let run = DevRun { simulator, node, bot, started: Instant::now(), seen };
@@ -322,11 +324,11 @@ fn nodes(text: &str) -> Result<usize, String> {
 }
 
 fn check_guilds(arguments: &Arguments) -> Result<(), CommandFailure> {
-    let most = u64::from(arguments.shards) * crate::base::model::DISCORD_GUILDS_PER_SHARD_MAX;
+    let most = u64::from(arguments.shards) * apolo_base::model::DISCORD_GUILDS_PER_SHARD_MAX;
     if arguments.guilds() <= most {
         return Ok(());
     }
-    let needed = arguments.guilds().div_ceil(crate::base::model::DISCORD_GUILDS_PER_SHARD_MAX);
+    let needed = arguments.guilds().div_ceil(apolo_base::model::DISCORD_GUILDS_PER_SHARD_MAX);
     Err(CommandFailure::usage(format!(
         "{} guilds don't fit on {} shards: Discord allows 2,500 on each",
         thousands(arguments.guilds()),

@@ -18,10 +18,10 @@ use crate::app::cli::{
     output::{reached, say},
 };
 use crate::app::supervisor::{BotEnd, BotState, SupervisedBot};
-use crate::base::config::Environment;
-use crate::base::model::{ShardTotal, shard_for_guild};
-use crate::ports::api::{BotShardStatus, StatusView};
-use crate::simulator::{ChatLink, Simulator};
+use apolo_base::config::Environment;
+use apolo_base::model::{ShardTotal, shard_for_guild};
+use apolo_ports::api::{BotShardStatus, StatusView};
+use apolo_simulator::{ChatLink, Simulator};
 
 /// The names of the bot's buttons. That of a node is `kill-` and its name.
 const KILL_BOT: &str = "kill-bot";

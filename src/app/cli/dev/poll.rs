@@ -9,8 +9,8 @@ use tokio::{
 };
 
 use crate::app::cli::client::ApiClient;
-use crate::base::model::{SessionNumber, ShardId};
-use crate::ports::api::{BacklogView, StatusView, gateway_readiness};
+use apolo_base::model::{SessionNumber, ShardId};
+use apolo_ports::api::{BacklogView, StatusView, gateway_readiness};
 
 /// How often the nodes are asked.
 const ASK_EVERY: Duration = Duration::from_millis(400);
@@ -117,8 +117,8 @@ fn merge(views: Vec<StatusView>) -> Option<StatusView> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::Sequence;
-    use crate::ports::api::{ShardPhase, ShardRow};
+    use apolo_base::model::Sequence;
+    use apolo_ports::api::{ShardPhase, ShardRow};
 
     fn view(epoch: &str, here: bool, checkpoint: u64) -> StatusView {
         let row = ShardRow {

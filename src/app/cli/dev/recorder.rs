@@ -8,10 +8,10 @@ use std::{
 
 use twilight_model::gateway::event::DispatchEvent;
 
-use crate::base::model::{Sequence, SessionNumber, ShardId, Unpoisoned as _};
-use crate::consensus::state::State;
-use crate::discord::gateway::EventTypeFlags;
-use crate::shards::bot::{Bot, Context, Event, HandlerResult, LostRange, Notice};
+use apolo_base::model::{Sequence, SessionNumber, ShardId, Unpoisoned as _};
+use apolo_consensus::state::State;
+use apolo_discord::gateway::EventTypeFlags;
+use apolo_shards::bot::{Bot, Context, Event, HandlerResult, LostRange, Notice};
 
 /// The recorder. Clones share their counts.
 #[derive(Clone, Debug, Default)]

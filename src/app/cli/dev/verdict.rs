@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::recorder::{RecordedCounts, Sequences};
-use crate::base::model::ShardId;
-use crate::simulator::{SessionEnd, SessionTruth, Truth};
+use apolo_base::model::ShardId;
+use apolo_simulator::{SessionEnd, SessionTruth, Truth};
 
 /// The result of a run.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -72,7 +72,7 @@ pub(super) fn broken(truth: &Truth) -> Vec<(String, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::SessionNumber;
+    use apolo_base::model::SessionNumber;
 
     fn truth(last: u64) -> Truth {
         let session = SessionTruth { id: "a".into(), shard: 3, last, ..SessionTruth::default() };

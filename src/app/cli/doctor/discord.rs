@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use url::Url;
 
 use super::Finding;
-use crate::base::config::Config;
-use crate::base::model::{
+use apolo_base::config::Config;
+use apolo_base::model::{
     Ahead, ApplicationId, CLOCK_OFF_MIN, ShardTotal, Token, UnixMillis, WrongClock,
     recommended_total, shard_multiple,
 };
-use crate::discord::gateway::{
+use apolo_discord::gateway::{
     ApplicationInfo, DiscordRest, GatewayInfo, Hosts, RestError, RestLimits, checkup::await_hello,
     dial,
 };
@@ -245,8 +245,8 @@ pub(super) async fn hello(config: &Config, url: &str, token: &Token) -> Finding 
 mod tests {
     use super::*;
     use crate::app::cli::doctor::CheckVerdict;
-    use crate::base::config::{Environment, Sources, load};
-    use crate::discord::gateway::SessionStartLimit;
+    use apolo_base::config::{Environment, Sources, load};
+    use apolo_discord::gateway::SessionStartLimit;
 
     fn config(variables: &[(&'static str, &'static str)]) -> Config {
         let environment: Environment = variables.iter().copied().collect();

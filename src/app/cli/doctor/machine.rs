@@ -12,8 +12,8 @@ use tokio::{task::spawn_blocking, time::Instant};
 
 use super::Finding;
 use crate::app::node::quarantines;
-use crate::base::config::Config;
-use crate::consensus::transport::UdpBuffers;
+use apolo_base::config::Config;
+use apolo_consensus::transport::UdpBuffers;
 
 /// How many writes are timed.
 const WRITES: usize = 30;
@@ -153,7 +153,7 @@ pub(super) fn descriptors() -> Finding {
 mod tests {
     use super::*;
     use crate::app::cli::doctor::CheckVerdict;
-    use crate::base::config::{Sources, load};
+    use apolo_base::config::{Sources, load};
 
     fn config(directory: &Path) -> Config {
         let mut config = load(&Sources::default()).unwrap().config;

@@ -13,8 +13,8 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::app::node::{self, NodeError};
-use crate::base::config::{Config, NodeFlags};
-use crate::base::model::{ApplicationId, escaped};
+use apolo_base::config::{Config, NodeFlags};
+use apolo_base::model::{ApplicationId, escaped};
 
 use super::{
     CommandFailure,
@@ -189,7 +189,7 @@ fn line(finding: &Finding) -> String {
 /// Whether a node is running on this data directory.
 async fn running(config: &Config) -> bool {
     match super::client::ApiClient::for_probes(config).await {
-        Ok(client) => client.probe::<crate::ports::api::HealthBody>("health").await.is_ok(),
+        Ok(client) => client.probe::<apolo_ports::api::HealthBody>("health").await.is_ok(),
         Err(_) => false,
     }
 }

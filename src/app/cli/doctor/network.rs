@@ -4,8 +4,8 @@ use std::net::{SocketAddr, UdpSocket};
 
 use super::{CheckVerdict, Finding, running};
 use crate::app::node;
-use crate::base::config::{Config, Origin};
-use crate::ports::http::{self, Port};
+use apolo_base::config::{Config, Origin};
+use apolo_ports::http::{self, Port};
 
 /// Checks whether the node's ports are free, or used by the node itself.
 pub(super) async fn ports(config: &Config) -> Vec<Finding> {

@@ -18,13 +18,13 @@ use super::{
     kv::{millis, span, value_of},
     output::{Listing, say, say_json},
 };
-use crate::ports::api::{
+use apolo_ports::api::{
     JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsChanged, JobsRequest, QueueRow,
     QueuesView, ScheduleRow,
 };
 
-use crate::base::model::{JobId, UnixMillis};
-use crate::consensus::state::jobs::{JobPriority, JobRate};
+use apolo_base::model::{JobId, UnixMillis};
+use apolo_consensus::state::jobs::{JobPriority, JobRate};
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]

@@ -3,9 +3,9 @@
 use std::{fmt::Write as _, time::Duration};
 
 use super::super::output::{table, thousands, timestamp};
-use crate::base::model::{UnixMillis, escaped};
-use crate::consensus::state::jobs::{JobPriority, JobRate};
-use crate::ports::api::{JobRow, JobState, QueueRow, QueuesView, ScheduleRow};
+use apolo_base::model::{UnixMillis, escaped};
+use apolo_consensus::state::jobs::{JobPriority, JobRate};
+use apolo_ports::api::{JobRow, JobState, QueueRow, QueuesView, ScheduleRow};
 
 const QUEUES: &[&str] =
     &["queue", ">waiting", ">running", ">delayed", ">failed", ">oldest", ">slots", "note"];

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{Asking, Common, millis, span};
 use crate::app::cli::failure::{Again, CommandFailure};
-use crate::consensus::lease::{Clock, Moment};
-use crate::ports::api::KvAsk;
+use apolo_consensus::lease::{Clock, Moment};
+use apolo_ports::api::KvAsk;
 
 /// How often to check whether the command has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

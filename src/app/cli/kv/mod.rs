@@ -18,11 +18,11 @@ use super::{
     configure::{configure, warn},
     output::{Listing, say_exactly, thousands},
 };
-use crate::ports::api::{
+use apolo_ports::api::{
     Expected, KvAsk, KvChanges, KvDone, KvRequest, KvRow, KvScore, KvText, ScoreChange,
 };
 
-use crate::consensus::state::kv::VALUE_BYTES_MAX;
+use apolo_consensus::state::kv::VALUE_BYTES_MAX;
 
 /// If a value is too long, this many bytes of it are read, so that the error can say how long it is.
 const COUNTED_MAX: u64 = 1024 * 1024 * 1024;

@@ -6,8 +6,8 @@ use super::super::{
     CommandFailure,
     output::{json_line, say, say_bytes, say_exactly, say_json, thousands},
 };
-use crate::base::model::escaped;
-use crate::ports::api::{KvChange, KvDone, KvRow, KvScore, KvText};
+use apolo_base::model::escaped;
+use apolo_ports::api::{KvChange, KvDone, KvRow, KvScore, KvText};
 
 /// The maximum length of a value in a table, in characters. The key has to fit on the same line of a terminal.
 const SHOWN_MAX: usize = 60;
@@ -68,7 +68,7 @@ fn content(row: &KvRow) -> String {
         }
         KvRow {
             number: Some(members),
-            kind: crate::consensus::state::kv::ValueKind::Leaderboard,
+            kind: apolo_consensus::state::kv::ValueKind::Leaderboard,
             ..
         } => {
             format!("{} members", number(*members))

@@ -15,7 +15,7 @@ use rustix::{
 };
 
 use crate::app::cli::CommandFailure;
-use crate::base::config::Environment;
+use apolo_base::config::Environment;
 
 const VARIABLE: &str = "APOLO_ALIVE_DIR";
 

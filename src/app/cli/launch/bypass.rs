@@ -29,8 +29,8 @@ use super::{
 };
 use crate::app::cli::CommandFailure;
 use crate::app::supervisor::Supervisor;
-use crate::base::config::{Environment, dot_env};
-use crate::base::model::Token;
+use apolo_base::config::{Environment, dot_env};
+use apolo_base::model::Token;
 
 /// How often the processes are looked at. A login takes two TLS handshakes and a request before its IDENTIFY.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

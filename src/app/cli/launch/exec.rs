@@ -18,7 +18,7 @@ use super::{
 use crate::app::cli::{CommandFailure, configure::warn, output::say, tether};
 use crate::app::node::free_port;
 use crate::app::supervisor::{NOT_FOUND, NOT_RUNNABLE, shell_status};
-use crate::base::config::GATEWAY_URL_VARIABLE;
+use apolo_base::config::GATEWAY_URL_VARIABLE;
 
 /// The signals that are passed on.
 const PASSED_ON: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];

@@ -47,7 +47,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use super::CommandFailure;
-use crate::base::config::{Environment, GATEWAY_URL_VARIABLE};
+use apolo_base::config::{Environment, GATEWAY_URL_VARIABLE};
 use scripts::Scripts;
 use supervise::RunningReports;
 use workplace::bot_folder;

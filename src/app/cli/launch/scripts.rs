@@ -21,8 +21,8 @@ use rustix::process::geteuid;
 use tempfile::NamedTempFile;
 use uuid::Uuid;
 
-use crate::base::config::Environment;
-use crate::base::log::warn;
+use apolo_base::config::Environment;
+use apolo_base::log::warn;
 
 /// The scripts that redirect a process, with their file names.
 const SCRIPTS: [(&str, &str); 2] = [

@@ -6,7 +6,7 @@ use std::{
     sync::LazyLock,
 };
 
-use crate::base::config::Environment;
+use apolo_base::config::Environment;
 
 /// The path by which apolo's folder was reached at the first call, or `.` while that leads nowhere.
 pub(super) fn bot_folder() -> &'static Path {

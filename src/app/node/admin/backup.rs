@@ -11,16 +11,16 @@ use tokio::{
 };
 
 use super::kv::unread;
-use crate::base::log::warn;
-use crate::base::model::UnixMillis;
-use crate::consensus::raft::{ProposeError, RaftHandle};
-use crate::consensus::state::{
+use apolo_base::log::warn;
+use apolo_base::model::UnixMillis;
+use apolo_consensus::raft::{ProposeError, RaftHandle};
+use apolo_consensus::state::{
     Command, Outcome,
     kv::{Restore, RestoreStep, Restored},
 };
-use crate::ports::api::{BackupStream, RequestError};
-use crate::services::backup::{default_version, frames_up_to};
-use crate::services::kv::{Consistency, Kv};
+use apolo_ports::api::{BackupStream, RequestError};
+use apolo_services::backup::{default_version, frames_up_to};
+use apolo_services::kv::{Consistency, Kv};
 
 /// How many backups can be made at the same time. Each uses a thread, and keeps its state in memory until it is read.
 const BACKUPS_MAX: usize = 2;

@@ -7,19 +7,19 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::config::Intents;
-use crate::base::model::{BotShard, NodeId, ShardTotal, whole_millis};
-use crate::consensus::state::State;
-use crate::consensus::state::claims::{
+use apolo_base::config::Intents;
+use apolo_base::model::{BotShard, NodeId, ShardTotal, whole_millis};
+use apolo_consensus::state::State;
+use apolo_consensus::state::claims::{
     BotProcess, Claim, ClaimRequest, ClaimStatus, Claims, Waiter,
 };
-use crate::ports::api::{
+use apolo_ports::api::{
     BacklogView, BotShardRow, BotShardStatus, GatewayView, HeldView, ProcessView, WaitReason,
     WaitingProcess,
 };
-use crate::ports::proxy::{LastRefusal, SupervisedConnections};
-use crate::shards::backlog::Backlogs;
-use crate::shards::held::HoldOutcome;
+use apolo_ports::proxy::{LastRefusal, SupervisedConnections};
+use apolo_shards::backlog::Backlogs;
+use apolo_shards::held::HoldOutcome;
 
 /// This node's part of the cluster's gateway.
 #[derive(Clone, Debug)]

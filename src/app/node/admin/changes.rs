@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures_util::future::join_all;
 
 use super::{peer_status::PeerStatus, reshard::identifies_left};
-use crate::base::model::{NodeId, ShardId};
-use crate::consensus::raft::{ProposeError, RaftHandle};
-use crate::consensus::state::{Command, NodePresence, NodeRecord, Outcome, ShardMove, State};
-use crate::ports::api::{ChangeRequest, ChangeResult};
-use crate::shards::agent::ShardRegistry;
-use crate::shards::control::{AdminError, AdminRequest, AdminResponse, AdminServer};
+use apolo_base::model::{NodeId, ShardId};
+use apolo_consensus::raft::{ProposeError, RaftHandle};
+use apolo_consensus::state::{Command, NodePresence, NodeRecord, Outcome, ShardMove, State};
+use apolo_ports::api::{ChangeRequest, ChangeResult};
+use apolo_shards::agent::ShardRegistry;
+use apolo_shards::control::{AdminError, AdminRequest, AdminResponse, AdminServer};
 
 /// Makes a change. Returns what was done, or why it was not.
 pub(in crate::app::node) async fn change(

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use metrics::gauge;
 
 use super::changes::no_outcome;
-use crate::base::config::Config;
-use crate::base::model::{Format, NodeId, ShardTotal, whole_millis};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::copies::{BotCopy, ControlCommand, CopyCommand, CopyId};
-use crate::consensus::state::{Command, Outcome, State, claims::ClaimStatus};
-use crate::ports::api::{ChangeResult, CopiesView, CopyRow, CopyStatus};
+use apolo_base::config::Config;
+use apolo_base::model::{Format, NodeId, ShardTotal, whole_millis};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::copies::{BotCopy, ControlCommand, CopyCommand, CopyId};
+use apolo_consensus::state::{Command, Outcome, State, claims::ClaimStatus};
+use apolo_ports::api::{ChangeResult, CopiesView, CopyRow, CopyStatus};
 
 const NO_HOST: &str = "no node runs the bot: start the nodes with the bot's command after --";
 
@@ -185,7 +185,7 @@ pub(super) async fn switch(raft: &RaftHandle, is_stopped: bool) -> Result<Change
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::state::copies::{CopyReport, tests::Hosts};
+    use apolo_consensus::state::copies::{CopyReport, fixtures::Hosts};
 
     const OWN: OwnHost = OwnHost { id: NodeId(1), release: None, hold_commands_ms: None };
 
@@ -198,7 +198,7 @@ mod tests {
             CopyReport { is_ready: true, ..CopyReport::default() },
         ));
         assert_eq!(view(&hosts.0, &OWN).unwrap().ready, 0);
-        hosts.identify(NodeId(1), crate::base::model::BotShard::ONLY);
+        hosts.identify(NodeId(1), apolo_base::model::BotShard::ONLY);
         assert_eq!(view(&hosts.0, &OWN).unwrap().ready, 1);
 
         hosts.lose(1);

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::model::{HealthStatus, NodeId};
-use crate::consensus::state::State;
-use crate::consensus::state::copies::{CodeVersion, HostFindings};
-use crate::ports::api::{GatewayView, StatusView, Trouble};
+use apolo_base::model::{HealthStatus, NodeId};
+use apolo_consensus::state::State;
+use apolo_consensus::state::copies::{CodeVersion, HostFindings};
+use apolo_ports::api::{GatewayView, StatusView, Trouble};
 
 /// The kinds of the troubles of a host's code.
 const NEW_RELEASE: &str = "newRelease";
@@ -161,7 +161,7 @@ fn differing_code(versions: &[(&str, &CodeVersion)]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::state::copies::{CopyCommand, tests::Hosts};
+    use apolo_consensus::state::copies::{CopyCommand, fixtures::Hosts};
 
     #[test]
     fn hosts_are_grouped_by_their_code_and_a_lost_one_does_not_count() {
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn a_node_with_an_untried_release_is_degraded_at_once_and_says_so_once() {
         let update_obstacle = Some("wait".to_owned());
-        let copies = Some(crate::ports::api::CopiesView { update_obstacle, ..Default::default() });
+        let copies = Some(apolo_ports::api::CopiesView { update_obstacle, ..Default::default() });
         let gateway = Some(GatewayView { copies, ..GatewayView::default() });
 
         let view = with_own_release(StatusView { gateway, ..StatusView::default() });

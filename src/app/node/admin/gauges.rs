@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use metrics::gauge;
 
-use crate::base::model::{NodeId, ShardStatus, UnixMillis};
-use crate::consensus::state::State;
-use crate::consensus::transport::PathQuality;
-use crate::ports::api::{
+use apolo_base::model::{NodeId, ShardStatus, UnixMillis};
+use apolo_consensus::state::State;
+use apolo_consensus::transport::PathQuality;
+use apolo_ports::api::{
     BotShardStatus, GatewayView, NodeRow, RaftRole, ShardPhase, ShardRow, StatusView, WaitReason,
     readiness,
 };

@@ -11,22 +11,22 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use super::kv::{page, unread};
-use crate::base::model::{Format, JobId, UnixMillis, Unpoisoned as _};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{
+use apolo_base::model::{Format, JobId, UnixMillis, Unpoisoned as _};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{
     State,
     jobs::{
         FAILED_BYTES_MAX, JOBS_BYTES_MAX, JobOutcome, JobRate, JobRecord, JobSpec, JobStatus,
         JobStep, MOVED_MAX, NewJob, QueueLimits, Schedule,
     },
 };
-use crate::ports::api::{
+use apolo_ports::api::{
     JobAdded, JobRow, JobSelection, JobState, JobToAdd, JobsAnswer, JobsChanged, JobsRequest,
     QueueRow, QueuesView, RequestError, ScheduleRow, bytes_of,
 };
-use crate::services::backup::decode_jobs;
-use crate::services::jobs::{Jobs, JobsError, next_time};
-use crate::services::kv::{Consistency, Kv};
+use apolo_services::backup::decode_jobs;
+use apolo_services::jobs::{Jobs, JobsError, next_time};
+use apolo_services::kv::{Consistency, Kv};
 
 /// How long a request may take. It is less than the HTTP client waits.
 const WITHIN: Duration = Duration::from_secs(8);

@@ -6,17 +6,17 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::node::start::member::ClusterMember;
-use crate::consensus::lease::Clock;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{
+use apolo_consensus::lease::Clock;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{
     State,
     kv::{KeyEntry, KeyPath, KvOperation, KvOutcome, Value},
 };
-use crate::ports::api::{
+use apolo_ports::api::{
     KvAnswer, KvAsk, KvChange, KvChanges, KvDone, KvPage, KvRequest, KvRow, KvScore, KvText,
     RequestError,
 };
-use crate::services::kv::{self, Change, Consistency, KeyChange, Kv, KvError, Namespace};
+use apolo_services::kv::{self, Change, Consistency, KeyChange, Kv, KvError, Namespace};
 
 /// How long a call may take. It is less than the HTTP client waits.
 const WITHIN: Duration = Duration::from_secs(8);

@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::view::NodeView;
-use crate::base::config::Config;
-use crate::base::model::{NodeId, Token, UnixMillis, Unpoisoned as _};
-use crate::consensus::state::{NodePresence, NodeRecord, State};
-use crate::ports::api::{LogLine, LogsRequest, LogsView};
+use apolo_base::config::Config;
+use apolo_base::model::{NodeId, Token, UnixMillis, Unpoisoned as _};
+use apolo_consensus::state::{NodePresence, NodeRecord, State};
+use apolo_ports::api::{LogLine, LogsRequest, LogsView};
 
 /// How much is kept of each process. So one that floods can't displace the last words of its predecessor.
 const LINES_MAX: usize = 1_000;
@@ -192,7 +192,7 @@ async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::transport::Protocol;
+    use apolo_consensus::transport::Protocol;
 
     fn output() -> BotOutput {
         BotOutput::new(&Config::default())

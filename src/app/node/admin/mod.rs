@@ -17,7 +17,11 @@ pub(super) mod jobs;
 pub(super) mod kv;
 pub(super) mod logs;
 pub(super) mod peer_status;
-mod reshard;
+#[cfg_attr(
+    not(feature = "simulation"),
+    expect(unreachable_pub, reason = "the simulation calls it")
+)]
+pub(super) mod reshard;
 mod rows;
 pub(super) mod startup_status;
 mod tokens;

@@ -18,16 +18,17 @@ use tokio::{
 
 use super::bot_shards::{NodeBacklogs, OwnGateway};
 use super::logs::{BotOutput, LogPage};
+use crate::app::commit::own_commit;
 use crate::app::node::monitors::groups::OwnGroups;
 use crate::app::node::monitors::health::{HealthCursor, HealthMonitor, HealthReport};
-use crate::base::hooks::spawn_blocking;
-use crate::base::log::info;
-use crate::base::model::{Format, LogIndex, NodeId, ShardId, ShardTotal};
-use crate::consensus::placement::NodeGroups;
-use crate::consensus::state::{NodePresence, State};
-use crate::consensus::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
-use crate::ports::api::{RestView, ShardRow, own_commit};
-use crate::shards::agent::ShardRegistry;
+use apolo_base::hooks::spawn_blocking;
+use apolo_base::log::info;
+use apolo_base::model::{Format, LogIndex, NodeId, ShardId, ShardTotal};
+use apolo_consensus::placement::NodeGroups;
+use apolo_consensus::state::{NodePresence, State};
+use apolo_consensus::transport::{self, PathQuality, Protocol, StreamRefused, Transport};
+use apolo_ports::api::{RestView, ShardRow};
+use apolo_shards::agent::ShardRegistry;
 
 /// How long a node may take to answer. After that, it is shown as the replicated state knows it.
 const ANSWER_WITHIN: Duration = Duration::from_millis(400);
@@ -382,7 +383,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::UnixMillis;
+    use apolo_base::model::UnixMillis;
 
     fn own_status(shards: u32) -> OwnStatus {
         let rows = (0..shards).map(|shard| ShardRow::new(ShardId(shard))).collect();
@@ -391,7 +392,7 @@ mod tests {
 
     #[test]
     fn the_pages_hold_every_shard_once_and_end() {
-        let shards = crate::base::model::SHARDS_MAX;
+        let shards = apolo_base::model::SHARDS_MAX;
         let (mut seen, mut from) = (Vec::new(), ShardId(0));
         loop {
             let page = page(own_status(shards), from);
@@ -424,14 +425,14 @@ mod tests {
     #[test]
     fn the_backlogs_of_all_bot_shards_fit_into_a_frame() {
         let most = u64::MAX;
-        let part = crate::ports::api::BacklogView {
+        let part = apolo_ports::api::BacklogView {
             events: most,
             bytes: most,
             oldest_ms: Some(most),
             dropped: most,
         };
-        let parts = (0..crate::base::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
-        let closed = (0..crate::base::model::BOT_SHARDS_MAX).collect();
+        let parts = (0..apolo_base::model::BOT_SHARDS_MAX).map(|index| (index, part)).collect();
+        let closed = (0..apolo_base::model::BOT_SHARDS_MAX).collect();
         let answer =
             StatusAnswer::Backlogs(NodeBacklogs { is_serving: true, parts, held: None, closed });
 

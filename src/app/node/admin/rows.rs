@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::peer_status::PeerAnswers;
-use crate::base::model::{
+use apolo_base::model::{
     Format, HealthStatus, LogIndex, NodeId, ShardId, ShardStatus, SystemHealth, UnixMillis,
     whole_millis,
 };
-use crate::consensus::state::{IdentifyHalt, Shard, State};
-use crate::discord::gateway;
-use crate::ports::api::{self, HaltView, NodeSaid, ShardRow, StatusView};
-use crate::shards::agent::ShardNow;
+use apolo_consensus::state::{IdentifyHalt, Shard, State};
+use apolo_discord::gateway;
+use apolo_ports::api::{self, HaltView, NodeSaid, ShardRow, StatusView};
+use apolo_shards::agent::ShardNow;
 
 /// The health as this node can vouch for it. Without a lease, the node hears of no changes, so its information may be
 /// old, and nothing may be running.

@@ -10,13 +10,13 @@ use crate::app::node::{
     NodeError,
     monitors::{clocks::NodeClocks, health::troubles_at_start, ticks::Ticks},
 };
-use crate::base::model::{DiskSpace, NodeId, UnixMillis, whole_millis};
-use crate::base::telemetry::Metrics;
-use crate::base::vital::VitalTasks;
-use crate::consensus::cluster::Waiting;
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::ports::api::{self, NotStarted, Operations, Source, StatusView};
-use crate::ports::timeline::Timeline;
+use apolo_base::model::{DiskSpace, NodeId, UnixMillis, whole_millis};
+use apolo_base::telemetry::Metrics;
+use apolo_base::vital::VitalTasks;
+use apolo_consensus::cluster::Waiting;
+use apolo_consensus::raft::{Leadership, RaftHandle};
+use apolo_ports::api::{self, NotStarted, Operations, Source, StatusView};
+use apolo_ports::timeline::Timeline;
 
 /// The source of the API's data. It works from the beginning, and passes requests on to the [`NodeView`] once there is
 /// one.
@@ -90,7 +90,7 @@ impl Source for StartupStatus {
             node: api::NodeStatus {
                 name: self.name.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
-                commit: api::own_commit(),
+                commit: crate::app::commit::own_commit(),
                 uptime_ms: whole_millis(self.started.elapsed()),
                 ..api::NodeStatus::default()
             },

@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::base::log::info;
-use crate::base::model::{TokenId, UnixMillis};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, Invitation, NewToken, Outcome, State};
-use crate::consensus::transport::Credentials;
-use crate::ports::api::{
-    ChangeResult, TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow,
-};
+use apolo_base::log::info;
+use apolo_base::model::{TokenId, UnixMillis};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, Invitation, NewToken, Outcome, State};
+use apolo_consensus::transport::Credentials;
+use apolo_ports::api::{ChangeResult, TokenAnswer, TokenAsk, TokenCreated, TokenRequest, TokenRow};
 
 /// Handles a request. Returns the answer, or why it failed.
 pub(in crate::app::node) async fn tokens(

@@ -21,6 +21,7 @@ use super::{
     startup_status::NodeCore,
     tokens,
 };
+use crate::app::node::admin::reshard::ReshardAdmin;
 use crate::app::node::{
     consumers::ShownPort,
     monitors::{
@@ -32,30 +33,29 @@ use crate::app::node::{
     start::member::without_leader,
     stop::leave,
 };
-use crate::base::model::{
+use apolo_base::model::{
     Format, GuildId, NodeId, Sequence, ShardId, UnixMillis, shard_for_guild, whole_millis,
 };
-use crate::base::telemetry::Metrics;
-use crate::consensus::lease::OwnLease;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{
+use apolo_base::telemetry::Metrics;
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{
     self, Command, Drain, NodePresence, Outcome, Shard, State,
     kv::{RestoreStep, Restored},
 };
-use crate::consensus::transport::Credentials;
-use crate::ports::api::{
+use apolo_consensus::transport::Credentials;
+use apolo_ports::api::{
     self, BackupStream, ChangeRequest, ChangeResult, GuildProblem, JobsAnswer, JobsRequest,
     KvAnswer, KvRequest, KvUsage, LogsRequest, LogsView, NodeRow, Operations, RaftRole,
     RequestError, ReshardEnd, ReshardPlan, ReshardRequest, ShardRow, Source, StatusView,
     TokenAnswer, TokenAsk, Unhalted,
 };
-use crate::ports::paths::Paths;
-use crate::ports::rest_limit;
-use crate::services::kv::{Kv, TOTAL_BYTES_MAX};
-use crate::shards::agent::{ShardNow, ShardRegistry};
-use crate::shards::control::AdminServer;
-use crate::shards::lookup::{GuildLookup, LookupError};
-use crate::shards::reshard::Resharder;
+use apolo_ports::paths::Paths;
+use apolo_ports::rest_limit;
+use apolo_services::kv::{Kv, TOTAL_BYTES_MAX};
+use apolo_shards::agent::{ShardNow, ShardRegistry};
+use apolo_shards::control::AdminServer;
+use apolo_shards::lookup::{GuildLookup, LookupError};
 
 /// A running node, as the source of the API's data.
 pub(in crate::app::node) struct NodeView {
@@ -84,7 +84,7 @@ pub(in crate::app::node) struct NodeView {
     pub(in crate::app::node) bot_port: Option<ShownPort>,
     pub(in crate::app::node) gateway: OwnGateway,
     pub(in crate::app::node) rest: OwnRest,
-    pub(in crate::app::node) resharder: Resharder,
+    pub(in crate::app::node) resharder: ReshardAdmin,
     pub(in crate::app::node) output: BotOutput,
 }
 
@@ -155,7 +155,7 @@ impl NodeView {
                 id: self.me.to_string(),
                 name: self.name.clone(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
-                commit: api::own_commit(),
+                commit: crate::app::commit::own_commit(),
                 uptime_ms: whole_millis(self.started.elapsed()),
             },
             health: state.health().map(|health| as_known_here(health, self.lease.holds())),

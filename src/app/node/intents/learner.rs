@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::situation::{History, SetFate, Situation};
-use crate::base::config::Intents;
-use crate::base::model::{Format, ShardSet};
-use crate::ports::proxy::IntentVerdict;
+use apolo_base::config::Intents;
+use apolo_base::model::{Format, ShardSet};
+use apolo_ports::proxy::IntentVerdict;
 
 const PRIVILEGED: u64 = Intents::ALL.bits() & !Intents::UNPRIVILEGED.bits();
 

@@ -20,14 +20,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::config::{Config, Intents};
-use crate::base::log::{info, warn};
-use crate::base::model::ShardSet;
-use crate::base::vital::vital;
-use crate::consensus::state::{ClusterConfig, Command, resharding::ReshardCommand};
-use crate::ports::api::{RequestError, ReshardRequest};
-use crate::ports::proxy::IntentVerdict;
-use crate::shards::reshard::Resharder;
+use crate::app::node::admin::reshard::ReshardAdmin;
+use apolo_base::config::{Config, Intents};
+use apolo_base::log::{info, warn};
+use apolo_base::model::ShardSet;
+use apolo_base::vital::vital;
+use apolo_consensus::state::{ClusterConfig, Command, resharding::ReshardCommand};
+use apolo_ports::api::{RequestError, ReshardRequest};
+use apolo_ports::proxy::IntentVerdict;
 use learner::{IntentLearner, IntentStep};
 use situation::Situation;
 pub(super) use situation::quiet_intents;
@@ -48,12 +48,13 @@ impl LearnedIntents {
     /// Follows the bot until `stop`. `None` if the node's intents are not the bot's to choose.
     pub(super) fn follow(
         config: &Config,
-        resharder: &Resharder,
+        admin: &ReshardAdmin,
         stop: &CancellationToken,
     ) -> Option<Self> {
         config.takes_bots_intents.then_some(())?;
         let is_total_set = config.total_shards.is_some();
-        let situation = Situation::of(&resharder.state(), resharder.raft().id(), is_total_set);
+        let situation =
+            Situation::of(&admin.resharder.state(), admin.resharder.raft().id(), is_total_set);
         let learner = IntentLearner::new(&situation);
         let (may_start, verdict) = (CancellationToken::new(), watch::Sender::default());
         if learner.may_start() {
@@ -62,7 +63,7 @@ impl LearnedIntents {
             info!("the shards start when the bot has identified, and get its intents");
         }
         let learned = Self { may_start: may_start.clone(), verdicts: verdict.subscribe() };
-        let following = Box::pin(run(learner, resharder.clone(), is_total_set, may_start, verdict));
+        let following = Box::pin(run(learner, admin.clone(), is_total_set, may_start, verdict));
         let following = stop.clone().run_until_cancelled_owned(following);
         tokio::spawn(vital("the task that follows the bot's intents", following));
         Some(learned)
@@ -71,21 +72,24 @@ impl LearnedIntents {
 
 async fn run(
     mut learner: IntentLearner,
-    resharder: Resharder,
+    admin: ReshardAdmin,
     is_total_set: bool,
     may_start: CancellationToken,
     verdict: watch::Sender<IntentVerdict>,
 ) {
-    let (beat, mut changes) = (resharder.raft().beat(), resharder.raft().cluster_states());
+    let (beat, mut changes) =
+        (admin.resharder.raft().beat(), admin.resharder.raft().cluster_states());
     let mut logged = None;
     changes.mark_changed();
     loop {
         if timeout_at(beat.next(IDLE_CHECK_EVERY), changes.changed()).await.is_ok() {
             beat.tick(CHECK_EVERY).await;
         }
-        let (state, now) = (resharder.state(), Instant::now());
-        let (situation, config) =
-            (Situation::of(&state, resharder.raft().id(), is_total_set), state.cluster_config());
+        let (state, now) = (admin.resharder.state(), Instant::now());
+        let (situation, config) = (
+            Situation::of(&state, admin.resharder.raft().id(), is_total_set),
+            state.cluster_config(),
+        );
         drop(state);
         let step = learner.decide(&situation, now);
         verdict.send_replace(learner.verdict(&situation, now));
@@ -95,7 +99,7 @@ async fn run(
         let missing = situation.own.iter().fold(0, |all, it| all | it) & !situation.live;
         metrics::gauge!("apolo_bot_intents_missing").set(missing.count_ones());
         let Some((step, config)) = step.zip(config) else { continue };
-        match take(step, config, &situation, &resharder).await {
+        match take(step, config, &situation, &admin).await {
             Ok(set) => {
                 learner.took(step, set, Instant::now());
                 logged = None;
@@ -117,26 +121,26 @@ async fn take(
     step: IntentStep,
     config: ClusterConfig,
     situation: &Situation,
-    resharder: &Resharder,
+    admin: &ReshardAdmin,
 ) -> Result<Option<ShardSet>, String> {
     match step {
         IntentStep::Replace(intents) => {
             let total = situation.higher_total.unwrap_or(config.total);
             let cluster_config = ClusterConfig { total, intents, ..config };
             let change = Command::Reshard { from: config.total, cluster_config };
-            resharder.raft().propose(change).await.map_err(|error| error.to_string())?;
+            admin.resharder.raft().propose(change).await.map_err(|error| error.to_string())?;
             info!(%cluster_config, "the cluster has the intents of the bot");
             Ok(None)
         }
         IntentStep::Narrow(removed) => {
             let change = Command::Resharding(ReshardCommand::Narrow { from: config, removed });
-            resharder.raft().propose(change).await.map_err(|error| error.to_string())?;
+            admin.resharder.raft().propose(change).await.map_err(|error| error.to_string())?;
             let removed = Intents::among(removed);
             warn!(%removed, "Discord refuses the intents, so new sessions go without those that the bot has dropped");
             Ok(None)
         }
         IntentStep::Remove(unused) => {
-            let removed = remove(config.intents & !unused | situation.quiet, resharder).await;
+            let removed = remove(config.intents & !unused | situation.quiet, admin).await;
             let unused = Intents::among(unused);
             // The bot lacks nothing, so a failure must not delay other steps.
             match removed {
@@ -148,20 +152,25 @@ async fn take(
             Ok(None)
         }
         IntentStep::Unhalt => {
-            resharder.raft().propose(Command::Unhalt).await.map_err(|error| error.to_string())?;
+            admin
+                .resharder
+                .raft()
+                .propose(Command::Unhalt)
+                .await
+                .map_err(|error| error.to_string())?;
             info!("asking Discord for the bot's intents again");
             Ok(None)
         }
         IntentStep::Add(added) => {
             let intents = Some(config.intents | added | situation.quiet);
-            let plan = resharder.request(ReshardRequest { intents, ..ReshardRequest::default() });
+            let plan = admin.request(ReshardRequest { intents, ..ReshardRequest::default() });
             let plan = plan.await.map_err(reason_of)?;
             let added = Intents::among(added);
             warn!(%added, "the bot has more intents; their events begin when new sessions have taken over, which `apolo reshard` shows");
             Ok(plan.set.map(ShardSet))
         }
         IntentStep::Renew => {
-            let set = resharder.renew_sessions(config).await.map_err(reason_of)?;
+            let set = admin.renew_sessions(config).await.map_err(reason_of)?;
             info!("the bot has changed its mobile status, so new sessions take over");
             Ok(Some(set))
         }
@@ -169,12 +178,12 @@ async fn take(
 }
 
 /// Reshards to these intents, unless a node objects. Other programs may rely on the present ones.
-async fn remove(intents: u64, resharder: &Resharder) -> Result<(), String> {
-    if let Some(objection) = resharder.objection(&resharder.state(), false).await {
+async fn remove(intents: u64, admin: &ReshardAdmin) -> Result<(), String> {
+    if let Some(objection) = admin.resharder.objection(&admin.resharder.state(), false).await {
         return Err(objection);
     }
     let request = ReshardRequest { intents: Some(intents), ..ReshardRequest::default() };
-    resharder.request(request).await.map(drop).map_err(reason_of)
+    admin.request(request).await.map(drop).map_err(reason_of)
 }
 
 fn reason_of(error: RequestError) -> String {

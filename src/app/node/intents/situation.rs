@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::config::Intents;
-use crate::base::model::{Format, NodeId, ShardSet, ShardTotal, likely_multiple};
-use crate::consensus::state::{
+use apolo_base::config::Intents;
+use apolo_base::model::{Format, NodeId, ShardSet, ShardTotal, likely_multiple};
+use apolo_consensus::state::{
     GatewayLimits, State,
     claims::{ClaimRequest, ClaimStatus},
 };

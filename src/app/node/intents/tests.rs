@@ -4,8 +4,8 @@ use super::{
     situation::{History, QUIET, SetFate, higher_total},
     *,
 };
-use crate::base::model::{Format, ShardTotal, UnixMillis};
-use crate::consensus::state::{GatewayLimits, IdentifyLimits};
+use apolo_base::model::{Format, ShardTotal, UnixMillis};
+use apolo_consensus::state::{GatewayLimits, IdentifyLimits};
 
 const GUILDS: u64 = 1;
 const MESSAGES: u64 = 1 << 9;

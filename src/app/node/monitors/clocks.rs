@@ -9,11 +9,11 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster_time::SET_MS;
-use crate::base::log::{info, warn};
-use crate::base::model::{Ahead, SeenClock, UnixMillis, WrongClock};
-use crate::consensus::lease::{Clock, Moment};
-use crate::consensus::state::State;
-use crate::consensus::transport::{Clocks, PeerClock, Transport};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{Ahead, SeenClock, UnixMillis, WrongClock};
+use apolo_consensus::lease::{Clock, Moment};
+use apolo_consensus::state::State;
+use apolo_consensus::transport::{Clocks, PeerClock, Transport};
 
 /// How often the clocks are compared.
 const EVERY: Duration = Duration::from_secs(2);

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use tokio::sync::watch;
 
-use crate::base::model::{NodeId, UnixMillis, Unpoisoned as _, whole_millis};
-use crate::consensus::lease::{Clock, Moment};
-use crate::consensus::raft::ClusterMembers;
-use crate::consensus::transport::Clocks;
-use crate::services::jobs::ClusterClock;
+use apolo_base::model::{NodeId, UnixMillis, Unpoisoned as _, whole_millis};
+use apolo_consensus::lease::{Clock, Moment};
+use apolo_consensus::raft::ClusterMembers;
+use apolo_consensus::transport::Clocks;
+use apolo_services::jobs::ClusterClock;
 
 /// How far this machine's clock may move against the time since its start before it counts as set.
 pub(super) const SET_MS: u64 = 1_000;

@@ -9,10 +9,10 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::node::{admin::peer_status::PeerStatus, start::member::ClusterMember};
-use crate::base::model::NodeId;
-use crate::consensus::placement::NodeGroups;
-use crate::consensus::raft::Leadership;
-use crate::ports::consumer::Consumers;
+use apolo_base::model::NodeId;
+use apolo_consensus::placement::NodeGroups;
+use apolo_consensus::raft::Leadership;
+use apolo_ports::consumer::Consumers;
 
 /// How often the leader asks. This adds little to the time for which a node may lack a group.
 const ASK_EVERY: Duration = Duration::from_secs(1);

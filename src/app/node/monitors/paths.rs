@@ -9,18 +9,18 @@ use std::{
 use futures_util::future::{join, join_all, join4};
 use tokio::{sync::watch, time::Instant};
 
-use crate::base::log::{info, warn};
-use crate::base::model::{NodeId, Profile, Sequence, ShardId};
-use crate::consensus::placement::GatewayReach;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::NodePresence;
-use crate::consensus::transport::Transport;
-use crate::discord::gateway::{ConnectionAlarm, ConnectionPhase};
-use crate::ports::api::{PathProblem, PathProblemKind};
-use crate::ports::paths::{
+use apolo_base::log::{info, warn};
+use apolo_base::model::{NodeId, Profile, Sequence, ShardId};
+use apolo_consensus::placement::GatewayReach;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::NodePresence;
+use apolo_consensus::transport::Transport;
+use apolo_discord::gateway::{ConnectionAlarm, ConnectionPhase};
+use apolo_ports::api::{PathProblem, PathProblemKind};
+use apolo_ports::paths::{
     EXCHANGE_EVERY, LinkWatch, PathReport, Paths, Probe, Reach, UrgentLosses,
 };
-use crate::shards::agent::ShardRegistry;
+use apolo_shards::agent::ShardRegistry;
 
 /// How often the node looks at its shards and links. This adds little to the seconds that a verdict takes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::hooks::spawn_blocking;
-use crate::base::log::{debug, info, warn};
-use crate::base::model::DiskSpace;
-use crate::consensus::store;
+use apolo_base::hooks::spawn_blocking;
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::DiskSpace;
+use apolo_consensus::store;
 
 /// How often to check.
 const EVERY: Duration = Duration::from_secs(5);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::log::{info, warn};
-use crate::base::model::{Profile, UnixMillis};
-use crate::consensus::lease::Timing;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::State;
-use crate::ports::timeline::{Fact, FactKind, Narrator, Timeline};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{Profile, UnixMillis};
+use apolo_consensus::lease::Timing;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::State;
+use apolo_ports::timeline::{Fact, FactKind, Narrator, Timeline};
 
 /// Records events until `stop`.
 pub(in crate::app::node) async fn record_timeline(

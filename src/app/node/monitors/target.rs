@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::base::log::{info, warn};
-use crate::base::model::NodeId;
-use crate::consensus::placement::over_target;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::State;
-use crate::ports::api::{ExcessShards, ShardTarget};
+use apolo_base::log::{info, warn};
+use apolo_base::model::NodeId;
+use apolo_consensus::placement::over_target;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::State;
+use apolo_ports::api::{ExcessShards, ShardTarget};
 
 /// The target, and the nodes that exceed it.
 pub(in crate::app::node) fn target(state: &State, soft_target: u32) -> ShardTarget {
@@ -76,8 +76,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
-    use crate::consensus::state::{ClusterConfig, Command, ShardMove};
+    use apolo_base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardTotal};
+    use apolo_consensus::state::{ClusterConfig, Command, ShardMove};
 
     const ME: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::consensus::raft::RaftHandle;
+use apolo_consensus::raft::RaftHandle;
 
 /// How often to check.
 const EVERY: Duration = Duration::from_secs(1);

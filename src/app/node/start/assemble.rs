@@ -25,6 +25,7 @@ use super::{
     resharder,
 };
 use crate::app::kubernetes::Pod;
+use crate::app::node::admin::reshard::ReshardAdmin;
 use crate::app::node::{
     Node, NodeError, Stops,
     admin::{
@@ -48,32 +49,31 @@ use crate::app::node::{
     stop,
     threads::Threads,
 };
-use crate::base::config::{Config, host_name};
-use crate::base::log::warn;
-use crate::base::model::{ShardId, ShardTotal, Token};
-use crate::base::telemetry::Metrics;
-use crate::base::vital::vital;
-use crate::consensus::cluster::Waiting;
-use crate::consensus::promises::Voter;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, State};
-use crate::discord::gateway::{self, Hosts, IdentifyProfile, Intents};
-use crate::discord::guilds::Guilds;
-use crate::ports::api;
-use crate::ports::consumer::{ConsumerHub, Consumers, GROUP_DEFAULT, Group};
-use crate::ports::http;
-use crate::ports::paths::Paths;
-use crate::ports::proxy;
-use crate::ports::relay::{Relay, RelayOptions};
-use crate::services::ipc::{Handlers, Ipc};
-use crate::services::jobs::{self, Jobs, Workers};
-use crate::services::kv::Kv;
-use crate::shards::agent::{self, Agent, ShardRegistry, TokenStanding};
-use crate::shards::backlog::Backlogs;
-use crate::shards::bot::DynBot;
-use crate::shards::control::{self, AdminServer, LeaderLoop};
-use crate::shards::identify::ClusterPermits;
-use crate::shards::reshard::Resharder;
+use apolo_base::config::{Config, host_name};
+use apolo_base::log::warn;
+use apolo_base::model::{ShardId, ShardTotal, Token};
+use apolo_base::telemetry::Metrics;
+use apolo_base::vital::vital;
+use apolo_consensus::cluster::Waiting;
+use apolo_consensus::promises::Voter;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, State};
+use apolo_discord::gateway::{self, Hosts, IdentifyProfile, Intents};
+use apolo_discord::guilds::Guilds;
+use apolo_ports::api;
+use apolo_ports::consumer::{ConsumerHub, Consumers, GROUP_DEFAULT, Group};
+use apolo_ports::http;
+use apolo_ports::paths::Paths;
+use apolo_ports::proxy;
+use apolo_ports::relay::{Relay, RelayOptions};
+use apolo_services::ipc::{Handlers, Ipc};
+use apolo_services::jobs::{self, Jobs, Workers};
+use apolo_services::kv::Kv;
+use apolo_shards::agent::{self, Agent, ShardRegistry, TokenStanding};
+use apolo_shards::backlog::Backlogs;
+use apolo_shards::bot::DynBot;
+use apolo_shards::control::{self, AdminServer, LeaderLoop};
+use apolo_shards::identify::ClusterPermits;
 
 /// How often collected metric samples are summarised.
 const METRICS_FOLD_EVERY: Duration = Duration::from_secs(5);
@@ -102,7 +102,7 @@ pub(in crate::app::node) struct Services {
     pub(in crate::app::node) queries: Queries,
     pub(in crate::app::node) kv: Kv,
     pub(in crate::app::node) jobs: Jobs,
-    pub(in crate::app::node) resharder: Resharder,
+    pub(in crate::app::node) resharder: ReshardAdmin,
     pub(super) paths: Paths,
 }
 
@@ -190,7 +190,7 @@ impl Parts {
         let (pod, watching) = (self.pod(), discord.watch(raft, stop.rest.clone()));
         let permits = permits.run(stop.rest.clone());
         Ok(Node {
-            #[cfg(simulation)]
+            #[cfg(feature = "simulation")]
             api: Arc::downgrade(&self.startup_status),
             services,
             http: self.http,

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use crate::base::model::UnixMillis;
-use crate::consensus::state::{IdentifyLedger, IdentifyLimits};
-use crate::discord::gateway::SessionStartLimit;
+use apolo_base::model::UnixMillis;
+use apolo_consensus::state::{IdentifyLedger, IdentifyLimits};
+use apolo_discord::gateway::SessionStartLimit;
 
 /// The period in which Discord counts identifies.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -138,9 +138,9 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::base::model::{Epoch, ShardId};
-    use crate::consensus::state::IdentifyPurpose;
-    use crate::shards::identify::limiter::{IdentifyRateLimiter, WaitingShard};
+    use apolo_base::model::{Epoch, ShardId};
+    use apolo_consensus::state::IdentifyPurpose;
+    use apolo_shards::identify::limiter::{IdentifyRateLimiter, WaitingShard};
 
     const MINUTE: Duration = Duration::from_secs(60);
     const TOTAL: u32 = 100;

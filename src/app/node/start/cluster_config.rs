@@ -3,12 +3,12 @@
 
 use thiserror::Error;
 
-use crate::base::config::{Config, Intents, Origin};
-use crate::base::model::{
+use apolo_base::config::{Config, Intents, Origin};
+use apolo_base::model::{
     ApplicationId, NodeId, ShardTotal, UnixMillis, recommended_total, shard_multiple,
 };
-use crate::consensus::state::{ClusterConfig, IdentifyLimits, State};
-use crate::shards::identify::limiter::identify_time;
+use apolo_consensus::state::{ClusterConfig, IdentifyLimits, State};
+use apolo_shards::identify::limiter::identify_time;
 
 /// What the operator has configured.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -258,11 +258,11 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{
+    use apolo_base::model::{
         BootEpoch, ClusterId, LogIndex, Session, SessionId, SessionNumber, ShardId,
     };
-    use crate::consensus::state::{Command, ShardMove};
-    use crate::shards::identify::limiter::ANSWERED_PERIOD;
+    use apolo_consensus::state::{Command, ShardMove};
+    use apolo_shards::identify::limiter::ANSWERED_PERIOD;
 
     const BOT: BotApplication = BotApplication {
         id: ApplicationId(1),

@@ -1,8 +1,8 @@
 //! Commits the commands that a node's start depends on.
 
 use crate::app::node::NodeError;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, Outcome};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, Outcome};
 
 /// How often to propose a command that the start depends on. The leader may be lost in the meantime, and the next one
 /// is soon known.

@@ -22,15 +22,15 @@ use super::{
     commit::commit,
 };
 use crate::app::node::NodeError;
-use crate::base::config::Config;
-use crate::base::log::{info, warn};
-use crate::base::model::{SHARDS_MAX, ShardTotal, UnixMillis};
-use crate::consensus::cluster::Waiting;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{ClusterConfig, Command, GatewayLimits, State};
-use crate::discord::gateway::{DiscordRest, FatalClose, Hosts, RestError};
-use crate::shards::agent::TokenStanding;
-use crate::shards::identify::limiter::identify_time;
+use apolo_base::config::Config;
+use apolo_base::log::{info, warn};
+use apolo_base::model::{SHARDS_MAX, ShardTotal, UnixMillis};
+use apolo_consensus::cluster::Waiting;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{ClusterConfig, Command, GatewayLimits, State};
+use apolo_discord::gateway::{DiscordRest, FatalClose, Hosts, RestError};
+use apolo_shards::agent::TokenStanding;
+use apolo_shards::identify::limiter::identify_time;
 
 /// How long a restarted node waits for an answer before it resumes with what is committed.
 const KNOWN_CONFIG_PATIENCE: Duration = Duration::from_millis(800);

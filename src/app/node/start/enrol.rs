@@ -6,13 +6,13 @@ use tokio::time::sleep;
 
 use super::{entry::NodeEntry, member::RETRY};
 use crate::app::node::NodeError;
-use crate::base::log::info;
-use crate::base::model::{ClusterId, NodeId};
-use crate::consensus::cluster::{self, Waiting};
-use crate::consensus::invite::{Admission, Enrol, EnrolError, Enrolled, Signer};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::store;
-use crate::consensus::transport::{
+use apolo_base::log::info;
+use apolo_base::model::{ClusterId, NodeId};
+use apolo_consensus::cluster::{self, Waiting};
+use apolo_consensus::invite::{Admission, Enrol, EnrolError, Enrolled, Signer};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::store;
+use apolo_consensus::transport::{
     JoinToken, Protocol, SigningRequest, StoredCertificate, Transport,
 };
 

@@ -24,18 +24,18 @@ use crate::app::node::{
     admin::startup_status::NodeCore,
     monitors::{clocks::NodeClocks, space, ticks::Ticks},
 };
-use crate::base::config::Config;
-use crate::base::hooks::spawn_blocking;
-use crate::base::log::warn;
-use crate::base::model::{BootEpoch, ClusterId, Formats, NodeId};
-use crate::base::vital::{VitalTasks, vital};
-use crate::consensus::cluster::{
+use apolo_base::config::Config;
+use apolo_base::hooks::spawn_blocking;
+use apolo_base::log::warn;
+use apolo_base::model::{BootEpoch, ClusterId, Formats, NodeId};
+use apolo_base::vital::{VitalTasks, vital};
+use apolo_consensus::cluster::{
     Candidates, Directory, FormationStanding, Seek, SeekOutcome as Found, Waiting, directory,
 };
-use crate::consensus::lease::{OwnLease, Timing};
-use crate::consensus::raft::{self, LogStandings, RaftFailure, RaftHandle};
-use crate::consensus::store::{self, Backend, OpenError, OpenStore, Promise, StoreWrite};
-use crate::consensus::transport::{
+use apolo_consensus::lease::{OwnLease, Timing};
+use apolo_consensus::raft::{self, LogStandings, RaftFailure, RaftHandle};
+use apolo_consensus::store::{self, Backend, OpenError, OpenStore, Promise, StoreWrite};
+use apolo_consensus::transport::{
     CertificateIdentity, Credentials, LocalHello, StoredCertificate, Transport, TransportStartError,
 };
 

@@ -8,11 +8,11 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 use crate::app::node::NodeError;
-use crate::base::config::Config;
-use crate::base::log::info;
-use crate::base::model::{NodeId, UnixMillis, text};
-use crate::consensus::invite::CertificateRenewer;
-use crate::consensus::transport::{
+use apolo_base::config::Config;
+use apolo_base::log::info;
+use apolo_base::model::{NodeId, UnixMillis, text};
+use apolo_consensus::invite::CertificateRenewer;
+use apolo_consensus::transport::{
     AuthorityError, CertificateAuthority, CertificateIdentity, CertificateRenewal, Credentials,
     JoinToken, JoinTokenError, StoredCertificate, Transport, renew,
 };

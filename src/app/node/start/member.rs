@@ -11,16 +11,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::{commit::commit, entry::NodeEntry};
 use crate::app::node::{NodeError, monitors::ticks::Ticks, stop::leave::FORGOTTEN_WITHIN};
-use crate::base::config::Config;
-use crate::base::log::{info, warn};
-use crate::base::model::{BootEpoch, ClusterId, DiskSpace, NodeId, UnixMillis};
-use crate::base::vital::VitalTasks;
-use crate::consensus::cluster::Waiting;
-use crate::consensus::lease::OwnLease;
-use crate::consensus::raft::{Leadership, RaftHandle, VoterReach};
-use crate::consensus::state::{Command, Outcome};
-use crate::consensus::store::{self, Promise, WriteError};
-use crate::consensus::transport::{Credentials, Transport};
+use apolo_base::config::Config;
+use apolo_base::log::{info, warn};
+use apolo_base::model::{BootEpoch, ClusterId, DiskSpace, NodeId, UnixMillis};
+use apolo_base::vital::VitalTasks;
+use apolo_consensus::cluster::Waiting;
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::raft::{Leadership, RaftHandle, VoterReach};
+use apolo_consensus::state::{Command, Outcome};
+use apolo_consensus::store::{self, Promise, WriteError};
+use apolo_consensus::transport::{Credentials, Transport};
 
 /// How long Raft's tasks may take to release the store after Raft has stopped.
 const RELEASE_WITHIN: Duration = Duration::from_secs(2);

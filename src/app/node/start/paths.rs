@@ -9,11 +9,11 @@ use super::{
     member::ClusterMember,
 };
 use crate::app::node::monitors::paths::PathMonitor;
-use crate::base::vital::vital;
-use crate::consensus::placement::GatewayReach;
-use crate::discord::gateway::api_origin;
-use crate::ports::paths::Probe;
-use crate::ports::proxy::serve_rest_detours;
+use apolo_base::vital::vital;
+use apolo_consensus::placement::GatewayReach;
+use apolo_discord::gateway::api_origin;
+use apolo_ports::paths::Probe;
+use apolo_ports::proxy::serve_rest_detours;
 
 const CHECKED: &str = "the node has accepted this URL earlier in its start";
 

@@ -5,7 +5,7 @@ use twilight_model::gateway::{
     presence::{Activity, ActivityType, MinimalActivity, Status},
 };
 
-use crate::base::config::{ActivityKind, OnlineStatus, Presence};
+use apolo_base::config::{ActivityKind, OnlineStatus, Presence};
 
 /// The presence for IDENTIFY.
 pub(super) fn payload(presence: &Presence) -> UpdatePresencePayload {

@@ -2,9 +2,9 @@
 
 use super::cluster_config::{self, WantedConfig};
 use crate::app::node::NodeError;
-use crate::base::config::Config;
-use crate::base::model::ApplicationId;
-use crate::{consensus::raft, consensus::store};
+use apolo_base::config::Config;
+use apolo_base::model::ApplicationId;
+use apolo_consensus::{raft, store};
 
 /// Returns the error with which a start would end, given the application of the token if it is known. Blocks, because
 /// it opens a copy of the store. No node may run on the directory.

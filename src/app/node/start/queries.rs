@@ -5,14 +5,14 @@ use std::{fmt, sync::Arc};
 use tokio::sync::watch;
 
 use super::{assemble::Parts, member::ClusterMember};
-use crate::base::model::{Epoch, NodeId, ShardId};
-use crate::consensus::lease::OwnLease;
-use crate::consensus::state::State;
-use crate::ports::paths::{Paths, Reach};
-use crate::ports::proxy::{BotMessages, PortKind, discord_reader};
-use crate::services::ipc::{self, Handlers, Residents};
-use crate::shards::agent::ShardRegistry;
-use crate::shards::lookup::{DiscordReader, GuildLookup};
+use apolo_base::model::{Epoch, NodeId, ShardId};
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::state::State;
+use apolo_ports::paths::{Paths, Reach};
+use apolo_ports::proxy::{BotMessages, PortKind, discord_reader};
+use apolo_services::ipc::{self, Handlers, Residents};
+use apolo_shards::agent::ShardRegistry;
+use apolo_shards::lookup::{DiscordReader, GuildLookup};
 
 /// What any process can ask at any node.
 pub(in crate::app::node) struct Queries {

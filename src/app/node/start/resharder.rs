@@ -8,10 +8,11 @@ use super::{
     assemble::{Parts, bytes_in},
     member::ClusterMember,
 };
-use crate::base::vital::vital;
-use crate::discord::guilds::Guilds;
-use crate::shards::agent::ShardRegistry;
-use crate::shards::reshard::{FIXED_TOTAL, NodeFacts, Resharder};
+use crate::app::node::admin::reshard::ReshardAdmin;
+use apolo_base::vital::vital;
+use apolo_discord::guilds::Guilds;
+use apolo_shards::agent::ShardRegistry;
+use apolo_shards::reshard::{FIXED_TOTAL, NodeFacts, Resharder};
 
 /// It runs until `stop`.
 pub(super) fn start(
@@ -20,7 +21,7 @@ pub(super) fn start(
     registry: &ShardRegistry,
     renews_sessions: bool,
     stop: &CancellationToken,
-) -> Resharder {
+) -> ReshardAdmin {
     let (copies, space) = (Guilds::folder_in(&parts.config.data_dir), member.space.clone());
     let processes = parts.endpoints.per_node.as_ref().map(|it| it.server.processes());
     let facts = Arc::new(move || NodeFacts {
@@ -30,15 +31,15 @@ pub(super) fn start(
         processes: processes.as_ref().map(|read| read()).unwrap_or_default(),
     });
     let (raft, transport) = (member.raft.clone(), member.transport.clone());
-    let mut resharder =
+    let resharder =
         Resharder::new(raft, transport, registry.clone(), facts, Arc::new(objection(parts)));
-    resharder.learns_intents = parts.config.takes_bots_intents;
+    let admin = ReshardAdmin::new(resharder.clone(), parts.config.takes_bots_intents);
     // On the node's own threads, so that a busy bot can't prolong a pause.
-    let leading = vital("the task that leads reshardings", resharder.clone().run());
+    let leading = vital("the task that leads reshardings", resharder.run());
     parts.threads.spawn(stop.clone().run_until_cancelled_owned(leading));
-    let growing = vital("the task that adds shards", resharder.clone().follow_growth());
+    let growing = vital("the task that adds shards", admin.clone().follow_growth());
     tokio::spawn(stop.clone().run_until_cancelled_owned(growing));
-    resharder
+    admin
 }
 
 /// Only the cluster's gateway hides the real shards from a program.

@@ -10,12 +10,12 @@ use crate::app::node::{
     Node, NodeError, Options, admin::startup_status::StartupStatus, candidates, default_ports,
     endpoint::Endpoints, host::Host, monitors::clocks::NodeClocks, threads::Threads,
 };
-use crate::base::config::Config;
-use crate::consensus::cluster::Waiting;
-use crate::discord::gateway::{DiscordRest, RestLimits};
-use crate::ports::api;
-use crate::ports::http::{self, HttpServer};
-use crate::ports::listener::OpenPort;
+use apolo_base::config::Config;
+use apolo_consensus::cluster::Waiting;
+use apolo_discord::gateway::{DiscordRest, RestLimits};
+use apolo_ports::api;
+use apolo_ports::http::{self, HttpServer};
+use apolo_ports::listener::OpenPort;
 
 /// Starts a node on `host`.
 pub(in crate::app::node) async fn start(
@@ -117,7 +117,7 @@ async fn become_member(
     let socket = async {
         match is_open.wait_for(|open| *open).await {
             Ok(_) => {
-                crate::base::data_dir::hide_from_git(&directory, "*");
+                apolo_base::data_dir::hide_from_git(&directory, "*");
                 http.serve_socket(&directory).map_err(NodeError::Socket)
             }
             Err(_never_opened) => Ok(()),

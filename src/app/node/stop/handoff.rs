@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::base::log::{info, warn};
-use crate::base::model::{BootEpoch, NodeId};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, State};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{BootEpoch, NodeId};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, State};
 
 /// How long the handoff may take. Handlers may run for 8 s, and then there is a commit.
 const WITHIN: Duration = Duration::from_millis(9_000);

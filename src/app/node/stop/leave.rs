@@ -5,15 +5,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::app::node::copies;
-use crate::base::log::{info, warn};
-use crate::base::model::NodeId;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, State};
-use crate::ports::api::ChangeResult;
-use crate::services::jobs::Jobs;
-use crate::shards::agent::JOBS_WITHIN;
-use crate::shards::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
-use crate::shards::standby::CopyHandover;
+use apolo_base::log::{info, warn};
+use apolo_base::model::NodeId;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, State};
+use apolo_ports::api::ChangeResult;
+use apolo_services::jobs::Jobs;
+use apolo_shards::agent::JOBS_WITHIN;
+use apolo_shards::control::{AdminError, AdminRefusal, AdminRequest, AdminServer};
+use apolo_shards::standby::CopyHandover;
 
 /// How long the other nodes may take to take the shards over. Handlers run for at most 8 s, but a drain moves all
 /// shards.

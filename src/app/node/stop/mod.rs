@@ -21,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Node, NodeError, start::member::ClusterMember};
 use crate::app::kubernetes::Pod;
-use crate::base::log::{error, info, warn};
-use crate::consensus::state::{Command, claims::ClaimCommand};
-use crate::shards::agent::JOBS_WITHIN;
+use apolo_base::log::{error, info, warn};
+use apolo_consensus::state::{Command, claims::ClaimCommand};
+use apolo_shards::agent::JOBS_WITHIN;
 use leave::RemovalFailure;
 
 /// How long the agent may take to stop. After that, its tasks are dropped.

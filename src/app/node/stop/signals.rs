@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::log::{info, warn};
+use apolo_base::log::{info, warn};
 
 /// The exit status that shells report for a process that SIGINT has ended.
 const EXIT_INTERRUPTED: i32 = 130;
@@ -50,6 +50,6 @@ pub(crate) async fn follow_stop_signals(stop: CancellationToken, hurry: watch::S
         last = Instant::now();
     }
     warn!("received a second signal: ending at once");
-    crate::base::telemetry::flush_logs();
+    apolo_base::telemetry::flush_logs();
     std::process::exit(EXIT_INTERRUPTED);
 }

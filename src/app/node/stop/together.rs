@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::app::node::start::member::ClusterMember;
-use crate::base::log::warn;
-use crate::base::model::{NodeId, ShardStatus};
-use crate::consensus::state::{Drain, Shard, State};
+use apolo_base::log::warn;
+use apolo_base::model::{NodeId, ShardStatus};
+use apolo_consensus::state::{Drain, Shard, State};
 
 /// How long another node may take to stop its shards. Handlers may run for 8 s, and then there are commits.
 const OTHERS_WITHIN: Duration = Duration::from_secs(10);

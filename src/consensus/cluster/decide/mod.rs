@@ -6,10 +6,8 @@ use std::{
     net::SocketAddr,
 };
 
-use crate::{
-    base::model::{ClusterId, NodeId},
-    consensus::store::{DirectoryIdentity, Promise, Recovered},
-};
+use crate::store::{DirectoryIdentity, Promise, Recovered};
+use apolo_base::model::{ClusterId, NodeId};
 
 use super::{PeerAnswer, Waiting};
 

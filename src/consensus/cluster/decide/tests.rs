@@ -198,7 +198,7 @@ fn one_member_is_enough_to_join_regardless_of_other_answers() {
         name: "n3".to_owned(),
         cluster: X,
         peers: [2, 3, 1, 7]
-            .map(|node| crate::consensus::cluster::MemberAddress {
+            .map(|node| crate::cluster::MemberAddress {
                 node: NodeId(node),
                 name: String::new(),
                 address: at(90),

@@ -6,13 +6,13 @@ use std::{
 };
 
 use super::progress::{CopyProgress, CopySigns, StartHistory, Verdict};
-use crate::base::model::{BotShard, NodeId};
-use crate::consensus::placement::COOL_DOWN;
-use crate::consensus::state::copies::{BotCopy, CopyId, StartReason};
-use crate::consensus::state::{
+use crate::placement::COOL_DOWN;
+use crate::state::copies::{BotCopy, CopyId, StartReason};
+use crate::state::{
     State,
     claims::{Claim, ClaimStatus},
 };
+use apolo_base::model::{BotShard, NodeId};
 
 /// How long a node that has just started may take to offer. A lost node is waited for about as long.
 const OFFERS_WITHIN: Duration = Duration::from_secs(2);

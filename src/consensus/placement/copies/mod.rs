@@ -23,10 +23,10 @@ pub use memory::{HostMemory, HostNews};
 use std::collections::BTreeMap;
 
 use super::MOVES_MAX;
-use crate::base::model::{BotShard, Format, NodeId};
-use crate::consensus::state::claims::{ClaimRequest, ClaimStatus};
-use crate::consensus::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
-use crate::consensus::state::{NodeRecord, State};
+use crate::state::claims::{ClaimRequest, ClaimStatus};
+use crate::state::copies::{BotCopy, CopyId, CopyStep, StartReason};
+use crate::state::{NodeRecord, State};
+use apolo_base::model::{BotShard, Format, NodeId};
 use progress::Verdict;
 
 type Placed<'a> = (CopyId, &'a BotCopy);

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use crate::base::model::{BootEpoch, NodeId};
+use apolo_base::model::{BootEpoch, NodeId};
 
 /// After this many ends in a row, the cause may be the machine, such as a package that is missing there.
 pub(super) const ENDS_MAX: u32 = 3;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::{progress::ENDS_MAX, *};
-use crate::base::model::{ApplicationId, ShardId, ShardTotal};
-use crate::consensus::state::claims::{ClaimChange, ClaimCommand};
-use crate::consensus::state::copies::{CopyCommand, CopyReport, HostFindings, tests::Hosts};
-use crate::consensus::state::{ClusterConfig, Command, ShardMove, ShardReport};
+use crate::state::claims::{ClaimChange, ClaimCommand};
+use crate::state::copies::{CopyCommand, CopyReport, HostFindings, fixtures::Hosts};
+use crate::state::{ClusterConfig, Command, ShardMove, ShardReport};
+use apolo_base::model::{ApplicationId, ShardId, ShardTotal};
 
 struct Rig {
     hosts: Hosts,

@@ -50,13 +50,6 @@ fn any_world() -> impl Strategy<Value = World> {
     })
 }
 
-impl std::fmt::Debug for World {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let owners: Vec<_> = self.state.shards().values().map(Shard::assignment).collect();
-        write!(f, "{:?} {owners:?}", self.state.nodes())
-    }
-}
-
 fn healthy(world: &World) -> BTreeMap<ShardId, Epoch> {
     let takes = |node: &NodeId| world.state.nodes()[node].takes_shards();
     let shards = world.state.shards().iter().filter_map(|(id, shard)| {

@@ -79,18 +79,18 @@ mod tests {
 
     use super::*;
     use crate::{
-        consensus::raft::types::{Proposal, log_id},
-        consensus::state::Command,
-        consensus::store::LogPosition,
+        raft::types::{Proposal, log_id},
+        state::Command,
+        store::LogPosition,
     };
 
     /// `count` entries of about 10 KB each.
     fn entries(count: u64) -> Vec<Entry> {
         let entry = |index| {
             let command = Command::StartNode {
-                node: crate::base::model::NodeId(index),
+                node: apolo_base::model::NodeId(index),
                 name: "n".repeat(10_000),
-                boot: crate::base::model::BootEpoch(1),
+                boot: apolo_base::model::BootEpoch(1),
             };
             let id = log_id(LogPosition { term: 1, index });
             Entry::new(id, EntryPayload::Normal(Proposal(command)))

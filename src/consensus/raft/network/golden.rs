@@ -15,19 +15,17 @@ use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 use super::wire::{Forwarded, RaftReply, RaftRequest, SnapshotHead, VERSION};
-use crate::base::codec;
-use crate::base::model::{
-    ApplicationId, BootEpoch, ClusterId, JobId, LogIndex, NodeId, ShardId, ShardTotal, UnixMillis,
-};
-use crate::consensus::raft::types::{
-    Entry, LogId, Membership, Proposal, SnapshotMeta, Types, Vote, log_id,
-};
-use crate::consensus::state::{
+use crate::raft::types::{Entry, LogId, Membership, Proposal, SnapshotMeta, Types, Vote, log_id};
+use crate::state::{
     ClusterConfig, Command, CommandRefusal, Outcome,
     jobs::{AddedJob, JobOutcome, JobRefusal},
     kv::{KvOutcome, KvRefusal, RestoreId, RestoreRefusal, Restored, ValueKind},
 };
-use crate::consensus::store::LogPosition;
+use crate::store::LogPosition;
+use apolo_base::codec;
+use apolo_base::model::{
+    ApplicationId, BootEpoch, ClusterId, JobId, LogIndex, NodeId, ShardId, ShardTotal, UnixMillis,
+};
 
 const NODE: NodeId = NodeId(300);
 

@@ -8,8 +8,8 @@ mod pipeline;
 mod server;
 mod wire;
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use wire::fuzz;
+#[cfg(any(test, feature = "testing"))]
+pub use wire::fuzz;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,9 +30,9 @@ use openraft::{
 };
 use tokio::sync::watch;
 
-use crate::base::model::{Format, LogIndex, NodeId};
-use crate::consensus::state::{Command, Outcome};
-use crate::consensus::transport::{Protocol, Transport};
+use crate::state::{Command, Outcome};
+use crate::transport::{Protocol, Transport};
+use apolo_base::model::{Format, LogIndex, NodeId};
 
 use super::{
     log::Tail,

@@ -24,8 +24,8 @@ use super::{
     server::{malformed, refuse_gap},
     wire::{self, RaftReply, RaftRequest},
 };
-use crate::base::model::{NodeId, Unpoisoned as _};
-use crate::consensus::transport::{Protocol, Stream, StreamError, StreamRefused};
+use crate::transport::{Protocol, Stream, StreamError, StreamRefused};
+use apolo_base::model::{NodeId, Unpoisoned as _};
 
 /// How many bytes may wait for a follower's disk. The checkpoints of a small cluster fill this in about 20 minutes.
 const UNANSWERED_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -9,13 +9,11 @@ use openraft::{
 };
 use tokio::time::timeout;
 
-use crate::base::hooks::spawn_blocking;
-use crate::base::log::{debug, info, warn};
-use crate::base::model::NodeId;
-use crate::consensus::state::decode_state;
-use crate::consensus::transport::{
-    self, Peer, Protocol, Stream, StreamError, StreamRefused, Transport,
-};
+use crate::state::decode_state;
+use crate::transport::{self, Peer, Protocol, Stream, StreamError, StreamRefused, Transport};
+use apolo_base::hooks::spawn_blocking;
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::NodeId;
 
 use super::super::{
     error::ProposeError,
@@ -276,11 +274,11 @@ async fn propose(handle: &RaftHandle, request: &[u8]) -> Result<Forwarded, Strea
 mod tests {
     use super::*;
     use crate::{
-        base::model::{BootEpoch, ClusterId, Profile},
-        consensus::raft::{self, types::Vote},
-        consensus::state::{Command, Outcome},
-        consensus::store::{MemoryStore, Recovered},
+        raft::{self, types::Vote},
+        state::{Command, Outcome},
+        store::{MemoryStore, Recovered},
     };
+    use apolo_base::model::{BootEpoch, ClusterId, Profile};
 
     const GONE: NodeId = NodeId(2);
 

@@ -6,9 +6,9 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::base::codec::{self, CodecError};
-use crate::base::model::{LogIndex, NodeId};
-use crate::consensus::state::Outcome;
+use crate::state::Outcome;
+use apolo_base::codec::{self, CodecError};
+use apolo_base::model::{LogIndex, NodeId};
 
 use super::super::types::{SnapshotMeta, Types, Vote};
 
@@ -98,8 +98,8 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz(bytes: &[u8]) {
     codec::fuzz::<RaftRequest>(bytes);
     codec::fuzz::<RaftReply>(bytes);
     codec::fuzz::<SnapshotHead>(bytes);

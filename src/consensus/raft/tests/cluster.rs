@@ -1,26 +1,13 @@
-//! A cluster of several nodes on a simulated network. Tests of higher layers use it too.
+//! Tests of several nodes on a simulated network.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::*;
-use crate::base::model::Format;
-use crate::consensus::raft::{LogStandings, propose::PROPOSE_WITHIN};
-use crate::consensus::store::StoreWrite;
-use crate::consensus::transport::{
-    CertificateIdentity, NetworkConditions, SimulatedNetwork, Transport, TransportOptions,
-};
-
-/// A node that can be killed, and started again with its stored data.
-struct Member {
-    id: NodeId,
-    memory: MemoryStore,
-    boot: u64,
-    standings: Option<Arc<LogStandings>>,
-    running: Option<(RaftHandle, Transport)>,
-}
+use crate::raft::propose::PROPOSE_WITHIN;
+use crate::store::StoreWrite;
 
 /// A copy of the store, as if its data directory were copied now.
 fn copy(memory: &MemoryStore) -> MemoryStore {
@@ -30,114 +17,6 @@ fn copy(memory: &MemoryStore) -> MemoryStore {
         copy.submit(write, Box::new(|_| ()));
     }
     copy
-}
-
-pub(crate) struct Cluster {
-    network: SimulatedNetwork,
-    id: ClusterId,
-    members: Vec<Member>,
-}
-
-fn address(node: NodeId) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, u8::try_from(node.0).unwrap()], 7400))
-}
-
-fn start_named(node: u64, boot: u64) -> Command {
-    Command::StartNode { node: NodeId(node), name: node.to_string(), boot: BootEpoch(boot) }
-}
-
-impl Cluster {
-    /// A cluster with this many nodes. The first `voters` of them vote.
-    pub(crate) async fn formed(nodes: u64, voters: u64) -> Self {
-        let network = SimulatedNetwork::new(7);
-        let mut cluster = Self { network, id: ClusterId::mint(), members: Vec::new() };
-        for id in 1..=nodes {
-            let id = NodeId(id);
-            let memory = MemoryStore::default();
-            cluster.members.push(Member { id, memory, boot: 0, standings: None, running: None });
-            cluster.start(id).await;
-        }
-        cluster.handle(1).form((1..=voters).map(NodeId)).await.unwrap();
-        let leader = cluster.leader().await;
-        let form = Command::Form { cluster: cluster.id };
-        assert_eq!(leader.propose(form).await, Ok(Outcome::Applied));
-        cluster
-    }
-
-    pub(crate) async fn start(&mut self, id: NodeId) {
-        let everyone: Vec<_> = self.members.iter().map(|member| member.id).collect();
-        let socket = self.network.join(address(id), CertificateIdentity::server(self.id, id));
-        let member = self.members.iter_mut().find(|member| member.id == id).unwrap();
-        member.boot += 1;
-        let recovered = member.memory.recovered();
-        let standings = Arc::new(LogStandings::new(&recovered, Format::MAX));
-        let options = TransportOptions::simulated(socket, BootEpoch(member.boot));
-        let transport = Transport::start(options.with_local(standings.clone())).unwrap();
-        let options = RaftOptions {
-            node: id,
-            store: Arc::new(member.memory.clone()),
-            recovered,
-            transport: Some(transport.clone()),
-            profile: Profile::Lan,
-            on_vote: None,
-            standings: Some(standings.clone()),
-        };
-        let handle = RaftHandle::start(options).await.unwrap();
-        member.standings = Some(standings);
-        member.running = Some((handle, transport.clone()));
-        for peer in (1..=everyone.len() as u64 + 3).map(NodeId).filter(|peer| *peer != id) {
-            transport.peer(peer, address(peer));
-        }
-    }
-
-    pub(crate) async fn kill(&mut self, id: NodeId) {
-        self.network.kill(address(id));
-        let member = self.members.iter_mut().find(|member| member.id == id).unwrap();
-        let (handle, transport) = member.running.take().unwrap();
-        handle.shutdown().await;
-        transport.stop().await;
-    }
-
-    /// Cuts the connections between two nodes, including requests in progress. The nodes connect again.
-    pub(crate) fn cut(&self, one: NodeId, other: NodeId) {
-        self.network.cut(address(one), address(other));
-    }
-
-    /// Lets every packet take this long.
-    pub(crate) fn delay(&self, delay: Duration) {
-        self.network
-            .set_conditions_everywhere(NetworkConditions { delay, ..NetworkConditions::default() });
-    }
-
-    pub(crate) fn handle(&self, id: u64) -> RaftHandle {
-        let member = self.members.iter().find(|member| member.id == NodeId(id)).unwrap();
-        member.running.as_ref().unwrap().0.clone()
-    }
-
-    pub(crate) fn running(&self) -> impl Iterator<Item = &RaftHandle> {
-        self.members.iter().filter_map(|member| member.running.as_ref().map(|it| &it.0))
-    }
-
-    pub(crate) async fn leader(&self) -> RaftHandle {
-        until("a leader", || self.running().any(RaftHandle::is_leader)).await;
-        self.running().find(|handle| handle.is_leader()).unwrap().clone()
-    }
-
-    /// Waits until every running node has applied the newest state.
-    pub(crate) async fn settled(&self) {
-        let target = self.running().map(|handle| handle.states().borrow().applied()).max().unwrap();
-        let all = || self.running().all(|handle| handle.states().borrow().applied() >= target);
-        until("all have applied it", all).await;
-    }
-}
-
-pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
-    let held = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(PATIENCE, held).await.unwrap_or_else(|_| panic!("waited too long for {what}"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -480,8 +359,7 @@ async fn the_nodes_that_a_recovery_forgets_are_known_before_it_is_applied() {
     }
     cluster.recover(NodeId(1)).await.unwrap();
 
-    let found =
-        crate::consensus::raft::recover::forgotten(&cluster.memory(NodeId(1)).recovered()).unwrap();
+    let found = crate::raft::recover::forgotten(&cluster.memory(NodeId(1)).recovered()).unwrap();
 
     assert!(found.is_superset(&[2, 3].map(NodeId).into()), "{found:?}");
 }

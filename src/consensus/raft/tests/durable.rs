@@ -5,12 +5,12 @@ use std::pin::pin;
 use openraft::{EntryPayload, raft::AppendEntriesRequest};
 
 use super::*;
-use crate::consensus::raft::{
+use crate::raft::{
     machine::SnapshotState,
     types::{Entry, Membership, SnapshotMeta, Vote, log_id},
 };
-use crate::consensus::state::{State, encode_state};
-use crate::consensus::store::LogPosition;
+use crate::state::{State, encode_state};
+use crate::store::LogPosition;
 
 /// How long an answer gets to come too early.
 const TOO_EARLY_WITHIN: Duration = Duration::from_millis(500);

@@ -9,9 +9,9 @@ use openraft::{
     storage::{RaftLogStorage as _, RaftLogStorageExt as _},
 };
 
-use super::{cluster::Cluster, *};
-use crate::consensus::raft::types::{Entry, LogId, log_id};
-use crate::consensus::store::LogPosition;
+use super::*;
+use crate::raft::types::{Entry, LogId, log_id};
+use crate::store::LogPosition;
 
 /// Sends a request to the learner as the leader's replication would. A single request has a stream of its own.
 async fn is_accepted(leader: &RaftHandle, after: LogId, entries: &[Entry], times: usize) -> bool {
@@ -63,8 +63,7 @@ async fn a_stream_fails_if_its_next_entry_is_purged() {
     wait.snapshot(last, "a snapshot").await.unwrap();
 
     leader.raft().trigger().purge_log(last.index).await.unwrap();
-    cluster::until("a purge", || leader.with_log(|log| Some(log.is_purged(last.index))).unwrap())
-        .await;
+    until("a purge", || leader.with_log(|log| Some(log.is_purged(last.index))).unwrap()).await;
 
     assert!(!is_accepted(&leader, before, &[], 2).await);
     assert!(is_accepted(&leader, last, &[], 2).await);

@@ -1,6 +1,6 @@
 //! Tests of Raft on real files and in memory.
 
-pub(crate) mod cluster;
+mod cluster;
 mod durable;
 mod gaps;
 mod streams;
@@ -19,27 +19,17 @@ use openraft::{StorageError, testing::log::Suite};
 use tokio::time::timeout;
 
 use super::{
-    ChangeError, FormError, Leadership, ProposeError, RaftFailure, RaftHandle, RaftOptions,
-    RecoverError, Recovery, log::RaftLog, machine::Machine, types::Types,
+    ChangeError, FormError, ProposeError, RaftFailure, RaftHandle, RaftOptions, RecoverError,
+    Recovery, fixtures::*, log::RaftLog, machine::Machine, types::Types,
 };
 use crate::{
-    base::model::{BootEpoch, ClusterId, LogIndex, NodeId, Profile},
-    consensus::state::{
+    state::{
         Command, Outcome,
         kv::{self, KvBatch, KvOperation},
     },
-    consensus::store::{
-        self, Backend, Barrier, Hold, MemoryStore, OpenStore, Recovered, WriteError,
-    },
+    store::{self, Backend, Barrier, Hold, MemoryStore, OpenStore, Recovered, WriteError},
 };
-
-const PATIENCE: Duration = Duration::from_secs(20);
-
-impl From<u64> for NodeId {
-    fn from(id: u64) -> Self {
-        Self(id)
-    }
-}
+use apolo_base::model::{BootEpoch, ClusterId, LogIndex, NodeId, Profile};
 
 fn build(store: Arc<dyn Backend>, recovered: &Recovered) -> (RaftLog, Machine) {
     let log = RaftLog::new(store.clone(), recovered.clone(), NodeId(1), None).unwrap();
@@ -50,44 +40,13 @@ fn open(path: &Path) -> OpenStore {
     store::open(path, &store::StoreOptions::default()).unwrap()
 }
 
-async fn start(node: NodeId, store: Arc<dyn Backend>, recovered: Recovered) -> RaftHandle {
-    let options = RaftOptions {
-        node,
-        store,
-        recovered,
-        transport: None,
-        profile: Profile::Lan,
-        on_vote: None,
-        standings: None,
-    };
-    RaftHandle::start(options).await.unwrap()
-}
-
 async fn start_on(path: &Path) -> RaftHandle {
     let OpenStore { store, identity, recovered, .. } = open(path);
     start(identity.node, Arc::new(store), recovered).await
 }
 
-impl RaftHandle {
-    /// A cluster of one node without a disk, which leads. For tests of higher layers.
-    pub(crate) async fn sole_voter_in_memory(node: NodeId) -> Self {
-        let handle = start(node, Arc::new(MemoryStore::default()), Recovered::default()).await;
-        handle.form([node]).await.unwrap();
-        until_leading(&handle).await;
-        handle
-    }
-}
-
 async fn start_in(memory: &MemoryStore) -> RaftHandle {
     start(NodeId(1), Arc::new(memory.clone()), memory.recovered()).await
-}
-
-async fn until_leading(handle: &RaftHandle) -> u64 {
-    let mut leadership = handle.leadership();
-    let led = leadership.wait_for(|seen| matches!(seen, Leadership::Leading { .. }));
-    let led = timeout(PATIENCE, led).await.expect("it leads in time").unwrap();
-    let Leadership::Leading { term } = *led else { unreachable!() };
-    term
 }
 
 fn start_node(boot: u64) -> Command {

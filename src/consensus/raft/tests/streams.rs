@@ -4,7 +4,7 @@ use futures_util::stream;
 use openraft::{EmptyNode, RaftNetworkFactory as _, RaftNetworkV2 as _, network::RPCOption};
 use tokio::time::Instant;
 
-use super::{cluster::Cluster, *};
+use super::*;
 
 /// openraft asks for the next stream at once.
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{BotShard, Epoch, GuildId, NodeId, SessionId};
+use apolo_base::model::{BotShard, Epoch, GuildId, NodeId, SessionId};
 
 /// Identifies one wait for a bot shard, and the claim that follows from it. The entry node chooses it at random.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{BacklogNote, Mailbox, TakeoverPause, Ticket, Waiter};
-use crate::base::model::{BootEpoch, Epoch, GuildId, IdentifyFields, NodeId, SessionId, ShardId};
+use apolo_base::model::{BootEpoch, Epoch, GuildId, IdentifyFields, NodeId, SessionId, ShardId};
 
 /// A change of the claims. Each may be proposed twice. New variants go to the end.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

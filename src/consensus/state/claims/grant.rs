@@ -6,8 +6,8 @@ use std::{
 };
 
 use super::{Claim, ClaimOrigin, ClaimRequest, ClaimStatus, Claims, TakeoverPause, Ticket, Waiter};
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{BotShard, Epoch};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{BotShard, Epoch};
 
 impl Claims {
     /// Grants every claim that can be granted: first to processes that resume, then to those that take over, then to

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{Epoch, Format, NodeId, SessionId};
-use crate::consensus::state::{NodePresence, Outcome, State};
+use crate::state::{NodePresence, Outcome, State};
+use apolo_base::model::{Epoch, Format, NodeId, SessionId};
 
 /// The connection on which a process takes a bot shard's messages. It counts only while its session has the claim.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -19,14 +19,14 @@ pub struct Mailbox {
 impl State {
     /// Where the messages for a bot shard go now, with the epoch of its claim. A process gets none until it has all its
     /// guilds, because its answers would be wrong.
-    pub(crate) fn mailbox(&self, index: u32) -> Option<(&Mailbox, Epoch)> {
+    pub fn mailbox(&self, index: u32) -> Option<(&Mailbox, Epoch)> {
         let (claim, mailbox) = (self.claims.held.get(&index)?, self.mailboxes.get(&index)?);
         let is_present = self.nodes.get(&mailbox.node)?.presence == NodePresence::Present;
         let is_open = claim.is_resumable && claim.process.session == mailbox.session;
         (is_present && is_open).then_some((mailbox, claim.epoch))
     }
 
-    pub(crate) fn has_mailboxes_at(&self, node: NodeId) -> bool {
+    pub fn has_mailboxes_at(&self, node: NodeId) -> bool {
         self.mailboxes.values().any(|mailbox| mailbox.node == node)
     }
 

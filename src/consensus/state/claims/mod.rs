@@ -10,10 +10,13 @@
 
 mod claim;
 mod command;
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), expect(dead_code, reason = "other wings use only a part of it"))]
+pub mod fixtures;
 mod grant;
 mod mailbox;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 pub use claim::{BotProcess, Claim, ClaimOrigin, ClaimRequest, ClaimStatus, Ticket, Waiter};
 pub use command::{ClaimChange, ClaimCommand};
@@ -27,7 +30,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{CommandRefusal, NodePresence, Outcome, State};
-use crate::base::model::{
+use apolo_base::model::{
     BOT_SHARDS_MAX, BootEpoch, BotShard, Checkpoint, Epoch, Format, IdentifyFields, LogIndex,
     NodeId, SessionId, ShardId, ShardTotal,
 };
@@ -265,7 +268,7 @@ impl State {
     }
 
     /// The fields of the bot's last IDENTIFY. `None` unless the cluster has learned its intents from the bot.
-    pub(crate) fn identify_fields(&self) -> Option<&IdentifyFields> {
+    pub fn identify_fields(&self) -> Option<&IdentifyFields> {
         self.identify_fields.as_deref()
     }
 
@@ -348,7 +351,7 @@ impl State {
     }
 
     /// Whether a lost node gets its claims back when it returns.
-    pub(crate) fn returns_claims(&self) -> bool {
+    pub fn returns_claims(&self) -> bool {
         self.format >= Format::VOTER_LEASES
     }
 

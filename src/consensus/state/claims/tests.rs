@@ -2,100 +2,9 @@
 
 use proptest::prelude::*;
 
-use super::*;
-use crate::base::model::{ClusterId, Format};
-use crate::consensus::state::{Command, NodeLoss, decode_state, encode_state};
-
-const BOOT: BootEpoch = BootEpoch(1);
-
-/// A cluster with the nodes 1 and 2.
-pub(crate) struct Cluster(pub(crate) State);
-
-impl Cluster {
-    pub(crate) fn new() -> Self {
-        let mut cluster = Self(State::default());
-        cluster.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(7)) });
-        cluster.apply(Command::RaiseFormat(Format::CLAIMS));
-        for node in [1, 2] {
-            let name = format!("node-{node}");
-            cluster.apply(Command::StartNode { node: NodeId(node), name, boot: BOOT });
-        }
-        cluster
-    }
-
-    fn apply(&mut self, command: Command) -> Outcome {
-        self.0.apply(LogIndex(self.0.applied().0 + 1), command)
-    }
-
-    fn claims(&mut self, command: ClaimCommand) -> Outcome {
-        self.apply(Command::Claims(command))
-    }
-
-    /// A process at node 1 identifies. Its session and its address are named after its ticket.
-    pub(crate) fn identify(&mut self, ticket: u64, shard: (u64, u64), request: ClaimRequest) {
-        self.identify_from(ticket, (1, &format!("10.0.0.{ticket}")), shard, request);
-    }
-
-    fn identify_from(
-        &mut self,
-        ticket: u64,
-        (node, address): (u64, &str),
-        (index, total): (u64, u64),
-        request: ClaimRequest,
-    ) -> Outcome {
-        let process = BotProcess {
-            bot_shard: BotShard::new(index, total).unwrap(),
-            session: SessionId(ticket.to_string()),
-            address: address.to_owned(),
-            library: "test".to_owned(),
-            intents: 1,
-            presence: None,
-        };
-        let waiter = Waiter { ticket: Ticket(ticket), node: NodeId(node), process, request };
-        self.claims(ClaimCommand::Wait { waiter, boot: BOOT })
-    }
-
-    /// The process that has identified with the ticket `of` resumes at node 2.
-    fn resume(&mut self, ticket: u64, of: u64) {
-        let (ticket, session) = (Ticket(ticket), SessionId(of.to_string()));
-        self.claims(ClaimCommand::Resume {
-            ticket,
-            node: NodeId(2),
-            boot: BOOT,
-            session,
-            sequence: 9,
-        });
-    }
-
-    pub(crate) fn change(&mut self, ticket: u64, change: ClaimChange) -> Outcome {
-        self.claims(ClaimCommand::Change(Ticket(ticket), change))
-    }
-
-    fn end(&mut self, ticket: u64) {
-        self.claims(ClaimCommand::End(Ticket(ticket)));
-    }
-
-    fn lose_first_node(&mut self) {
-        let loss = NodeLoss { node: NodeId(1), boot: BOOT, losses: 0 };
-        self.apply(Command::LoseNode { loss, reports: Vec::new(), moves: Vec::new() });
-    }
-
-    fn holders(&self) -> Vec<u64> {
-        self.0.claims().held().map(|claim| claim.ticket.0).collect()
-    }
-
-    fn claim(&self, ticket: u64) -> &Claim {
-        self.0.claims().with_ticket(Ticket(ticket)).expect("it has a claim")
-    }
-
-    fn demand(&self, ticket: u64) -> Option<Demand> {
-        self.0.claims().demand(self.claim(ticket))
-    }
-
-    fn request(&self, ticket: u64) -> Option<ClaimRequest> {
-        self.0.claims().waiter(Ticket(ticket)).map(|waiter| self.0.claims().request_of(waiter))
-    }
-}
+use super::{fixtures::*, *};
+use crate::state::{Command, NodeLoss, decode_state, encode_state};
+use apolo_base::model::Format;
 
 #[test]
 fn a_new_process_takes_over_only_after_the_entry_node_has_handed_over() {
@@ -190,7 +99,7 @@ fn a_lost_claim_waits_for_its_own_address_unless_that_is_shared() {
         cluster.identify(1, (0, 1), ClaimRequest::Spare);
         cluster.change(
             1,
-            ClaimChange::Calls { joined: vec![crate::base::model::GuildId(5)], left: Vec::new() },
+            ClaimChange::Calls { joined: vec![apolo_base::model::GuildId(5)], left: Vec::new() },
         );
         if is_shared {
             cluster.change(1, ClaimChange::SharesAddress);
@@ -252,10 +161,9 @@ fn a_state_written_by_version_8_is_still_read_and_written_the_same() {
 
 #[test]
 fn the_fields_of_an_identify_keep_their_bytes_and_are_stored_from_format_10_on() {
-    let [os, browser, device] = ["o", "b", "d"].map(str::to_owned);
-    let fields = IdentifyFields { os, browser, device, large_threshold: Some(100) };
+    let fields = IdentifyFields::new(["o", "b", "d"].map(str::to_owned), Some(100));
     let (mut cluster, note) = (Cluster::new(), ClaimCommand::NoteIdentify(fields.clone()));
-    assert_eq!(crate::base::codec::encode(1, &note), b"\x01\x08\x01o\x01b\x01d\x01\x64");
+    assert_eq!(apolo_base::codec::encode(1, &note), b"\x01\x08\x01o\x01b\x01d\x01\x64");
     assert_eq!(cluster.claims(note.clone()), Outcome::Stale);
 
     cluster.apply(Command::RaiseFormat(Format::IDENTIFY_FIELDS));
@@ -280,14 +188,14 @@ fn a_stopping_node_closes_only_its_own_mailboxes() {
     assert_eq!(cluster.claims(close(2)), Outcome::Applied);
 
     assert!(!cluster.0.has_mailboxes_at(NodeId(2)));
-    assert_eq!(crate::base::codec::encode(1, &close(2)), b"\x01\x0a\x02");
+    assert_eq!(apolo_base::codec::encode(1, &close(2)), b"\x01\x0a\x02");
 }
 
 #[test]
 fn a_mailbox_keeps_its_bytes_and_is_stored_from_format_10_on() {
     let (mut cluster, open) = (Cluster::new(), open_mailbox(1, 2, 3));
     cluster.identify(1, (0, 1), ClaimRequest::Takeover);
-    assert_eq!(crate::base::codec::encode(1, &open), b"\x01\x09\x01\x00\x011\x02\x03");
+    assert_eq!(apolo_base::codec::encode(1, &open), b"\x01\x09\x01\x00\x011\x02\x03");
     assert_eq!(cluster.claims(open.clone()), Outcome::Stale);
 
     cluster.apply(Command::RaiseFormat(Format::MAILBOXES));

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{CopyId, CopyReport, HostCode, HostFindings, HostOffer, StartReason};
-use crate::base::model::{BootEpoch, BotShard, NodeId, ShardTotal};
+use apolo_base::model::{BootEpoch, BotShard, NodeId, ShardTotal};
 
 /// A change of the copies. Each may be proposed twice. New variants go to the end.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

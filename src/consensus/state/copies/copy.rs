@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{BootEpoch, BotShard, NodeId, ShardTotal};
+use apolo_base::model::{BootEpoch, BotShard, NodeId, ShardTotal};
 
 /// Identifies a copy. Later copies have higher numbers.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]

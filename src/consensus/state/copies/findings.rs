@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::{BootEpoch, Format, NodeId};
-use crate::consensus::state::{Drain, Outcome, State};
+use crate::state::{Drain, Outcome, State};
+use apolo_base::model::{BootEpoch, Format, NodeId};
 
 /// What a host says about the bot. Only `keeps_copies` affects the plan; the rest leads to warnings.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

@@ -8,10 +8,12 @@
 mod command;
 mod copy;
 mod findings;
+#[cfg(any(test, feature = "testing"))]
+pub mod fixtures;
 mod releases;
 mod stop;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 pub use command::{ControlCommand, CopyCommand, CopyStep};
 pub use copy::{BotCopy, CopyId, CopyReport, HostOffer, StartReason};
@@ -25,7 +27,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{NodePresence, NodeRecord, Outcome, State};
-use crate::base::model::{BotShard, Format, NodeId, ShardTotal};
+use apolo_base::model::{BotShard, Format, NodeId, ShardTotal};
 
 /// The copies of the bot that the cluster runs.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

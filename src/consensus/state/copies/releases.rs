@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::CopyId;
-use crate::base::model::{BootEpoch, Format, NodeId};
-use crate::consensus::state::State;
+use crate::state::State;
+use apolo_base::model::{BootEpoch, Format, NodeId};
 
 /// How many passed releases are remembered besides those in use. A rollback to one needs no trial.
 const FORMER_MAX: usize = 16;
@@ -27,7 +27,7 @@ pub struct HostCode {
 
 /// The records of the hosts end with their node's process.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub(in crate::consensus::state) struct Releases {
+pub(in crate::state) struct Releases {
     codes: BTreeMap<NodeId, (BootEpoch, HostCode)>,
     pub(super) failures: BTreeMap<NodeId, (BootEpoch, String)>,
     /// The oldest comes first.

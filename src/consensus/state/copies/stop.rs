@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{CopyId, CopyReport};
-use crate::consensus::state::State;
+use crate::state::State;
 
 /// Whether the operator has stopped the bot.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

@@ -1,86 +1,9 @@
 //! Tests of the commands about copies. `placement/copies` tests them together with the plan.
 
-use super::*;
-use crate::base::model::{BootEpoch, ClusterId, Format, LogIndex, SessionId};
-use crate::consensus::state::claims::{
-    BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Ticket, Waiter,
-};
-use crate::consensus::state::{Command, decode_state, encode_command, encode_state};
-
-/// A cluster with the hosts 1, 2 and 3.
-pub(crate) struct Hosts(pub(crate) State);
-
-impl Hosts {
-    /// With 0 bot shards, one copy is the whole bot.
-    pub(crate) fn new(bot_shards: u32, stops_first: bool) -> Self {
-        let mut hosts = Self(State::default());
-        hosts.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(7)) });
-        hosts.apply(Command::RaiseFormat(Format::COPIES));
-        for node in 1..=3 {
-            hosts.boot(node);
-            hosts.offer(node, bot_shards, stops_first);
-        }
-        hosts
-    }
-
-    pub(crate) fn apply(&mut self, command: Command) -> Outcome {
-        self.0.apply(LogIndex(self.0.applied().0 + 1), command)
-    }
-
-    pub(crate) fn change(&mut self, command: CopyCommand) -> Outcome {
-        self.apply(Command::Copies(command))
-    }
-
-    pub(crate) fn boot(&mut self, node: u64) {
-        let boot = BootEpoch(self.0.life(NodeId(node)).map_or(1, |it| it.boot.0 + 1));
-        self.apply(Command::StartNode { node: NodeId(node), name: format!("node-{node}"), boot });
-    }
-
-    pub(crate) fn offer(&mut self, node: u64, bot_shards: u32, stops_first: bool) {
-        let (node, bot_shards) = (NodeId(node), ShardTotal::new(bot_shards).ok());
-        let boot = self.0.nodes()[&node].boot;
-        self.change(CopyCommand::Offer(node, HostOffer { boot, bot_shards, stops_first }));
-    }
-
-    pub(crate) fn describe(&mut self, node: u64, findings: HostFindings) {
-        self.apply(Command::RaiseFormat(Format::HOST_FINDINGS));
-        let boot = self.0.nodes()[&NodeId(node)].boot;
-        self.change(CopyCommand::Describe(NodeId(node), boot, findings));
-    }
-
-    pub(crate) fn lose(&mut self, node: u64) {
-        let loss = self.0.life(NodeId(node)).unwrap();
-        self.apply(Command::BeginLoss(loss));
-        self.apply(Command::LoseNode { loss, reports: Vec::new(), moves: Vec::new() });
-    }
-
-    /// A process identifies at this node.
-    pub(crate) fn identify(&mut self, node: NodeId, bot_shard: BotShard) -> Ticket {
-        let ticket = Ticket(self.0.applied().0);
-        let process = BotProcess {
-            bot_shard,
-            session: SessionId(ticket.0.to_string()),
-            address: format!("localhost@{node}"),
-            library: "test".to_owned(),
-            intents: 1,
-            presence: None,
-        };
-        let waiter = Waiter { ticket, node, process, request: ClaimRequest::Takeover };
-        self.apply(Command::Claims(ClaimCommand::Wait {
-            waiter,
-            boot: self.0.nodes()[&node].boot,
-        }));
-        ticket
-    }
-
-    /// Starts all copies on this node.
-    pub(crate) fn start_on(&mut self, node: u64) -> Vec<CopyId> {
-        let start = |it| CopyStep::Start(NodeId(node), it, StartReason::Missing);
-        let steps = self.0.copies().wanted().map(start).collect();
-        self.change(CopyCommand::Plan(self.0.copies().revision, steps));
-        self.0.copies().placed.keys().copied().collect()
-    }
-}
+use super::{fixtures::*, *};
+use crate::state::claims::{ClaimChange, ClaimCommand};
+use crate::state::{Command, decode_state, encode_command, encode_state};
+use apolo_base::model::{BootEpoch, Format};
 
 #[test]
 fn a_plan_that_is_proposed_twice_starts_one_copy() {
@@ -230,7 +153,7 @@ fn a_late_command_about_an_earlier_stop_changes_nothing() {
 
 #[test]
 fn the_commands_and_the_state_of_version_12_keep_their_bytes() {
-    use crate::consensus::state::codec::{decode_state, encode_command, encode_state};
+    use crate::state::codec::{decode_state, encode_command, encode_state};
     let mut hosts = Hosts::new(2, false);
     hosts.apply(Command::RaiseFormat(Format(12)));
     let ids = hosts.start_on(1);

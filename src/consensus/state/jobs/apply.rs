@@ -10,22 +10,22 @@ use super::{
     limits::{LOSSES_MAX, SECOND_LOSS_MS},
     schedule::counted,
 };
-use crate::{
-    base::model::{Format, JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis},
-    consensus::state::{
-        NodeRecord, Shard,
-        kv::{KvOperation, KvState},
-    },
+use crate::state::{
+    NodeRecord, Shard,
+    kv::{KvOperation, KvState},
+};
+use apolo_base::model::{
+    Format, JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis,
 };
 
 type Done = Result<JobOutcome, JobRefusal>;
 
 /// The parts of the state, other than the jobs, that a batch reads or changes.
-pub(in crate::consensus::state) struct Cluster<'a> {
-    pub(in crate::consensus::state) nodes: &'a BTreeMap<NodeId, NodeRecord>,
-    pub(in crate::consensus::state) shards: &'a BTreeMap<ShardId, Shard>,
-    pub(in crate::consensus::state) kv: &'a mut KvState,
-    pub(in crate::consensus::state) format: Format,
+pub(in crate::state) struct Cluster<'a> {
+    pub(in crate::state) nodes: &'a BTreeMap<NodeId, NodeRecord>,
+    pub(in crate::state) shards: &'a BTreeMap<ShardId, Shard>,
+    pub(in crate::state) kv: &'a mut KvState,
+    pub(in crate::state) format: Format,
 }
 
 /// The time of a batch.
@@ -38,7 +38,7 @@ pub(super) struct Now {
 impl JobsState {
     /// Applies a batch, and says what became of each of its steps, in order. One that was applied already is answered
     /// as it was then.
-    pub(in crate::consensus::state) fn apply(
+    pub(in crate::state) fn apply(
         &mut self,
         batch: JobBatch,
         cluster: &mut Cluster<'_>,

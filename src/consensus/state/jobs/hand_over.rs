@@ -6,7 +6,7 @@ use super::{
     JobRecord, JobStatus, JobsState, MOVED_MAX, NodeLife,
     apply::{Cluster, Now},
 };
-use crate::base::model::{Format, JobId, RunToken};
+use apolo_base::model::{Format, JobId, RunToken};
 
 /// Nodes that serve a queue, each with its slots.
 type Servers = Vec<(NodeLife, u32)>;

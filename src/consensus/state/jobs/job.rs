@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::limits::{DUE_MARGIN_MS, JOB_OVERHEAD_BYTES, SUSPECT_LOSSES};
-use crate::base::model::{
+use apolo_base::model::{
     BootEpoch, Epoch, JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis,
 };
 
@@ -43,7 +43,7 @@ pub enum JobExtension {
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]
 #[serde(rename_all = "camelCase")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub enum JobPriority {
     /// Before all others.
     High,
@@ -169,7 +169,8 @@ impl JobRecord {
     }
 
     /// The time of day at which the leader starts it, if it waits for one.
-    pub(crate) fn date(&self) -> Option<UnixMillis> {
+    #[doc(hidden)]
+    pub fn date(&self) -> Option<UnixMillis> {
         match self.status {
             JobStatus::Dated { at } => Some(at),
             JobStatus::Delayed { .. } => {
@@ -210,7 +211,8 @@ impl JobSpec {
     }
 
     /// The same with another [`JobExtension::Due`], or without one.
-    pub(crate) fn with_due(self: &Arc<Self>, due: Option<UnixMillis>) -> Arc<Self> {
+    #[doc(hidden)]
+    pub fn with_due(self: &Arc<Self>, due: Option<UnixMillis>) -> Arc<Self> {
         let mut spec = Arc::clone(self);
         if self.due() != due {
             let extensions = &mut Arc::make_mut(&mut spec).extensions;

@@ -55,7 +55,7 @@ use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 use super::{NodePresence, NodeRecord, batches::LastBatches};
-use crate::base::model::{JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis};
+use apolo_base::model::{JobId, NodeId, RunToken, Sequence, SessionNumber, ShardId, UnixMillis};
 use schedule::Schedules;
 use table::JobTable;
 

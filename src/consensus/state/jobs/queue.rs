@@ -17,13 +17,13 @@ pub struct QueueLimits {
 /// A number of jobs per period, evenly spread.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema), schemars(inline))]
 pub struct JobRate {
     /// How many.
-    #[cfg_attr(test, schemars(range(min = 1)))]
+    #[cfg_attr(feature = "testing", schemars(range(min = 1)))]
     pub jobs: u32,
     /// In which time, in milliseconds.
-    #[cfg_attr(test, schemars(range(min = 1)))]
+    #[cfg_attr(feature = "testing", schemars(range(min = 1)))]
     pub per_ms: u32,
 }
 

@@ -13,7 +13,7 @@ use super::{
     apply::Now,
     step::{check_schedule, length},
 };
-use crate::base::model::{JobId, UnixMillis};
+use apolo_base::model::{JobId, UnixMillis};
 
 /// A part of the job queue, without anything that is valid in one cluster only. New variants go to the end.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

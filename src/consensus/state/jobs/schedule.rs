@@ -6,7 +6,7 @@ use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 use super::JobSpec;
-use crate::base::model::{JobId, UnixMillis};
+use apolo_base::model::{JobId, UnixMillis};
 
 /// A schedule. The leader evaluates its pattern, since time zones change while the log must always mean the same.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

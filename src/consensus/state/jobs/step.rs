@@ -10,10 +10,8 @@ use super::{
     NewJob, ONCE_BYTES_MAX, PATTERN_BYTES_MAX, QUEUES_MAX, QueueLimits, SCHEDULES_MAX, SavedItem,
     limits::{DATE_MS_MAX, DELAY_MS_MAX, RESTORED_ID_MAX},
 };
-use crate::{
-    base::model::{JobId, RunToken, UnixMillis},
-    consensus::state::kv::{BatchSender, KvOperation, KvRefusal},
-};
+use crate::state::kv::{BatchSender, KvOperation, KvRefusal};
+use apolo_base::model::{JobId, RunToken, UnixMillis};
 
 /// Steps that are committed together, one after another. New variants of what it holds go to the end of their enums:
 /// their position is their number on disk.

@@ -6,7 +6,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
 use super::{JobPriority, JobRecord, JobStatus, NodeLife};
-use crate::base::model::{JobId, RunToken, UnixMillis};
+use apolo_base::model::{JobId, RunToken, UnixMillis};
 
 type Jobs = RedBlackTreeMapSync<JobId, JobRecord>;
 

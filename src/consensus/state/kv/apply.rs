@@ -37,7 +37,7 @@ impl KvState {
     }
 
     /// Advances the logical time, and removes what has expired.
-    pub(in crate::consensus::state) fn pass(&mut self, now_ms: u64) {
+    pub(in crate::state) fn pass(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
         self.restoring.expire(self.now_ms);
         self.expire();
@@ -52,7 +52,7 @@ impl KvState {
     }
 
     /// Applies one operation at the current logical time. Only its own key can expire.
-    pub(in crate::consensus::state) fn act(&mut self, op: KvOperation) -> Done {
+    pub(in crate::state) fn act(&mut self, op: KvOperation) -> Done {
         op.check()?;
         if self.table.get(op.path()).is_some_and(|entry| entry.is_over(self.now_ms)) {
             self.remove(op.path(), KeyChange::Expired);

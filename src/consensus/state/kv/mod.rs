@@ -54,7 +54,7 @@ use std::ops::Bound;
 use serde::{Deserialize, Serialize};
 
 use super::batches::LastBatches;
-use crate::base::model::NodeId;
+use apolo_base::model::NodeId;
 use history::ChangeHistory;
 use staging::RestoreState;
 use table::KeyTable;

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Attempt, CallChanges, ReshardCommand, ReshardOptions, Resharding, SideSet, Switch};
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{
+use crate::state::{ClusterConfig, Command, Outcome, Shard, State, shared::CopyOnWrite};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{
     Epoch, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis, shard_for_guild,
 };
-use crate::consensus::state::{ClusterConfig, Command, Outcome, Shard, State, shared::CopyOnWrite};
 
 /// How many former configurations are remembered. Few manifests are further behind.
 const FORMER_MAX: usize = 8;
 
 impl State {
-    pub(in crate::consensus::state) fn apply_resharding(
+    pub(in crate::state) fn apply_resharding(
         &mut self,
         index: LogIndex,
         command: ReshardCommand,
@@ -45,7 +45,7 @@ impl State {
     }
 
     /// Ends a pause if the command may change an owner, a session or the leader. Call this before applying it.
-    pub(in crate::consensus::state) fn cancel_pause_for(&mut self, command: &Command) {
+    pub(in crate::state) fn cancel_pause_for(&mut self, command: &Command) {
         let disturbs = matches!(
             command,
             Command::StartNode { .. }
@@ -66,7 +66,7 @@ impl State {
     }
 
     /// Notes that a shard has begun or lost a session.
-    pub(in crate::consensus::state) fn follow_side_session(&mut self, id: ShardId) {
+    pub(in crate::state) fn follow_side_session(&mut self, id: ShardId) {
         let has_session = self.shard(id).is_some_and(|shard| shard.session().is_some());
         if !id.is_side() {
             return;
@@ -79,7 +79,7 @@ impl State {
     }
 
     /// Forgets everything about the present sessions, because all of them are dropped.
-    pub(in crate::consensus::state) fn abandon_resharding(&mut self) {
+    pub(in crate::state) fn abandon_resharding(&mut self) {
         if self.resharding.side.is_some() {
             self.close_side("a node was started with --new-sessions and other settings".to_owned());
         }

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::SkippedEvents;
-use crate::base::model::{
+use crate::state::ClusterConfig;
+use apolo_base::model::{
     Epoch, GuildId, LogIndex, Sequence, SessionNumber, ShardId, ShardSet, UnixMillis,
 };
-use crate::consensus::state::ClusterConfig;
 
 /// A step of a resharding. New variants go to the end.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

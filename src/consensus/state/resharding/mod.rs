@@ -25,7 +25,7 @@ pub use command::{CallChanges, ReshardCommand, ReshardOptions, ReshardProgress, 
 pub use skipped::SkippedEvents;
 
 use super::{ClusterConfig, Shard, State, shared::CopyOnWrite};
-use crate::base::model::{
+use apolo_base::model::{
     Format, GuildId, LogIndex, NodeId, SessionId, SessionNumber, ShardId, ShardSet, ShardTotal,
     UnixMillis, shard_for_guild,
 };
@@ -123,13 +123,13 @@ impl State {
     }
 
     /// Whether Discord has closed a shard with 4010, and another total may replace the shards.
-    pub(crate) fn has_refused_total(&self) -> bool {
+    pub fn has_refused_total(&self) -> bool {
         self.format >= Format::REFUSED_TOTALS
             && self.ledger.halted().is_some_and(|halt| halt.code == 4010)
     }
 
     /// Whether shards with this total may end a halt. After 4010, fewer shards may do too.
-    pub(crate) fn is_mended_by(&self, total: ShardTotal) -> bool {
+    pub fn is_mended_by(&self, total: ShardTotal) -> bool {
         self.cluster_config.is_some_and(|it| {
             total > it.total && self.has_outgrown_shards()
                 || total < it.total && self.has_refused_total()
@@ -138,7 +138,7 @@ impl State {
 
     /// The intents that a live session may have. One that has outlasted [`ReshardCommand::Narrow`] has more than the
     /// cluster.
-    pub(crate) fn session_intents(&self) -> u64 {
+    pub fn session_intents(&self) -> u64 {
         let Some(live) = self.cluster_config else { return u64::MAX };
         let earlier = self.resharding.former.iter().rev().take_while(|it| it.total == live.total);
         earlier.fold(live.intents, |all, it| all | it.intents)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::Sequence;
+use apolo_base::model::Sequence;
 
 /// How far after the checkpoint an event can be added. That is many more than Discord can repeat.
 const SPAN_MAX: u64 = 1 << 17;

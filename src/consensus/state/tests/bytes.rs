@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::base::codec::{hex, unhex};
-use crate::base::model::{BotShard, GuildId, JobId, RunToken};
-use crate::consensus::state::{
+use crate::state::{
     claims::{BacklogNote, BotProcess, ClaimChange, ClaimCommand, ClaimRequest, Ticket, Waiter},
     jobs::{
         EventOrigin, JobBatch, JobOutcome, JobPriority, JobRate, JobSpec, JobStart, JobStep,
@@ -16,6 +14,8 @@ use crate::consensus::state::{
         RestorePlan, RestoreStep, chained,
     },
 };
+use apolo_base::codec::{hex, unhex};
+use apolo_base::model::{BotShard, GuildId, JobId, RunToken};
 
 #[test]
 fn bytes_of_a_newer_version_are_refused_by_name() {
@@ -40,7 +40,7 @@ fn a_format_that_is_not_read_stops_a_node_at_its_entry_and_so_does_a_state_writt
 fn a_state_with_a_format_that_does_not_exist_is_refused() {
     for format in [0, Format::MIN.0 - 1, Format::MAX.0 + 1] {
         let state = State { format: Format(format), ..State::default() };
-        let bytes = crate::base::codec::encode(Format::MAX.0, &state);
+        let bytes = apolo_base::codec::encode(Format::MAX.0, &state);
 
         assert!(decode_state(&bytes).is_err(), "{format}");
         assert!(take_state(bytes).is_err(), "{format}");

@@ -1,7 +1,7 @@
 //! Tests with nodes that are lost, and that return.
 
 use super::*;
-use crate::consensus::state::copies::{CopyCommand, HostFindings};
+use crate::state::copies::{CopyCommand, HostFindings};
 
 #[test]
 fn a_lost_node_owns_nothing_and_takes_nothing() {

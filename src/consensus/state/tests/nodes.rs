@@ -1,7 +1,7 @@
 //! Tests with nodes that start, are drained, stop and are removed.
 
 use super::*;
-use crate::consensus::state::kv::{BatchSender, KeyPath, KvBatch, KvOperation, KvOutcome};
+use crate::state::kv::{BatchSender, KeyPath, KvBatch, KvOperation, KvOutcome};
 
 #[test]
 fn a_node_whose_data_directory_was_opened_later_is_refused() {

@@ -3,21 +3,15 @@
 use proptest::{collection::btree_set, prelude::*};
 
 use super::*;
-use crate::base::model::ShardSet;
-use crate::consensus::state::resharding::{
-    CallChanges, ReshardCommand, ReshardOptions, ReshardProgress, SkippedEvents, Switch,
+use crate::state::resharding::{
+    CallChanges, ReshardCommand, ReshardProgress, SkippedEvents, Switch,
 };
+use apolo_base::model::ShardSet;
 
 const NEW: ShardSet = ShardSet(1);
 
 /// A guild of shard 1 of 2.
 const GUILD: GuildId = GuildId(1 << 22);
-
-fn begin() -> ReshardCommand {
-    let options = ReshardOptions { pause_ms_max: 2_000, timeout_ms: 60_000, allows_repeats: false };
-    let (from, to) = (cluster_config(2), cluster_config(3));
-    ReshardCommand::Begin { from, to, options, at: UnixMillis(300) }
-}
 
 fn switch(pause: LogIndex) -> ReshardCommand {
     let skipped = vec![SkippedEvents::new(Sequence(12), &[Sequence(10)]); 3];
@@ -48,40 +42,7 @@ pub(super) fn commands(epoch: Epoch) -> impl Iterator<Item = Command> {
     all.into_iter().map(Command::Resharding)
 }
 
-pub(crate) fn with_side_set() -> State {
-    Log::with_side_set().state
-}
-
-/// Two shards, with this many identifies left.
-pub(crate) fn with_limits(format: Format, remaining: u32) -> State {
-    let mut log = Log::formed(2);
-    log.ok(Command::RaiseFormat(format));
-    log.limits(1, remaining);
-    log.state
-}
-
 impl Log {
-    /// Two live shards and three side shards, all with a session.
-    fn with_side_set() -> Self {
-        let mut log = Self::formed(2);
-        log.ok(Command::RaiseFormat(Format::RESHARDING));
-        log.ok(Command::Resharding(begin()));
-        let moves = (0..3).map(|it| ShardMove { shard: ShardId(it).side(), from: None, to: OTHER });
-        log.ok(Command::Assign(moves.collect()));
-        for shard in log.state.all_shards().map(|(id, _)| id).collect::<Vec<_>>() {
-            log.ok(Command::StartSession {
-                shard,
-                epoch: log.any_epoch(shard),
-                session: session(1),
-            });
-        }
-        log
-    }
-
-    fn any_epoch(&self, shard: ShardId) -> Epoch {
-        self.state.shard(shard).and_then(Shard::epoch).unwrap()
-    }
-
     fn reshard(&mut self, command: ReshardCommand) -> Outcome {
         self.apply(Command::Resharding(command))
     }

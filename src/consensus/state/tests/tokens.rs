@@ -1,7 +1,7 @@
 //! Tests that each token admits only one node.
 
 use super::*;
-use crate::base::model::TokenId;
+use apolo_base::model::TokenId;
 
 pub(super) const TOKEN: TokenId = TokenId(0xbeef);
 

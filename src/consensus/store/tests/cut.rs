@@ -3,16 +3,13 @@
 use std::{cell::Cell, fs, io, path::Path};
 
 use super::{damage::copy_of, records, snapshot, start, write};
-use crate::{
-    base::model::{ClusterId, UnixMillis},
-    consensus::store::{
-        Backend as _, Damage, DepartureMarker, LogPosition, OpenError, OpenStore, Recovered,
-        Repair, StoreOptions, StoreWrite, Tombstone, confirm_departure, has_left, intend_departure,
-        open,
-        quarantine::{self, quarantine},
-        write_departure,
-    },
+use crate::store::{
+    Backend as _, Damage, DepartureMarker, LogPosition, OpenError, OpenStore, Recovered, Repair,
+    StoreOptions, StoreWrite, Tombstone, confirm_departure, has_left, intend_departure, open,
+    quarantine::{self, quarantine},
+    write_departure,
 };
+use apolo_base::model::{ClusterId, UnixMillis};
 
 thread_local! {
     /// How many more changes this thread makes before it is killed.
@@ -20,7 +17,7 @@ thread_local! {
 }
 
 /// Fails at the moment that the test has chosen, and at every later one.
-pub(in crate::consensus::store) fn cut() -> io::Result<()> {
+pub(in crate::store) fn cut() -> io::Result<()> {
     match LEFT.get() {
         None => Ok(()),
         Some(0) => Err(io::Error::other("killed")),
@@ -203,7 +200,7 @@ fn data_quarantined_for_another_reason_is_never_reinstated() {
     for reason in reasons {
         let (top, cluster, _) = lived();
         let node = start(top.path()).identity.node;
-        crate::consensus::store::set_aside(top.path(), cluster, node, reason.clone()).unwrap();
+        crate::store::set_aside(top.path(), cluster, node, reason.clone()).unwrap();
 
         let lost = reopen(top.path()).unwrap_err();
 

@@ -11,13 +11,10 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::Instant;
 
 use super::{PATIENCE, record, records, snapshot, start, vote, write};
-use crate::{
-    base::model::ClusterId,
-    consensus::store::{
-        Backend as _, Damage, LogPosition, OpenError, Recovered, Repair, StoreOptions, StoreWrite,
-        open,
-    },
+use crate::store::{
+    Backend as _, Damage, LogPosition, OpenError, Recovered, Repair, StoreOptions, StoreWrite, open,
 };
+use apolo_base::model::ClusterId;
 
 /// The number of trials for each kind of file. There are more than 200 in total.
 const TRIALS: u64 = 45;

@@ -5,16 +5,14 @@ use std::fmt::Debug;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{super::*, record, vote};
-use crate::base::codec::{hex, unhex};
-use crate::{
-    base::model::{BootEpoch, ClusterId, NodeId, UnixMillis},
-    consensus::store::{
-        database::{Owner, Purged, decode_fact, encode_fact},
-        frame::{self, Assembly, Linked},
-        identity::{self, SLOT_BYTES},
-        promise, quarantine, snapshot,
-    },
+use crate::store::{
+    database::{Owner, Purged, decode_fact, encode_fact},
+    frame::{self, Assembly, Linked},
+    identity::{self, SLOT_BYTES},
+    promise, quarantine, snapshot,
 };
+use apolo_base::codec::{hex, unhex};
+use apolo_base::model::{BootEpoch, ClusterId, NodeId, UnixMillis};
 
 /// One line for each kind of record, with its name.
 const GOLDEN: &str = include_str!("../../../../tests/data/store/records-v1.txt");

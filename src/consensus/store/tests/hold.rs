@@ -60,7 +60,7 @@ impl Hold {
         mem::take(&mut state.copies)
     }
 
-    pub(in crate::consensus::store) fn pass(&self) {
+    pub(in crate::store) fn pass(&self) {
         let mut state = self.state.lock().unwrap();
         let copy = state.copied.as_deref().map(copy_of);
         state.copies.extend(copy);

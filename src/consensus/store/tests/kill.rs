@@ -4,7 +4,7 @@
 use std::{path::Path, sync::mpsc};
 
 use super::{PATIENCE, damage::copy_of, hold::Hold, record, records, snapshot, start, vote, write};
-use crate::consensus::store::{
+use crate::store::{
     Backend as _, Barrier, DiskStore, LogPosition, Record, Recovered, Repair, StoreOptions,
     StoreWrite, StoredSnapshot,
     frame::{self, Linked},

@@ -16,7 +16,7 @@ use super::{
     StoreOptions, StoreWrite, StoredSnapshot, StoredVote, WriteDone, WriteError, has_left, locate,
     open, write_departure,
 };
-use crate::base::model::{BootEpoch, ClusterId, NodeId, UnixMillis};
+use apolo_base::model::{BootEpoch, ClusterId, NodeId, UnixMillis};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -4,8 +4,8 @@
 use std::fs;
 
 use super::{super::*, record, start, write};
-use crate::base::model::{ClusterId, NodeId};
-use crate::consensus::store::promise::{FoundPromise, decode, encode};
+use crate::store::promise::{FoundPromise, decode, encode};
+use apolo_base::model::{ClusterId, NodeId};
 
 fn promise() -> Promise {
     let members = [(NodeId(3), "a".to_owned()), (NodeId(300), "b".to_owned())];

@@ -3,9 +3,7 @@
 use std::{sync::mpsc::RecvTimeoutError, thread, time::Duration};
 
 use super::{PATIENCE, hold::Hold, records, start, vote, waiting};
-use crate::consensus::store::{
-    Backend as _, Barrier, StoreOptions, StoreWrite, disk::QUEUED_BYTES_MAX, open,
-};
+use crate::store::{Backend as _, Barrier, StoreOptions, StoreWrite, disk::QUEUED_BYTES_MAX, open};
 
 /// How long the barrier is blocked.
 const STALL: Duration = Duration::from_secs(5);

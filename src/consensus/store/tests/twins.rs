@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::{start, vote, write};
-use crate::consensus::store::{
+use crate::store::{
     Backend as _, LogPosition, MemoryStore, Record, Recovered, StoreWrite, StoredSnapshot,
 };
 

@@ -9,7 +9,7 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use super::{ANSWER_MAX, REQUEST_MAX, join_connection_id, transport};
-use crate::consensus::transport::{
+use crate::transport::{
     AuthorityError, CertificateIdentity, PeerRefusal, Pin, StreamError,
     frame::{FrameReader, FrameWriter},
     tls::{self, Pinned},
@@ -112,8 +112,7 @@ impl JoinConnection {
     pub async fn ask(self, request: &[u8], within: Duration) -> Result<Bytes, JoinError> {
         let asked = async {
             let opened = self.connection.open_bi().await;
-            let (send, receive) =
-                opened.map_err(|error| crate::consensus::transport::quic::ended(&error))?;
+            let (send, receive) = opened.map_err(|error| crate::transport::quic::ended(&error))?;
             let mut writer = FrameWriter::new(Box::new(send), None, REQUEST_MAX, 0);
             let mut reader = FrameReader::new(Box::new(receive), ANSWER_MAX);
             writer.send(request, within).await?;

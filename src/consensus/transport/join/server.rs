@@ -13,14 +13,14 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 use super::{ANSWER_MAX, JOIN_PREFIX, REQUEST, REQUEST_MAX, TALK, transport};
-use crate::base::log::debug;
-use crate::consensus::transport::{
+use crate::transport::{
     Credentials, PeerRefusal, StreamError, TransportStartError,
     counters::TransportCounters,
     frame::{FrameReader, FrameWriter},
     limits::HANDSHAKE,
     tls,
 };
+use apolo_base::log::debug;
 
 /// How many joining nodes are served at once.
 const JOIN_CONNECTIONS_MAX: usize = 16;
@@ -33,7 +33,7 @@ pub trait JoinHandler: Send + Sync + 'static {
 }
 
 /// Accepts connections of joining nodes. It refuses them until it has a handler.
-pub(in crate::consensus::transport) struct JoinEndpoint {
+pub(in crate::transport) struct JoinEndpoint {
     config: Arc<ServerConfig>,
     join_handler: ArcSwapOption<Box<dyn JoinHandler>>,
     places: Arc<Semaphore>,
@@ -51,7 +51,7 @@ impl fmt::Debug for JoinEndpoint {
 }
 
 impl JoinEndpoint {
-    pub(in crate::consensus::transport) fn new(
+    pub(in crate::transport) fn new(
         credentials: &Arc<Credentials>,
         counters: &Arc<TransportCounters>,
         handshake: std::time::Duration,
@@ -70,22 +70,18 @@ impl JoinEndpoint {
         })
     }
 
-    pub(in crate::consensus::transport) fn open(&self, join_handler: Box<dyn JoinHandler>) {
+    pub(in crate::transport) fn open(&self, join_handler: Box<dyn JoinHandler>) {
         self.join_handler.store(Some(Arc::new(join_handler)));
     }
 
     /// Whether the first packet is marked as a join request. The mark proves nothing.
-    pub(in crate::consensus::transport) fn is_join_request(incoming: &Incoming) -> bool {
+    pub(in crate::transport) fn is_join_request(incoming: &Incoming) -> bool {
         incoming.orig_dst_cid().starts_with(JOIN_PREFIX)
     }
 
     /// Serves a joining node in a task of its own. `half_open` is the connection's place among the unfinished
     /// handshakes.
-    pub(in crate::consensus::transport) fn answer(
-        &self,
-        incoming: Incoming,
-        half_open: OwnedSemaphorePermit,
-    ) {
+    pub(in crate::transport) fn answer(&self, incoming: Incoming, half_open: OwnedSemaphorePermit) {
         let Some(join_handler) = self.join_handler.load_full() else { return incoming.refuse() };
         let Ok(place) = self.places.clone().try_acquire_owned() else {
             self.counters.refuse(PeerRefusal::TooMany);
@@ -113,7 +109,7 @@ impl JoinEndpoint {
     }
 
     /// Waits until all exchanges have ended. The QUIC endpoint must be closed already.
-    pub(in crate::consensus::transport) async fn closed(&self) {
+    pub(in crate::transport) async fn closed(&self) {
         self.join_handler.store(None);
         self.talks.close();
         self.talks.wait().await;
@@ -122,8 +118,7 @@ impl JoinEndpoint {
 
 async fn talk(connection: &Connection, join_handler: &dyn JoinHandler) -> Result<(), StreamError> {
     let accepted = timeout(REQUEST, connection.accept_bi()).await.map_err(|_| StreamError::Late)?;
-    let (send, receive) =
-        accepted.map_err(|error| crate::consensus::transport::quic::ended(&error))?;
+    let (send, receive) = accepted.map_err(|error| crate::transport::quic::ended(&error))?;
     // Without this, QUIC would allow a new stream as soon as the first one has ended.
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(0));
     let mut reader = FrameReader::new(Box::new(receive), REQUEST_MAX);

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::sleep_until;
 
-use crate::consensus::transport::{
+use crate::transport::{
     CertificateIdentity, CloseCode, ConnectionEnded,
     network::{Holder, NetworkConnection, PathQuality, Pipe},
 };

@@ -11,7 +11,7 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::consensus::transport::{
+use crate::transport::{
     ConnectionEnded, StreamError, StreamRefused,
     debug_text::DebugText,
     limits::STREAM_WINDOW,
@@ -19,7 +19,7 @@ use crate::consensus::transport::{
 };
 
 use super::SimulatedNetwork;
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 #[derive(Debug)]
 pub(super) struct Channel {

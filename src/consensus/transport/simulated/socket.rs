@@ -8,7 +8,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::consensus::transport::{
+use crate::transport::{
     CertificateIdentity, CloseCode, ConnectionEnded, PeerRefusal,
     limits::{HALF_OPEN_MAX, IDLE},
     network::{Connected, DialTarget, IncomingHandshake, Network, NetworkConnection},
@@ -49,12 +49,12 @@ impl SimulatedSocket {
         }
     }
 
-    pub(in crate::consensus::transport) const fn identity(&self) -> &CertificateIdentity {
+    pub(in crate::transport) const fn identity(&self) -> &CertificateIdentity {
         &self.identity
     }
 
     /// Sets the idle timeout, and starts to accept connections.
-    pub(in crate::consensus::transport) fn with_idle(mut self, idle: Duration) -> Self {
+    pub(in crate::transport) fn with_idle(mut self, idle: Duration) -> Self {
         self.idle = idle;
         let inbox = Inbox {
             identity: self.identity,

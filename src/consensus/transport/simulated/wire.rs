@@ -11,15 +11,13 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use crate::consensus::transport::{
-    CloseCode, ConnectionEnded, debug_text::DebugText, network::Pipe,
-};
+use crate::transport::{CloseCode, ConnectionEnded, debug_text::DebugText, network::Pipe};
 
 use super::{
     SimulatedNetwork,
     pipe::{Channel, ends},
 };
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// A stream that is being opened, with the time at which the other end sees it.
 pub(super) type Opened = (Instant, Pipe);

@@ -12,12 +12,12 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::consensus::transport::{
+use crate::transport::{
     CertificateIdentity, ConnectionEnded, debug_text::DebugText, network::IncomingHandshake,
 };
 
 use super::{SimulatedSocket, wire::Wire};
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// Delay and packet loss on the way from one node to another.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -14,7 +14,7 @@ use rustls::{
 use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::base::model::{UnixMillis, whole_millis};
+use apolo_base::model::{UnixMillis, whole_millis};
 
 use super::{
     AuthorityError, CertificateIdentity, Pin, TrustBundle, bundle::roots_of, certificate::millis,

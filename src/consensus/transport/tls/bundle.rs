@@ -8,7 +8,7 @@ use rustls::{RootCertStore, pki_types::CertificateDer};
 use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::base::model::{Ahead, UnixMillis};
+use apolo_base::model::{Ahead, UnixMillis};
 
 use super::{AuthorityError, credentials::provider, token::sha256};
 
@@ -92,7 +92,7 @@ pub(super) fn roots_of(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::transport::CertificateAuthority;
+    use crate::transport::CertificateAuthority;
 
     const NOW: UnixMillis = UnixMillis(1_790_000_000_000);
 

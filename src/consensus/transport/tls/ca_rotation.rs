@@ -16,7 +16,7 @@ use rcgen::{KeyPair, PublicKeyData as _};
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 use super::{
     AuthorityError, CertificateAuthority, NODE_CERTIFICATE_LIFETIME,

@@ -3,29 +3,29 @@
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 use super::{CertificateIdentity, NODE_CERTIFICATE_LIFETIME, PeerRefusal};
 
 /// The contents of a certificate. They prove nothing until its chain has been verified.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::consensus::transport) struct Inspected {
-    pub(in crate::consensus::transport) identity: CertificateIdentity,
-    pub(in crate::consensus::transport) validity: Validity,
+pub(in crate::transport) struct Inspected {
+    pub(in crate::transport) identity: CertificateIdentity,
+    pub(in crate::transport) validity: Validity,
 }
 
 /// The time during which a certificate is valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::consensus::transport) struct Validity {
-    pub(in crate::consensus::transport) not_before: UnixMillis,
-    pub(in crate::consensus::transport) not_after: UnixMillis,
+pub(in crate::transport) struct Validity {
+    pub(in crate::transport) not_before: UnixMillis,
+    pub(in crate::transport) not_after: UnixMillis,
 }
 
 impl Validity {
     /// Whether a peer's certificate is valid at `now`. A certificate that becomes valid within the next day is accepted
     /// too, because it only shows that one of the clocks is wrong. It is then accepted for at most twice the usual
     /// lifetime.
-    pub(in crate::consensus::transport) fn check(self, now: UnixMillis) -> Result<(), PeerRefusal> {
+    pub(in crate::transport) fn check(self, now: UnixMillis) -> Result<(), PeerRefusal> {
         if now >= self.not_after {
             return Err(PeerRefusal::Expired);
         }
@@ -42,7 +42,7 @@ impl Validity {
 ///
 /// If more names were allowed, two checks could read two different identities from one certificate (as in Consul's
 /// CVE-2022-40716).
-pub(in crate::consensus::transport) fn inspect(
+pub(in crate::transport) fn inspect(
     certificate: &CertificateDer<'_>,
 ) -> Result<Inspected, PeerRefusal> {
     let (rest, certificate) =

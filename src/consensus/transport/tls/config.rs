@@ -6,10 +6,8 @@ use rustls::{
     ClientConfig, ServerConfig, client::Resumption, server::NoServerSessionStorage, version::TLS13,
 };
 
-use crate::{
-    base::model::{ClusterId, NodeId},
-    consensus::transport::counters::TransportCounters,
-};
+use crate::transport::counters::TransportCounters;
+use apolo_base::model::{ClusterId, NodeId};
 
 use super::{
     AuthorityError, CertificateIdentity, Credentials,
@@ -21,16 +19,16 @@ use super::{
 const ALPN: &[u8] = b"apolo/1";
 
 /// The server name that is used when the identity of the node at an address is not known yet.
-pub(in crate::consensus::transport) const MEET: &str = "meet.apolo";
+pub(in crate::transport) const MEET: &str = "meet.apolo";
 
 /// The server name of a member.
-pub(in crate::consensus::transport) fn name_of(cluster: ClusterId, node: NodeId) -> String {
+pub(in crate::transport) fn name_of(cluster: ClusterId, node: NodeId) -> String {
     CertificateIdentity::server(cluster, node).dns_name()
 }
 
 /// The accepting side. TLS sessions are never resumed, because that would skip the certificate checks. A full handshake
 /// takes only 1.5 ms.
-pub(in crate::consensus::transport) fn server(
+pub(in crate::transport) fn server(
     credentials: &Arc<Credentials>,
     counters: &Arc<TransportCounters>,
 ) -> Result<ServerConfig, AuthorityError> {
@@ -49,7 +47,7 @@ pub(in crate::consensus::transport) fn server(
 }
 
 /// The dialling side.
-pub(in crate::consensus::transport) fn client(
+pub(in crate::transport) fn client(
     credentials: &Arc<Credentials>,
     counters: &Arc<TransportCounters>,
 ) -> Result<ClientConfig, AuthorityError> {

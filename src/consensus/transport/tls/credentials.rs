@@ -14,7 +14,7 @@ use rustls::{
 use tokio::sync::watch;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 use super::{
     AuthorityError, CertificateAuthority, CertificateIdentity, NodeCertificate, PeerRefusal, Pin,
@@ -31,22 +31,22 @@ pub struct Credentials {
 
 /// The credentials at one moment.
 #[derive(Debug)]
-pub(in crate::consensus::transport) struct Current {
+pub(in crate::transport) struct Current {
     /// Grows with every new node certificate.
-    pub(in crate::consensus::transport) certificate_number: u64,
+    pub(in crate::transport) certificate_number: u64,
     pub(super) key: Arc<CertifiedKey>,
     /// The certificate with the CA that signed it, as shown to nodes that join with a token. `None` if the CA is not
     /// known.
     pub(super) join_chain: Option<Arc<CertifiedKey>>,
     /// When the node certificate is valid.
-    pub(in crate::consensus::transport) validity: Validity,
+    pub(in crate::transport) validity: Validity,
     pub(super) roots: Arc<RootCertStore>,
     pub(super) chains: Arc<dyn ClientCertVerifier>,
 }
 
 impl Current {
     /// Whether a peer's certificate chain is still accepted. TLS checks this only during the handshake.
-    pub(in crate::consensus::transport) fn check_chain(
+    pub(in crate::transport) fn check_chain(
         &self,
         chain: &[CertificateDer<'_>],
         now: UnixMillis,
@@ -222,12 +222,12 @@ impl Credentials {
         self.changed.send_modify(|count| *count += 1);
     }
 
-    pub(in crate::consensus::transport) fn current(&self) -> Arc<Current> {
+    pub(in crate::transport) fn current(&self) -> Arc<Current> {
         self.current.load_full()
     }
 
     /// Notifies of every change of the certificate or the trusted CAs.
-    pub(in crate::consensus::transport) fn watch(&self) -> watch::Receiver<u64> {
+    pub(in crate::transport) fn watch(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 }

@@ -4,7 +4,7 @@ use std::{io, path::PathBuf};
 
 use thiserror::Error;
 
-use crate::base::model::{Ahead, UnixMillis};
+use apolo_base::model::{Ahead, UnixMillis};
 
 use super::{CertificateIdentity, PeerRefusal};
 

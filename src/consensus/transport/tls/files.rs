@@ -11,8 +11,8 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::AuthorityError;
-use crate::base::log::debug;
-use crate::base::model::text;
+use apolo_base::log::debug;
+use apolo_base::model::text;
 
 /// The trusted CA certificates in PEM format. There is more than one while the CA is being replaced.
 pub(super) const CERTIFICATES: &str = "ca.crt";
@@ -159,7 +159,8 @@ pub(super) fn file_error(path: &Path, reason: io::Error) -> AuthorityError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{base::model::UnixMillis, consensus::transport::CertificateAuthority};
+    use crate::transport::CertificateAuthority;
+    use apolo_base::model::UnixMillis;
 
     const NOW: UnixMillis = UnixMillis(1_790_000_000_000);
 

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use uuid::Uuid;
 
-use crate::base::model::{ClusterId, NodeId};
+use apolo_base::model::{ClusterId, NodeId};
 
 use super::PeerRefusal;
 

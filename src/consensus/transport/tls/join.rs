@@ -25,7 +25,7 @@ use super::{
 const ALPN: &[u8] = b"apolo-join/1";
 
 /// The accepting side. It asks for no certificate, and such a connection can be used only for a join request.
-pub(in crate::consensus::transport) fn accepting(
+pub(in crate::transport) fn accepting(
     credentials: &Arc<Credentials>,
 ) -> Result<ServerConfig, AuthorityError> {
     let mut config = ServerConfig::builder_with_provider(provider())
@@ -51,25 +51,23 @@ impl ResolvesServerCert for ShownCertificate {
 
 /// The joining node's check: the member has a certificate of the CA whose key has this hash.
 #[derive(Debug)]
-pub(in crate::consensus::transport) struct Pinned {
+pub(in crate::transport) struct Pinned {
     pin: Pin,
     refused: OnceLock<PeerRefusal>,
 }
 
 impl Pinned {
-    pub(in crate::consensus::transport) const fn new(pin: Pin) -> Self {
+    pub(in crate::transport) const fn new(pin: Pin) -> Self {
         Self { pin, refused: OnceLock::new() }
     }
 
     /// Why the member was refused, if it was.
-    pub(in crate::consensus::transport) fn refused(&self) -> Option<PeerRefusal> {
+    pub(in crate::transport) fn refused(&self) -> Option<PeerRefusal> {
         self.refused.get().copied()
     }
 
     /// The dialling side.
-    pub(in crate::consensus::transport) fn client(
-        self: &Arc<Self>,
-    ) -> Result<ClientConfig, AuthorityError> {
+    pub(in crate::transport) fn client(self: &Arc<Self>) -> Result<ClientConfig, AuthorityError> {
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
@@ -82,7 +80,7 @@ impl Pinned {
     }
 
     /// The CA among the `shown` certificates whose key has the expected hash.
-    pub(in crate::consensus::transport) fn authority<'a, 'b>(
+    pub(in crate::transport) fn authority<'a, 'b>(
         &self,
         shown: &'a [CertificateDer<'b>],
     ) -> Option<&'a CertificateDer<'b>> {

@@ -5,9 +5,9 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::hooks::spawn_blocking;
-use crate::base::log::{info, warn};
-use crate::base::model::UnixMillis;
+use apolo_base::hooks::spawn_blocking;
+use apolo_base::log::{info, warn};
+use apolo_base::model::UnixMillis;
 
 use super::{AuthorityError, CertificateAuthority, Credentials, NODE_CERTIFICATE_LIFETIME};
 
@@ -95,10 +95,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::{
-        base::model::{ClusterId, NodeId},
-        consensus::transport::CertificateIdentity,
-    };
+    use crate::transport::CertificateIdentity;
+    use apolo_base::model::{ClusterId, NodeId};
 
     const HOUR: Duration = Duration::from_hours(1);
 

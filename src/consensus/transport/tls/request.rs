@@ -118,10 +118,8 @@ pub(super) fn check_request(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        base::model::{ClusterId, NodeId},
-        consensus::transport::CertificateAuthority,
-    };
+    use crate::transport::CertificateAuthority;
+    use apolo_base::model::{ClusterId, NodeId};
 
     #[test]
     fn a_node_that_is_killed_before_it_has_its_certificate_asks_again_with_the_same_key() {

@@ -166,10 +166,8 @@ mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
     use super::*;
-    use crate::{
-        base::model::{ClusterId, NodeId, UnixMillis},
-        consensus::transport::{CertificateAuthority, NODE_CERTIFICATE_LIFETIME, SigningRequest},
-    };
+    use crate::transport::{CertificateAuthority, NODE_CERTIFICATE_LIFETIME, SigningRequest};
+    use apolo_base::model::{ClusterId, NodeId, UnixMillis};
 
     fn authority(directory: &Path) -> CertificateAuthority {
         CertificateAuthority::create(&directory.join("ca"), UnixMillis::now()).unwrap()

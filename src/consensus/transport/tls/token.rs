@@ -11,7 +11,7 @@ use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
 use thiserror::Error;
 
-use crate::base::model::TokenId;
+use apolo_base::model::TokenId;
 
 /// The first part of every token in this format.
 const FORM: &str = "apolo1";

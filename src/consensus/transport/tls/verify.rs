@@ -21,7 +21,7 @@ use super::{
     credentials::{at_any_date, provider},
     inspect, name_of,
 };
-use crate::consensus::transport::counters::TransportCounters;
+use crate::transport::counters::TransportCounters;
 
 /// Checks peers' certificates against the CAs that are trusted at the moment, and counts refusals.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ fn invalid(refusal: PeerRefusal) -> Error {
 ///
 /// Members of different clusters never connect, even if their clusters have the same CA. A joining node may connect to
 /// members and to other joining nodes.
-pub(in crate::consensus::transport) fn admit(
+pub(in crate::transport) fn admit(
     own: &CertificateIdentity,
     peer: &CertificateIdentity,
 ) -> Result<(), PeerRefusal> {
@@ -164,13 +164,13 @@ macro_rules! signature_methods {
             cert: &::rustls::pki_types::CertificateDer<'_>,
             dss: &::rustls::DigitallySignedStruct,
         ) -> Result<::rustls::client::danger::HandshakeSignatureValid, ::rustls::Error> {
-            let provider = $crate::consensus::transport::tls::credentials::provider();
+            let provider = $crate::transport::tls::credentials::provider();
             let algorithms = &provider.signature_verification_algorithms;
             ::rustls::crypto::verify_tls13_signature(message, cert, dss, algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<::rustls::SignatureScheme> {
-            let provider = $crate::consensus::transport::tls::credentials::provider();
+            let provider = $crate::transport::tls::credentials::provider();
             provider.signature_verification_algorithms.supported_schemes()
         }
     };

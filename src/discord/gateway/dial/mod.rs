@@ -1,6 +1,6 @@
 //! Opens connections to Discord, in the same way for shards, REST requests and probes.
 //!
-//! All trust the same [`roots`], follow `HTTPS_PROXY` and `NO_PROXY`, try each address of a name, and say why they have
+//! All trust the same `roots`, follow `HTTPS_PROXY` and `NO_PROXY`, try each address of a name, and say why they have
 //! failed. Whether a host may get the token is decided elsewhere (`hosts.rs`).
 
 mod roots;
@@ -18,11 +18,11 @@ use rustls::CertificateError;
 use tokio::time::timeout;
 use url::{Position, Url};
 
-pub(crate) use self::roots::machine_roots;
+pub use self::roots::machine_roots;
 
 /// How long connecting may take, including TLS. It allows for one lost DNS query, which costs 5 s. A name's addresses
 /// share it equally, so a silent one leaves time for the next.
-pub(crate) const CONNECT_TIME_MAX: Duration = Duration::from_secs(7);
+pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(7);
 
 /// The same, up to the end of the WebSocket handshake.
 const UPGRADE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Begins a client for URLs with the scheme of `url`. It follows no redirects, so the token reaches no other host.
 /// Requests without a `User-Agent` get apolo's, because Discord may block them.
-pub(crate) fn client_for(url: &Url) -> ClientBuilder {
+pub fn client_for(url: &Url) -> ClientBuilder {
     let client = Client::builder()
         .user_agent(USER_AGENT)
         .connect_timeout(CONNECT_TIME_MAX)
@@ -50,7 +50,7 @@ pub(crate) fn client_for(url: &Url) -> ClientBuilder {
 }
 
 /// The URL at which an HTTP client reaches a gateway. Other URLs stay as they are.
-pub(crate) fn as_http(url: &Url) -> Url {
+pub fn as_http(url: &Url) -> Url {
     let mut http = url.clone();
     // This succeeds between all four schemes.
     let _ = http.set_scheme(if matches!(url.scheme(), "ws" | "http") { "http" } else { "https" });
@@ -58,7 +58,7 @@ pub(crate) fn as_http(url: &Url) -> Url {
 }
 
 /// Names the host of `url`, and the proxy on the way if there is one. It has no path and no password.
-pub(crate) fn way_to(url: &Url) -> String {
+pub fn way_to(url: &Url) -> String {
     let host = &url[Position::BeforeHost..Position::AfterPort];
     let target = as_http(url).as_str().parse().ok().filter(|_| url.scheme() != "ws");
     let proxy = target.and_then(|target| Matcher::from_system().intercept(&target));
@@ -69,7 +69,7 @@ pub(crate) fn way_to(url: &Url) -> String {
 }
 
 /// Connects to a gateway, and returns the stream after the WebSocket handshake. The error is for the operator.
-pub(crate) async fn websocket(url: &Url) -> Result<Upgraded, String> {
+pub async fn websocket(url: &Url) -> Result<Upgraded, String> {
     /// Without and with TLS. All shards share them, because a client holds the roots.
     static CLIENTS: [OnceLock<Client>; 2] = [const { OnceLock::new() }; 2];
     let client =
@@ -79,7 +79,6 @@ pub(crate) async fn websocket(url: &Url) -> Result<Upgraded, String> {
 }
 
 /// The same through this proxy, which the error does not name.
-#[cfg(feature = "cli")]
 pub(super) async fn websocket_through(proxy: &str, url: &Url) -> Result<Upgraded, String> {
     let proxy = reqwest::Proxy::all(proxy).map_err(|_| "the proxy's URL is invalid")?;
     let upgraded = upgrade_in_time(&upgrading(client_for(url).proxy(proxy)), url).await;
@@ -139,8 +138,8 @@ const BY_TEXT: [(&str, &str); 5] = [
 const CLOSED: &str = "the other side closed the connection";
 const LATE: &str = "no answer in time";
 
-/// The [`known_cause`], or else the text of the innermost error.
-pub(crate) fn cause_of(error: &AnyError) -> String {
+/// The `known_cause`, or else the text of the innermost error.
+pub fn cause_of(error: &AnyError) -> String {
     let innermost = || chain(error).skip(1).last().map(ToString::to_string);
     known_cause(error).map(str::to_owned).or_else(innermost).unwrap_or_else(|| "unknown".to_owned())
 }

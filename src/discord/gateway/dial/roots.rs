@@ -6,21 +6,21 @@ use reqwest::{Certificate, ClientBuilder};
 use rustls::{RootCertStore, pki_types::CertificateDer};
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
-use crate::base::log::warn;
+use apolo_base::log::warn;
 
 /// With `SSL_CERT_FILE`, the library reads nothing else. OpenSSL still reads this folder, and users expect that.
 const SYSTEM_FOLDER: &str = "/etc/ssl/certs";
 
 /// The roots of the system, `SSL_CERT_FILE` and `SSL_CERT_DIR`. There may be none.
 #[derive(Debug)]
-pub(crate) struct MachineRoots {
-    pub(crate) usable: Vec<Certificate>,
+pub struct MachineRoots {
+    pub usable: Vec<Certificate>,
     /// The first error in reading them.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
 }
 
 /// Reads the roots at the first call.
-pub(crate) fn machine_roots() -> &'static MachineRoots {
+pub fn machine_roots() -> &'static MachineRoots {
     static ROOTS: LazyLock<MachineRoots> = LazyLock::new(|| {
         let mut found = load_native_certs();
         found.certs.extend(load_certs_from_paths(None, Some(Path::new(SYSTEM_FOLDER))).certs);

@@ -14,8 +14,9 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::DiscordClock;
-use crate::base::model::Unpoisoned as _;
-pub(crate) use table::{InteractionRow, InteractionStage, InteractionTable, StageAges};
+use apolo_base::model::Unpoisoned as _;
+pub(crate) use table::InteractionTable;
+pub use table::{InteractionRow, InteractionStage, StageAges};
 
 /// The recent interactions that a node knows of. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +35,7 @@ struct InteractionData<'a> {
 
 impl Interactions {
     /// The id of the interaction in this payload.
-    pub(crate) fn id_in(payload: &str) -> Option<u64> {
+    pub fn id_in(payload: &str) -> Option<u64> {
         id_of(super::payload::data(payload))
     }
 
@@ -50,37 +51,37 @@ impl Interactions {
     }
 
     /// Notes that the interaction with this `d` was written to a process.
-    pub(crate) fn written(&self, data: &str) {
+    pub fn written(&self, data: &str) {
         if let Some(id) = id_of(serde_json::from_str(data).ok()) {
             self.note(id, InteractionStage::Written);
         }
     }
 
     /// Notes that an interaction has reached a stage now.
-    pub(crate) fn note(&self, id: u64, stage: InteractionStage) {
+    pub fn note(&self, id: u64, stage: InteractionStage) {
         let now = Instant::now();
         let age_ms = u32::try_from(self.clock().age(id, now).as_millis()).unwrap_or(u32::MAX);
         self.table().merge(id, StageAges::default().with(stage, age_ms), now);
     }
 
     /// The age of the interaction with this `d`, which has `waited` in the cluster. It is never too high.
-    pub(crate) fn age(&self, data: &str, waited: Duration, now: Instant) -> Duration {
+    pub fn age(&self, data: &str, waited: Duration, now: Instant) -> Duration {
         let Some(id) = id_of(serde_json::from_str(data).ok()) else { return waited };
         self.clock().observe_late(id, waited, now);
         self.clock().age(id, now)
     }
 
     /// Whether Discord has certainly made the interaction in this payload within the last `time`.
-    pub(crate) fn is_younger_than(&self, payload: &str, time: Duration, now: Instant) -> bool {
+    pub fn is_younger_than(&self, payload: &str, time: Duration, now: Instant) -> bool {
         Self::id_in(payload).is_some_and(|id| self.clock().is_younger_than(id, time, now))
     }
 
     /// The node's clock for Discord's time.
-    pub(crate) fn clock(&self) -> &DiscordClock {
+    pub fn clock(&self) -> &DiscordClock {
         &self.0.clock
     }
 
-    pub(crate) fn table(&self) -> MutexGuard<'_, InteractionTable> {
+    pub fn table(&self) -> MutexGuard<'_, InteractionTable> {
         self.0.table.lock().unpoisoned()
     }
 }

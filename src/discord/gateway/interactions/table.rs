@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::base::model::whole_millis;
-use crate::discord::gateway::clock::BELOW_TIME;
+use crate::gateway::clock::BELOW_TIME;
+use apolo_base::model::whole_millis;
 
 /// How many interactions of each second are followed. These are the lowest ids, so all nodes choose the same ones.
 const PER_SECOND_MAX: usize = 50;
@@ -28,7 +28,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 /// A point on an interaction's way.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum InteractionStage {
+pub enum InteractionStage {
     /// A shard has read it from Discord.
     Received,
     /// The cluster's gateway has written it to a process.
@@ -41,10 +41,10 @@ pub(crate) enum InteractionStage {
 
 /// The age in milliseconds at which an interaction first reached each stage.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StageAges(pub(crate) [Option<u32>; 4]);
+pub struct StageAges(pub [Option<u32>; 4]);
 
 impl StageAges {
-    pub(crate) const fn at(self, stage: InteractionStage) -> Option<u32> {
+    pub const fn at(self, stage: InteractionStage) -> Option<u32> {
         self.0[stage as usize]
     }
 
@@ -60,7 +60,7 @@ impl StageAges {
 
 /// An interaction as nodes tell each other of it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(crate) struct InteractionRow {
+pub struct InteractionRow {
     id: u64,
     ages: StageAges,
     /// For how long it has been known.
@@ -68,7 +68,7 @@ pub(crate) struct InteractionRow {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct InteractionTable {
+pub struct InteractionTable {
     entries: BTreeMap<u64, TableEntry>,
     /// Counts the changes.
     revision: u64,
@@ -101,7 +101,7 @@ impl InteractionTable {
     }
 
     /// The first rows that have changed after `revision`, and the revision to continue from.
-    pub(crate) fn rows_after(&self, revision: u64, now: Instant) -> (Vec<InteractionRow>, u64) {
+    pub fn rows_after(&self, revision: u64, now: Instant) -> (Vec<InteractionRow>, u64) {
         let mut changed: Vec<_> =
             self.entries.iter().filter(|(_, entry)| entry.revision > revision).collect();
         changed.sort_unstable_by_key(|(_, entry)| entry.revision);
@@ -116,7 +116,7 @@ impl InteractionTable {
     }
 
     /// Merges the rows of another node, which was asked at `asked`.
-    pub(crate) fn take_rows(&mut self, rows: &[InteractionRow], asked: Instant) {
+    pub fn take_rows(&mut self, rows: &[InteractionRow], asked: Instant) {
         for row in rows {
             let known = Duration::from_millis(row.known_ms);
             // An older one may have expired here already, and would count twice.
@@ -127,7 +127,7 @@ impl InteractionTable {
     }
 
     /// Removes and returns the interactions that have left the window.
-    pub(crate) fn expire(&mut self, now: Instant) -> Vec<StageAges> {
+    pub fn expire(&mut self, now: Instant) -> Vec<StageAges> {
         let mut expired = Vec::new();
         self.entries.retain(|_, entry| {
             let stays = now.duration_since(entry.known_since) < SETTLED_AFTER + WINDOW;
@@ -138,13 +138,13 @@ impl InteractionTable {
     }
 
     /// The interactions whose time for an answer is over.
-    pub(crate) fn settled(&self, now: Instant) -> Vec<StageAges> {
+    pub fn settled(&self, now: Instant) -> Vec<StageAges> {
         let is_settled = |it: &&TableEntry| now.duration_since(it.known_since) >= SETTLED_AFTER;
         self.entries.values().filter(is_settled).map(|entry| entry.ages).collect()
     }
 
     /// Whether the bot is known to have answered this interaction in time.
-    pub(crate) fn is_answered(&self, id: u64) -> bool {
+    pub fn is_answered(&self, id: u64) -> bool {
         self.entries.get(&id).is_some_and(|TableEntry { ages, .. }| {
             ages.at(InteractionStage::Accepted).is_some()
                 || ages.at(InteractionStage::Answered).is_some_and(|it| it < ANSWERABLE_MS)
@@ -152,7 +152,7 @@ impl InteractionTable {
     }
 
     /// Forgets all interactions.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.entries.clear();
     }
 }

@@ -8,13 +8,13 @@ use tokio_websockets::{ClientBuilder, Message, ServerBuilder, WebSocketStream};
 use twilight_gateway::{Session, ShardId};
 
 use super::fixed_heartbeat;
-use crate::base::model::Token;
-use crate::discord::gateway::{
+use crate::gateway::{
     IdentifyProfile, Intents,
     bridge::Bridge,
     identify_gate::IdentifyGate,
     link::{GatewayLink, SocketRead},
 };
+use apolo_base::model::Token;
 
 /// A link that has read HELLO, so that its RESUME is due, and Discord's end of it.
 async fn greeted() -> (GatewayLink, WebSocketStream<TcpStream>) {

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::discord::gateway::control::COMMANDS_WAITING_MAX;
+use crate::gateway::control::COMMANDS_WAITING_MAX;
 
 /// How many messages Discord accepts on one connection in 60 s, heartbeats included (Gateway docs, "Rate Limiting").
 const SENDS_MAX: usize = 120;

@@ -6,7 +6,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{super::script::ScriptedPeer, *};
-use crate::base::model::Checkpoint;
+use apolo_base::model::Checkpoint;
 
 /// A heartbeat interval that no test reaches, not even with the jitter of the first one.
 const RARE_MS: u64 = 600_000;

@@ -6,7 +6,7 @@ mod heartbeats;
 mod pauses;
 mod readings;
 mod silence;
-#[cfg(simulation)]
+#[cfg(feature = "simulation")]
 mod twin;
 
 use std::{
@@ -20,7 +20,7 @@ use super::{
     script::{ClientMessage, Granted, RunningSupervisor, ScriptedGateway, within},
     *,
 };
-use crate::base::model::{Sequence, SessionNumber};
+use apolo_base::model::{Sequence, SessionNumber};
 
 fn fixed_heartbeat() -> String {
     r#"{"op":1,"d":5}"#.to_owned()

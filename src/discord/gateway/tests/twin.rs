@@ -9,14 +9,14 @@ use tokio_websockets::{CloseCode, Message, ServerBuilder};
 use twilight_gateway::{Session, ShardId};
 
 use super::fixed_heartbeat;
-use crate::base::hooks::{DiscordFrame, DiscordSocket};
-use crate::base::model::Token;
-use crate::discord::gateway::{
+use crate::gateway::{
     IdentifyProfile, Intents,
     identify_gate::IdentifyGate,
     link::{GatewayLink, SocketRead},
     twin::TwinLink,
 };
+use apolo_base::hooks::{DiscordFrame, DiscordSocket};
+use apolo_base::model::Token;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 

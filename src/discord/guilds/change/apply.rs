@@ -4,7 +4,7 @@ use super::{
     json::{JsonNode, elements, field, fields},
     table::Change,
 };
-use crate::discord::guilds::threads::{may_hide_threads, remove_hidden, visible_threads};
+use crate::guilds::threads::{may_hide_threads, remove_hidden, visible_threads};
 
 /// A list in a guild, and the path to the id of its elements.
 struct ElementList {
@@ -23,13 +23,13 @@ const THREADS: ElementList = ElementList { name: "threads", id: &["id"] };
 const VOICE_STATES: ElementList = ElementList { name: "voice_states", id: &["user_id"] };
 
 /// A guild keeps all its members up to this number, twice Discord's limit for a small guild. Each fold writes them all.
-pub(in crate::discord::guilds) const ALL_MEMBERS_MAX: usize = 500;
+pub(in crate::guilds) const ALL_MEMBERS_MAX: usize = 500;
 
 /// Applies an event to `guild`. `data` is the event's `d`. `own` is the bot's user id, quoted as in JSON.
 ///
 /// Instead of a guild, the `d` of READY can be passed, which contains the bot's user. Returns `None` if the event lacks
 /// a field that is needed.
-pub(in crate::discord::guilds) fn apply<'a>(
+pub(in crate::guilds) fn apply<'a>(
     guild: &mut JsonNode<'a>,
     change: Change,
     data: &'a str,
@@ -195,7 +195,7 @@ fn sync_threads<'a>(guild: &mut JsonNode<'a>, data: &'a str) -> Option<()> {
 }
 
 /// Whether a guild keeps all its members, because it came as a small guild with presences. See [`super::fold::trim`].
-pub(in crate::discord::guilds) fn keeps_all_members(guild: &mut JsonNode<'_>) -> bool {
+pub(in crate::guilds) fn keeps_all_members(guild: &mut JsonNode<'_>) -> bool {
     guild.list(PRESENCES.name).is_some_and(|presences| !presences.is_empty())
         && guild.at(&["large"]) == Some("false")
 }
@@ -293,7 +293,7 @@ fn membership(member: &str) -> JsonNode<'_> {
 }
 
 /// Returns an object without some of its fields.
-pub(in crate::discord::guilds) fn without<'a>(object: &'a str, names: &[&str]) -> JsonNode<'a> {
+pub(in crate::guilds) fn without<'a>(object: &'a str, names: &[&str]) -> JsonNode<'a> {
     let mut object = JsonNode::Raw(object);
     for name in names {
         object.remove(name);

@@ -13,7 +13,7 @@ use super::{
 ///
 /// With that intent, only the bot's own presence is kept. A large guild loses its other members. A small one keeps all
 /// of them, and always has a presence of the bot, by which it is recognised later.
-pub(in crate::discord::guilds) fn trim(data: &str, own: Option<u64>) -> Cow<'_, str> {
+pub(in crate::guilds) fn trim(data: &str, own: Option<u64>) -> Cow<'_, str> {
     let Some(own) = own.map(quoted) else { return Cow::Borrowed(data) };
     let [large, lists @ ..] = fields(data, ["large", "members", "voice_states", "presences"]);
     let [members, voice_states, presences] =
@@ -43,14 +43,14 @@ pub(in crate::discord::guilds) fn trim(data: &str, own: Option<u64>) -> Cow<'_, 
 }
 
 /// A presence without activities. `user` is quoted as in JSON.
-pub(in crate::discord::guilds) fn plain_presence(user: &str, status: &str) -> String {
+pub(in crate::guilds) fn plain_presence(user: &str, status: &str) -> String {
     format!(
         r#"{{"user":{{"id":{user}}},"status":"{status}","client_status":{{}},"activities":[]}}"#
     )
 }
 
 /// Applies changes to a guild, and then `finish`, so that it is parsed once. Changes that lack a field that is needed change nothing.
-pub(in crate::discord::guilds) fn fold(
+pub(in crate::guilds) fn fold(
     guild: String,
     changes: &[(Change, String)],
     own: Option<u64>,
@@ -72,39 +72,39 @@ pub(in crate::discord::guilds) fn fold(
 
 /// Makes a guild as Discord would send it after an IDENTIFY. If `unavailable` were missing, it would look as if the bot had
 /// just joined the guild.
-pub(in crate::discord::guilds) fn show(guild: &mut JsonNode<'_>) {
+pub(in crate::guilds) fn show(guild: &mut JsonNode<'_>) {
     if guild.at(&["unavailable"]).is_none() {
         guild.set("unavailable", JsonNode::Raw("false"));
     }
 }
 
 /// The `d` of READY without its guilds.
-pub(in crate::discord::guilds) fn without_guilds(ready: &str) -> String {
+pub(in crate::guilds) fn without_guilds(ready: &str) -> String {
     let mut ready = JsonNode::Raw(ready);
     ready.set("guilds", JsonNode::Raw("[]"));
     text(&ready)
 }
 
 /// The `d` of READY with the id of another session of the same shard.
-pub(in crate::discord::guilds) fn of_session(ready: &str, session: &str) -> String {
+pub(in crate::guilds) fn of_session(ready: &str, session: &str) -> String {
     let mut ready = JsonNode::Raw(ready);
     ready.set("session_id", JsonNode::Made(format!("{session:?}")));
     text(&ready)
 }
 
 /// A guild whose member count is changed by `more`.
-pub(in crate::discord::guilds) fn recounted(guild: &str, more: i64) -> String {
+pub(in crate::guilds) fn recounted(guild: &str, more: i64) -> String {
     let mut guild = JsonNode::Raw(guild);
     count_members(&mut guild, more);
     text(&guild)
 }
 
-pub(in crate::discord::guilds) fn text(node: &JsonNode<'_>) -> String {
+pub(in crate::guilds) fn text(node: &JsonNode<'_>) -> String {
     let mut text = String::new();
     node.write(&mut text);
     text
 }
 
-pub(in crate::discord::guilds) fn quoted(id: u64) -> String {
+pub(in crate::guilds) fn quoted(id: u64) -> String {
     format!("\"{id}\"")
 }

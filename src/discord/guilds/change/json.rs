@@ -2,12 +2,12 @@
 
 use serde::de::IgnoredAny;
 
-pub(in crate::discord::guilds) use crate::base::model::object_fields as fields;
-use crate::base::model::visit_parts;
+pub(in crate::guilds) use apolo_base::model::object_fields as fields;
+use apolo_base::model::visit_parts;
 
 /// A value: either text, or an object or list that was parsed because something in it changes.
 #[derive(Clone, Debug)]
-pub(in crate::discord::guilds) enum JsonNode<'a> {
+pub(in crate::guilds) enum JsonNode<'a> {
     /// The original text.
     Raw(&'a str),
     /// New text.
@@ -18,18 +18,18 @@ pub(in crate::discord::guilds) enum JsonNode<'a> {
 }
 
 /// Returns the value of an object's field, as text. What follows it is not read.
-pub(in crate::discord::guilds) fn field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+pub(in crate::guilds) fn field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     let [value] = fields(object, [name]);
     value
 }
 
 /// The `d` of a payload, if it is JSON. The other functions here do not check that, so all that is stored passes this one.
-pub(in crate::discord::guilds) fn checked_data(payload: &str) -> Option<&str> {
+pub(in crate::guilds) fn checked_data(payload: &str) -> Option<&str> {
     field(payload, "d").filter(|data| serde_json::from_str::<IgnoredAny>(data).is_ok())
 }
 
 /// Returns the elements of a list, as text.
-pub(in crate::discord::guilds) fn elements(list: &str) -> Option<Vec<&str>> {
+pub(in crate::guilds) fn elements(list: &str) -> Option<Vec<&str>> {
     parts(list, *b"[]", |_, element| element)
 }
 
@@ -49,7 +49,7 @@ fn parts<'a, T>(
 
 impl<'a> JsonNode<'a> {
     /// Returns the text at the end of a path of field names. A parsed value has no text.
-    pub(in crate::discord::guilds) fn at(&self, path: &[&str]) -> Option<&str> {
+    pub(in crate::guilds) fn at(&self, path: &[&str]) -> Option<&str> {
         match self {
             Self::Raw(text) => path.iter().try_fold(*text, |text, name| field(text, name)),
             Self::Made(text) => path.is_empty().then_some(text),
@@ -62,7 +62,7 @@ impl<'a> JsonNode<'a> {
     }
 
     /// Whether `value` is the text at the end of a path of field names.
-    pub(in crate::discord::guilds) fn has_at(&self, path: &[&str], value: &str) -> bool {
+    pub(in crate::guilds) fn has_at(&self, path: &[&str], value: &str) -> bool {
         // Searching the text is much faster than parsing it, and rules out most elements of a list.
         !matches!(self, Self::Raw(text) if !text.contains(value)) && self.at(path) == Some(value)
     }
@@ -79,12 +79,12 @@ impl<'a> JsonNode<'a> {
     }
 
     /// Returns a field of an object, so that it can be changed.
-    pub(in crate::discord::guilds) fn member(&mut self, name: &str) -> Option<&mut Self> {
+    pub(in crate::guilds) fn member(&mut self, name: &str) -> Option<&mut Self> {
         self.members()?.iter_mut().find(|(other, _)| *other == name).map(|(_, value)| value)
     }
 
     /// Returns a list in an object, so that it can be changed.
-    pub(in crate::discord::guilds) fn list(&mut self, name: &str) -> Option<&mut Vec<Self>> {
+    pub(in crate::guilds) fn list(&mut self, name: &str) -> Option<&mut Vec<Self>> {
         let value = self.member(name)?;
         if let Self::Raw(text) = value {
             *value = Self::List(parts(text, *b"[]", |_, element| Self::Raw(element))?);
@@ -96,7 +96,7 @@ impl<'a> JsonNode<'a> {
     }
 
     /// Appends an element to a list in an object. Creates the list if it is missing.
-    pub(in crate::discord::guilds) fn push(&mut self, name: &'a str, element: Self) {
+    pub(in crate::guilds) fn push(&mut self, name: &'a str, element: Self) {
         match self.list(name) {
             Some(elements) => elements.push(element),
             None => self.set(name, Self::List(vec![element])),
@@ -104,7 +104,7 @@ impl<'a> JsonNode<'a> {
     }
 
     /// Sets a field of an object, or adds it at the end.
-    pub(in crate::discord::guilds) fn set(&mut self, name: &'a str, value: Self) {
+    pub(in crate::guilds) fn set(&mut self, name: &'a str, value: Self) {
         let Some(members) = self.members() else { return };
         match members.iter_mut().find(|(other, _)| *other == name) {
             Some((_, old)) => *old = value,
@@ -113,14 +113,14 @@ impl<'a> JsonNode<'a> {
     }
 
     /// Removes a field from an object.
-    pub(in crate::discord::guilds) fn remove(&mut self, name: &str) {
+    pub(in crate::guilds) fn remove(&mut self, name: &str) {
         if let Some(members) = self.members() {
             members.retain(|(other, _)| *other != name);
         }
     }
 
     /// Sets all fields of `other` in this object. Other fields keep their values.
-    pub(in crate::discord::guilds) fn merge(&mut self, mut other: Self) {
+    pub(in crate::guilds) fn merge(&mut self, mut other: Self) {
         let Some(members) = other.members() else { return };
         for (name, value) in members.drain(..) {
             self.set(name, value);
@@ -128,7 +128,7 @@ impl<'a> JsonNode<'a> {
     }
 
     /// The same, but only for fields that the object already has.
-    pub(in crate::discord::guilds) fn merge_known(&mut self, other: &'a str) {
+    pub(in crate::guilds) fn merge_known(&mut self, other: &'a str) {
         for (name, value) in self.members().into_iter().flatten() {
             if let Some(new) = field(other, name) {
                 *value = Self::Raw(new);
@@ -137,7 +137,7 @@ impl<'a> JsonNode<'a> {
     }
 
     /// Appends the value's text to `out`.
-    pub(in crate::discord::guilds) fn write(&self, out: &mut String) {
+    pub(in crate::guilds) fn write(&self, out: &mut String) {
         match self {
             Self::Raw(text) => out.push_str(text),
             Self::Made(text) => out.push_str(text),

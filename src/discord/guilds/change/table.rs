@@ -2,7 +2,7 @@
 
 /// How an event affects the copy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::discord::guilds) enum DispatchEffect {
+pub(in crate::guilds) enum DispatchEffect {
     Nothing,
     /// The event's name is unknown. If it concerns a guild, the copy may miss a change.
     Unknown,
@@ -22,15 +22,15 @@ macro_rules! changes {
     ($($variant:ident $name:literal;)*) => {
         /// An event that changes a part of a guild.
         #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-        pub(in crate::discord::guilds) enum Change {
+        pub(in crate::guilds) enum Change {
             $($variant,)*
         }
 
         impl Change {
             #[cfg(test)]
-            pub(in crate::discord::guilds) const ALL: &[Self] = &[$(Self::$variant,)*];
+            pub(in crate::guilds) const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            pub(in crate::discord::guilds) fn new(name: &str) -> Option<Self> {
+            pub(in crate::guilds) fn new(name: &str) -> Option<Self> {
                 match name {
                     $($name => Some(Self::$variant),)*
                     _ => None,
@@ -38,7 +38,7 @@ macro_rules! changes {
             }
 
             /// Discord's name for the event. It is also used in the files.
-            pub(in crate::discord::guilds) const fn name(self) -> &'static str {
+            pub(in crate::guilds) const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
                 }
@@ -87,7 +87,7 @@ changes! {
 
 impl DispatchEffect {
     /// Discord's name for an event that may change a guild.
-    pub(in crate::discord::guilds) const fn name(self) -> Option<&'static str> {
+    pub(in crate::guilds) const fn name(self) -> Option<&'static str> {
         match self {
             Self::Nothing | Self::Unknown | Self::Members => None,
             Self::Ready => Some("READY"),
@@ -99,7 +99,7 @@ impl DispatchEffect {
 }
 
 /// Returns the effect of the event with this name.
-pub(in crate::discord::guilds) fn effect(name: &str) -> DispatchEffect {
+pub(in crate::guilds) fn effect(name: &str) -> DispatchEffect {
     // This covers two thirds of all events.
     if name.starts_with("MESSAGE_") || name == "TYPING_START" {
         return DispatchEffect::Nothing;
@@ -119,13 +119,13 @@ pub(in crate::discord::guilds) fn effect(name: &str) -> DispatchEffect {
 
 /// An event that changes only the part of a guild that is kept in memory. Its effect is [`DispatchEffect::Nothing`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::discord::guilds) enum VolatileChange {
+pub(in crate::guilds) enum VolatileChange {
     Message,
     Presence,
 }
 
 impl VolatileChange {
-    pub(in crate::discord::guilds) fn new(name: &str) -> Option<Self> {
+    pub(in crate::guilds) fn new(name: &str) -> Option<Self> {
         match name {
             "MESSAGE_CREATE" => Some(Self::Message),
             "PRESENCE_UPDATE" => Some(Self::Presence),

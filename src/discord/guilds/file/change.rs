@@ -7,7 +7,7 @@ use std::{io, sync::LazyLock};
 use zstd_safe::CDict;
 
 use super::pack::{LEVEL, compress, decompress};
-use crate::discord::guilds::change::table::Change;
+use crate::guilds::change::table::Change;
 
 /// The first byte of a compressed body. No name is empty.
 const PACKED: u8 = 0;
@@ -40,20 +40,20 @@ const DICTIONARY: &str = concat!(
 static PREPARED: LazyLock<CDict<'static>> =
     LazyLock::new(|| CDict::create(DICTIONARY.as_bytes(), LEVEL));
 
-pub(in crate::discord::guilds) fn encode_change(change: Change, data: &str) -> Vec<u8> {
+pub(in crate::guilds) fn encode_change(change: Change, data: &str) -> Vec<u8> {
     let name = change.name().as_bytes();
     [&[name.len() as u8], name, data.as_bytes()].concat()
 }
 
 /// Compresses a body. Releases up to 0.2.0 can't read the result.
-pub(in crate::discord::guilds) fn pack_change(body: &[u8]) -> io::Result<Vec<u8>> {
+pub(in crate::guilds) fn pack_change(body: &[u8]) -> io::Result<Vec<u8>> {
     let mut packed = compress(body, Some(&PREPARED))?;
     packed.insert(0, PACKED);
     Ok(packed)
 }
 
 /// Reads a body of either form.
-pub(in crate::discord::guilds) fn decode_change(mut body: Vec<u8>) -> Option<(Change, String)> {
+pub(in crate::guilds) fn decode_change(mut body: Vec<u8>) -> Option<(Change, String)> {
     if let Some((&PACKED, packed)) = body.split_first() {
         body = decompress(packed, DICTIONARY.as_bytes()).ok()?;
     }

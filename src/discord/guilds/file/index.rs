@@ -6,17 +6,17 @@ use super::{
     RecordPlace,
     record::{READY, RecordKind},
 };
-use crate::base::model::{GuildId, Sequence};
+use apolo_base::model::{GuildId, Sequence};
 
 /// When the changes of a guild are folded into a new whole guild.
 ///
 /// A fold writes the whole guild, so the limits of a large one grow with it. Then folds write no more than the changes do.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::discord::guilds) struct FoldLimits {
+pub(in crate::guilds) struct FoldLimits {
     /// At this many changes.
-    pub(in crate::discord::guilds) changes: usize,
+    pub(in crate::guilds) changes: usize,
     /// At this many bytes of changes.
-    pub(in crate::discord::guilds) bytes: u64,
+    pub(in crate::guilds) bytes: u64,
 }
 
 /// A guild may have one change for this many bytes of its record. So reading its changes takes no longer than a bot
@@ -32,15 +32,15 @@ impl Default for FoldLimits {
 
 /// A record of a guild, and the event that it belongs to. The sequence is 0 for records from before the session.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::discord::guilds) struct IndexEntry {
-    pub(in crate::discord::guilds) sequence: Sequence,
-    pub(in crate::discord::guilds) place: RecordPlace,
+pub(in crate::guilds) struct IndexEntry {
+    pub(in crate::guilds) sequence: Sequence,
+    pub(in crate::guilds) place: RecordPlace,
 }
 
 /// The records of all guilds that may still be needed. Also used for the blocks of member lists, which change in the
 /// same way.
 #[derive(Debug)]
-pub(in crate::discord::guilds) struct Index<K = GuildId> {
+pub(in crate::guilds) struct Index<K = GuildId> {
     guilds: BTreeMap<K, GuildHistory>,
     /// Guilds to look at once the checkpoint reaches the sequence: some of their records are then obsolete, or can be
     /// folded.
@@ -65,17 +65,17 @@ impl Default for Index {
 }
 
 impl<K: Copy + Ord> Index<K> {
-    pub(in crate::discord::guilds) const fn new(limits: FoldLimits) -> Self {
+    pub(in crate::guilds) const fn new(limits: FoldLimits) -> Self {
         Self { guilds: BTreeMap::new(), ripe: BTreeSet::new(), bytes: 0, limits }
     }
 
     /// The size of all records in the index.
-    pub(in crate::discord::guilds) const fn bytes(&self) -> u64 {
+    pub(in crate::guilds) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Starts a session. All existing records are older than its first event.
-    pub(in crate::discord::guilds) fn begin_session(&mut self) {
+    pub(in crate::guilds) fn begin_session(&mut self) {
         for entry in self.guilds.values_mut().flat_map(|history| &mut history.entries) {
             entry.sequence = Sequence::default();
         }
@@ -85,7 +85,7 @@ impl<K: Copy + Ord> Index<K> {
     }
 
     /// Removes changes up to an event, if the guild itself has not arrived.
-    pub(in crate::discord::guilds) fn forget_waiting(&mut self, up_to: Sequence) {
+    pub(in crate::guilds) fn forget_waiting(&mut self, up_to: Sequence) {
         let bytes = &mut self.bytes;
         self.guilds.retain(|_, history| {
             if last_whole(&history.entries).is_none() {
@@ -98,7 +98,7 @@ impl<K: Copy + Ord> Index<K> {
 
     /// Replaces a guild's records up to an event by `records`, which contain all of its changes up to there. Later
     /// records stay.
-    pub(in crate::discord::guilds) fn put_below(
+    pub(in crate::guilds) fn put_below(
         &mut self,
         guild: K,
         up_to: Sequence,
@@ -115,18 +115,18 @@ impl<K: Copy + Ord> Index<K> {
     }
 
     /// A guild's records after an event.
-    pub(in crate::discord::guilds) fn after(&self, guild: K, sequence: Sequence) -> &[IndexEntry] {
+    pub(in crate::guilds) fn after(&self, guild: K, sequence: Sequence) -> &[IndexEntry] {
         let entries = self.guilds.get(&guild).map_or(&[][..], |history| &history.entries);
         &entries[entries.partition_point(|entry| entry.sequence <= sequence)..]
     }
 
     /// The last event that changed a guild.
-    pub(in crate::discord::guilds) fn newest(&self, guild: K) -> Option<Sequence> {
+    pub(in crate::guilds) fn newest(&self, guild: K) -> Option<Sequence> {
         self.guilds.get(&guild)?.entries.last().map(|entry| entry.sequence)
     }
 
     /// Adds a record of a guild. Its sequence must not be lower than that of earlier records, except for a folded one.
-    pub(in crate::discord::guilds) fn add(&mut self, guild: K, entry: IndexEntry) {
+    pub(in crate::guilds) fn add(&mut self, guild: K, entry: IndexEntry) {
         let history = self.guilds.entry(guild).or_default();
         let mut is_ripe = false;
         match entry.place.kind {
@@ -161,7 +161,7 @@ impl<K: Copy + Ord> Index<K> {
 
     /// Removes records that are not needed any more, because a guild is only ever shown as it was at the checkpoint or
     /// later. Returns the guilds that have to be folded.
-    pub(in crate::discord::guilds) fn commit(&mut self, checkpoint: Sequence) -> Vec<K> {
+    pub(in crate::guilds) fn commit(&mut self, checkpoint: Sequence) -> Vec<K> {
         let mut ripe = Vec::new();
         while let Some((sequence, guild)) = self.ripe.pop_first() {
             if sequence > checkpoint {
@@ -192,16 +192,12 @@ impl<K: Copy + Ord> Index<K> {
     }
 
     /// The last whole guild up to the checkpoint, and the changes since.
-    pub(in crate::discord::guilds) fn committed(
-        &self,
-        guild: K,
-        checkpoint: Sequence,
-    ) -> &[IndexEntry] {
+    pub(in crate::guilds) fn committed(&self, guild: K, checkpoint: Sequence) -> &[IndexEntry] {
         self.before(guild, checkpoint.next())
     }
 
     /// The last whole guild before an event, and the changes up to there. Empty if the bot was not in the guild.
-    pub(in crate::discord::guilds) fn before(&self, guild: K, before: Sequence) -> &[IndexEntry] {
+    pub(in crate::guilds) fn before(&self, guild: K, before: Sequence) -> &[IndexEntry] {
         let Some(history) = self.guilds.get(&guild) else { return &[] };
         let entries = &history.entries;
         let earlier = &entries[..entries.partition_point(|entry| entry.sequence < before)];
@@ -217,23 +213,23 @@ impl<K: Copy + Ord> Index<K> {
     }
 
     /// Whether the bot is in the guild now.
-    pub(in crate::discord::guilds) fn holds(&self, guild: K) -> bool {
+    pub(in crate::guilds) fn holds(&self, guild: K) -> bool {
         self.guilds.get(&guild).is_some_and(GuildHistory::is_there)
     }
 
     /// Whether there are still records of a guild that the bot has left.
-    pub(in crate::discord::guilds) fn has_gone(&self) -> bool {
+    pub(in crate::guilds) fn has_gone(&self) -> bool {
         let mut entries = self.guilds.values().flat_map(|history| &history.entries);
         entries.any(|entry| entry.place.kind == RecordKind::Gone)
     }
 
     /// All guilds with their records.
-    pub(in crate::discord::guilds) fn histories(&self) -> impl Iterator<Item = (K, &[IndexEntry])> {
+    pub(in crate::guilds) fn histories(&self) -> impl Iterator<Item = (K, &[IndexEntry])> {
         self.guilds.iter().map(|(guild, history)| (*guild, &*history.entries))
     }
 
     /// Removes a guild, for example because its records can't be read.
-    pub(in crate::discord::guilds) fn forget(&mut self, guild: K) {
+    pub(in crate::guilds) fn forget(&mut self, guild: K) {
         if let Some(history) = self.guilds.remove(&guild) {
             self.bytes -= history.entries.iter().map(|entry| entry.place.bytes()).sum::<u64>();
         }
@@ -242,16 +238,13 @@ impl<K: Copy + Ord> Index<K> {
 
 impl Index {
     /// The guilds that the bot is in now, in ascending order.
-    pub(in crate::discord::guilds) fn ids(&self) -> impl Iterator<Item = GuildId> {
+    pub(in crate::guilds) fn ids(&self) -> impl Iterator<Item = GuildId> {
         let there = self.guilds.iter().filter(|(_, history)| history.is_there());
         there.map(|(guild, _)| *guild).filter(|guild| *guild != READY)
     }
 
     /// The guilds that the bot was in before an event, in ascending order.
-    pub(in crate::discord::guilds) fn ids_before(
-        &self,
-        before: Sequence,
-    ) -> impl Iterator<Item = GuildId> {
+    pub(in crate::guilds) fn ids_before(&self, before: Sequence) -> impl Iterator<Item = GuildId> {
         let guilds = self.guilds.keys().copied().filter(|guild| *guild != READY);
         guilds.filter(move |guild| !self.before(*guild, before).is_empty())
     }

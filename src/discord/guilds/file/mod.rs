@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::base::model::Sequence;
+use apolo_base::model::Sequence;
 use record::{HEAD, READY, RecordHead, RecordKind};
 
 /// Only the node's user may access the files, because they contain people's names.

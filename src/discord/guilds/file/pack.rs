@@ -14,11 +14,11 @@ thread_local! {
         RefCell::new((CCtx::create(), DCtx::create()));
 }
 
-pub(crate) fn pack(text: &str) -> io::Result<Vec<u8>> {
+pub fn pack(text: &str) -> io::Result<Vec<u8>> {
     compress(text.as_bytes(), None)
 }
 
-pub(crate) fn unpack(packed: &[u8]) -> io::Result<String> {
+pub fn unpack(packed: &[u8]) -> io::Result<String> {
     String::from_utf8(decompress(packed, &[])?).map_err(|_| unreadable())
 }
 

@@ -1,9 +1,9 @@
 //! The format of a record in a file: length, CRC-32, kind, sequence, guild, and then the body.
 
-use crate::base::model::{GuildId, Sequence};
+use apolo_base::model::{GuildId, Sequence};
 
 /// The size of everything before the body, in bytes.
-pub(in crate::discord::guilds) const HEAD: usize = 4 + 4 + 1 + 8 + 8;
+pub(in crate::guilds) const HEAD: usize = 4 + 4 + 1 + 8 + 8;
 
 /// The longest body, in bytes: four times the longest payload that a shard accepts. A greater length means that the
 /// file is damaged.
@@ -17,7 +17,7 @@ const LAST: u8 = 0x80;
 
 /// The content of a record's body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::discord::guilds) enum RecordKind {
+pub(in crate::guilds) enum RecordKind {
     /// A [`SessionRecord`]. All records before it are older than the session.
     Session = 1,
     /// A whole guild, compressed, from a GUILD_CREATE. The `d` of READY is stored as the guild [`READY`].
@@ -33,28 +33,28 @@ pub(in crate::discord::guilds) enum RecordKind {
 }
 
 /// The id under which the `d` of READY is stored. No guild has this id.
-pub(crate) const READY: GuildId = GuildId(0);
+pub const READY: GuildId = GuildId(0);
 
 /// The fields of a record before its body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::discord::guilds) struct RecordHead {
-    pub(in crate::discord::guilds) kind: RecordKind,
+pub(in crate::guilds) struct RecordHead {
+    pub(in crate::guilds) kind: RecordKind,
     /// Whether the file is complete up to `sequence` with this record. Later records are ignored if no other such
     /// record follows.
-    pub(in crate::discord::guilds) is_last: bool,
-    pub(in crate::discord::guilds) sequence: Sequence,
-    pub(in crate::discord::guilds) guild: GuildId,
+    pub(in crate::guilds) is_last: bool,
+    pub(in crate::guilds) sequence: Sequence,
+    pub(in crate::guilds) guild: GuildId,
 }
 
 /// The session that the following records belong to.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(in crate::discord::guilds) struct SessionRecord {
+pub(in crate::guilds) struct SessionRecord {
     /// Discord's session id. Empty if there is none.
-    pub(in crate::discord::guilds) id: String,
+    pub(in crate::guilds) id: String,
     /// Whether the copy has the session's READY and every event since.
-    pub(in crate::discord::guilds) complete: bool,
+    pub(in crate::guilds) complete: bool,
     /// The id of the bot's user.
-    pub(in crate::discord::guilds) own: Option<u64>,
+    pub(in crate::guilds) own: Option<u64>,
 }
 
 impl RecordKind {
@@ -72,7 +72,7 @@ impl RecordKind {
 }
 
 impl SessionRecord {
-    pub(in crate::discord::guilds) fn encode(&self) -> Vec<u8> {
+    pub(in crate::guilds) fn encode(&self) -> Vec<u8> {
         let mut body = vec![VERSION, u8::from(self.complete)];
         body.extend_from_slice(&self.own.unwrap_or_default().to_le_bytes());
         body.extend_from_slice(self.id.as_bytes());
@@ -80,7 +80,7 @@ impl SessionRecord {
     }
 
     /// Returns `None` if another version wrote it.
-    pub(in crate::discord::guilds) fn decode(body: &[u8]) -> Option<Self> {
+    pub(in crate::guilds) fn decode(body: &[u8]) -> Option<Self> {
         let (&[version, complete], body) = body.split_first_chunk()?;
         let (own, id) = body.split_first_chunk()?;
         let own = u64::from_le_bytes(*own);
@@ -94,7 +94,7 @@ impl SessionRecord {
 }
 
 /// Appends a record to `out`. The body is given in parts.
-pub(in crate::discord::guilds) fn encode(out: &mut Vec<u8>, head: RecordHead, body: &[&[u8]]) {
+pub(in crate::guilds) fn encode(out: &mut Vec<u8>, head: RecordHead, body: &[&[u8]]) {
     let start = out.len();
     let length = body.iter().map(|part| part.len()).sum::<usize>();
     let length = u32::try_from(length).expect("a payload is far shorter");
@@ -111,14 +111,14 @@ pub(in crate::discord::guilds) fn encode(out: &mut Vec<u8>, head: RecordHead, bo
 }
 
 /// The length of the body after this head. Returns `None` if it is impossible.
-pub(in crate::discord::guilds) fn body_length(head: &[u8; HEAD]) -> Option<usize> {
+pub(in crate::guilds) fn body_length(head: &[u8; HEAD]) -> Option<usize> {
     let [a, b, c, d, ..] = *head;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
     (length <= BODY_MAX).then_some(length)
 }
 
 /// Decodes a head. Returns `None` if the head or its body is damaged.
-pub(in crate::discord::guilds) fn decode(head: &[u8; HEAD], body: &[u8]) -> Option<RecordHead> {
+pub(in crate::guilds) fn decode(head: &[u8; HEAD], body: &[u8]) -> Option<RecordHead> {
     let (length, rest) = head.split_first_chunk::<4>()?;
     let (sum, rest) = rest.split_first_chunk::<4>()?;
     let mut hasher = crc32fast::Hasher::new();

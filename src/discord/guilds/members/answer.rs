@@ -4,12 +4,12 @@ use metrics::counter;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
 use super::{MemberRequest, block::user_of};
-use crate::base::model::{GuildId, Sequence};
-use crate::discord::guilds::{
+use crate::guilds::{
     GuildReader,
     change::json::{elements, field},
     queue::CopyWork,
 };
+use apolo_base::model::{GuildId, Sequence};
 
 /// Guilds with more blocks of members are sent without their members. This is the size of 5,000 members, or two
 /// megabytes.
@@ -17,7 +17,7 @@ const TOLD_BLOCKS_MAX: usize = 10;
 
 /// What a copy knows about a user in a guild.
 #[derive(Debug)]
-pub(crate) enum KeptMember {
+pub enum KeptMember {
     Json(String),
     /// The list of all members lacks the user.
     Absent,
@@ -25,7 +25,7 @@ pub(crate) enum KeptMember {
 
 impl GuildReader {
     /// Like [`GuildReader::guild`]. `with_members` adds the members, if the node knows them and there are not too many.
-    pub(crate) async fn guild_for_bot(
+    pub async fn guild_for_bot(
         &self,
         id: GuildId,
         before: Sequence,
@@ -52,7 +52,7 @@ impl GuildReader {
 
     /// A member of the guild that was just read as `guild`, if the copy knows. Discord reports changes of other members
     /// than the bot only with their intent, so without it their roles may be outdated.
-    pub(crate) async fn member(
+    pub async fn member(
         &self,
         (id, guild): (GuildId, &str),
         user: u64,
@@ -72,7 +72,7 @@ impl GuildReader {
 
     /// Sends the data of each GUILD_MEMBERS_CHUNK that answers a request, after `wrap`. Returns `false` if the node does
     /// not know the members. The caller must then send the request to Discord.
-    pub(crate) async fn answer_members<T: Send + 'static>(
+    pub async fn answer_members<T: Send + 'static>(
         &self,
         request: &MemberRequest,
         chunks: &mpsc::Sender<T>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::discord::guilds::{
+use crate::guilds::{
     change::{
         apply::without,
         fold::text,

@@ -16,13 +16,13 @@ use super::{
     block::{self, MemberChange, Members},
     list::MemberList,
 };
-use crate::base::model::{GuildId, Sequence, SessionId};
-use crate::discord::guilds::file::{
+use crate::guilds::file::{
     RecordFile, RecordReader,
     index::{FoldLimits, Index, IndexEntry},
     pack::{pack, unpack},
     record::{READY, RecordHead, RecordKind},
 };
+use apolo_base::model::{GuildId, Sequence, SessionId};
 
 /// The version of the record bodies. Files of other versions are replaced.
 const VERSION: u8 = 1;

@@ -5,10 +5,10 @@ use std::{io, path::Path};
 use serde::de::IgnoredAny;
 
 use super::{MemberRequest, block::MemberChange, file::MemberFile};
-use crate::base::model::{Sequence, SessionId};
+use apolo_base::model::{Sequence, SessionId};
 
 /// Opens a file, answers requests from each of its lists, and changes, folds and rewrites them.
-pub(in crate::discord::guilds) fn file(path: &Path) -> io::Result<()> {
+pub(in crate::guilds) fn file(path: &Path) -> io::Result<()> {
     let session = SessionId("s".to_owned());
     let Some(mut file) = MemberFile::open(path, &session, Sequence(0))? else { return Ok(()) };
     let next = file.reaches().next();

@@ -8,7 +8,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::block::{self, MemberChange, Members};
-use crate::discord::guilds::change::json::fields;
+use crate::guilds::change::json::fields;
 
 /// How long a request may wait for its next chunk. Discord accepts 120 commands a minute on a connection, and the bot
 /// may have sent some hundred.

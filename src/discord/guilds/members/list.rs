@@ -6,7 +6,7 @@ use super::{
     block::{self, Members},
     file::members,
 };
-use crate::discord::guilds::{
+use crate::guilds::{
     change::{
         fold::text,
         json::{JsonNode, elements, field},

@@ -14,9 +14,7 @@ use super::{
     gather::{Chunk, PartialAnswer},
     list::MemberList,
 };
-use crate::base::log::warn;
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
-use crate::discord::guilds::{
+use crate::guilds::{
     change::{
         json::checked_data,
         table::{Change, DispatchEffect},
@@ -25,12 +23,14 @@ use crate::discord::guilds::{
     queue::CopyWork,
     shard::id,
 };
+use apolo_base::log::warn;
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
 /// The number of members in each chunk, except for the last one of an answer (Gateway docs, "Guild Members Chunk").
 const CHUNK: usize = 1_000;
 
 /// A request to the member lists.
-pub(in crate::discord::guilds) enum MemberWork {
+pub(in crate::guilds) enum MemberWork {
     /// Asks for a guild's members before an event. If they are not known, the caller will request them from Discord
     /// with this nonce.
     Ask {
@@ -45,7 +45,7 @@ pub(in crate::discord::guilds) enum MemberWork {
 
 /// The member lists of a shard. If their file can't be written or read, there are no lists, but nothing else is lost.
 #[derive(Debug)]
-pub(in crate::discord::guilds) struct MemberLists {
+pub(in crate::guilds) struct MemberLists {
     shard: ShardId,
     path: PathBuf,
     session: Option<SessionId>,
@@ -60,7 +60,7 @@ pub(in crate::discord::guilds) struct MemberLists {
 
 impl MemberLists {
     /// Opens the lists of an earlier process, if they belong to the session and reach the checkpoint.
-    pub(in crate::discord::guilds) fn open(
+    pub(in crate::guilds) fn open(
         shard: ShardId,
         path: PathBuf,
         session: Option<SessionId>,
@@ -83,7 +83,7 @@ impl MemberLists {
     }
 
     /// Drops all lists.
-    pub(in crate::discord::guilds) fn clear(&mut self) {
+    pub(in crate::guilds) fn clear(&mut self) {
         (self.file, self.gathers) = (None, BTreeMap::new());
         let _ = fs::remove_file(&self.path);
     }
@@ -98,7 +98,7 @@ impl MemberLists {
     }
 
     /// Applies the work on a copy to the lists.
-    pub(in crate::discord::guilds) fn follow(&mut self, work: &CopyWork) {
+    pub(in crate::guilds) fn follow(&mut self, work: &CopyWork) {
         match work {
             CopyWork::Begin(session) => self.begin(Some(session.clone()), Sequence::default()),
             CopyWork::Miss(sequence) => self.begin(self.session.clone(), *sequence),
@@ -208,7 +208,7 @@ impl MemberLists {
     }
 
     /// Handles a request. Without `has_room`, no new list is started.
-    pub(in crate::discord::guilds) fn work(&mut self, work: MemberWork, has_room: bool) {
+    pub(in crate::guilds) fn work(&mut self, work: MemberWork, has_room: bool) {
         let done = match work {
             MemberWork::Forget(guild) => {
                 // Other lists may be damaged too.
@@ -253,14 +253,14 @@ impl MemberLists {
     }
 
     /// Passes everything to the kernel.
-    pub(in crate::discord::guilds) fn flush(&mut self) {
+    pub(in crate::guilds) fn flush(&mut self) {
         let position = self.position;
         let flushed = self.file.as_mut().map_or(Ok(()), |file| file.flush(position));
         self.checked(flushed);
     }
 
     /// Does a part of the cleanup. Returns whether there is more.
-    pub(in crate::discord::guilds) fn tidy(&mut self, is_rewritten: &mut bool) -> bool {
+    pub(in crate::guilds) fn tidy(&mut self, is_rewritten: &mut bool) -> bool {
         let now = Instant::now();
         let late = self.gathers.iter().filter(|(_, gather)| gather.is_late(now));
         for guild in late.map(|(guild, _)| *guild).collect::<Vec<_>>() {
@@ -290,12 +290,12 @@ impl MemberLists {
     }
 
     /// Lets [`MemberLists::check`] start from the beginning.
-    pub(in crate::discord::guilds) fn begin_check(&mut self) {
+    pub(in crate::guilds) fn begin_check(&mut self) {
         self.file.iter_mut().for_each(|lists| lists.file.begin_check());
     }
 
     /// Checks the next part of the file. Drops all lists if it is damaged.
-    pub(in crate::discord::guilds) fn check(&mut self, budget_bytes: &mut u64) {
+    pub(in crate::guilds) fn check(&mut self, budget_bytes: &mut u64) {
         if let Some(Err(error)) = self.file.as_mut().map(|lists| lists.file.check(budget_bytes)) {
             FileKind::Members.report_damage(self.shard, &error);
             self.clear();
@@ -303,12 +303,12 @@ impl MemberLists {
     }
 
     /// The size of all lists.
-    pub(in crate::discord::guilds) fn bytes(&self) -> u64 {
+    pub(in crate::guilds) fn bytes(&self) -> u64 {
         self.file.as_ref().map_or(0, MemberFile::bytes)
     }
 
     /// Drops the largest list.
-    pub(in crate::discord::guilds) fn forget_largest(&mut self) {
+    pub(in crate::guilds) fn forget_largest(&mut self) {
         let largest = self.file.as_ref().and_then(MemberFile::largest);
         let forgotten = largest.map_or(Ok(()), |guild| self.forget(guild));
         self.checked(forgotten);

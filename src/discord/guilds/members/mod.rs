@@ -21,7 +21,7 @@
 mod answer;
 mod block;
 mod file;
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "testing"))]
 pub(super) mod fuzz;
 mod gather;
 mod list;
@@ -32,13 +32,13 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use answer::KeptMember;
+pub use answer::KeptMember;
 pub use list::MemberList;
 pub(super) use lists::{MemberLists, MemberWork};
-pub(crate) use request::MemberRequest;
+pub use request::MemberRequest;
 
 use super::{GuildReader, queue::CopyWork};
-use crate::base::model::{GuildId, Sequence, ShardId};
+use apolo_base::model::{GuildId, Sequence, ShardId};
 
 /// The most bytes that the lists of a node may have. At 64 bytes for a member, this is enough for 16 million members.
 /// The files can be half as large again. In memory, there are 32 bytes for every 30 KB, and for every change that is

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::MemberList;
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// The number of members in all chunks except the last one. discord.js considers a smaller chunk the last one (Gateway
 /// docs, "Guild Members Chunk").
@@ -20,7 +20,7 @@ const BLOCKS_KEPT: usize = 16;
 
 /// A request that the node can answer.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct MemberRequest {
+pub struct MemberRequest {
     pub(crate) guild: GuildId,
     /// Repeated in each chunk. As JSON.
     pub(crate) nonce: Option<String>,
@@ -53,7 +53,7 @@ struct Asked {
 
 impl MemberRequest {
     /// Parses the frame of a request about this guild. `None` if only Discord can answer it.
-    pub(crate) fn read(guild: GuildId, frame: &str) -> Option<Self> {
+    pub fn read(guild: GuildId, frame: &str) -> Option<Self> {
         #[derive(Deserialize)]
         struct Frame {
             op: u64,
@@ -82,7 +82,7 @@ impl MemberRequest {
     }
 
     /// Whether the request is for all members of the guild.
-    pub(crate) const fn is_for_all(&self) -> bool {
+    pub const fn is_for_all(&self) -> bool {
         matches!(self.wanted, Wanted::Any(0))
     }
 

@@ -8,8 +8,8 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use super::{MemberList, MemberLists, MemberWork, path};
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
-use crate::discord::guilds::{change::table::effect, queue::CopyWork};
+use crate::guilds::{change::table::effect, queue::CopyWork};
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
 const SHARD: ShardId = ShardId(3);
 const GUILDS: [u64; 2] = [5, 6];

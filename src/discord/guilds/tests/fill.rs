@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::payload;
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
-use crate::discord::guilds::{change::table::effect, queue::Fill, shard::ShardCopy};
+use crate::guilds::{change::table::effect, queue::Fill, shard::ShardCopy};
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
 const NEWEST: Sequence = Sequence(u64::MAX);
 

@@ -4,7 +4,7 @@ use proptest::{prelude::*, test_runner::RngSeed};
 use serde_json::Value;
 
 use super::model::{GUILDS, Model, dispatch};
-use crate::discord::guilds::change::{
+use crate::guilds::change::{
     fold::{fold, show, trim},
     table::Change,
 };

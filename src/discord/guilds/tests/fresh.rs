@@ -7,8 +7,8 @@ use super::{
     super::*,
     interface::{data_dir, session, take},
 };
-use crate::base::model::GuildId;
-use crate::discord::guilds::change::apply;
+use crate::guilds::change::apply;
+use apolo_base::model::GuildId;
 
 /// A shard with guild 5, whose bot is user 1.
 struct Scene {

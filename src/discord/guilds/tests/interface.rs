@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::{super::*, payload};
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 const SHARD: ShardId = ShardId(3);
 const NEWEST: Sequence = Sequence(u64::MAX);

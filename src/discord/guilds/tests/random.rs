@@ -11,8 +11,8 @@ use super::{
     model::{GUILDS, Model, dispatch, ready},
     payload,
 };
-use crate::base::model::{GuildId, Sequence, SessionId, ShardId};
-use crate::discord::guilds::{change::table::effect, shard::ShardCopy};
+use crate::guilds::{change::table::effect, shard::ShardCopy};
+use apolo_base::model::{GuildId, Sequence, SessionId, ShardId};
 
 #[derive(Clone, Debug)]
 enum Step {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::discord::guilds::change::{
+use crate::guilds::change::{
     fold::{fold, show, trim},
     table::Change,
 };

@@ -3,7 +3,7 @@
 //! It suspends the copies while the disk is nearly full or can't be written, and reads all open files again and
 //! again, slowly. So damage is found and repaired before a bot or a new owner needs them.
 
-#[cfg(simulation)]
+#[cfg(feature = "simulation")]
 mod simulated;
 #[cfg(test)]
 mod tests;
@@ -32,9 +32,9 @@ use super::{
     stall::StepTimer,
     volatile,
 };
-use crate::base::log::{info, warn};
-use crate::base::model::ShardId;
-use crate::discord::guilds::folder;
+use crate::guilds::folder;
+use apolo_base::log::{info, warn};
+use apolo_base::model::ShardId;
 
 /// With fewer free bytes than this, the copies are suspended, because the node's own data is on the same disk.
 pub(super) const FREE_MIN: u64 = 256 * 1024 * 1024;

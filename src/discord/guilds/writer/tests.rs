@@ -12,11 +12,11 @@ use tempfile::TempDir;
 use tokio::sync::{oneshot, watch};
 
 use super::*;
-use crate::base::model::{GuildId, Sequence, SessionId};
-use crate::discord::guilds::{
+use crate::guilds::{
     change::table::effect,
     queue::{CopyCondition, WriteProgress},
 };
+use apolo_base::model::{GuildId, Sequence, SessionId};
 
 const SHARD: ShardId = ShardId(3);
 const GUILD: GuildId = GuildId(5);

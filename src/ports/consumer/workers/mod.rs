@@ -31,21 +31,21 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::outgoing;
-use crate::base::log::{debug, warn};
-use crate::base::model::Unpoisoned as _;
-use crate::consensus::state::{
-    State,
-    jobs::{JobStatus, QUEUES_MAX, RunEnd},
-};
-use crate::ports::api::RequestError;
-use crate::ports::consumer::{
+use crate::api::RequestError;
+use crate::consumer::{
     connection::ConsumerConnection,
     incoming::{FinishedJob, WorkRequest},
     outgoing::RequestProblem,
     traffic,
 };
-use crate::ports::groups::ConsumerId;
-use crate::services::jobs::{
+use crate::groups::ConsumerId;
+use apolo_base::log::{debug, warn};
+use apolo_base::model::Unpoisoned as _;
+use apolo_consensus::state::{
+    State,
+    jobs::{JobStatus, QUEUES_MAX, RunEnd},
+};
+use apolo_services::jobs::{
     AssignedJob, FinishedRun, JobEnd, JobId, Jobs, JobsError, RunToken, Worker,
 };
 use table::{HeldRun, JobNews, Overdue, RunTable, TooManyQueues};
@@ -294,10 +294,7 @@ fn is_over(state: &State, job: JobId, run: RunToken) -> bool {
 
 impl ConsumerConnection<'_> {
     /// Sends jobs of a queue to this consumer.
-    pub(in crate::ports::consumer) fn work(
-        &self,
-        request: &WorkRequest,
-    ) -> Result<Value, RequestProblem> {
+    pub(in crate::consumer) fn work(&self, request: &WorkRequest) -> Result<Value, RequestProblem> {
         let WorkRequest { queue, worker, runs } = request;
         let served = self.workers.serve(self.id, &self.wake, queue, *worker, runs);
         served.map(|()| Value::Null).map_err(|TooManyQueues| {
@@ -307,7 +304,7 @@ impl ConsumerConnection<'_> {
     }
 
     /// Ends a job. This continues if the consumer disconnects.
-    pub(in crate::ports::consumer) async fn finish_job(
+    pub(in crate::consumer) async fn finish_job(
         &self,
         id: Option<&RawValue>,
         finished: FinishedJob,

@@ -9,9 +9,9 @@ use std::{
 
 use tokio::{sync::Notify, time::Instant};
 
-use crate::consensus::state::jobs::QUEUES_MAX;
-use crate::ports::groups::ConsumerId;
-use crate::services::jobs::{AssignedJob, JobId, RunToken, Worker};
+use crate::groups::ConsumerId;
+use apolo_consensus::state::jobs::QUEUES_MAX;
+use apolo_services::jobs::{AssignedJob, JobId, RunToken, Worker};
 
 /// How long the jobs of a consumer that has disconnected wait for it. A process that reconnects does so within 5 s.
 pub(super) const RECONNECT_WITHIN: Duration = Duration::from_secs(10);

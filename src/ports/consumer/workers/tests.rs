@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{table::RECONNECT_WITHIN, *};
-use crate::base::model::UnixMillis;
-use crate::services::jobs::{JobRecord, JobSpec};
+use apolo_base::model::UnixMillis;
+use apolo_services::jobs::{JobRecord, JobSpec};
 
 const ONE: ConsumerId = ConsumerId(1);
 const TWO: ConsumerId = ConsumerId(2);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 use tokio::time::Instant;
 
 use super::Handed;
-use crate::base::model::{GuildId, ShardId};
+use apolo_base::model::{GuildId, ShardId};
 
 /// The estimated memory of an event besides its payload.
 const EVENT_BYTES: usize = 512;

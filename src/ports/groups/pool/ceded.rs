@@ -5,7 +5,7 @@
 use tokio::time::Instant;
 
 use super::Pool;
-use crate::ports::groups::Group;
+use crate::groups::Group;
 
 /// The group that the pool does not serve.
 #[derive(Debug)]

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tokio::{sync::Notify, time::Instant};
 
 use super::{Backlog, Consumer, ConsumerId, Missed, NotJoined, Pool};
-use crate::base::model::ShardShare;
-use crate::ports::groups::{
+use crate::groups::{
     group::Group,
     members::{GroupMembers, WantedEvents},
 };
+use apolo_base::model::ShardShare;
 
 impl Pool {
     /// Adds a consumer that gets all events of its share of the shards. The group can have others of this kind, if

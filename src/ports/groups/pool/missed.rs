@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{ConsumerId, Pool};
-use crate::ports::groups::{group::Group, traffic};
+use crate::groups::{group::Group, traffic};
 
 /// How often a consumer is told what it has missed. Otherwise there could be a frame for each dropped event.
 const TELL_EVERY: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ use super::{
     members::{GroupMembers, MovedShards, WantedEvents},
     offer::{DeliverableEvent, Offer, OfferOutcome},
 };
-use crate::base::model::ShardId;
+use apolo_base::model::ShardId;
 use backlog::{Backlog, Lane};
 pub(crate) use missed::Missed;
 pub(crate) use standing::GroupStanding;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::Pool;
-use crate::ports::groups::group::Group;
+use crate::groups::group::Group;
 
 /// The status of a group.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

@@ -1,35 +1,35 @@
 //! Checks whether a bot may begin a session. Pure.
 
 use super::bot_payload::Identify;
-use crate::base::config::Intents;
-use crate::base::model::{BOT_SHARDS_MAX, BotShard, ShardShare, ShardTotal, Token};
+use apolo_base::config::Intents;
+use apolo_base::model::{BOT_SHARDS_MAX, BotShard, ShardShare, ShardTotal, Token};
 
 /// The advice for a bot with a wrong token.
-pub(in crate::ports::proxy) const OTHER_TOKEN: &str =
+pub(in crate::proxy) const OTHER_TOKEN: &str =
     "the bot has another token than this node: give both the same DISCORD_TOKEN";
 
 /// Why a bot is turned away.
 #[derive(Debug, Eq, PartialEq)]
-pub(in crate::ports::proxy) struct Refusal {
+pub(in crate::proxy) struct Refusal {
     /// Discord's close code for this.
-    pub(in crate::ports::proxy) code: u16,
+    pub(in crate::proxy) code: u16,
     /// What the bot's library may show.
-    pub(in crate::ports::proxy) reason: &'static str,
+    pub(in crate::proxy) reason: &'static str,
     /// What to change, for the node's log.
-    pub(in crate::ports::proxy) advice: String,
+    pub(in crate::proxy) advice: String,
 }
 
 /// What a node that learns its intents does with processes that ask for more than the shards have.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct IntentVerdict {
+pub struct IntentVerdict {
     /// Discord has just refused these intents together. It does not say which of them.
-    pub(crate) refused: u64,
+    pub refused: u64,
     /// A process need not wait for these.
-    pub(crate) promised: u64,
+    pub promised: u64,
 }
 
 impl IntentVerdict {
-    pub(crate) const fn refuses(self, asked: u64) -> bool {
+    pub const fn refuses(self, asked: u64) -> bool {
         self.refused != 0 && asked & self.refused == self.refused
     }
 
@@ -52,7 +52,7 @@ impl IntentVerdict {
 
 /// Compares an IDENTIFY with the node's own token and intents, and returns the process's share of the bot's `total`
 /// shards. With fewer intents than the node has, the bot still gets all events.
-pub(in crate::ports::proxy) fn check(
+pub(in crate::proxy) fn check(
     identify: &Identify,
     token: &Token,
     intents: u64,
@@ -64,7 +64,7 @@ pub(in crate::ports::proxy) fn check(
 }
 
 /// Checks an IDENTIFY on the cluster's gateway, apart from its token, and returns the bot shard that it asks for.
-pub(in crate::ports::proxy) fn check_bot_shard(
+pub(in crate::proxy) fn check_bot_shard(
     identify: &Identify,
     intents: u64,
 ) -> Result<BotShard, Refusal> {
@@ -114,7 +114,7 @@ fn share(shard: Option<[u64; 2]>, total: ShardTotal) -> Result<ShardShare, Refus
 }
 
 /// Compares the token of an IDENTIFY or a RESUME with the node's.
-pub(in crate::ports::proxy) fn check_token(shown: &str, token: &Token) -> Result<(), Refusal> {
+pub(in crate::proxy) fn check_token(shown: &str, token: &Token) -> Result<(), Refusal> {
     if token.admits(shown.strip_prefix("Bot ").unwrap_or(shown)) {
         return Ok(());
     }

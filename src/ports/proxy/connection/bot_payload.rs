@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Value, json, value::RawValue};
 
-use crate::base::config::Intents;
-use crate::base::model::{GuildId, IdentifyFields, ShardId, ShardTotal, shard_for_guild};
+use apolo_base::config::Intents;
+use apolo_base::model::{GuildId, IdentifyFields, ShardId, ShardTotal, shard_for_guild};
 
 /// The longest property of an IDENTIFY that is stored.
 const PROPERTY_BYTES_MAX: usize = 64;
 
 /// A frame from a bot.
 #[derive(Debug)]
-pub(in crate::ports::proxy) enum BotPayload {
+pub(in crate::proxy) enum BotPayload {
     Heartbeat,
     /// A heartbeat with `"ends":true`: the process ends on purpose, and has handled the events up to this sequence number.
     LastHeartbeat(u64),
@@ -28,16 +28,16 @@ pub(in crate::ports::proxy) enum BotPayload {
 
 /// Op 2.
 #[derive(Debug, Deserialize)]
-pub(in crate::ports::proxy) struct Identify {
+pub(in crate::proxy) struct Identify {
     /// If the token is missing, the bot gets the error for a wrong token.
     #[serde(default)]
-    pub(in crate::ports::proxy) token: String,
+    pub(in crate::proxy) token: String,
     #[serde(default)]
-    pub(in crate::ports::proxy) shard: Option<[u64; 2]>,
+    pub(in crate::proxy) shard: Option<[u64; 2]>,
     #[serde(default)]
     intents: u64,
     #[serde(default)]
-    pub(in crate::ports::proxy) presence: Option<Value>,
+    pub(in crate::proxy) presence: Option<Value>,
     #[serde(default)]
     properties: Value,
     #[serde(default)]
@@ -48,18 +48,18 @@ pub(in crate::ports::proxy) struct Identify {
 
 /// Op 6.
 #[derive(Debug, Deserialize)]
-pub(in crate::ports::proxy) struct Resume {
-    pub(in crate::ports::proxy) token: String,
+pub(in crate::proxy) struct Resume {
+    pub(in crate::proxy) token: String,
     /// discord.py sends `null` if it has lost its connection between op 9 and its next IDENTIFY. It then goes on with
     /// that until it gets op 9 again.
-    pub(in crate::ports::proxy) session_id: Option<String>,
+    pub(in crate::proxy) session_id: Option<String>,
     #[serde(default)]
-    pub(in crate::ports::proxy) seq: Option<u64>,
+    pub(in crate::proxy) seq: Option<u64>,
 }
 
 /// A gateway command for Discord.
 #[derive(Debug)]
-pub(in crate::ports::proxy) enum Command {
+pub(in crate::proxy) enum Command {
     /// For every shard.
     Presence(Value),
     /// Sent unchanged to the shard of this guild.
@@ -102,18 +102,18 @@ impl<'de> Deserialize<'de> for Id {
 
 impl Identify {
     /// The intents, without unknown bits.
-    pub(in crate::ports::proxy) const fn intents(&self) -> u64 {
+    pub(in crate::proxy) const fn intents(&self) -> u64 {
         Intents::among(self.intents).bits()
     }
 
-    pub(in crate::ports::proxy) fn fields(&self) -> IdentifyFields {
+    pub(in crate::proxy) fn fields(&self) -> IdentifyFields {
         // Discord still accepts the former names, which begin with `$`.
-        let [os, browser, device] = ["$os", "$browser", "$device"].map(|former| {
+        let properties = ["$os", "$browser", "$device"].map(|former| {
             let text = [&former[1..], former].iter().find_map(|key| self.properties[key].as_str());
             let text = text.unwrap_or("unknown");
             text[..text.floor_char_boundary(PROPERTY_BYTES_MAX)].to_owned()
         });
-        IdentifyFields { os, browser, device, large_threshold: self.large_threshold.as_u64() }
+        IdentifyFields::new(properties, self.large_threshold.as_u64())
     }
 
     /// The parts that the bot has set on purpose, and that do not reach Discord.
@@ -132,7 +132,7 @@ impl Identify {
 
 impl Command {
     /// One frame for each shard that the command is for.
-    pub(in crate::ports::proxy) fn by_shard(self, total: ShardTotal) -> Vec<(ShardId, String)> {
+    pub(in crate::proxy) fn by_shard(self, total: ShardTotal) -> Vec<(ShardId, String)> {
         match self {
             Self::Presence(_) => Vec::new(),
             Self::Guild { guild, frame } => vec![(shard_for_guild(guild, total), frame)],
@@ -145,7 +145,7 @@ impl Command {
 }
 
 /// Makes a frame for each group of a command's guilds. Each comes with its first guild.
-pub(in crate::ports::proxy) fn split_guilds<K: Ord>(
+pub(in crate::proxy) fn split_guilds<K: Ord>(
     op: u64,
     guilds: Vec<GuildId>,
     group_of: impl Fn(GuildId) -> K,
@@ -160,7 +160,7 @@ pub(in crate::ports::proxy) fn split_guilds<K: Ord>(
 
 impl BotPayload {
     /// Reads a frame. `None` if Discord would close the connection with 4002.
-    pub(in crate::ports::proxy) fn read(text: &str) -> Option<Self> {
+    pub(in crate::proxy) fn read(text: &str) -> Option<Self> {
         let frame: Frame<'_> = serde_json::from_str(text).ok()?;
         let data = frame.d.map_or("null", RawValue::get);
         Some(match frame.op {

@@ -20,7 +20,7 @@ const ZLIB_FLUSH: [u8; 5] = [0x00, 0x00, 0x00, 0xff, 0xff];
 
 /// The compression of a connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::ports::proxy) enum Compression {
+pub(in crate::proxy) enum Compression {
     None,
     Zlib { has_begun: bool },
     Zstd { has_begun: bool },
@@ -28,14 +28,14 @@ pub(in crate::ports::proxy) enum Compression {
 
 /// The content of a WebSocket message.
 #[derive(Debug, Eq, PartialEq)]
-pub(in crate::ports::proxy) enum Packed {
+pub(in crate::proxy) enum Packed {
     Text(String),
     Binary(Vec<u8>),
 }
 
 impl Compression {
     /// The compression in the query of the gateway's URL. `None` if Discord does not support it.
-    pub(in crate::ports::proxy) fn asked(query: &str) -> Option<Self> {
+    pub(in crate::proxy) fn asked(query: &str) -> Option<Self> {
         let asked = url::form_urlencoded::parse(query.as_bytes());
         let asked = asked.filter(|(key, _)| key == "compress").last();
         match asked.as_ref().map(|(_, value)| &**value) {
@@ -47,7 +47,7 @@ impl Compression {
     }
 
     /// Packs one message.
-    pub(in crate::ports::proxy) fn pack(&mut self, text: String) -> Packed {
+    pub(in crate::proxy) fn pack(&mut self, text: String) -> Packed {
         let bytes = text.as_bytes();
         match self {
             Self::None => Packed::Text(text),

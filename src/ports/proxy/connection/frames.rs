@@ -21,19 +21,19 @@ use super::{
 const FRAME_BYTES_MAX: usize = 64 * 1024;
 
 /// How many of the bot's frames can wait while something is written to it.
-pub(in crate::ports::proxy) const INCOMING_MAX: usize = 256;
+pub(in crate::proxy) const INCOMING_MAX: usize = 256;
 
 /// Payloads are collected up to this size before they are written.
 const FLUSH_THRESHOLD: usize = 64 * 1024;
 
 /// How long the node waits for the answer to its close frame.
-pub(in crate::ports::proxy) const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+pub(in crate::proxy) const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-pub(in crate::ports::proxy) type Socket<S = TokioIo<Upgraded>> = WebSocketStream<S>;
+pub(in crate::proxy) type Socket<S = TokioIo<Upgraded>> = WebSocketStream<S>;
 
 /// A frame from a bot.
 #[derive(Debug)]
-pub(in crate::ports::proxy) enum BotFrame {
+pub(in crate::proxy) enum BotFrame {
     Payload(BotPayload),
     Pong(Vec<u8>),
     /// A frame that Discord would refuse.
@@ -46,7 +46,7 @@ pub(in crate::ports::proxy) enum BotFrame {
 
 /// Why a connection ends.
 #[derive(Debug)]
-pub(in crate::ports::proxy) enum BotDisconnect {
+pub(in crate::proxy) enum BotDisconnect {
     /// The bot has ended its session.
     Done,
     /// The connection broke, and the bot may resume its session.
@@ -58,14 +58,14 @@ pub(in crate::ports::proxy) enum BotDisconnect {
 }
 
 /// The WebSocket on a stream, after the handshake.
-pub(in crate::ports::proxy) fn socket<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> Socket<S> {
+pub(in crate::proxy) fn socket<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> Socket<S> {
     let config = Config::default().frame_size(usize::MAX).flush_threshold(FLUSH_THRESHOLD);
     let limits = Limits::default().max_payload_len(Some(FRAME_BYTES_MAX));
     ServerBuilder::new().config(config).limits(limits).serve(stream)
 }
 
 /// The WebSocket message with a payload.
-pub(in crate::ports::proxy) fn packed(compression: &mut Compression, payload: String) -> Message {
+pub(in crate::proxy) fn packed(compression: &mut Compression, payload: String) -> Message {
     match compression.pack(payload) {
         Packed::Text(text) => Message::text(text),
         Packed::Binary(bytes) => Message::binary(bytes),
@@ -73,7 +73,7 @@ pub(in crate::ports::proxy) fn packed(compression: &mut Compression, payload: St
 }
 
 /// Reads the bot's frames. `heard` learns of each one at once, with `true`, and of the connection's end.
-pub(in crate::ports::proxy) async fn listen(
+pub(in crate::proxy) async fn listen(
     mut stream: SplitStream<Socket<impl AsyncRead + AsyncWrite + Unpin>>,
     frames: mpsc::Sender<BotFrame>,
     heard: impl Fn(bool),
@@ -102,7 +102,7 @@ pub(in crate::ports::proxy) async fn listen(
 }
 
 /// Fails if the connection has ended, or must end because of this frame.
-pub(in crate::ports::proxy) fn checked(frame: Option<BotFrame>) -> Result<BotFrame, BotDisconnect> {
+pub(in crate::proxy) fn checked(frame: Option<BotFrame>) -> Result<BotFrame, BotDisconnect> {
     match frame {
         Some(BotFrame::Payload(BotPayload::UnknownOpcode | BotPayload::Ready)) => {
             Err(BotDisconnect::Refused(4001, "an unknown opcode"))
@@ -118,7 +118,7 @@ pub(in crate::ports::proxy) fn checked(frame: Option<BotFrame>) -> Result<BotFra
 
 /// How long the answer to a heartbeat waits, about as long as Discord's takes. discord.py notes when it has sent a
 /// heartbeat only afterwards. With an answer that comes sooner, it warns that it "can't keep up".
-pub(in crate::ports::proxy) const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis(20);
+pub(in crate::proxy) const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis(20);
 
 /// For the cluster's gateway. With a short interval, libraries soon notice a node that has lost its power.
 /// The scripts read the further fields, which must come last.
@@ -133,20 +133,20 @@ pub(super) fn gateway_hello(awaits_ready: bool, dispatched: Option<&str>) -> Str
 
 /// For the per-node port. The interval is the same as Discord's. With a shorter one, libraries would close the connection while the answer to
 /// a heartbeat waits behind their guilds.
-pub(in crate::ports::proxy) const HELLO: &str =
+pub(in crate::proxy) const HELLO: &str =
     r#"{"t":null,"s":null,"op":10,"d":{"heartbeat_interval":41250,"_trace":["apolo"]}}"#;
 
-pub(in crate::ports::proxy) const HEARTBEAT_ACK: &str = r#"{"t":null,"s":null,"op":11,"d":null}"#;
+pub(in crate::proxy) const HEARTBEAT_ACK: &str = r#"{"t":null,"s":null,"op":11,"d":null}"#;
 
 /// Ends the session, so that the bot identifies again.
-pub(in crate::ports::proxy) const INVALID_SESSION: &str = r#"{"t":null,"s":null,"op":9,"d":false}"#;
+pub(in crate::proxy) const INVALID_SESSION: &str = r#"{"t":null,"s":null,"op":9,"d":false}"#;
 
-pub(in crate::ports::proxy) fn dispatch(name: &str, sequence: u64, data: &str) -> String {
+pub(in crate::proxy) fn dispatch(name: &str, sequence: u64, data: &str) -> String {
     // Event names have only letters and underscores, so they need no escapes.
     let mut number = itoa::Buffer::new();
     [r#"{"t":""#, name, r#"","s":"#, number.format(sequence), r#","op":0,"d":"#, data, "}"].concat()
 }
 
-pub(in crate::ports::proxy) fn resumed(sequence: u64) -> String {
+pub(in crate::proxy) fn resumed(sequence: u64) -> String {
     dispatch("RESUMED", sequence, r#"{"_trace":["apolo"]}"#)
 }

@@ -13,17 +13,17 @@ use super::{
     frames::{self, BotDisconnect, BotFrame, Socket},
     socket::{BotMessage, BotSocket},
 };
-use crate::base::log::{debug, info, warn};
-use crate::base::model::{BotShard, SessionId};
-use crate::consensus::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
-use crate::ports::listener::Busy;
-use crate::ports::proxy::{
+use crate::listener::Busy;
+use crate::proxy::{
     GatewayPort, LastRefusal, StartId,
     session::{BotSession, LEASE_MISSED_MAX, SessionEnd},
     supervised::DispatchFile,
     traffic,
 };
-use crate::ports::relay::OwnTicket;
+use crate::relay::OwnTicket;
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::{BotShard, SessionId};
+use apolo_consensus::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
 
 /// How long a connection may stay without showing the token.
 const TOKEN_WITHIN: Duration = Duration::from_secs(10);
@@ -51,36 +51,36 @@ const PRESENCE_BYTES_MAX: usize = 4_096;
 
 /// What the server knows of a connection.
 #[derive(Debug)]
-pub(in crate::ports::proxy) struct Accepted<'a> {
-    pub(in crate::ports::proxy) compression: Compression,
+pub(in crate::proxy) struct Accepted<'a> {
+    pub(in crate::proxy) compression: Compression,
     /// The URL at which the bot has reached the gateway.
-    pub(in crate::ports::proxy) url: String,
-    pub(in crate::ports::proxy) from: IpAddr,
+    pub(in crate::proxy) url: String,
+    pub(in crate::proxy) from: IpAddr,
     /// Set if this node has started the process, and the process has said so.
-    pub(in crate::ports::proxy) start: Option<StartId>,
+    pub(in crate::proxy) start: Option<StartId>,
     /// Whether the process will report when it is ready.
-    pub(in crate::ports::proxy) is_starting: bool,
+    pub(in crate::proxy) is_starting: bool,
     /// Keeps the connection from being closed in favour of a new one.
-    pub(in crate::ports::proxy) busy: &'a Busy,
-    pub(in crate::ports::proxy) stop: &'a CancellationToken,
-    pub(in crate::ports::proxy) refusals: &'a LastRefusal,
+    pub(in crate::proxy) busy: &'a Busy,
+    pub(in crate::proxy) stop: &'a CancellationToken,
+    pub(in crate::proxy) refusals: &'a LastRefusal,
 }
 
 /// A connection, from its handshake to its end.
-pub(in crate::ports::proxy) struct GatewayConnection<'a> {
-    pub(in crate::ports::proxy) gateway: &'a GatewayPort,
-    pub(in crate::ports::proxy) socket: BotSocket,
-    pub(in crate::ports::proxy) accepted: Accepted<'a>,
-    pub(in crate::ports::proxy) dispatched: Option<DispatchFile>,
+pub(in crate::proxy) struct GatewayConnection<'a> {
+    pub(in crate::proxy) gateway: &'a GatewayPort,
+    pub(in crate::proxy) socket: BotSocket,
+    pub(in crate::proxy) accepted: Accepted<'a>,
+    pub(in crate::proxy) dispatched: Option<DispatchFile>,
     /// Commands that have come before the session.
-    pub(in crate::ports::proxy) commands: Vec<Command>,
+    pub(in crate::proxy) commands: Vec<Command>,
     /// The bot shard that the process has asked for, until it has the claim.
     wanted: Option<BotShard>,
 }
 
 impl<'a> GatewayConnection<'a> {
     /// Serves a bot until it goes, or the node stops.
-    pub(in crate::ports::proxy) async fn serve(
+    pub(in crate::proxy) async fn serve(
         gateway: &'a GatewayPort,
         socket: Socket,
         accepted: Accepted<'a>,
@@ -103,7 +103,7 @@ impl<'a> GatewayConnection<'a> {
     }
 
     /// Ends the connection. Tells the bot why, unless it has ended it itself.
-    pub(in crate::ports::proxy) async fn close(&mut self, end: &BotDisconnect) {
+    pub(in crate::proxy) async fn close(&mut self, end: &BotDisconnect) {
         debug!(?end, "a bot's connection ends");
         match *end {
             BotDisconnect::Done | BotDisconnect::Gone => self.socket.disconnect(),

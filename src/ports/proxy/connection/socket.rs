@@ -20,12 +20,12 @@ use super::{
         Socket, checked, listen, packed,
     },
 };
-use crate::base::model::when_woken;
-use crate::ports::proxy::supervised::PingAnswers;
+use crate::proxy::supervised::PingAnswers;
+use apolo_base::model::when_woken;
 
 /// A bot's connection.
 #[derive(Debug)]
-pub(in crate::ports::proxy) struct BotSocket {
+pub(in crate::proxy) struct BotSocket {
     outgoing: mpsc::UnboundedSender<Message>,
     incoming: mpsc::Receiver<BotFrame>,
     compression: Compression,
@@ -34,24 +34,24 @@ pub(in crate::ports::proxy) struct BotSocket {
     /// When to answer a heartbeat.
     answers_at: Option<Instant>,
     /// When the bot last sent anything.
-    pub(in crate::ports::proxy) received_at: Instant,
+    pub(in crate::proxy) received_at: Instant,
     /// The sequence number with which the process has announced its end.
-    pub(in crate::ports::proxy) ends_after: Option<u64>,
+    pub(in crate::proxy) ends_after: Option<u64>,
     /// Whether the process has yet to report that it is ready.
-    pub(in crate::ports::proxy) is_starting: bool,
-    pub(in crate::ports::proxy) answers: PingAnswers,
+    pub(in crate::proxy) is_starting: bool,
+    pub(in crate::proxy) answers: PingAnswers,
 }
 
 /// What a bot may send during a session, besides heartbeats.
 #[derive(Debug)]
-pub(in crate::ports::proxy) enum BotMessage {
+pub(in crate::proxy) enum BotMessage {
     Command(Command),
     Pong(Vec<u8>),
 }
 
 impl BotSocket {
     /// Returns the connection, and a future that reads and writes. The future never ends.
-    pub(in crate::ports::proxy) fn new(
+    pub(in crate::proxy) fn new(
         socket: Socket<impl AsyncRead + AsyncWrite + Unpin>,
         compression: Compression,
     ) -> (Self, impl Future<Output = Infallible>) {
@@ -86,18 +86,18 @@ impl BotSocket {
         })
     }
 
-    pub(in crate::ports::proxy) fn write(&mut self, payload: String) {
+    pub(in crate::proxy) fn write(&mut self, payload: String) {
         let _ = self.outgoing.send(packed(&mut self.compression, payload));
     }
 
     /// Sends a ping. The answer shows how far the process has read.
-    pub(in crate::ports::proxy) fn ping(&self, payload: [u8; 8]) {
+    pub(in crate::proxy) fn ping(&self, payload: [u8; 8]) {
         self.answers.pinged();
         let _ = self.outgoing.send(Message::ping(payload.to_vec()));
     }
 
     /// The next frame that is no heartbeat. Heartbeats are answered meanwhile. Cancel safe.
-    pub(in crate::ports::proxy) async fn next(&mut self) -> Result<BotFrame, BotDisconnect> {
+    pub(in crate::proxy) async fn next(&mut self) -> Result<BotFrame, BotDisconnect> {
         loop {
             let frame = match self.answers_at {
                 None => self.incoming.recv().await,
@@ -134,7 +134,7 @@ impl BotSocket {
     }
 
     /// Like [`BotSocket::next`], after IDENTIFY or RESUME.
-    pub(in crate::ports::proxy) async fn receive(&mut self) -> Result<BotMessage, BotDisconnect> {
+    pub(in crate::proxy) async fn receive(&mut self) -> Result<BotMessage, BotDisconnect> {
         match self.next().await? {
             BotFrame::Payload(BotPayload::Command(command)) => Ok(BotMessage::Command(command)),
             BotFrame::Pong(payload) => Ok(BotMessage::Pong(payload)),
@@ -143,7 +143,7 @@ impl BotSocket {
     }
 
     /// Sends a close frame, waits a moment for the answer, and disconnects.
-    pub(in crate::ports::proxy) async fn close(&mut self, code: u16, reason: &str) {
+    pub(in crate::proxy) async fn close(&mut self, code: u16, reason: &str) {
         let _ = self.outgoing.send(Message::close(CloseCode::try_from(code).ok(), reason));
         let answered = async {
             while !matches!(self.incoming.recv().await, Some(BotFrame::Closed { .. }) | None) {}
@@ -154,7 +154,7 @@ impl BotSocket {
 
     /// Ends the TCP connection, which the session may outlive by minutes. After the close frames, libraries wait for
     /// the server to do this before they connect again (RFC 6455, 7.1.1).
-    pub(in crate::ports::proxy) fn disconnect(&self) {
+    pub(in crate::proxy) fn disconnect(&self) {
         self.disconnected.cancel();
         self.answers.closed();
     }
@@ -181,7 +181,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
     use super::*;
-    use crate::ports::proxy::connection::frames;
+    use crate::proxy::connection::frames;
 
     /// Close frames with the code 4000. That of a client has a mask.
     const NODE_CLOSES: &[u8] = b"\x88\x02\x0f\xa0";

@@ -10,11 +10,11 @@ use super::{
     library::Library,
     ready::{Availability, availability},
 };
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// The ids of the channels that a process has in each guild.
 #[derive(Debug, Default)]
-pub(in crate::ports::proxy) struct CachedChannels(HashMap<GuildId, Vec<u64>>);
+pub(in crate::proxy) struct CachedChannels(HashMap<GuildId, Vec<u64>>);
 
 #[derive(Deserialize)]
 struct Guild<'a> {
@@ -29,12 +29,12 @@ struct Channel<'a> {
 
 impl CachedChannels {
     /// Returns `None` for a library that removes such channels by itself.
-    pub(in crate::ports::proxy) fn of(library: Library) -> Option<Self> {
+    pub(in crate::proxy) fn of(library: Library) -> Option<Self> {
         (library == Library::Python).then(Self::default)
     }
 
     /// Notes a dispatch that the process gets. Returns the data of each CHANNEL_DELETE that must follow it.
-    pub(in crate::ports::proxy) fn follow(
+    pub(in crate::proxy) fn follow(
         &mut self,
         name: &str,
         guild: GuildId,
@@ -68,7 +68,7 @@ impl CachedChannels {
     }
 
     /// Notes that the bot has left a guild.
-    pub(in crate::ports::proxy) fn forget(&mut self, guild: GuildId) {
+    pub(in crate::proxy) fn forget(&mut self, guild: GuildId) {
         self.0.remove(&guild);
     }
 }

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::value::RawValue;
 
 use super::ready::{Availability, availability, introduction};
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// The guilds that a process has, and whether it considers each available.
 #[derive(Debug, Default)]
-pub(in crate::ports::proxy) struct KnownGuilds(BTreeMap<GuildId, KnownAs>);
+pub(in crate::proxy) struct KnownGuilds(BTreeMap<GuildId, KnownAs>);
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum KnownAs {
@@ -31,37 +31,34 @@ impl KnownAs {
 
 /// What to send for a guild that Discord or the guild copy has shown.
 #[derive(Debug, Default, Eq, PartialEq)]
-pub(in crate::ports::proxy) struct Showing {
+pub(in crate::proxy) struct Showing {
     /// Whether a GUILD_DELETE must first say that the guild is unavailable.
-    pub(in crate::ports::proxy) has_outage: bool,
+    pub(in crate::proxy) has_outage: bool,
     /// The data of a GUILD_CREATE.
-    pub(in crate::ports::proxy) data: Option<String>,
+    pub(in crate::proxy) data: Option<String>,
 }
 
 impl KnownGuilds {
     /// Records that the process has a guild.
-    pub(in crate::ports::proxy) fn add(&mut self, guild: GuildId, is_available: bool) {
+    pub(in crate::proxy) fn add(&mut self, guild: GuildId, is_available: bool) {
         self.0.insert(guild, KnownAs::of(is_available));
     }
 
     /// Records that the process's READY has named a guild.
-    pub(in crate::ports::proxy) fn add_awaited(&mut self, guild: GuildId) {
+    pub(in crate::proxy) fn add_awaited(&mut self, guild: GuildId) {
         self.0.insert(guild, KnownAs::Awaited);
     }
 
-    pub(in crate::ports::proxy) fn is_awaited(&self, guild: GuildId) -> bool {
+    pub(in crate::proxy) fn is_awaited(&self, guild: GuildId) -> bool {
         self.0.get(&guild) == Some(&KnownAs::Awaited)
     }
 
-    pub(in crate::ports::proxy) fn is_available(&self, guild: GuildId) -> bool {
+    pub(in crate::proxy) fn is_available(&self, guild: GuildId) -> bool {
         self.0.get(&guild) == Some(&KnownAs::Available)
     }
 
     /// Makes those of the awaited guilds unavailable that are late, and returns them.
-    pub(in crate::ports::proxy) fn postpone(
-        &mut self,
-        is_late: impl Fn(GuildId) -> bool,
-    ) -> Vec<GuildId> {
+    pub(in crate::proxy) fn postpone(&mut self, is_late: impl Fn(GuildId) -> bool) -> Vec<GuildId> {
         let awaited = self.0.iter().filter(|(_, known)| **known == KnownAs::Awaited);
         let late: Vec<_> = awaited.map(|(guild, _)| *guild).filter(|it| is_late(*it)).collect();
         self.0.extend(late.iter().map(|guild| (*guild, KnownAs::Unavailable)));
@@ -69,7 +66,7 @@ impl KnownGuilds {
     }
 
     /// Decides how to send the data of a GUILD_CREATE.
-    pub(in crate::ports::proxy) fn show(&mut self, guild: GuildId, data: String) -> Showing {
+    pub(in crate::proxy) fn show(&mut self, guild: GuildId, data: String) -> Showing {
         let is_available = availability(&data) != Availability::Unavailable;
         match self.0.insert(guild, KnownAs::of(is_available)) {
             None if is_available => Showing { has_outage: false, data: Some(as_join(data)) },
@@ -85,7 +82,7 @@ impl KnownGuilds {
     }
 
     /// Whether the process gets a GUILD_DELETE with this data.
-    pub(in crate::ports::proxy) fn delete(&mut self, guild: GuildId, data: &str) -> bool {
+    pub(in crate::proxy) fn delete(&mut self, guild: GuildId, data: &str) -> bool {
         if availability(data) != Availability::Unavailable {
             return self.0.remove(&guild).is_some();
         }
@@ -94,7 +91,7 @@ impl KnownGuilds {
     }
 
     /// Removes and returns the guilds that the bot has left: those of a shard that are not among its `present` ones.
-    pub(in crate::ports::proxy) fn keep(
+    pub(in crate::proxy) fn keep(
         &mut self,
         present: &BTreeSet<GuildId>,
         is_of_shard: impl Fn(GuildId) -> bool,

@@ -5,14 +5,14 @@
 //! in IDENTIFY. An unknown library has to identify again, which Discord requires of all libraries now and then.
 
 use super::ready::{Availability, availability};
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// The intent `GUILD_MEMBERS`.
 const MEMBERS: u64 = 1 << 1;
 
 /// A library, or a group of libraries that behave in the same way.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(in crate::ports::proxy) enum Library {
+pub(in crate::proxy) enum Library {
     DiscordJs,
     /// discord.py and disnake. They add new channels to a known guild, but never remove missing ones.
     Python,
@@ -24,7 +24,7 @@ pub(in crate::ports::proxy) enum Library {
 
 /// What is sent before a GUILD_CREATE.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::ports::proxy) enum Prelude {
+pub(in crate::proxy) enum Prelude {
     /// A GUILD_DELETE with `unavailable`. The GUILD_CREATE then looks like the end of an outage.
     Outage,
     /// Another READY that names the guild, for discord.js. It ignores outages of guilds that it does not have.
@@ -33,7 +33,7 @@ pub(in crate::ports::proxy) enum Prelude {
 
 impl Library {
     /// The library with this name, which IDENTIFY has in `browser`.
-    pub(in crate::ports::proxy) fn of(browser: &str) -> Self {
+    pub(in crate::proxy) fn of(browser: &str) -> Self {
         let name = browser.split([' ', '/']).next().unwrap_or_default();
         match name {
             "@discordjs" | "discord.js" => Self::DiscordJs,
@@ -45,7 +45,7 @@ impl Library {
 
     /// What must be sent before a guild that the bot does not have, or that it has in its cache and must replace.
     /// `None` if only a new READY helps.
-    pub(in crate::ports::proxy) const fn prelude(self, is_cached: bool) -> Option<Prelude> {
+    pub(in crate::proxy) const fn prelude(self, is_cached: bool) -> Option<Prelude> {
         match (self, is_cached) {
             (Self::DiscordJs, false) => Some(Prelude::Ready),
             (Self::DiscordJs | Self::Others, _) | (Self::Python, false) => Some(Prelude::Outage),
@@ -55,13 +55,13 @@ impl Library {
 
     /// Whether the library gets each guild together with its members, if the node knows them. Otherwise, discord.py and
     /// disnake would request them, 110 guilds a minute, and not be ready before.
-    pub(in crate::ports::proxy) fn gets_members(self, intents: u64) -> bool {
+    pub(in crate::proxy) fn gets_members(self, intents: u64) -> bool {
         self == Self::Python && intents & MEMBERS != 0
     }
 
     /// Whether a process may still have guilds of an earlier session, which it keeps if READY does not name them. When
     /// a node was down, most libraries identify again instead of resuming, so an old process looks like a new one.
-    pub(in crate::ports::proxy) fn keeps_guilds(self) -> bool {
+    pub(in crate::proxy) fn keeps_guilds(self) -> bool {
         self != Self::Python
     }
 
@@ -72,7 +72,7 @@ impl Library {
     ///   rest of the guild.
     /// - The bot may join a guild that the process considers unavailable. This happens if the bot left the guild while
     ///   its shard was on another node, or if the join is sent twice. The guild would stay unavailable.
-    pub(in crate::ports::proxy) fn mend(
+    pub(in crate::proxy) fn mend(
         self,
         name: &str,
         guild: Option<GuildId>,

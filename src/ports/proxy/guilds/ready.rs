@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
-use crate::base::model::{GuildId, ShardShare};
-pub(in crate::ports::proxy) use crate::discord::guilds::{Availability, availability};
+use apolo_base::model::{GuildId, ShardShare};
+pub(in crate::proxy) use apolo_discord::guilds::{Availability, availability};
 
 /// The version of the gateway's API.
 const VERSION: u32 = 10;
 
 /// The data for the READY of a bot's session.
 #[derive(Debug)]
-pub(in crate::ports::proxy) struct Ready {
+pub(in crate::proxy) struct Ready {
     /// The READY that Discord sent to one of the node's shards, without the guilds.
-    pub(in crate::ports::proxy) discords: String,
-    pub(in crate::ports::proxy) session: String,
+    pub(in crate::proxy) discords: String,
+    pub(in crate::proxy) session: String,
     /// The URL at which the bot can resume the session.
-    pub(in crate::ports::proxy) url: String,
+    pub(in crate::proxy) url: String,
     /// The process's share of the shards, which its library sees as a single shard.
-    pub(in crate::ports::proxy) share: ShardShare,
+    pub(in crate::proxy) share: ShardShare,
 }
 
 impl Ready {
     /// The id of the bot's user.
-    pub(in crate::ports::proxy) fn bot(&self) -> Option<String> {
+    pub(in crate::proxy) fn bot(&self) -> Option<String> {
         #[derive(Deserialize)]
         struct Ready {
             user: User,
@@ -38,7 +38,7 @@ impl Ready {
     }
 
     /// The data of a READY with these guilds. `None` if Discord's READY can't be read.
-    pub(in crate::ports::proxy) fn naming(
+    pub(in crate::proxy) fn naming(
         &self,
         guilds: impl IntoIterator<Item = GuildId>,
     ) -> Option<String> {
@@ -63,13 +63,13 @@ impl Ready {
 }
 
 /// An unavailable guild.
-pub(in crate::ports::proxy) fn unavailable(guild: GuildId) -> serde_json::Value {
+pub(in crate::proxy) fn unavailable(guild: GuildId) -> serde_json::Value {
     json!({ "id": guild.0.to_string(), "unavailable": true })
 }
 
 /// The data for a GUILD_CREATE that is not a join. If `unavailable` is missing in the guild copy, it is added, because
 /// libraries would report a join. `None` while the guild is unavailable.
-pub(in crate::ports::proxy) fn introduction(data: String) -> Option<String> {
+pub(in crate::proxy) fn introduction(data: String) -> Option<String> {
     match availability(&data) {
         Availability::Available => Some(data),
         Availability::Unavailable => None,

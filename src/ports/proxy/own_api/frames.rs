@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::guilds::{GuildRoute, id};
-use crate::base::model::{BOT_SHARDS_MAX, GuildId, SessionId, ShardId};
-use crate::services::ipc::{Answer, Failure, RequestOptions, TIMEOUT, TIMEOUT_MAX, Target};
+use apolo_base::model::{BOT_SHARDS_MAX, GuildId, SessionId, ShardId};
+use apolo_services::ipc::{Answer, Failure, RequestOptions, TIMEOUT, TIMEOUT_MAX, Target};
 
 /// The longest name of a message, as between shards.
 const EVENT_BYTES_MAX: usize = 256;

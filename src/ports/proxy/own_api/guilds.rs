@@ -5,8 +5,8 @@ use reqwest::Body;
 use serde_json::json;
 
 use super::frames::Problem;
-use crate::base::model::GuildId;
-use crate::shards::lookup::{
+use apolo_base::model::GuildId;
+use apolo_shards::lookup::{
     GuildLookup, ListedGuild, LookupError, PAGE_MAX, UNKNOWN_GUILD, UNKNOWN_MEMBER,
 };
 
@@ -28,7 +28,7 @@ pub(super) enum GuildRoute {
 }
 
 /// Answers an HTTP request. Errors have Discord's form and codes.
-pub(in crate::ports::proxy) async fn respond(
+pub(in crate::proxy) async fn respond(
     lookup: &GuildLookup,
     method: &Method,
     uri: &Uri,
@@ -52,7 +52,7 @@ pub(in crate::ports::proxy) async fn respond(
         LookupError::UnknownMember => (StatusCode::NOT_FOUND, UNKNOWN_MEMBER),
         LookupError::UnknownChannel => (StatusCode::NOT_FOUND, UNKNOWN_CHANNEL),
         LookupError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, 0),
-        LookupError::Undecodable(_) => (StatusCode::BAD_GATEWAY, 0),
+        _ => (StatusCode::BAD_GATEWAY, 0),
     };
     refusal(status, code, &error.to_string())
 }

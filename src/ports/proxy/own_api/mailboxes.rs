@@ -9,10 +9,10 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::outbox::Outbox;
-use crate::base::model::{Epoch, NodeId, SessionId, ShardId, Unpoisoned as _};
-use crate::consensus::lease::OwnLease;
-use crate::consensus::state::State;
-use crate::services::ipc::{Answer, Call, Failure, Receiver, Residents};
+use apolo_base::model::{Epoch, NodeId, SessionId, ShardId, Unpoisoned as _};
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::state::State;
+use apolo_services::ipc::{Answer, Call, Failure, Receiver, Residents};
 
 #[derive(Debug)]
 pub(super) struct Mailboxes {

@@ -18,10 +18,10 @@ use super::{
     frames::{OutgoingMessage, Problem, Receivers, json},
     mailboxes::Mailboxes,
 };
-use crate::base::model::{BOT_SHARDS_MAX, BotShard, Format, ShardId, ShardTotal, shard_for_guild};
-use crate::consensus::lease::OwnLease;
-use crate::consensus::state::{State, claims::ClaimStatus};
-use crate::services::ipc::{self, Answers, Everyone, Ipc, IpcError, Plane, Receiver, Target};
+use apolo_base::model::{BOT_SHARDS_MAX, BotShard, Format, ShardId, ShardTotal, shard_for_guild};
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::state::{State, claims::ClaimStatus};
+use apolo_services::ipc::{self, Answers, Everyone, Ipc, IpcError, Plane, Receiver, Target};
 
 /// The names under which messages travel, by whether they may run twice. The bot's own name is in their data.
 const ONCE: &str = "bot-message";
@@ -37,7 +37,7 @@ const OLD_FORMAT: &str = "messages between bot shards need data format 10, but t
 
 /// A node's messages between bot shards. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct BotMessages {
+pub struct BotMessages {
     ipc: Ipc,
     pub(super) mailboxes: Arc<Mailboxes>,
     /// Cancelled when the node begins to stop.
@@ -47,7 +47,7 @@ pub(crate) struct BotMessages {
 
 impl BotMessages {
     /// Starts to take the messages of other nodes. The residents of `options` are replaced by this node's processes.
-    pub(crate) fn new(options: ipc::Options, lease: OwnLease) -> Self {
+    pub fn new(options: ipc::Options, lease: OwnLease) -> Self {
         let (me, states) = (options.me, options.states.clone());
         let mailboxes = Arc::new(Mailboxes { me, lease, states, by_session: Mutex::default() });
         for (name, is_idempotent) in [(ONCE, false), (IDEMPOTENT, true)] {
@@ -62,19 +62,19 @@ impl BotMessages {
     }
 
     /// Lets the processes finish their messages, and connect to other nodes.
-    pub(crate) async fn send_processes_away(&self) {
+    pub async fn send_processes_away(&self) {
         self.leaving.cancel();
         self.connections.close();
         let _ = timeout(FINISH_WITHIN, self.connections.wait()).await;
     }
 
     /// Ends all messages in progress.
-    pub(crate) async fn close(&self) {
+    pub async fn close(&self) {
         self.ipc.close().await;
     }
 
     /// The place of a new connection, or why it gets none.
-    pub(in crate::ports::proxy) fn admit(&self) -> Result<TaskTrackerToken, &'static str> {
+    pub(in crate::proxy) fn admit(&self) -> Result<TaskTrackerToken, &'static str> {
         if self.leaving.is_cancelled() {
             Err("this node is stopping")
         } else if !self.mailboxes.lease.holds() {

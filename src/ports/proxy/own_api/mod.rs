@@ -16,14 +16,14 @@ mod outbox;
 mod socket;
 
 pub(super) use guilds::respond;
-pub(crate) use messages::BotMessages;
+pub use messages::BotMessages;
 pub(super) use socket::serve;
 
 /// Where the client packages connect.
 pub(super) const SOCKET_PATH: &str = "/apolo/v1/socket";
 
 /// Reads any text as a frame, and as a path.
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "testing"))]
 pub(super) fn fuzz(text: &str) {
     let _ = frames::ProcessFrame::read(text).map(frames::ProcessFrame::request);
     let _ = guilds::GuildRoute::read(text);

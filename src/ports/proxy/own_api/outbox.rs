@@ -12,8 +12,8 @@ use tokio::{
 };
 
 use super::frames::{Problem, json};
-use crate::base::model::Unpoisoned as _;
-use crate::services::ipc::{Answer, Call, Failure, MessageKind};
+use apolo_base::model::Unpoisoned as _;
+use apolo_services::ipc::{Answer, Call, Failure, MessageKind};
 
 /// With this many unwritten bytes, messages for the process wait at their senders, and answers become errors.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -20,14 +20,14 @@ use super::{
     frames::{Problem, ProcessFrame, ProcessRequest},
     outbox::Outbox,
 };
-use crate::base::log::warn;
-use crate::ports::proxy::{
+use crate::proxy::{
     GatewayPort,
     connection::frames::{CLOSE_WITHIN, Socket},
     session::LEASE_MISSED_MAX,
     traffic,
 };
-use crate::services::ipc::DATA_MAX;
+use apolo_base::log::warn;
+use apolo_services::ipc::DATA_MAX;
 
 /// The largest WebSocket message: the largest frame, behind a batch of small ones.
 const MESSAGE_BYTES_MAX: usize = 2 * DATA_MAX;
@@ -58,7 +58,7 @@ struct ProcessConnection<'a> {
 }
 
 /// Serves a process until it goes, or the node stops.
-pub(in crate::ports::proxy) async fn serve(gateway: &GatewayPort, stream: TokioIo<Upgraded>) {
+pub(in crate::proxy) async fn serve(gateway: &GatewayPort, stream: TokioIo<Upgraded>) {
     let limits = Limits::default().max_payload_len(Some(MESSAGE_BYTES_MAX));
     let socket = ServerBuilder::new().config(Config::default().frame_size(usize::MAX));
     let (mut sink, mut stream) = socket.limits(limits).serve(stream).split();

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::Value;
 
-use crate::base::log::{debug, warn};
-use crate::base::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
-use crate::discord::gateway::{CommandError, is_request};
-use crate::ports::proxy::connection::bot_payload::Command;
-use crate::ports::proxy::session::presence::{of_identify, presence_command};
-use crate::shards::agent::ShardRegistry;
+use crate::proxy::connection::bot_payload::Command;
+use crate::proxy::session::presence::{of_identify, presence_command};
+use apolo_base::log::{debug, warn};
+use apolo_base::model::{SessionNumber, ShardId, ShardShare, ShardTotal};
+use apolo_discord::gateway::{CommandError, is_request};
+use apolo_shards::agent::ShardRegistry;
 
 /// The most commands that wait because their shards' queues are full. A library sends at most 120 a minute. As many
 /// requests may wait too.
@@ -121,8 +121,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::base::model::GuildId;
-    use crate::ports::proxy::session::presence::in_full;
+    use crate::proxy::session::presence::in_full;
+    use apolo_base::model::GuildId;
 
     #[test]
     fn a_command_for_several_guilds_is_split_by_shard() {

@@ -23,11 +23,9 @@ use super::{
     succession::succession,
     voice::{CallChange, ProcessCalls},
 };
-use crate::base::log::{debug, info, warn};
-use crate::base::model::{ShardSet, ShardShare};
-use crate::ports::groups::Subscription;
-use crate::ports::listener::Busy;
-use crate::ports::proxy::{
+use crate::groups::Subscription;
+use crate::listener::Busy;
+use crate::proxy::{
     connection::{
         admission::{self, Refusal},
         bot_payload::{BotPayload, Command, Identify, Resume},
@@ -37,7 +35,9 @@ use crate::ports::proxy::{
     guilds::library::Library,
     traffic,
 };
-use crate::shards::bot::EventIdentity;
+use apolo_base::log::{debug, info, warn};
+use apolo_base::model::{ShardSet, ShardShare};
+use apolo_shards::bot::EventIdentity;
 
 /// How many events are sent before the bot's frames are read again.
 const BURST: usize = 64;
@@ -58,7 +58,7 @@ pub(super) const SETTLE_WITHIN: Duration = Duration::from_secs(5);
 const OCCUPIED_PAUSE: Duration = Duration::from_millis(500);
 
 /// A connection, from its handshake to its end.
-pub(in crate::ports::proxy) struct PerNodeConnection<'a> {
+pub(in crate::proxy) struct PerNodeConnection<'a> {
     pub(super) hub: &'a Arc<Hub>,
     pub(super) socket: PerNodeSocket,
     /// The URL at which the bot can reach this node.
@@ -98,7 +98,7 @@ enum SessionBeginning {
 
 impl<'a> PerNodeConnection<'a> {
     /// Serves a bot until it goes, or the node stops.
-    pub(in crate::ports::proxy) async fn serve(
+    pub(in crate::proxy) async fn serve(
         hub: &'a Arc<Hub>,
         socket: Socket,
         accepted: Accepted<'a>,

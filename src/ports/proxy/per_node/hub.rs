@@ -7,14 +7,14 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::{named::NamedGuilds, opening::Sources, share_claims::ShareClaims, voice::VoiceCalls};
-use crate::base::model::{GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token};
-use crate::consensus::state::State;
-use crate::discord::gateway::DiscordClock;
-use crate::ports::groups::{Group, Groups};
-use crate::shards::agent::ShardRegistry;
+use crate::groups::{Group, Groups};
+use apolo_base::model::{GuildId, NodeId, PortProcess, ShardSet, ShardShare, ShardTotal, Token};
+use apolo_consensus::state::State;
+use apolo_discord::gateway::DiscordClock;
+use apolo_shards::agent::ShardRegistry;
 
 /// The parts of the node that the endpoint uses once the node is a member of a cluster.
-pub(crate) struct Hub {
+pub struct Hub {
     pub(crate) groups: Groups,
     pub(crate) group: Group,
     pub(crate) registry: ShardRegistry,
@@ -41,7 +41,7 @@ impl fmt::Debug for Hub {
 
 impl Hub {
     /// Connects the endpoint to the node's events and guilds.
-    pub(crate) fn new(
+    pub fn new(
         (groups, group): (Groups, Group),
         registry: ShardRegistry,
         (states, restored): (watch::Receiver<Arc<State>>, Arc<State>),
@@ -69,7 +69,7 @@ impl Hub {
     }
 
     /// Sets the presence that the node's shards identify with.
-    pub(crate) fn with_presence(self, presence: Option<Value>) -> Self {
+    pub fn with_presence(self, presence: Option<Value>) -> Self {
         Self { presence: presence.unwrap_or(self.presence), ..self }
     }
 

@@ -13,14 +13,14 @@ use super::{
     session::{ClusterShards, PerNodeSession},
     succession::Predecessor,
 };
-use crate::base::log::{info, warn};
-use crate::base::model::{GuildId, ShardId, ShardShare};
-use crate::ports::groups::{Subscription, TakenEvent};
-use crate::ports::proxy::{
+use crate::groups::{Subscription, TakenEvent};
+use crate::proxy::{
     connection::frames::BotDisconnect,
     guilds::library::Library,
     guilds::ready::{self, Ready},
 };
+use apolo_base::log::{info, warn};
+use apolo_base::model::{GuildId, ShardId, ShardShare};
 
 /// How many guilds are read from the copy at the same time.
 const READ_AT_ONCE: usize = 16;

@@ -7,14 +7,14 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::base::model::{
-    Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, shard_for_guild,
-};
-use crate::ports::proxy::{
+use crate::proxy::{
     guilds::library::{Library, Prelude},
     guilds::ready::Availability,
 };
-use crate::shards::bot::EventIdentity;
+use apolo_base::model::{
+    Epoch, GuildId, Sequence, SessionNumber, ShardId, ShardTotal, shard_for_guild,
+};
+use apolo_shards::bot::EventIdentity;
 
 /// A shard that restarts gets events again from its checkpoint on. At most this many numbers have to be remembered to
 /// recognise them: the deliverer's limit of events ahead of the checkpoint, and as many again that may be on their way.
@@ -354,7 +354,7 @@ impl ProcessCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::LogIndex;
+    use apolo_base::model::LogIndex;
 
     const SHARD: ShardId = ShardId(0);
     const GUILD: GuildId = GuildId(7);

@@ -9,10 +9,10 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Hub, connection::PerNodeConnection, session::PerNodeSession};
-use crate::base::model::shard_for_guild;
-use crate::discord::guilds::GuildReader;
-use crate::discord::guilds::MemberRequest;
-use crate::ports::proxy::{connection::bot_payload::Command, connection::frames::BotDisconnect};
+use crate::proxy::{connection::bot_payload::Command, connection::frames::BotDisconnect};
+use apolo_base::model::shard_for_guild;
+use apolo_discord::guilds::GuildReader;
+use apolo_discord::guilds::MemberRequest;
 
 /// The maximum number of requests that wait for an answer. discord.py sends at most 110 a minute. Further requests go
 /// to Discord.

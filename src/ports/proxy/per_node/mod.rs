@@ -35,4 +35,4 @@ mod succession;
 mod voice;
 
 pub(super) use connection::PerNodeConnection;
-pub(crate) use hub::Hub;
+pub use hub::Hub;

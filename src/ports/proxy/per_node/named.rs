@@ -11,10 +11,10 @@ use std::{
 use serde::Deserialize;
 
 use super::known::EventSummary;
-use crate::base::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId, Unpoisoned as _};
-use crate::ports::groups::TakenEvent;
-use crate::ports::proxy::guilds::ready::{Availability, availability};
-use crate::shards::bot::DeliveryPoint;
+use crate::groups::TakenEvent;
+use crate::proxy::guilds::ready::{Availability, availability};
+use apolo_base::model::{Epoch, GuildId, Sequence, SessionNumber, ShardId, Unpoisoned as _};
+use apolo_shards::bot::DeliveryPoint;
 
 /// The guilds in the last READY of each shard.
 #[derive(Clone, Debug, Default)]

@@ -19,14 +19,14 @@ use super::{
     named::{NamedGuilds, named_by},
     share_claims::ShareClaims,
 };
-use crate::base::log::warn;
-use crate::base::model::{Checkpoint, Epoch, GuildId, NodeId, Sequence, ShardId, ShardShare};
-use crate::consensus::state::{Shard, State};
-use crate::discord::guilds::{GuildReader, Revision};
-use crate::ports::groups::{Subscription, TakenEvent};
-use crate::ports::proxy::{guilds::ready::Availability, traffic};
-use crate::shards::agent::ShardRegistry;
-use crate::shards::bot::{DeliveryPoint, EventIdentity};
+use crate::groups::{Subscription, TakenEvent};
+use crate::proxy::{guilds::ready::Availability, traffic};
+use apolo_base::log::warn;
+use apolo_base::model::{Checkpoint, Epoch, GuildId, NodeId, Sequence, ShardId, ShardShare};
+use apolo_consensus::state::{Shard, State};
+use apolo_discord::guilds::{GuildReader, Revision};
+use apolo_shards::agent::ShardRegistry;
+use apolo_shards::bot::{DeliveryPoint, EventIdentity};
 
 /// How long READY waits for shards that are starting. The guilds of later ones follow.
 const SHARDS_WITHIN: Duration = Duration::from_secs(10);

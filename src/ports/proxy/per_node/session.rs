@@ -16,12 +16,8 @@ use super::{
     succession::{Predecessor, Returned},
     voice::{ProcessCalls, is_leave_of},
 };
-use crate::base::model::{
-    GuildId, Sequence, ShardId, ShardSet, ShardShare, ShardTotal, shard_for_guild,
-};
-use crate::discord::gateway::DiscordClock;
-use crate::ports::groups::{Subscription, TakenEvent};
-use crate::ports::proxy::{
+use crate::groups::{Subscription, TakenEvent};
+use crate::proxy::{
     connection::frames::dispatch,
     guilds::{
         channels::CachedChannels,
@@ -30,7 +26,11 @@ use crate::ports::proxy::{
     },
     session::journal::Journal,
 };
-use crate::shards::bot::EventIdentity;
+use apolo_base::model::{
+    GuildId, Sequence, ShardId, ShardSet, ShardShare, ShardTotal, shard_for_guild,
+};
+use apolo_discord::gateway::DiscordClock;
+use apolo_shards::bot::EventIdentity;
 
 /// How long the events of a shard wait for its guilds. After this, the bot gets the events without the guilds, and most
 /// libraries ignore them.

@@ -15,8 +15,8 @@ use tokio::{
 };
 
 use super::{session::PerNodeSession, succession::Predecessor};
-use crate::base::model::{ShardShare, Unpoisoned as _};
-use crate::shards::bot::Suspects;
+use apolo_base::model::{ShardShare, Unpoisoned as _};
+use apolo_shards::bot::Suspects;
 
 /// How long a session can be resumed after its connection has ended. Libraries try this within seconds.
 pub(super) const RESUMABLE_FOR: Duration = Duration::from_secs(60);

@@ -6,7 +6,7 @@ use futures_util::{SinkExt as _, StreamExt as _, stream::SplitSink};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_websockets::{CloseCode, Message};
 
-use crate::ports::proxy::connection::{
+use crate::proxy::connection::{
     compression::Compression,
     frames::{BotDisconnect, BotFrame, CLOSE_WITHIN, INCOMING_MAX, Socket, listen, packed},
 };

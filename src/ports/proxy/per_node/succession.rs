@@ -16,16 +16,16 @@ use tokio::{
 };
 
 use super::{connection::PerNodeConnection, session::interaction_id};
-use crate::base::log::info;
-use crate::base::model::{GuildId, ShardShare};
-use crate::discord::guilds::changes_guilds;
-use crate::ports::groups::TakenEvent;
-use crate::ports::proxy::{
+use crate::groups::TakenEvent;
+use crate::proxy::{
     connection::frames::{self, BotDisconnect, BotFrame, dispatch},
     session::journal::Journal,
 };
-use crate::shards::bot::Event;
-use crate::shards::bot::EventIdentity;
+use apolo_base::log::info;
+use apolo_base::model::{GuildId, ShardShare};
+use apolo_discord::guilds::changes_guilds;
+use apolo_shards::bot::Event;
+use apolo_shards::bot::EventIdentity;
 
 /// How many events can wait until the old process reads them. If there are more, the new process gets them.
 const LENT_MAX: usize = 256;

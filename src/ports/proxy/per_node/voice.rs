@@ -14,11 +14,11 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use crate::base::log::{debug, info};
-use crate::base::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
-use crate::ports::proxy::connection::bot_payload::Command;
-use crate::ports::relay::leave_call;
-use crate::shards::agent::ShardRegistry;
+use crate::proxy::connection::bot_payload::Command;
+use crate::relay::leave_call;
+use apolo_base::log::{debug, info};
+use apolo_base::model::{GuildId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild};
+use apolo_shards::agent::ShardRegistry;
 
 /// Stands for a process that has ended while the bot could not leave its voice channel.
 const ENDED: Uuid = Uuid::nil();

@@ -21,7 +21,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// The longest pause between two parts of a body. The sender already has all of it, so a longer pause means that the
 /// connection is dead.

@@ -28,11 +28,11 @@ use super::{
     route::Route,
     way::Answer,
 };
-use crate::base::codec;
-use crate::base::model::{Token, Unpoisoned as _};
-use crate::consensus::transport::{Stream, StreamError, StreamReceiver, StreamSender};
-use crate::discord::gateway::RefusedUrl;
-use crate::ports::paths::{DiscordPath, Paths};
+use crate::paths::{DiscordPath, Paths};
+use apolo_base::codec;
+use apolo_base::model::{Token, Unpoisoned as _};
+use apolo_consensus::transport::{Stream, StreamError, StreamReceiver, StreamSender};
+use apolo_discord::gateway::RefusedUrl;
 
 const VERSION: u8 = 1;
 
@@ -111,7 +111,7 @@ pub(super) async fn send(
 /// # Errors
 ///
 /// If the token must not be sent to `api`.
-pub(crate) fn serve_rest_detours(paths: &Paths, api: &Url, token: Token) -> Result<(), RefusedUrl> {
+pub fn serve_rest_detours(paths: &Paths, api: &Url, token: Token) -> Result<(), RefusedUrl> {
     let server =
         Arc::new(DetourServer { forward: Forward::new(api)?, token, path: paths.api.clone() });
     paths.serve_api(move |stream| drop(tokio::spawn(Arc::clone(&server).serve(stream))));
@@ -221,8 +221,8 @@ fn header_map(headers: Headers) -> Option<HeaderMap> {
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(crate) fn fuzz_detour(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub fn fuzz_detour(bytes: &[u8]) {
     codec::fuzz::<RequestHead>(bytes);
     codec::fuzz::<AnswerHead>(bytes);
 }

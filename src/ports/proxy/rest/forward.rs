@@ -10,8 +10,8 @@ use tokio::{sync::oneshot, time::sleep};
 use url::Url;
 
 use super::body::{BodyError, ForwardedBody};
-pub(super) use crate::discord::gateway::dial::CONNECT_TIME_MAX;
-use crate::discord::gateway::{RefusedUrl, api_origin, dial};
+pub(super) use apolo_discord::gateway::dial::CONNECT_TIME_MAX;
+use apolo_discord::gateway::{RefusedUrl, api_origin, dial};
 
 /// The time limit between the last byte of a request and the beginning of its answer. Discord's proxy gives up after
 /// 100 s with status 524, which is more useful for the bot than an error of the node.

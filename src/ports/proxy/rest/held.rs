@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::{Rest, RestPort, body::ForwardedBody, route::segments};
-use crate::base::model::Token;
-use crate::discord::gateway::RefusedUrl;
-use crate::shards::held::{DiscordSender, HeldCommands};
+use apolo_base::model::Token;
+use apolo_discord::gateway::RefusedUrl;
+use apolo_shards::held::{DiscordSender, HeldCommands};
 
 /// The largest answer that is read. It is one message.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
@@ -35,7 +35,7 @@ impl Rest {
 /// # Errors
 ///
 /// If tokens must not be sent to `api`.
-pub(crate) fn discord_sender(
+pub fn discord_sender(
     api: &Url,
     token: Token,
     port: RestPort,

@@ -18,13 +18,13 @@ use super::{
     is_oauth, reply,
     route::{segments, wait_unit},
 };
-use crate::discord::gateway::Interactions;
-use crate::ports::paths::Paths;
-use crate::ports::proxy::SupervisedConnections;
-use crate::ports::rest_limit::{
+use crate::paths::Paths;
+use crate::proxy::SupervisedConnections;
+use crate::rest_limit::{
     Caller, Refusal, RefusalReason, RestLimiter, RestRequest, UNKNOWN_WEBHOOK, WaitUnit,
 };
-use crate::shards::held::HeldCommands;
+use apolo_discord::gateway::Interactions;
+use apolo_shards::held::HeldCommands;
 
 /// How many bytes of a waiting request are read. Only after the end of a body is it noticed that the client has gone.
 const READ_AHEAD_MAX: usize = 64 * 1024;
@@ -43,7 +43,7 @@ pub(super) const REFUSED: &str = "x-apolo-refused";
 
 /// The kinds of ports that forward REST requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum PortKind {
+pub enum PortKind {
     /// The cluster's gateway.
     Gateway,
     /// The per-node port.
@@ -54,17 +54,17 @@ pub(crate) enum PortKind {
 
 /// How a port forwards requests.
 #[derive(Debug)]
-pub(crate) struct RestPort {
-    pub(crate) kind: PortKind,
-    pub(crate) interactions: Interactions,
-    pub(crate) supervised: SupervisedConnections,
+pub struct RestPort {
+    pub kind: PortKind,
+    pub interactions: Interactions,
+    pub supervised: SupervisedConnections,
     /// Set under `--hold-commands`.
-    pub(crate) held: Option<HeldCommands>,
-    pub(crate) limiter: RestLimiter,
+    pub held: Option<HeldCommands>,
+    pub limiter: RestLimiter,
     /// Without permits, requests are only counted.
-    pub(crate) needs_permits: bool,
+    pub needs_permits: bool,
     /// Set once the node is a member of its cluster.
-    pub(crate) paths: Arc<OnceLock<Paths>>,
+    pub paths: Arc<OnceLock<Paths>>,
 }
 
 impl Rest {

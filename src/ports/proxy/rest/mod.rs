@@ -26,19 +26,19 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::{LastRefusal, connection::admission::OTHER_TOKEN};
-use crate::base::log::warn;
-use crate::base::model::Token;
-use crate::discord::gateway::{InteractionStage, RefusedUrl};
-use crate::shards::held::is_marked;
+use apolo_base::log::warn;
+use apolo_base::model::Token;
+use apolo_discord::gateway::{InteractionStage, RefusedUrl};
+use apolo_shards::held::is_marked;
 use forward::Forward;
 use route::{Route, answered_interaction};
 
-#[cfg(any(test, fuzzing))]
-pub(crate) use detour::fuzz_detour;
-pub(crate) use detour::serve_rest_detours;
-pub(crate) use held::discord_sender;
-pub(crate) use limit::{PortKind, RestPort};
-pub(crate) use reader::discord_reader;
+#[cfg(any(test, feature = "testing"))]
+pub use detour::fuzz_detour;
+pub use detour::serve_rest_detours;
+pub use held::discord_sender;
+pub use limit::{PortKind, RestPort};
+pub use reader::discord_reader;
 
 /// How long a request for the gateway's URL waits until the node is a member of a cluster. Bot and node often start
 /// together. discord.js gives up after 15 s.

@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::{Rest, RestPort, limit::REFUSED};
-use crate::base::model::Token;
-use crate::discord::gateway::RefusedUrl;
-use crate::shards::lookup::DiscordReader;
+use apolo_base::model::Token;
+use apolo_discord::gateway::RefusedUrl;
+use apolo_shards::lookup::DiscordReader;
 
 /// How long a request asks for a permit. It does not wait in line, where the bot would be behind it.
 const PERMIT_WITHIN: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ const ANSWER_BYTES_MAX: usize = 256 * 1024;
 /// # Errors
 ///
 /// If the token must not be sent to `api`.
-pub(crate) fn discord_reader(
+pub fn discord_reader(
     api: &Url,
     token: Token,
     port: RestPort,

@@ -2,7 +2,7 @@
 
 use http::{Method, Request, Uri};
 
-use crate::ports::rest_limit::WaitUnit;
+use crate::rest_limit::WaitUnit;
 
 /// Who answers a request, and whether it needs a token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -16,7 +16,7 @@ use super::{
     detour,
     forward::{CONNECT_TIME_MAX, ForwardError},
 };
-use crate::ports::paths::{Paths, Reach};
+use crate::paths::{Paths, Reach};
 
 /// Discord usually answers sooner. With the probe's second, an interaction can still be answered in time.
 const DOUBT_AFTER: Duration = Duration::from_millis(750);

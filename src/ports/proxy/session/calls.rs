@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use crate::base::model::GuildId;
-use crate::consensus::state::claims::{Claim, ClaimChange, ClaimOrigin};
+use apolo_base::model::GuildId;
+use apolo_consensus::state::claims::{Claim, ClaimChange, ClaimOrigin};
 
 /// The voice calls of one process.
 #[derive(Debug, Default)]

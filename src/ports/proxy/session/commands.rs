@@ -15,16 +15,16 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::presence::{of_identify, presence_command};
-use crate::base::model::{
+use crate::relay::{CommandTarget, Relay, count_dropped_command};
+use apolo_base::model::{
     BotShard, GuildId, SessionId, ShardId, ShardTotal, Unpoisoned as _, shard_for_guild,
 };
-use crate::consensus::state::{
+use apolo_consensus::state::{
     State,
     claims::{Claim, ClaimOrigin, ClaimStatus},
 };
-use crate::discord::gateway::COMMAND_BYTES_MAX;
-use crate::discord::guilds::MemberRequest;
-use crate::ports::relay::{CommandTarget, Relay, count_dropped_command};
+use apolo_discord::gateway::COMMAND_BYTES_MAX;
+use apolo_discord::guilds::MemberRequest;
 
 /// The most commands that wait for one shard. Discord takes 120 a minute, and a new process may have to end the calls of
 /// an earlier one in each of a shard's 2,500 guilds. They have at most 16 MiB.

@@ -13,10 +13,10 @@ use tokio::{
 };
 
 use super::BotSession;
-use crate::base::log::warn;
-use crate::base::model::SessionId;
-use crate::consensus::state::claims::ClaimRequest;
-use crate::shards::backlog::DropReason;
+use apolo_base::log::warn;
+use apolo_base::model::SessionId;
+use apolo_consensus::state::claims::ClaimRequest;
+use apolo_shards::backlog::DropReason;
 
 /// How long a process may take to handle its last events. An event counts as handled a second after it was read.
 const HANDLED_WITHIN: Duration = Duration::from_secs(3);
@@ -26,18 +26,18 @@ const HUNG_AFTER: Duration = Duration::from_secs(4);
 
 /// The sessions, each with whether it has handled all its events. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct EndingSessions(watch::Sender<HashMap<SessionId, bool>>);
+pub struct EndingSessions(watch::Sender<HashMap<SessionId, bool>>);
 
 /// Holds back the events of some sessions until it is dropped.
 #[derive(Debug)]
-pub(crate) struct HeldEvents {
+pub struct HeldEvents {
     all: EndingSessions,
     own: Vec<SessionId>,
 }
 
 impl EndingSessions {
     /// Gives these sessions no more events, and waits until they have handled those that they have.
-    pub(crate) async fn hold(&self, sessions: Vec<SessionId>) -> HeldEvents {
+    pub async fn hold(&self, sessions: Vec<SessionId>) -> HeldEvents {
         let held = self.hold_at_once(sessions);
         let mut all = self.0.subscribe();
         let handled = all.wait_for(|all| held.own.iter().all(|it| all.get(it) != Some(&false)));
@@ -50,7 +50,7 @@ impl EndingSessions {
     }
 
     /// Like [`Self::hold`], without the wait.
-    pub(crate) fn hold_at_once(&self, sessions: Vec<SessionId>) -> HeldEvents {
+    pub fn hold_at_once(&self, sessions: Vec<SessionId>) -> HeldEvents {
         self.0.send_modify(|all| all.extend(sessions.iter().map(|it| (it.clone(), false))));
         HeldEvents { all: self.clone(), own: sessions }
     }

@@ -7,10 +7,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::base::model::Checkpoint;
-use crate::consensus::state::Assignment;
-use crate::ports::relay::{Listing, Outlet, ToOwner};
-use crate::shards::backlog::{Acknowledgement, Needs};
+use crate::relay::{Listing, Outlet, ToOwner};
+use apolo_base::model::Checkpoint;
+use apolo_consensus::state::Assignment;
+use apolo_shards::backlog::{Acknowledgement, Needs};
 
 /// How often an owner hears that a process is reading, even if it has handled no event of that shard.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
@@ -182,7 +182,7 @@ impl Feed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::{Sequence, SessionNumber};
+    use apolo_base::model::{Sequence, SessionNumber};
 
     #[test]
     fn no_event_is_written_twice_whether_it_comes_early_or_in_order() {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::base::model::{Checkpoint, GuildId, Sequence, SessionNumber};
-use crate::discord::gateway::EventName;
-use crate::shards::backlog::WaitingEvent;
+use apolo_base::model::{Checkpoint, GuildId, Sequence, SessionNumber};
+use apolo_discord::gateway::EventName;
+use apolo_shards::backlog::WaitingEvent;
 
 pub(super) const GUILD: GuildId = GuildId(5);
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{BotSession, Phase, progress::WrittenEvent};
-use crate::base::log::warn;
-use crate::base::model::{Format, ShardId};
-use crate::discord::gateway::EventName;
-use crate::shards::backlog::{DropReason, WaitingEvent};
-use crate::shards::bot::Event;
-use crate::shards::held::{CommandQueue, HELD_AFTER, with_interaction};
+use apolo_base::log::warn;
+use apolo_base::model::{Format, ShardId};
+use apolo_discord::gateway::EventName;
+use apolo_shards::backlog::{DropReason, WaitingEvent};
+use apolo_shards::bot::Event;
+use apolo_shards::held::{CommandQueue, HELD_AFTER, with_interaction};
 
 /// How long a process has all its guilds before it gets held commands. Bots open their database when they are ready.
 const SETTLES_FOR: Duration = Duration::from_secs(3);

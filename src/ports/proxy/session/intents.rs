@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json, value::RawValue};
 
-use crate::discord::gateway::{Intents, intents_needed};
+use apolo_discord::gateway::{Intents, intents_needed};
 
 /// The parts of a guild that only the events of one intent change.
 const PARTS: [(&str, Intents); 4] = [

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::discord::gateway::Interactions;
-use crate::shards::backlog::WaitingEvent;
+use apolo_discord::gateway::Interactions;
+use apolo_shards::backlog::WaitingEvent;
 
 /// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
 const ANSWERABLE_FOR: Duration = Duration::from_secs(3);
@@ -44,7 +44,7 @@ impl InteractionFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::proxy::session::fixtures::event;
+    use crate::proxy::session::fixtures::event;
 
     /// Asks a session of this age about an interaction of this age. By the machine's clock, it is years old.
     fn is_dropped(event: &WaitingEvent, age_ms: u64, session_ms: u64, follows_loss: bool) -> bool {

@@ -34,7 +34,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The events that were sent in a bot's session and are not handled yet.
 #[derive(Debug)]
-pub(in crate::ports::proxy) struct Journal<T> {
+pub(in crate::proxy) struct Journal<T> {
     /// The sequence number (`s`) of the last payload.
     sequence: u64,
     /// The sequence number of the last payload that can't be sent again.
@@ -69,7 +69,7 @@ struct Entry<T> {
 }
 
 impl<T> Journal<T> {
-    pub(in crate::ports::proxy) fn new(now: Instant) -> Self {
+    pub(in crate::proxy) fn new(now: Instant) -> Self {
         Self {
             sequence: 0,
             own: 0,
@@ -88,27 +88,27 @@ impl<T> Journal<T> {
     }
 
     /// A journal that continues after the payload with this sequence number.
-    pub(in crate::ports::proxy) fn after(sequence: u64, now: Instant) -> Self {
+    pub(in crate::proxy) fn after(sequence: u64, now: Instant) -> Self {
         Self { sequence, own: sequence, ..Self::new(now) }
     }
 
     /// The sequence number of the last payload.
-    pub(in crate::ports::proxy) const fn last_sequence(&self) -> u64 {
+    pub(in crate::proxy) const fn last_sequence(&self) -> u64 {
         self.sequence
     }
 
     /// The current position. [`Journal::has_read`] tells whether the process has read everything before it.
-    pub(in crate::ports::proxy) const fn position(&self) -> u64 {
+    pub(in crate::proxy) const fn position(&self) -> u64 {
         self.position
     }
 
     /// Whether the process has read everything up to this position.
-    pub(in crate::ports::proxy) fn has_read(&self, position: u64) -> bool {
+    pub(in crate::proxy) fn has_read(&self, position: u64) -> bool {
         self.last_read() >= position
     }
 
     /// Whether the process has read all payloads that can't be sent again.
-    pub(in crate::ports::proxy) fn has_read_own(&self) -> bool {
+    pub(in crate::proxy) fn has_read_own(&self) -> bool {
         self.has_read(self.own_position)
     }
 
@@ -130,7 +130,7 @@ impl<T> Journal<T> {
     }
 
     /// The sequence number for the next payload.
-    pub(in crate::ports::proxy) const fn next_sequence(&mut self) -> u64 {
+    pub(in crate::proxy) const fn next_sequence(&mut self) -> u64 {
         self.sequence += 1;
         self.position += 1;
         self.sequence
@@ -138,19 +138,19 @@ impl<T> Journal<T> {
 
     /// The sequence number for a payload that the endpoint creates itself, such as a guild from the node's copy. The
     /// payload is not stored, so the session can't be resumed before it.
-    pub(in crate::ports::proxy) const fn next_own_sequence(&mut self) -> u64 {
+    pub(in crate::proxy) const fn next_own_sequence(&mut self) -> u64 {
         self.own = self.next_sequence();
         self.own_position = self.position;
         self.own
     }
 
     /// Records the event of the last payload.
-    pub(in crate::ports::proxy) fn sent(&mut self, event: T) {
+    pub(in crate::proxy) fn sent(&mut self, event: T) {
         self.note(event, true);
     }
 
     /// Records an event that is not sent. It counts as handled together with the events before it.
-    pub(in crate::ports::proxy) fn passed_over(&mut self, event: T) {
+    pub(in crate::proxy) fn passed_over(&mut self, event: T) {
         self.position += 1;
         self.note(event, false);
     }
@@ -161,7 +161,7 @@ impl<T> Journal<T> {
     }
 
     /// The payload of a ping, if one is due. With `hurry`, a ping for new events is due at once.
-    pub(in crate::ports::proxy) fn ping(&mut self, now: Instant, hurry: bool) -> Option<[u8; 8]> {
+    pub(in crate::proxy) fn ping(&mut self, now: Instant, hurry: bool) -> Option<[u8; 8]> {
         let is_news = hurry && self.asked < self.position && self.unanswered.len() < UNANSWERED_MAX;
         if !is_news && now < self.next_ping() {
             return None;
@@ -179,7 +179,7 @@ impl<T> Journal<T> {
     }
 
     /// When the next ping is due.
-    pub(in crate::ports::proxy) fn next_ping(&self) -> Instant {
+    pub(in crate::proxy) fn next_ping(&self) -> Instant {
         let (asked, at) = (self.asked, self.asked_at);
         if self.unanswered.len() >= UNANSWERED_MAX {
             return at + BEHIND_PING_EVERY;
@@ -195,7 +195,7 @@ impl<T> Journal<T> {
     }
 
     /// Handles the answer to a ping.
-    pub(in crate::ports::proxy) fn pong(&mut self, payload: &[u8], now: Instant) {
+    pub(in crate::proxy) fn pong(&mut self, payload: &[u8], now: Instant) {
         // Unsolicited pongs are allowed (RFC 6455, 5.5.3). They only show that the process is alive.
         (self.heard, self.unanswered_since) = (now, None);
         while let Some((position, _)) = self.read.pop_front_if(|(_, at)| now >= *at + LIVES_FOR) {
@@ -212,7 +212,7 @@ impl<T> Journal<T> {
     }
 
     /// Removes and returns the handled events.
-    pub(in crate::ports::proxy) fn handled(&mut self) -> Vec<T> {
+    pub(in crate::proxy) fn handled(&mut self) -> Vec<T> {
         let mut handled = Vec::new();
         while let Some(entry) = self.open.pop_front_if(|entry| entry.position <= self.handled) {
             handled.push(entry.event);
@@ -221,10 +221,7 @@ impl<T> Journal<T> {
     }
 
     /// Removes and returns the events that were read and for which `is_urgent` returns true.
-    pub(in crate::ports::proxy) fn remove_read_if(
-        &mut self,
-        is_urgent: impl Fn(&T) -> bool,
-    ) -> Vec<T> {
+    pub(in crate::proxy) fn remove_read_if(&mut self, is_urgent: impl Fn(&T) -> bool) -> Vec<T> {
         self.remove_up_to_if(self.last_read(), is_urgent)
     }
 
@@ -235,7 +232,7 @@ impl<T> Journal<T> {
 
     /// Removes and returns the events for which `is_meant` returns true, because the process has shown that it has
     /// handled them.
-    pub(in crate::ports::proxy) fn remove_if(&mut self, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(in crate::proxy) fn remove_if(&mut self, is_meant: impl Fn(&T) -> bool) -> Vec<T> {
         self.take_out(|entry| is_meant(&entry.event))
     }
 
@@ -247,20 +244,20 @@ impl<T> Journal<T> {
 
     /// Removes and returns the events up to the payload with this sequence number. `None` if the number is impossible,
     /// or if the process lacks something that can't be sent again.
-    pub(in crate::ports::proxy) fn read_through(&mut self, sequence: u64) -> Option<Vec<T>> {
+    pub(in crate::proxy) fn read_through(&mut self, sequence: u64) -> Option<Vec<T>> {
         let is_possible = (self.own..=self.sequence).contains(&sequence);
         is_possible.then(|| self.remove_through(sequence))
     }
 
     /// The same for a session that will not continue, so that any number will do.
-    pub(in crate::ports::proxy) fn remove_through(&mut self, sequence: u64) -> Vec<T> {
+    pub(in crate::proxy) fn remove_through(&mut self, sequence: u64) -> Vec<T> {
         self.take_out(|entry| entry.sequence <= sequence)
     }
 
     /// Continues after a lost connection. The process says that it has read everything up to `sequence`. Returns the
     /// events that it has read, and those that must be sent again. `None` if the number is impossible, or if the
     /// process lacks something that can't be sent again.
-    pub(in crate::ports::proxy) fn resume(
+    pub(in crate::proxy) fn resume(
         &mut self,
         sequence: u64,
         now: Instant,
@@ -281,11 +278,11 @@ impl<T> Journal<T> {
     }
 
     /// The events that were sent and are not handled yet.
-    pub(in crate::ports::proxy) fn unhandled(&self) -> impl Iterator<Item = &T> {
+    pub(in crate::proxy) fn unhandled(&self) -> impl Iterator<Item = &T> {
         self.open.iter().filter(|entry| entry.was_sent).map(|entry| &entry.event)
     }
 
-    pub(in crate::ports::proxy) fn is_empty(&self) -> bool {
+    pub(in crate::proxy) fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
@@ -307,7 +304,7 @@ impl<T> Journal<T> {
     }
 
     /// Whether the process has not answered for too long.
-    pub(in crate::ports::proxy) fn is_silent(&self, now: Instant) -> bool {
+    pub(in crate::proxy) fn is_silent(&self, now: Instant) -> bool {
         now >= self.heard + SILENCE_MAX
     }
 }

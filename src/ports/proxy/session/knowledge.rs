@@ -8,15 +8,15 @@ use super::{
     calls::{CallVerdict, Calls},
     intents::IntentFilter,
 };
-use crate::base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
-use crate::discord::guilds::named_by_ready;
-use crate::ports::proxy::guilds::{
+use crate::proxy::guilds::{
     channels::CachedChannels,
     known::{KnownGuilds, Showing},
     library::Library,
     ready::unavailable,
 };
-use crate::shards::backlog::WaitingEvent;
+use apolo_base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use apolo_discord::guilds::named_by_ready;
+use apolo_shards::backlog::WaitingEvent;
 
 #[derive(Debug)]
 pub(super) struct ProcessKnowledge {
@@ -238,7 +238,7 @@ const fn write(name: &'static str, data: String) -> Effect {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::proxy::session::fixtures::{GUILD, event};
+    use crate::proxy::session::fixtures::{GUILD, event};
 
     /// A process whose READY has named the guild.
     fn process(library: Library) -> ProcessKnowledge {

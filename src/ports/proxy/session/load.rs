@@ -6,12 +6,12 @@ use futures_util::future::{BoxFuture, FutureExt as _, MaybeDone, maybe_done};
 use tokio::time::Instant;
 
 use super::{BotSession, Interruption, Phase, intents::IntentFilter};
-use crate::base::log::{info, warn};
-use crate::base::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare};
-use crate::consensus::state::State;
-use crate::ports::proxy::{connection::frames::BotDisconnect, guilds::ready::Ready, traffic};
-use crate::ports::relay::{Listing, Relay};
-use crate::shards::backlog::Needs;
+use crate::proxy::{connection::frames::BotDisconnect, guilds::ready::Ready, traffic};
+use crate::relay::{Listing, Relay};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{Checkpoint, GuildId, Sequence, ShardId, ShardSet, ShardShare};
+use apolo_consensus::state::State;
+use apolo_shards::backlog::Needs;
 
 /// How many guilds are read at a time. This is about half a megabyte.
 const BATCH: usize = 32;

@@ -57,12 +57,12 @@ use super::{
     guilds::library::Library,
     traffic,
 };
-use crate::base::log::info;
-use crate::base::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild, when_woken};
-use crate::consensus::lease::Fence;
-use crate::consensus::state::claims::{Claim, ClaimChange, ClaimOrigin, ClaimStatus, Demand};
-use crate::ports::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
-use crate::shards::backlog::Needs;
+use crate::relay::{CommandTarget, Inbox, OwnTicket, Tagged, ToEntry, leave_call};
+use apolo_base::log::info;
+use apolo_base::model::{GuildId, ShardId, ShardSet, ShardTotal, shard_for_guild, when_woken};
+use apolo_consensus::lease::Fence;
+use apolo_consensus::state::claims::{Claim, ClaimChange, ClaimOrigin, ClaimStatus, Demand};
+use apolo_shards::backlog::Needs;
 use calls::{Calls, is_voice_command};
 use commands::{CommandQueues, MemberAnswers, ShownPresence};
 use held::SessionCommands;

@@ -5,8 +5,8 @@ use std::{collections::VecDeque, time::Duration};
 use tokio::time::Instant;
 
 use super::journal::{Journal, LIVES_FOR};
-use crate::base::model::{Checkpoint, ShardId};
-use crate::ports::proxy::connection::frames::{dispatch, resumed};
+use crate::proxy::connection::frames::{dispatch, resumed};
+use apolo_base::model::{Checkpoint, ShardId};
 
 /// How many bytes may be unread. The answer to a heartbeat waits behind them, and must come within its interval.
 const UNREAD_BYTES_MAX: u64 = 1024 * 1024;
@@ -263,7 +263,7 @@ impl ReadProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ports::proxy::session::fixtures::at;
+    use crate::proxy::session::fixtures::at;
 
     const fn written(sequence: u64) -> WrittenEvent {
         WrittenEvent { shard: ShardId(0), position: at(sequence), is_early: false }

@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{BotSession, Phase};
-use crate::base::log::info;
-use crate::base::model::Unpoisoned as _;
-use crate::consensus::state::claims::ClaimRequest;
+use apolo_base::log::info;
+use apolo_base::model::Unpoisoned as _;
+use apolo_consensus::state::claims::ClaimRequest;
 
 /// The longest wait after the guilds. An old process gets no voice, members or changes, and a full backlog stops its shard.
 const READY_WITHIN: Duration = Duration::from_secs(10);

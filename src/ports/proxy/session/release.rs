@@ -7,11 +7,11 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{BotSession, Interruption, Phase, SessionEnd, subscriptions::LastMessage};
-use crate::base::log::{info, warn};
-use crate::base::model::{Format, ShardId};
-use crate::consensus::state::claims::{ClaimChange, ClaimRequest, ClaimStatus, Demand};
-use crate::ports::proxy::connection::frames::BotDisconnect;
-use crate::shards::backlog::DropReason;
+use crate::proxy::connection::frames::BotDisconnect;
+use apolo_base::log::{info, warn};
+use apolo_base::model::{Format, ShardId};
+use apolo_consensus::state::claims::{ClaimChange, ClaimRequest, ClaimStatus, Demand};
+use apolo_shards::backlog::DropReason;
 
 /// How long a process may take to answer the last ping.
 const READS_WITHIN: Duration = Duration::from_secs(5);

@@ -10,13 +10,13 @@ use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use super::{
     BotSession, Interruption, Phase, intents::IntentFilter, load::Loads, subscriptions::OwnerNews,
 };
-use crate::base::log::{info, warn};
-use crate::base::model::{BotShard, ShardId, ShardSet, shard_for_guild};
-use crate::consensus::state::{Shard, State};
-use crate::discord::gateway::Intents;
-use crate::discord::guilds::MemberRequest;
-use crate::ports::proxy::connection::bot_payload::Command;
-use crate::ports::relay::{Listing, Relay, Request, Tagged, ToEntry};
+use crate::proxy::connection::bot_payload::Command;
+use crate::relay::{Listing, Relay, Request, Tagged, ToEntry};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{BotShard, ShardId, ShardSet, shard_for_guild};
+use apolo_consensus::state::{Shard, State};
+use apolo_discord::gateway::Intents;
+use apolo_discord::guilds::MemberRequest;
 
 /// The intents that fill a guild, or keep it up to date. A process that has begun before the shards had one of them gets
 /// its guilds anew.

@@ -8,11 +8,11 @@ use super::{
     progress::{Transmit, WrittenEvent},
     subscriptions::ShardEvent,
 };
-use crate::discord::gateway::Interactions;
-use crate::ports::relay::CommandTarget;
-use crate::shards::backlog::DropReason;
-use crate::shards::bot::Event;
-use crate::shards::held::with_interaction;
+use crate::relay::CommandTarget;
+use apolo_discord::gateway::Interactions;
+use apolo_shards::backlog::DropReason;
+use apolo_shards::bot::Event;
+use apolo_shards::held::with_interaction;
 
 impl BotSession<'_, '_> {
     /// Writes as much as the process has room for: interactions first, then guilds, then the other events.

@@ -12,37 +12,37 @@ const PREFIX: &str = "apolo-dispatched-";
 
 /// The file of one connection. It has a number of 8 bytes, the lowest first.
 #[derive(Debug)]
-pub(in crate::ports::proxy) struct DispatchFile {
+pub(in crate::proxy) struct DispatchFile {
     file: File,
     name: Option<TempPath>,
 }
 
 impl DispatchFile {
     /// Prefers memory, so that a slow disk does not hold up the bot.
-    pub(in crate::ports::proxy) fn create() -> Option<Self> {
+    pub(in crate::proxy) fn create() -> Option<Self> {
         let file = NamedTempFile::with_prefix_in(PREFIX, "/dev/shm");
         let (file, name) = file.or_else(|_| NamedTempFile::with_prefix(PREFIX)).ok()?.into_parts();
         Some(Self { file, name: Some(name) })
     }
 
-    pub(in crate::ports::proxy) fn name(&self) -> Option<&str> {
+    pub(in crate::proxy) fn name(&self) -> Option<&str> {
         self.name.as_ref()?.to_str()
     }
 
     /// Call this once the process has answered HELLO, so that a killed node leaves no file behind.
-    pub(in crate::ports::proxy) fn remove_name(&mut self) {
+    pub(in crate::proxy) fn remove_name(&mut self) {
         self.name = None;
     }
 
     /// `None` if the process writes nothing.
-    pub(in crate::ports::proxy) fn last_sequence(&self) -> Option<u64> {
+    pub(in crate::proxy) fn last_sequence(&self) -> Option<u64> {
         let mut bytes = [0; 8];
         self.file.read_exact_at(&mut bytes, 0).ok()?;
         Some(u64::from_le_bytes(bytes))
     }
 
     /// A new session counts from the start.
-    pub(in crate::ports::proxy) fn clear(&self) {
+    pub(in crate::proxy) fn clear(&self) {
         let _ = self.file.set_len(0);
     }
 }

@@ -4,8 +4,7 @@ mod dispatched;
 mod starts;
 
 pub(super) use dispatched::DispatchFile;
-pub(crate) use starts::BotStart;
-pub use starts::StartId;
+pub use starts::{BotStart, StartId};
 
 use std::{
     collections::BTreeSet,
@@ -18,12 +17,12 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-use crate::base::model::{BotShard, CopyUsage, SessionId, ShardTotal, Unpoisoned as _};
-use crate::consensus::state::claims::BotProcess;
+use apolo_base::model::{BotShard, CopyUsage, SessionId, ShardTotal, Unpoisoned as _};
+use apolo_consensus::state::claims::BotProcess;
 
 /// The connections of this node's gateway, as a supervisor sees them. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SupervisedConnections {
+pub struct SupervisedConnections {
     /// The open ones, and the last closed one of each bot shard.
     known: Arc<Mutex<Vec<KnownConnection>>>,
     starts: Arc<Mutex<Vec<Weak<BotStart>>>>,
@@ -39,7 +38,7 @@ type MeasuredCopy = (Option<BotShard>, watch::Receiver<Option<CopyUsage>>);
 
 /// Until it is dropped, a start gets no claim on a bot shard. `None` stands for all of them.
 #[derive(Debug)]
-pub(crate) struct ClaimBar {
+pub struct ClaimBar {
     shard: Option<BotShard>,
     start: Option<StartId>,
 }
@@ -72,14 +71,14 @@ enum PingState {
 
 impl SupervisedConnections {
     /// When the oldest unanswered ping was sent, on the connections of this start.
-    pub(crate) fn unanswered_since(&self, start: &BotStart) -> Option<Instant> {
+    pub fn unanswered_since(&self, start: &BotStart) -> Option<Instant> {
         let known = self.known.lock().unpoisoned();
         let own = known.iter().filter(|it| start.has_connection(it));
         own.filter_map(|it| it.answers.state().unanswered_since()).min()
     }
 
     /// Has these sessions pinged. The result says whether all have answered since.
-    pub(crate) fn ask_for_pongs(&self, sessions: &[SessionId]) -> impl Fn() -> bool + use<> {
+    pub fn ask_for_pongs(&self, sessions: &[SessionId]) -> impl Fn() -> bool + use<> {
         let known = self.known.lock().unpoisoned();
         let own = known.iter().filter(|it| sessions.contains(&it.session));
         let asked: Vec<_> = own.map(|it| it.answers.clone()).collect();
@@ -88,14 +87,14 @@ impl SupervisedConnections {
     }
 
     /// For how long a process that is still connected has owed an answer.
-    pub(crate) fn longest_silence(&self, now: Instant) -> Option<Duration> {
+    pub fn longest_silence(&self, now: Instant) -> Option<Duration> {
         let known = self.known.lock().unpoisoned();
         let open = known.iter().map(|it| it.answers.state()).filter(|it| it.is_open());
         Some(now - open.filter_map(PingState::unanswered_since).min()?)
     }
 
     /// The numbers of the bot shards that have had a connection here, and have none now.
-    pub(crate) fn closed(&self, total: ShardTotal) -> BTreeSet<u32> {
+    pub fn closed(&self, total: ShardTotal) -> BTreeSet<u32> {
         let known = self.known.lock().unpoisoned();
         let [open, closed] = [true, false].map(|is_open| {
             let own = known.iter().filter(|it| it.bot_shard.total == total);
@@ -107,20 +106,20 @@ impl SupervisedConnections {
 
     /// Whether a process that is starting waits for Discord's REST API. Requests can't be told apart by their process,
     /// so none counts while any process is connected here.
-    pub(crate) fn awaits_discord(&self, now: Instant) -> bool {
+    pub fn awaits_discord(&self, now: Instant) -> bool {
         let will_retry = self.retries_at.lock().unpoisoned().is_some_and(|at| now < at);
         (will_retry || Arc::weak_count(&self.requests) > 0) && !self.has_process()
     }
 
     /// Shows what a copy uses, until the result is dropped.
-    pub(crate) fn show_usage(&self, shard: Option<BotShard>) -> watch::Sender<Option<CopyUsage>> {
+    pub fn show_usage(&self, shard: Option<BotShard>) -> watch::Sender<Option<CopyUsage>> {
         let (sender, usage) = watch::channel(None);
         self.usages.lock().unpoisoned().push((shard, usage));
         sender
     }
 
     /// What this node's copies use, each with its bot shard.
-    pub(crate) fn usages(&self) -> Vec<(Option<u32>, CopyUsage)> {
+    pub fn usages(&self) -> Vec<(Option<u32>, CopyUsage)> {
         let mut all = self.usages.lock().unpoisoned();
         all.retain(|(_, usage)| usage.has_changed().is_ok());
         all.iter()
@@ -147,7 +146,7 @@ impl SupervisedConnections {
 
     /// Keeps a process that has to end from displacing its successor. Connections without an id wait too.
     #[must_use]
-    pub(crate) fn bar(&self, shard: Option<BotShard>, start: Option<StartId>) -> Arc<ClaimBar> {
+    pub fn bar(&self, shard: Option<BotShard>, start: Option<StartId>) -> Arc<ClaimBar> {
         let (bar, mut bars) = (Arc::new(ClaimBar { shard, start }), self.bars.lock().unpoisoned());
         bars.retain(|it| it.strong_count() > 0);
         bars.push(Arc::downgrade(&bar));

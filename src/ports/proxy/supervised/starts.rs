@@ -14,9 +14,9 @@ use std::{
 use tokio::time::Instant;
 
 use super::{KnownConnection, SupervisedConnections};
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{BotShard, SessionId, Unpoisoned as _};
-use crate::consensus::state::claims::{BotProcess, ClaimRequest, Claims};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{BotShard, SessionId, Unpoisoned as _};
+use apolo_consensus::state::claims::{BotProcess, ClaimRequest, Claims};
 
 /// Names a start. It is random, because a process may outlive the node that has started it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -24,10 +24,10 @@ pub struct StartId(pub u64);
 
 /// One start of the bot's command, with its children. The gateway knows it until it is dropped.
 #[derive(Debug)]
-pub(crate) struct BotStart {
-    pub(crate) id: StartId,
+pub struct BotStart {
+    pub id: StartId,
     /// `None` stands for all bot shards.
-    pub(crate) shard: Option<BotShard>,
+    pub shard: Option<BotShard>,
     began: Instant,
     /// The sessions of other processes. Some are added only while a deploy runs two starts.
     foreign: Mutex<HashSet<SessionId>>,
@@ -35,19 +35,19 @@ pub(crate) struct BotStart {
 }
 
 impl BotStart {
-    pub(crate) fn new(shard: Option<BotShard>) -> Arc<Self> {
+    pub fn new(shard: Option<BotShard>) -> Arc<Self> {
         let id = StartId(rand::random());
         let (foreign, has_crashed_on_repeats) = Default::default();
         Arc::new(Self { id, shard, began: Instant::now(), foreign, has_crashed_on_repeats })
     }
 
     /// Whether one of its processes has crashed on events that Discord would not have sent again.
-    pub(crate) fn has_crashed_on_repeats(&self) -> bool {
+    pub fn has_crashed_on_repeats(&self) -> bool {
         self.has_crashed_on_repeats.load(Relaxed)
     }
 
     /// Whether a process at this node counts as one of this start.
-    pub(crate) fn has(&self, process: &BotProcess) -> bool {
+    pub fn has(&self, process: &BotProcess) -> bool {
         self.may_have(process.bot_shard)
             && !self.foreign.lock().unpoisoned().contains(&process.session)
     }
@@ -64,7 +64,7 @@ impl BotStart {
 
 impl SupervisedConnections {
     /// Call this before the process starts.
-    pub(crate) fn add_start(&self, start: &Arc<BotStart>, claims: &Claims) {
+    pub fn add_start(&self, start: &Arc<BotStart>, claims: &Claims) {
         let waiting = claims.waiting().iter().map(|it| &it.process);
         let processes = claims.held().map(|it| &it.process).chain(waiting);
         let mut older: HashSet<_> = processes.map(|it| it.session.clone()).collect();
@@ -78,12 +78,12 @@ impl SupervisedConnections {
         starts.push(Arc::downgrade(start));
     }
 
-    pub(in crate::ports::proxy) fn knows(&self, id: StartId) -> bool {
+    pub(in crate::proxy) fn knows(&self, id: StartId) -> bool {
         self.starts().iter().any(|it| it.id == id) && !is_planted(PlantedFault::UnnamedProcess)
     }
 
     /// The session of a named connection counts for no other start.
-    pub(in crate::ports::proxy) fn name(&self, process: &BotProcess, start: Option<StartId>) {
+    pub(in crate::proxy) fn name(&self, process: &BotProcess, start: Option<StartId>) {
         for other in self.starts() {
             if start.is_some_and(|id| id != other.id) && other.may_have(process.bot_shard) {
                 other.foreign.lock().unpoisoned().insert(process.session.clone());
@@ -91,14 +91,14 @@ impl SupervisedConnections {
         }
     }
 
-    pub(in crate::ports::proxy) fn note_crash_on_repeats(&self, process: &BotProcess) {
+    pub(in crate::proxy) fn note_crash_on_repeats(&self, process: &BotProcess) {
         for start in self.starts().iter().filter(|it| it.has(process)) {
             start.has_crashed_on_repeats.store(true, Relaxed);
         }
     }
 
     /// Whether a later start has this bot shard, or is about to take it.
-    pub(in crate::ports::proxy) fn is_superseded(
+    pub(in crate::proxy) fn is_superseded(
         &self,
         start: Option<StartId>,
         wanted: BotShard,

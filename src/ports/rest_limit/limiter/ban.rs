@@ -9,7 +9,7 @@ use super::{
     budget::ProbeBudget,
     holds::{Holds, Reach},
 };
-use crate::ports::rest_limit::{
+use crate::rest_limit::{
     outcome::{LimitScope, OutcomeKind, millis},
     route::RequestKey,
 };
@@ -25,7 +25,7 @@ const SERIES_GAP_MAX: Duration = Duration::from_mins(1);
 
 /// What one node holds back before it asks for a permit.
 #[derive(Debug)]
-pub(in crate::ports::rest_limit) struct AddressBan {
+pub(in crate::rest_limit) struct AddressBan {
     holds: Holds,
     series: Option<RefusalSeries>,
 }
@@ -40,13 +40,13 @@ struct RefusalSeries {
 }
 
 impl AddressBan {
-    pub(in crate::ports::rest_limit) const fn new() -> Self {
+    pub(in crate::rest_limit) const fn new() -> Self {
         let reaches = &[Reach::Same, Reach::Path, Reach::Fields, Reach::Route, Reach::Address];
         Self { holds: Holds::new(reaches, ProbeBudget::BAN), series: None }
     }
 
     /// Lets a request go, or returns how long it must wait. `invalid` is the cluster's count.
-    pub(in crate::ports::rest_limit) fn admit(
+    pub(in crate::rest_limit) fn admit(
         &mut self,
         key: RequestKey,
         invalid: u64,
@@ -62,7 +62,7 @@ impl AddressBan {
     }
 
     /// Learns from an answer. Returns what the limiter is told of it.
-    pub(in crate::ports::rest_limit) fn learn(
+    pub(in crate::rest_limit) fn learn(
         &mut self,
         key: RequestKey,
         kind: OutcomeKind,
@@ -95,7 +95,7 @@ impl AddressBan {
     }
 
     /// How long the ban lasts, unless a request was accepted since it began. Brief global 429s are no ban.
-    pub(in crate::ports::rest_limit) fn left(&self, now: Instant) -> Option<Duration> {
+    pub(in crate::rest_limit) fn left(&self, now: Instant) -> Option<Duration> {
         self.series.filter(|it| it.has_page || it.until - it.since >= GLOBAL_IS_BAN_AFTER)?;
         self.holds.address_held_until().filter(|until| *until > now).map(|until| until - now)
     }

@@ -11,7 +11,7 @@ use super::{
     Ticket,
     window::{BucketAnswer, Room, Window},
 };
-use crate::ports::rest_limit::route::{Caller, RequestKey};
+use crate::rest_limit::route::{Caller, RequestKey};
 
 /// How long after its reset an unused bucket is forgotten.
 const IDLE_KEPT_FOR: Duration = Duration::from_secs(60);

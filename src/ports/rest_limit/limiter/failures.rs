@@ -8,7 +8,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{RefusalReason, bucket::BucketKey};
-use crate::ports::rest_limit::route::RequestKey;
+use crate::rest_limit::route::RequestKey;
 
 /// How often a request is let through that will probably fail again.
 const PROBE_EVERY: Duration = Duration::from_secs(60);

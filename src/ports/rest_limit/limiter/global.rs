@@ -28,7 +28,7 @@ const GRANTS_KEPT_FOR: Duration = Duration::from_secs(7);
 /// The most grants that are remembered. This is more than the highest limit that can be set.
 const GRANTS_MAX: usize = 1 << 17;
 
-/// The requests a second of one [`Caller`](crate::ports::rest_limit::Caller).
+/// The requests a second of one [`Caller`](crate::rest_limit::Caller).
 #[derive(Debug)]
 pub(super) struct GlobalLimit {
     fixed: Option<u32>,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 use super::budget::{PROBE_GAP, ProbeBudget};
-use crate::ports::rest_limit::route::{Caller, RequestDetail, RequestKey};
+use crate::rest_limit::route::{Caller, RequestDetail, RequestKey};
 
 /// After this many refusals in a row, a guess is believed, and gets one probe in each [`PROBE_GAP`]. It is more than the
 /// five requests that most buckets let through at once.

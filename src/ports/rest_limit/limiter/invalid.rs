@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::ports::rest_limit::outcome::{in_millis, millis};
+use crate::rest_limit::outcome::{in_millis, millis};
 
 /// The span in which Discord counts.
 const COUNTED_FOR: Duration = Duration::from_secs(600);
@@ -21,13 +21,13 @@ const SLOTS_MAX: usize = 4_096;
 
 /// A slot, as it travels between nodes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(in crate::ports::rest_limit) struct InvalidCount {
+pub(in crate::rest_limit) struct InvalidCount {
     /// The random number of the process that got the answers.
-    pub(in crate::ports::rest_limit) process: u64,
-    pub(in crate::ports::rest_limit) slot: u64,
-    pub(in crate::ports::rest_limit) count: u32,
+    pub(in crate::rest_limit) process: u64,
+    pub(in crate::rest_limit) slot: u64,
+    pub(in crate::rest_limit) count: u32,
     /// For how much longer the answers count.
-    pub(in crate::ports::rest_limit) left_ms: u32,
+    pub(in crate::rest_limit) left_ms: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ struct Slot {
 
 /// The invalid answers of the last ten minutes.
 #[derive(Debug)]
-pub(in crate::ports::rest_limit) struct InvalidAnswers {
+pub(in crate::rest_limit) struct InvalidAnswers {
     process: u64,
     began: Instant,
     slots: BTreeMap<(u64, u64), Slot>,
@@ -50,16 +50,16 @@ pub(in crate::ports::rest_limit) struct InvalidAnswers {
 }
 
 impl InvalidAnswers {
-    pub(in crate::ports::rest_limit) const fn new(process: u64, now: Instant) -> Self {
+    pub(in crate::rest_limit) const fn new(process: u64, now: Instant) -> Self {
         Self { process, began: now, slots: BTreeMap::new(), total: 0, changes: 0, first_end: None }
     }
 
-    pub(in crate::ports::rest_limit) const fn total(&self) -> u64 {
+    pub(in crate::rest_limit) const fn total(&self) -> u64 {
         self.total
     }
 
     /// Counts an answer that this process got.
-    pub(in crate::ports::rest_limit) fn count(&mut self, now: Instant) {
+    pub(in crate::rest_limit) fn count(&mut self, now: Instant) {
         let slot = (now - self.began).as_secs() / SLOT_SECONDS;
         let until = self.began + Duration::from_secs((slot + 1) * SLOT_SECONDS) + COUNTED_FOR;
         let count = self.slots.get(&(self.process, slot)).map_or(0, |it| it.count);
@@ -67,7 +67,7 @@ impl InvalidAnswers {
     }
 
     /// Takes in the slots that another node knows.
-    pub(in crate::ports::rest_limit) fn merge(&mut self, counts: &[InvalidCount], now: Instant) {
+    pub(in crate::rest_limit) fn merge(&mut self, counts: &[InvalidCount], now: Instant) {
         for &InvalidCount { process, slot, count, left_ms } in counts {
             if self.slots.len() < SLOTS_MAX || self.slots.contains_key(&(process, slot)) {
                 self.raise((process, slot), count, now + millis(left_ms));
@@ -76,7 +76,7 @@ impl InvalidAnswers {
     }
 
     /// The slots that have changed since the last call with this `cursor`. With 0, these are all.
-    pub(in crate::ports::rest_limit) fn changed(
+    pub(in crate::rest_limit) fn changed(
         &self,
         cursor: &mut u64,
         now: Instant,
@@ -95,7 +95,7 @@ impl InvalidAnswers {
         counts.collect()
     }
 
-    pub(in crate::ports::rest_limit) fn forget_old(&mut self, now: Instant) {
+    pub(in crate::rest_limit) fn forget_old(&mut self, now: Instant) {
         if self.first_end.is_some_and(|end| end <= now) {
             self.slots.retain(|_, slot| slot.until > now);
             self.total = self.slots.values().map(|slot| u64::from(slot.count)).sum();

@@ -34,8 +34,8 @@ use super::{
     outcome::{LimitScope, Outcome, OutcomeKind, in_millis, millis},
     route::{Caller, RequestKey},
 };
-use crate::base::model::NodeId;
-use crate::ports::api::INVALID_NEAR;
+use crate::api::INVALID_NEAR;
+use apolo_base::model::NodeId;
 pub(super) use ban::AddressBan;
 use bucket::{BucketKey, Buckets};
 use budget::{PROBE_GAP, ProbeBudget};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{bucket::BucketKey, window::BucketAnswer};
-use crate::ports::rest_limit::route::{Caller, RequestKey};
+use crate::rest_limit::route::{Caller, RequestKey};
 
 /// The most routes that are remembered. Discord has a few hundred.
 const ROUTES_MAX: usize = 4_096;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ports::rest_limit::outcome::in_millis;
+use crate::rest_limit::outcome::in_millis;
 
 /// The shortest time after which a refused request should come again, in milliseconds.
 const RETRY_MS_MIN: u32 = 1_000;
@@ -14,7 +14,7 @@ const RETRY_SPREAD_MS: u64 = 1_000;
 
 /// Whether a request may be sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(in crate::ports::rest_limit) enum Verdict {
+pub(in crate::rest_limit) enum Verdict {
     Granted { waited_ms: u32 },
     Refused(Refusal),
 }
@@ -49,11 +49,7 @@ pub(crate) enum RefusalReason {
 impl Refusal {
     /// A refusal with the time that the request would have to `wait`. If that is short, the true time is unknown,
     /// because other requests wait too. It is then chosen by the request's `number`.
-    pub(in crate::ports::rest_limit) fn new(
-        reason: RefusalReason,
-        wait: Duration,
-        number: u64,
-    ) -> Self {
+    pub(in crate::rest_limit) fn new(reason: RefusalReason, wait: Duration, number: u64) -> Self {
         // The factor is near the golden ratio of the spread, which sets consecutive numbers far apart.
         let spread = (number % RETRY_SPREAD_MS * 619 % RETRY_SPREAD_MS) as u32;
         Self { reason, retry_ms: in_millis(wait).max(RETRY_MS_MIN + spread) }
@@ -61,7 +57,7 @@ impl Refusal {
 }
 
 impl RefusalReason {
-    pub(in crate::ports::rest_limit) const ALL: [Self; 7] = [
+    pub(in crate::rest_limit) const ALL: [Self; 7] = [
         Self::Global,
         Self::Bucket,
         Self::NearBan,

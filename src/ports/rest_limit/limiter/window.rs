@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::ports::rest_limit::{
+use crate::rest_limit::{
     outcome::{BucketHeaders, millis},
     route::RequestKey,
 };

@@ -10,9 +10,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{ClientState, progress::Outcome};
-use crate::base::model::{NodeId, UnixMillis};
-use crate::consensus::transport::{StreamError, StreamRefused, Transport};
-use crate::services::ipc::{
+use crate::ipc::{
     error::IpcError,
     handlers::Call,
     local::{Job, Local, slot_by},
@@ -22,6 +20,8 @@ use crate::services::ipc::{
     shared_stream::{REQUEST_MAX, Reply, SharedRequest},
     wire::{self, Address, Failure, Json, ReplyFrame, RequestFrame},
 };
+use apolo_base::model::{NodeId, UnixMillis};
+use apolo_consensus::transport::{StreamError, StreamRefused, Transport};
 
 /// How long a stream to a node may take to open. After that, the receiver is looked up again, because it may have
 /// moved.

@@ -19,16 +19,16 @@ use super::{
     progress::{DeliveryProgress, Outcome, Results, Slot},
     slots::ReceiverSlots,
 };
-use crate::base::model::{NodeId, ShardTotal};
-use crate::consensus::state::State;
-use crate::consensus::transport::Transport;
-use crate::services::ipc::{
+use crate::ipc::{
     error::IpcError,
     local::Local,
     message::{MessageKind, Receiver},
     route::Location,
     wire::{Address, RECEIVERS_MAX},
 };
+use apolo_base::model::{NodeId, ShardTotal};
+use apolo_consensus::state::State;
+use apolo_consensus::transport::Transport;
 
 /// The pause after the first attempt that did not reach its receiver. It doubles up to [`RETRY_MAX`]. So a thousand
 /// waiting messages cost little, and a receiver that has moved is found within twice the time that its move took.

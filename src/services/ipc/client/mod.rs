@@ -28,10 +28,10 @@ use super::{
     traffic,
     wire::EVENT_MAX,
 };
-use crate::base::log::warn;
-use crate::base::model::{BootEpoch, NodeId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _};
-use crate::consensus::state::State;
-use crate::consensus::transport::Transport;
+use apolo_base::log::warn;
+use apolo_base::model::{BootEpoch, NodeId, ShardId, ShardTotal, UnixMillis, Unpoisoned as _};
+use apolo_consensus::state::State;
+use apolo_consensus::transport::Transport;
 
 mod attempt;
 mod delivery;
@@ -112,6 +112,7 @@ pub struct Answers<A> {
 /// Requests and broadcasts between shards, and the handlers for them. Cheap to clone.
 ///
 /// ```no_run
+/// # mod apolo { pub use {apolo_base::model::*, apolo_services::*}; }
 /// # async fn run(ipc: apolo::ipc::Ipc) -> Result<(), apolo::ipc::IpcError> {
 /// use apolo::{GuildId, ipc::Target};
 ///
@@ -157,7 +158,8 @@ impl Ipc {
     }
 
     /// The same for any plane.
-    pub(crate) fn on(plane: Plane, options: Options) -> Self {
+    #[doc(hidden)]
+    pub fn on(plane: Plane, options: Options) -> Self {
         let Options { me, boot, handlers, residents, states, transport } = options;
         let local = Arc::new(Local::new(plane, me, boot, handlers, residents));
         if let Some(transport) = &transport {
@@ -244,7 +246,8 @@ impl Ipc {
     }
 
     /// A request whose data and answer need not be JSON. The caller counts it.
-    pub(crate) async fn request_bytes(
+    #[doc(hidden)]
+    pub async fn request_bytes(
         &self,
         options: RequestOptions,
         target: Target,

@@ -7,8 +7,8 @@ use std::{
 
 use tokio::sync::Semaphore;
 
-use crate::base::model::Unpoisoned as _;
-use crate::services::ipc::message::Receiver;
+use crate::ipc::message::Receiver;
+use apolo_base::model::Unpoisoned as _;
 
 /// How many messages with a single receiver may be in progress to it. Further ones wait here. So if the handlers of two
 /// receivers hang, the connection to their node still has room for others.

@@ -18,15 +18,15 @@ use super::{
     FRAME_WITHIN, WRITE_WITHIN,
     wire::{self, CallerFrame, ReceiverFrame, SharedRequest},
 };
-use crate::base::log::debug;
-use crate::base::model::{BootEpoch, NodeId, Unpoisoned as _};
-use crate::consensus::transport::{
-    FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamRefused, StreamSender,
-    Transport,
-};
-use crate::services::ipc::{
+use crate::ipc::{
     message::Receiver,
     wire::{Failure, Json},
+};
+use apolo_base::log::debug;
+use apolo_base::model::{BootEpoch, NodeId, Unpoisoned as _};
+use apolo_consensus::transport::{
+    FrameBatch, Protocol, Stream, StreamError, StreamReceiver, StreamRefused, StreamSender,
+    Transport,
 };
 
 /// The number of shared streams to one node. Each receiver always uses the same one. With several streams, a lost
@@ -41,7 +41,7 @@ const CONFIRM_WITHIN: Duration = Duration::from_millis(20);
 
 /// The result of a request.
 #[derive(Debug)]
-pub(in crate::services::ipc) enum Reply {
+pub(in crate::ipc) enum Reply {
     Answered(Result<Bytes, Failure>),
     /// The node has no room for it at the moment.
     Busy,
@@ -53,7 +53,7 @@ pub(in crate::services::ipc) enum Reply {
 
 /// This node's streams to others.
 #[derive(Debug)]
-pub(in crate::services::ipc) struct SharedStreams {
+pub(in crate::ipc) struct SharedStreams {
     protocol: Protocol,
     open: Mutex<OpenStreams>,
     /// Runs the drivers. A caller's own runtime might stand still while other callers wait.
@@ -79,7 +79,7 @@ struct CloseOnDrop(Arc<SharedStream>);
 
 /// One stream, from the callers' side.
 #[derive(Debug, Default)]
-pub(in crate::services::ipc) struct SharedStream {
+pub(in crate::ipc) struct SharedStream {
     state: Mutex<StreamState>,
     /// Signalled when there is something to write.
     wake: Notify,
@@ -118,13 +118,13 @@ struct CancelOnDrop<'a> {
 }
 
 impl SharedStreams {
-    pub(in crate::services::ipc) fn on_this_runtime(protocol: Protocol) -> Self {
+    pub(in crate::ipc) fn on_this_runtime(protocol: Protocol) -> Self {
         Self { protocol, open: Mutex::default(), runtime: Handle::try_current().ok() }
     }
 
     /// Returns the stream for a receiver on another node, and opens it if necessary. Returns `None` if that node is not
     /// connected, or if it runs an older version of apolo that does not support these streams.
-    pub(in crate::services::ipc) fn to(
+    pub(in crate::ipc) fn to(
         &self,
         node: NodeId,
         receiver: Receiver,
@@ -159,7 +159,7 @@ impl SharedStreams {
     }
 
     /// Closes all streams.
-    pub(in crate::services::ipc) fn close(&self) {
+    pub(in crate::ipc) fn close(&self) {
         drop(std::mem::take(&mut *self.lock()));
     }
 
@@ -170,7 +170,7 @@ impl SharedStreams {
 
 impl SharedStream {
     /// Sends a request, and waits for the reply until the deadline. Returns `None` if the stream has just closed.
-    pub(in crate::services::ipc) async fn request(
+    pub(in crate::ipc) async fn request(
         &self,
         request: SharedRequest<'_>,
         deadline: Instant,

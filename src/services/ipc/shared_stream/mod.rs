@@ -17,7 +17,7 @@ mod client;
 mod server;
 mod wire;
 
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "testing"))]
 pub(super) use wire::fuzz;
 
 pub(super) use client::{Reply, SharedStreams};

@@ -23,10 +23,7 @@ use super::{
     FRAME_WITHIN, WRITE_WITHIN,
     wire::{self, CallerFrame, ReceiverFrame, SharedRequest},
 };
-use crate::base::log::{debug, warn};
-use crate::base::model::Unpoisoned as _;
-use crate::consensus::transport::{FrameBatch, Peer, Protocol, Stream, StreamError, Transport};
-use crate::services::ipc::{
+use crate::ipc::{
     client::TIMEOUT_MAX,
     deduplication::Key,
     handlers::{Answer, Call},
@@ -34,6 +31,9 @@ use crate::services::ipc::{
     message::{MessageKind, Sender},
     wire::{Address, Failure, Json},
 };
+use apolo_base::log::{debug, warn};
+use apolo_base::model::Unpoisoned as _;
+use apolo_consensus::transport::{FrameBatch, Peer, Protocol, Stream, StreamError, Transport};
 
 /// Answers are sent once they have this many bytes, even if more requests have arrived. Their callers can then go on.
 const BATCH_BYTES: usize = 64 * 1024;
@@ -51,7 +51,7 @@ struct Answering {
 
 /// Serves other nodes' shared streams. Handlers run on the caller's runtime, because the transport's threads must stay
 /// free.
-pub(in crate::services::ipc) fn serve(transport: &Transport, local: &Arc<Local>) {
+pub(in crate::ipc) fn serve(transport: &Transport, local: &Arc<Local>) {
     let (local, here) = (Arc::clone(local), Handle::current());
     transport.register(
         local.plane.shared_protocol(),

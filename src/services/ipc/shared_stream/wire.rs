@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::{self, CodecError};
-use crate::base::model::{ShardId, UnixMillis};
-use crate::consensus::transport::FrameBatch;
-use crate::services::ipc::{
+use crate::ipc::{
     message::{MessageId, Receiver},
     route::ReceiverEpoch,
     wire::{Failure, Json},
 };
+use apolo_base::codec::{self, CodecError};
+use apolo_base::model::{ShardId, UnixMillis};
+use apolo_consensus::transport::FrameBatch;
 
 const VERSION: u8 = 1;
 
@@ -26,20 +26,20 @@ pub(super) enum CallerFrame<'a> {
 
 /// A message for one receiver.
 #[derive(Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(in crate::services::ipc) struct SharedRequest<'a> {
+pub(in crate::ipc) struct SharedRequest<'a> {
     /// The request's number on this stream.
-    pub(in crate::services::ipc) number: u64,
-    pub(in crate::services::ipc) id: MessageId,
-    pub(in crate::services::ipc) receiver: Receiver,
+    pub(in crate::ipc) number: u64,
+    pub(in crate::ipc) id: MessageId,
+    pub(in crate::ipc) receiver: Receiver,
     /// The receiver's epoch as the sender knows it.
-    pub(in crate::services::ipc) epoch: ReceiverEpoch,
-    pub(in crate::services::ipc) sender: Option<ShardId>,
-    pub(in crate::services::ipc) sent_at: UnixMillis,
+    pub(in crate::ipc) epoch: ReceiverEpoch,
+    pub(in crate::ipc) sender: Option<ShardId>,
+    pub(in crate::ipc) sent_at: UnixMillis,
     /// How long the sender waits for the answer.
-    pub(in crate::services::ipc) left_ms: u32,
-    pub(in crate::services::ipc) event: &'a str,
+    pub(in crate::ipc) left_ms: u32,
+    pub(in crate::ipc) event: &'a str,
     #[serde(borrow)]
-    pub(in crate::services::ipc) data: Json<'a>,
+    pub(in crate::ipc) data: Json<'a>,
 }
 
 /// Sent by the other side, in any order.
@@ -63,8 +63,8 @@ pub(super) fn decode<'a, T: Deserialize<'a>>(frame: &'a [u8]) -> Result<T, Codec
 }
 
 /// Reads any bytes as each of the messages.
-#[cfg(any(test, fuzzing))]
-pub(in crate::services::ipc) fn fuzz(bytes: &[u8]) {
+#[cfg(any(test, feature = "testing"))]
+pub(in crate::ipc) fn fuzz(bytes: &[u8]) {
     let _ = (decode::<CallerFrame<'_>>(bytes), decode::<ReceiverFrame<'_>>(bytes));
 }
 
@@ -73,7 +73,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{Epoch, LogIndex};
+    use apolo_base::model::{Epoch, LogIndex};
 
     #[test]
     fn frames_of_version_1_are_still_read_and_written_the_same() {

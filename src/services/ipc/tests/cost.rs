@@ -3,7 +3,7 @@
 use tokio::runtime::Builder;
 
 use super::*;
-use crate::base::model::assert_budget;
+use allocations::assert_budget;
 
 #[test]
 fn a_request_to_another_node_stays_within_its_budget() {

@@ -82,7 +82,7 @@ async fn a_restarted_owner_does_not_run_messages_from_before_its_restart() {
         kind: MessageKind::Request,
         event: "greet",
         sender: None,
-        sent_at: crate::base::model::UnixMillis(0),
+        sent_at: apolo_base::model::UnixMillis(0),
         left_ms: 1_000,
         receivers: vec![],
         data: wire::Json(b"null"),
@@ -206,7 +206,7 @@ async fn a_message_is_remembered_until_its_sender_confirms_the_answer() {
         kind: MessageKind::Request,
         event: "greet",
         sender: None,
-        sent_at: crate::base::model::UnixMillis(0),
+        sent_at: apolo_base::model::UnixMillis(0),
         left_ms: 60_000,
         receivers: vec![wire::Address {
             receiver,
@@ -221,7 +221,7 @@ async fn a_message_is_remembered_until_its_sender_confirms_the_answer() {
         let frame = stream.receive(PATIENCE).await.unwrap().unwrap();
         let reply: wire::ReplyFrame<'_> = wire::decode(&frame).unwrap();
         assert!(reply.answer.is_ok());
-        stream.refuse(crate::consensus::transport::StreamRefused::Late);
+        stream.refuse(apolo_consensus::transport::StreamRefused::Late);
         tokio::time::sleep(Duration::from_secs(6)).await;
         assert_eq!((ran.load(Ordering::SeqCst), world.remembered()), (1, 1));
     }

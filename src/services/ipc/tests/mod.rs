@@ -17,13 +17,13 @@ use tokio::{
 use uuid::Uuid;
 
 use super::*;
-use crate::base::model::{
+use apolo_base::model::{
     ApplicationId, BootEpoch, ClusterId, Epoch, GuildId, LogIndex, NodeId, ShardId, ShardTotal,
 };
-use crate::consensus::state::{
+use apolo_consensus::state::{
     ClusterConfig, Command, NodeLoss, Outcome, ShardMove, ShardReport, State,
 };
-use crate::consensus::transport::{
+use apolo_consensus::transport::{
     CertificateIdentity, Protocol, SimulatedNetwork, Transport, TransportOptions,
 };
 

@@ -8,14 +8,14 @@ use std::{
 use futures_util::future::join_all;
 
 use super::*;
-use crate::base::model::UnixMillis;
-use crate::consensus::lease::{Clock, Timing};
-use crate::consensus::raft::{
+use crate::kv::Kv;
+use apolo_base::model::UnixMillis;
+use apolo_consensus::lease::{Clock, Timing};
+use apolo_consensus::raft::{
     ProposeError,
-    tests::cluster::{Cluster, until},
+    fixtures::{Cluster, until},
 };
-use crate::consensus::state::kv::KvBatch;
-use crate::services::kv::Kv;
+use apolo_consensus::state::kv::KvBatch;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

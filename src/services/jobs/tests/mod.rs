@@ -8,8 +8,8 @@ use super::{
     dispatcher::{DispatcherAction, LocalRuns, ServerId},
     *,
 };
-use crate::base::model::{ClusterId, LogIndex, NodeId};
-use crate::consensus::state::{NodeLoss, kv::BatchSender};
+use apolo_base::model::{ClusterId, LogIndex, NodeId};
+use apolo_consensus::state::{NodeLoss, kv::BatchSender};
 
 const NODE: NodeId = NodeId(1);
 const BOOT: BootEpoch = BootEpoch(1);
@@ -134,8 +134,8 @@ fn a_removed_job_is_cancelled_and_one_without_a_worker_is_returned() {
     assert_eq!(runs.compare(&log.0), [give_back], "its end may have been on its way before");
 }
 
-fn life(log: &Log) -> crate::consensus::state::jobs::NodeLife {
-    crate::consensus::state::jobs::NodeLife::current(NODE, log.0.nodes()).unwrap()
+fn life(log: &Log) -> apolo_consensus::state::jobs::NodeLife {
+    apolo_consensus::state::jobs::NodeLife::current(NODE, log.0.nodes()).unwrap()
 }
 
 #[test]

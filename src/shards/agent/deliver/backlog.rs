@@ -4,10 +4,10 @@ use std::{future::pending, sync::Arc};
 
 use tokio::time::Instant;
 
-use crate::base::model::{Checkpoint, Sequence};
-use crate::discord::gateway::EventName;
-use crate::shards::backlog::{Arrival, BacklogFeed, BacklogLimits, KeptByDiscord};
-use crate::shards::bot::EventPosition;
+use crate::backlog::{Arrival, BacklogFeed, BacklogLimits, KeptByDiscord};
+use crate::bot::EventPosition;
+use apolo_base::model::{Checkpoint, Sequence};
+use apolo_discord::gateway::EventName;
 
 /// A deliverer's link to the backlog, which keeps the events for processes on the cluster's gateway.
 #[derive(Debug, Default)]
@@ -108,8 +108,8 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::base::model::{Epoch, SessionNumber, ShardId, ShardTotal};
-    use crate::shards::backlog::Backlogs;
+    use crate::backlog::Backlogs;
+    use apolo_base::model::{Epoch, SessionNumber, ShardId, ShardTotal};
 
     const START: Checkpoint = Checkpoint { session: SessionNumber(1), sequence: Sequence(10) };
 

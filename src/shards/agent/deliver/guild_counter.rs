@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::base::model::{Checkpoint, Unpoisoned as _};
-use crate::discord::gateway::EventName;
-use crate::shards::agent::report::{
+use crate::agent::report::{
     live_guild_counts::{LiveGuildCounts, ShardGuildTotals},
     uncommitted_guild_counts::UncommittedGuildCounts,
 };
+use apolo_base::model::{Checkpoint, Unpoisoned as _};
+use apolo_discord::gateway::EventName;
 
 /// Keeps the live counts, and leaves each change for the agent to commit.
 pub(super) struct GuildCounter {

@@ -14,14 +14,14 @@ use metrics::histogram;
 use tokio::{task::JoinError, time::Instant};
 
 use super::{Deliverer, unfinished::Acknowledging};
-use crate::base::log::{debug, error, warn};
-use crate::base::model::{Checkpoint, GuildId, Sequence};
-use crate::discord::gateway::{EventName, EventTypeFlags};
-use crate::shards::agent::deliver::{
+use crate::agent::deliver::{
     lanes::{Lane, LaneEntry},
     outcome::HandlerFailure,
 };
-use crate::shards::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
+use crate::bot::{Context, Event, EventOutcome, EventPosition, PendingOutcome, guild_of};
+use apolo_base::log::{debug, error, warn};
+use apolo_base::model::{Checkpoint, GuildId, Sequence};
+use apolo_discord::gateway::{EventName, EventTypeFlags};
 
 /// An event or a guild that a handler will be called for.
 pub(super) struct PendingEvent {

@@ -10,11 +10,11 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Deliverer, HandlerWork, PendingEvent};
-use crate::base::log::error;
-use crate::base::model::{GuildId, Sequence};
-use crate::discord::guilds::GuildReader;
-use crate::shards::agent::deliver::outcome::HandlerFailure;
-use crate::shards::bot::EventPosition;
+use crate::agent::deliver::outcome::HandlerFailure;
+use crate::bot::EventPosition;
+use apolo_base::log::error;
+use apolo_base::model::{GuildId, Sequence};
+use apolo_discord::guilds::GuildReader;
 
 /// How many guilds are introduced at the same time. The bot handles them one after the other anyway, and events need
 /// room too.

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// Events in the same lane are handled one after the other. Each guild has a lane, and all events without a guild share
 /// one.

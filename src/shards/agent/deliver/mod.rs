@@ -52,17 +52,17 @@ use self::resharding::ShardRole;
 use super::report::{
     live_guild_counts::LiveGuildCounts, uncommitted_guild_counts::UncommittedGuildCounts,
 };
-use crate::base::log::debug;
-use crate::base::model::{Checkpoint, Format, Sequence, Session, SessionNumber, when_woken};
-use crate::consensus::state::resharding::CallChanges;
-use crate::consensus::state::{State, claims::BacklogNote};
-use crate::discord::gateway::{
+use crate::backlog::{BacklogFeed, KeptByDiscord};
+use crate::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
+use apolo_base::log::debug;
+use apolo_base::model::{Checkpoint, Format, Sequence, Session, SessionNumber, when_woken};
+use apolo_consensus::state::resharding::CallChanges;
+use apolo_consensus::state::{State, claims::BacklogNote};
+use apolo_discord::gateway::{
     Dispatch, EventTypeFlags, Feed, FeedMarker, GatewayItem, HARMLESS_HOLE_MAX, Interactions,
     Oddity, ReplayBuffer,
 };
-use crate::discord::guilds::GuildCopy;
-use crate::shards::backlog::{BacklogFeed, KeptByDiscord};
-use crate::shards::bot::{Context, DynBot, EventPosition, Notice, ShardContext};
+use apolo_discord::guilds::GuildCopy;
 use backlog::BacklogLink;
 use guild_counter::GuildCounter;
 use lanes::Lanes;

@@ -5,8 +5,8 @@ use std::{any::Any, collections::BTreeSet, error::Error, fmt};
 use metrics::{Counter, counter};
 use twilight_model::gateway::event::EventType;
 
-use crate::base::model::panic_text;
-use crate::discord::gateway::EventName;
+use apolo_base::model::panic_text;
+use apolo_discord::gateway::EventName;
 
 /// Why a handler failed.
 #[derive(Debug)]

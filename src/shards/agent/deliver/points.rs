@@ -5,7 +5,7 @@ use std::{collections::HashMap, future::pending};
 use tokio::sync::watch;
 
 use super::{Deliverer, HandlerWork};
-use crate::shards::bot::DeliveryPoint;
+use crate::bot::DeliveryPoint;
 
 /// Waits for the bot's requests. The start of the shard counts as the first request.
 pub(super) struct PointRequests(Option<watch::Receiver<u64>>);

@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::base::model::{Checkpoint, Sequence, SessionNumber, Unpoisoned as _};
-use crate::consensus::state::Shard;
+use apolo_base::model::{Checkpoint, Sequence, SessionNumber, Unpoisoned as _};
+use apolo_consensus::state::Shard;
 
 use super::outcome::OutcomeTotals;
-use crate::shards::agent::report::live_guild_counts::ShardGuildTotals;
+use crate::agent::report::live_guild_counts::ShardGuildTotals;
 
 /// A shard's progress.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -32,14 +32,14 @@ pub struct Progress {
 impl Progress {
     /// The progress of a shard that starts here. If its last owner has not stopped in an orderly way, that one may have
     /// delivered any event, until the deliverer says more. It may be stopped before it does.
-    pub(in crate::shards::agent) fn at_start(shard: &Shard, totals: ShardGuildTotals) -> Self {
+    pub(in crate::agent) fn at_start(shard: &Shard, totals: ShardGuildTotals) -> Self {
         let Checkpoint { session, sequence: handled } = shard.checkpoint();
         let inherited = Sequence(if shard.health().last_check.is_some() { u64::MAX } else { 0 });
         Self { session, handled, inherited, totals, ..Self::default() }
     }
 
     /// The highest sequence that the bot may have got from any owner.
-    pub(in crate::shards::agent) fn maybe_delivered(&self) -> Sequence {
+    pub(in crate::agent) fn maybe_delivered(&self) -> Sequence {
         self.delivered.max(self.inherited)
     }
 

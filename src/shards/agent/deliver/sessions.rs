@@ -6,11 +6,11 @@ use futures_util::{future::FutureExt as _, stream::StreamExt as _};
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{Deliverer, FenceClosed};
-use crate::base::log::{error, info, warn};
-use crate::base::model::{Sequence, Session, SessionNumber};
-use crate::discord::gateway::LostReason;
-use crate::shards::agent::deliver::outcome::HandlerFailure;
-use crate::shards::bot::{Context, DynBot, EventPosition, LostRange, Notice};
+use crate::agent::deliver::outcome::HandlerFailure;
+use crate::bot::{Context, DynBot, EventPosition, LostRange, Notice};
+use apolo_base::log::{error, info, warn};
+use apolo_base::model::{Sequence, Session, SessionNumber};
+use apolo_discord::gateway::LostReason;
 
 /// How long handlers of a lost session may delay the start of the next one.
 const OLD_SESSION_DRAIN: Duration = Duration::from_secs(30);

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::Sequence;
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::Sequence;
 
 /// Computes the checkpoint: the highest sequence up to which every handler has finished.
 ///

@@ -16,8 +16,8 @@ use super::{
     handlers::{HandlerEnd, ended},
     lanes::LaneEntry as _,
 };
-use crate::base::model::Sequence;
-use crate::shards::bot::PendingOutcome;
+use crate::bot::PendingOutcome;
+use apolo_base::model::Sequence;
 
 /// The events that have left their lanes and are not handled yet, by generation and sequence. No RESUME brings them again.
 #[derive(Default)]

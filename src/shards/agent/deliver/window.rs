@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::model::{Checkpoint, Format, Sequence, SessionNumber};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::model::{Checkpoint, Format, Sequence, SessionNumber};
 
 /// How many items are taken from the queue at once. This is enough to spread the cost of a wake-up, and few enough that
 /// a finished handler is noticed soon.

@@ -16,7 +16,7 @@ const KEPT_MAX: usize = 64;
 
 /// The latest connections of a shard.
 #[derive(Clone, Debug, Default)]
-pub(in crate::shards::agent) struct Flapping {
+pub(in crate::agent) struct Flapping {
     connected: bool,
     /// Whether it has been connected before.
     begun: bool,
@@ -29,11 +29,7 @@ pub(in crate::shards::agent) struct Flapping {
 impl Flapping {
     /// Notes whether events are flowing. Failed attempts to connect don't count; they are another problem. If the shard
     /// reconnected too often in the last ten minutes, returns how often.
-    pub(in crate::shards::agent) fn observe(
-        &mut self,
-        now: Instant,
-        connected: bool,
-    ) -> Option<usize> {
+    pub(in crate::agent) fn observe(&mut self, now: Instant, connected: bool) -> Option<usize> {
         let was = std::mem::replace(&mut self.connected, connected);
         if connected && !was && std::mem::replace(&mut self.begun, true) {
             self.at.push_back(now);

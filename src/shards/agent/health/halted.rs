@@ -8,16 +8,16 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use crate::base::log::{error, warn};
-use crate::base::model::{Epoch, ShardId, ShardStatus, UnixMillis};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, ShardReport, State};
-use crate::discord::gateway::FatalClose;
-use crate::shards::agent::{
+use crate::agent::{
     Agent,
     report::{self, ObservedShard},
     shard::RunningShard,
 };
+use apolo_base::log::{error, warn};
+use apolo_base::model::{Epoch, ShardId, ShardStatus, UnixMillis};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, ShardReport, State};
+use apolo_discord::gateway::FatalClose;
 
 /// How long to try to commit a halt. The shard stays stopped for at least this long, even if the halt is not committed.
 const HALT_WITHIN: Duration = Duration::from_secs(30);
@@ -27,9 +27,9 @@ const HALT_RETRY: Duration = Duration::from_millis(500);
 
 /// What this node knows about halts.
 #[derive(Debug, Default)]
-pub(in crate::shards::agent) struct Halts {
+pub(in crate::agent) struct Halts {
     /// Shards that got a fatal close code and wait for the operator.
-    pub(in crate::shards::agent) resting: BTreeSet<ShardId>,
+    pub(in crate::agent) resting: BTreeSet<ShardId>,
     /// Those of them that have stopped, with their last observed state.
     stopped: BTreeMap<ShardId, (Epoch, ObservedShard)>,
     /// Whether the last state that this node has seen halts identifies.
@@ -39,12 +39,12 @@ pub(in crate::shards::agent) struct Halts {
 }
 
 impl Halts {
-    pub(in crate::shards::agent) fn add(&mut self, epoch: Epoch, seen: ObservedShard) {
+    pub(in crate::agent) fn add(&mut self, epoch: Epoch, seen: ObservedShard) {
         self.stopped
             .insert(seen.shard, (epoch, ObservedShard { status: ShardStatus::Dead, ..seen }));
     }
 
-    pub(in crate::shards::agent) fn remove(&mut self, shard: ShardId) {
+    pub(in crate::agent) fn remove(&mut self, shard: ShardId) {
         self.stopped.remove(&shard);
     }
 
@@ -63,7 +63,7 @@ impl Halts {
     }
 
     /// The reports that are due for these shards.
-    pub(in crate::shards::agent) fn reports<'a>(
+    pub(in crate::agent) fn reports<'a>(
         &'a self,
         state: &'a State,
         now: UnixMillis,
@@ -79,7 +79,7 @@ impl Halts {
 
 impl Agent {
     /// Handles a fatal close code: stops the shard, and halts identifies in the whole cluster.
-    pub(in crate::shards::agent) fn halt(&mut self, shard: ShardId, fatal: FatalClose) {
+    pub(in crate::agent) fn halt(&mut self, shard: ShardId, fatal: FatalClose) {
         let key = self.running.get(&shard).map(|held| held.key);
         if is_replaced(&self.raft, key) {
             return;
@@ -116,7 +116,7 @@ impl Agent {
     }
 
     /// Learns from the state which shards have to wait for the operator.
-    pub(in crate::shards::agent) fn note_halt(&mut self, state: &State) {
+    pub(in crate::agent) fn note_halt(&mut self, state: &State) {
         match state.ledger().halted() {
             Some(halted) => {
                 self.halts.is_committed = true;
@@ -140,7 +140,7 @@ impl Agent {
     }
 
     /// Keeps showing a shard after a fatal close code has stopped it.
-    pub(in crate::shards::agent) fn keep_halted(
+    pub(in crate::agent) fn keep_halted(
         &mut self,
         shard: ShardId,
         mut held: RunningShard,

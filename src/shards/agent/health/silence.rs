@@ -12,7 +12,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::base::model::{Sequence, ShardId};
+use apolo_base::model::{Sequence, ShardId};
 
 /// A shard counts as silent once at least this many events were to be expected. If events are independent, the
 /// probability of seeing none of them is e⁻⁵⁰.
@@ -102,11 +102,11 @@ impl EventPace {
 
 /// The event rates of the shards that run here.
 #[derive(Debug, Default)]
-pub(in crate::shards::agent) struct Silence(BTreeMap<ShardId, EventPace>);
+pub(in crate::agent) struct Silence(BTreeMap<ShardId, EventPace>);
 
 impl Silence {
     /// Updates the rates with the last received sequence of each shard, or `None` if it is not connected.
-    pub(in crate::shards::agent) fn observe(
+    pub(in crate::agent) fn observe(
         &mut self,
         now: Instant,
         running: &BTreeMap<ShardId, Option<Sequence>>,

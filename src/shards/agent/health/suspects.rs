@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use crate::base::log::{info, warn};
-use crate::discord::gateway::ConnectionPhase;
-use crate::shards::agent::{Agent, RunningShard};
+use crate::agent::{Agent, RunningShard};
+use apolo_base::log::{info, warn};
+use apolo_discord::gateway::ConnectionPhase;
 
 impl Agent {
-    pub(in crate::shards::agent) fn look_for_suspects(&mut self, now: Instant) {
+    pub(in crate::agent) fn look_for_suspects(&mut self, now: Instant) {
         self.name_the_flapping(now);
         let said = |held: &RunningShard| {
             (held.status.borrow().phase == ConnectionPhase::Connected)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::discord::gateway::FatalClose;
+use apolo_discord::gateway::FatalClose;
 
 /// The close code for a token that Discord does not accept.
 const AUTHENTICATION_FAILED: FatalClose = FatalClose(4004);

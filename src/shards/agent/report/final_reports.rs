@@ -7,15 +7,15 @@ use super::{
     proposing::Proposing,
     uncommitted_guild_counts::{self, UncommittedGuildCounts},
 };
-use crate::base::log::warn;
-use crate::base::model::{Epoch, ShardId};
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, ShardReport, State};
-use crate::shards::agent::report_sender::REPORTS_MAX;
+use crate::agent::report_sender::REPORTS_MAX;
+use apolo_base::log::warn;
+use apolo_base::model::{Epoch, ShardId};
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, ShardReport, State};
 
 /// Final reports of shards that no longer run here. Each is proposed until the shard has a new owner.
 #[derive(Debug)]
-pub(in crate::shards::agent) struct FinalReports {
+pub(in crate::agent) struct FinalReports {
     raft: RaftHandle,
     words: BTreeMap<ShardId, FinalReport>,
     proposing: Proposing,
@@ -24,27 +24,27 @@ pub(in crate::shards::agent) struct FinalReports {
 /// The data to commit for a stopped shard. Its guild counts are committed first, because the next owner resumes after
 /// them.
 #[derive(Debug)]
-pub(in crate::shards::agent) struct FinalReport {
-    pub(in crate::shards::agent) report: ShardReport,
-    pub(in crate::shards::agent) uncommitted: UncommittedGuildCounts,
+pub(in crate::agent) struct FinalReport {
+    pub(in crate::agent) report: ShardReport,
+    pub(in crate::agent) uncommitted: UncommittedGuildCounts,
 }
 
 impl FinalReports {
-    pub(in crate::shards::agent) fn new(raft: RaftHandle) -> Self {
+    pub(in crate::agent) fn new(raft: RaftHandle) -> Self {
         Self { raft, words: BTreeMap::new(), proposing: Proposing::default() }
     }
 
-    pub(in crate::shards::agent) fn add(&mut self, word: FinalReport) {
+    pub(in crate::agent) fn add(&mut self, word: FinalReport) {
         self.words.insert(word.report.shard, word);
     }
 
     /// The reported shards, with the epochs that they ran under.
-    pub(in crate::shards::agent) fn epochs(&self) -> BTreeMap<ShardId, Epoch> {
+    pub(in crate::agent) fn epochs(&self) -> BTreeMap<ShardId, Epoch> {
         self.words.iter().map(|(shard, word)| (*shard, word.report.epoch)).collect()
     }
 
     /// Removes everything that is committed.
-    pub(in crate::shards::agent) fn forget_the_settled(&mut self, state: &State) {
+    pub(in crate::agent) fn forget_the_settled(&mut self, state: &State) {
         self.words.retain(|shard, word| {
             let known = state.shard(*shard);
             let held = known.filter(|known| known.epoch() == Some(word.report.epoch));
@@ -56,7 +56,7 @@ impl FinalReports {
     }
 
     /// Proposes the remaining reports, unless a proposal is in progress.
-    pub(in crate::shards::agent) fn propose(&mut self, state: &State) {
+    pub(in crate::agent) fn propose(&mut self, state: &State) {
         if self.words.is_empty() || self.proposing.is_under_way() {
             return;
         }
@@ -78,7 +78,7 @@ impl FinalReports {
     }
 
     /// Proposes the remaining reports one last time, because the node stops.
-    pub(in crate::shards::agent) async fn finish(&mut self) {
+    pub(in crate::agent) async fn finish(&mut self) {
         let raft = self.raft.clone();
         let finished = async {
             if self.proposing.is_under_way() {
@@ -98,7 +98,7 @@ impl FinalReports {
     }
 
     /// Waits until the current proposal has finished.
-    pub(in crate::shards::agent) async fn settled(&mut self) {
+    pub(in crate::agent) async fn settled(&mut self) {
         self.proposing.settled().await;
     }
 }

@@ -1,24 +1,24 @@
 //! Commits the guild counts of the node's shards.
 
 use super::{proposing::Proposing, uncommitted_guild_counts};
-use crate::base::log::debug;
-use crate::consensus::raft::RaftHandle;
-use crate::consensus::state::{Command, GuildCountReport, Outcome};
+use apolo_base::log::debug;
+use apolo_consensus::raft::RaftHandle;
+use apolo_consensus::state::{Command, GuildCountReport, Outcome};
 
 /// Proposes guild counts, one proposal at a time.
 #[derive(Debug)]
-pub(in crate::shards::agent) struct GuildCountProposer {
+pub(in crate::agent) struct GuildCountProposer {
     raft: RaftHandle,
     proposing: Proposing,
 }
 
 impl GuildCountProposer {
-    pub(in crate::shards::agent) fn new(raft: RaftHandle) -> Self {
+    pub(in crate::agent) fn new(raft: RaftHandle) -> Self {
         Self { raft, proposing: Proposing::default() }
     }
 
     /// Proposes these reports, unless a proposal is in progress. Returns whether it did.
-    pub(in crate::shards::agent) fn propose(&mut self, reports: Vec<GuildCountReport>) -> bool {
+    pub(in crate::agent) fn propose(&mut self, reports: Vec<GuildCountReport>) -> bool {
         if reports.is_empty() || self.proposing.is_under_way() {
             return false;
         }
@@ -30,14 +30,14 @@ impl GuildCountProposer {
     }
 
     /// Waits until the current proposal has finished.
-    pub(in crate::shards::agent) async fn settled(&mut self) {
+    pub(in crate::agent) async fn settled(&mut self) {
         self.proposing.settled().await;
     }
 }
 
 /// Commits the entries one after the other. Returns false as soon as one fails, for example because too few voters are
 /// connected. The later ones build on it, so the caller has to work out the reports again.
-pub(in crate::shards::agent) async fn commit(
+pub(in crate::agent) async fn commit(
     raft: &RaftHandle,
     entries: Vec<Vec<GuildCountReport>>,
 ) -> bool {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use twilight_model::gateway::event::EventType;
 
-use crate::base::model::{GuildId, Sequence, SessionNumber};
-use crate::consensus::state::{GuildCounts, GuildSize};
-use crate::discord::gateway::EventName;
-use crate::discord::guilds::RecentJoins;
-use crate::shards::bot::guild_of;
+use crate::bot::guild_of;
+use apolo_base::model::{GuildId, Sequence, SessionNumber};
+use apolo_consensus::state::{GuildCounts, GuildSize};
+use apolo_discord::gateway::EventName;
+use apolo_discord::guilds::RecentJoins;
 
 /// A shard's guilds, and how many members each has.
 ///
@@ -215,11 +215,11 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::base::model::{
+    use apolo_base::model::{
         ApplicationId, BootEpoch, Checkpoint, ClusterId, Epoch, LogIndex, NodeId, Session,
         SessionId, ShardId, ShardTotal,
     };
-    use crate::consensus::state::{
+    use apolo_consensus::state::{
         ClusterConfig, Command, GuildCountReport, Outcome, ShardMove, State,
     };
 

@@ -14,8 +14,8 @@ pub(super) mod uncommitted_guild_counts;
 use std::time::Duration;
 
 use super::deliver::progress::Progress;
-use crate::base::model::{Checkpoint, Sequence, ShardHealth, ShardId, ShardStatus, UnixMillis};
-use crate::consensus::state::{Shard, ShardReport};
+use apolo_base::model::{Checkpoint, Sequence, ShardHealth, ShardId, ShardStatus, UnixMillis};
+use apolo_consensus::state::{Shard, ShardReport};
 use live_guild_counts::ShardGuildTotals;
 
 /// A shard as its owner sees it.
@@ -105,12 +105,12 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::model::{
+    use apolo_base::model::{
         ApplicationId, BootEpoch, ClusterId, LogIndex, NodeId, Session, SessionId, SessionNumber,
         ShardTotal,
     };
-    use crate::consensus::placement;
-    use crate::consensus::state::{ClusterConfig, Command, State};
+    use apolo_consensus::placement;
+    use apolo_consensus::state::{ClusterConfig, Command, State};
 
     const SHARD: ShardId = ShardId(0);
     const INTERVAL: Duration = Duration::from_secs(30);

@@ -15,16 +15,13 @@ impl Proposing {
     }
 
     /// Starts a proposal. The previous one must have [`settled`](Self::settled).
-    pub(in crate::shards::agent) fn begin(
-        &mut self,
-        proposal: impl Future<Output = ()> + Send + 'static,
-    ) {
+    pub(in crate::agent) fn begin(&mut self, proposal: impl Future<Output = ()> + Send + 'static) {
         assert!(!self.is_under_way(), "one proposal at a time");
         self.0 = Some(tokio::spawn(proposal));
     }
 
     /// Waits until the current proposal has finished. Never returns if there is none.
-    pub(in crate::shards::agent) async fn settled(&mut self) {
+    pub(in crate::agent) async fn settled(&mut self) {
         match &mut self.0 {
             Some(proposing) => {
                 let _ = proposing.await;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{guild_count_proposer, uncommitted_guild_counts};
-use crate::base::log::{debug, warn};
-use crate::base::model::{ShardStatus, UnixMillis, Unpoisoned as _};
-use crate::consensus::state::{Command, GuildCountReport, Shard, ShardReport, State};
-use crate::shards::agent::{Agent, AgentOptions, report_sender};
+use crate::agent::{Agent, AgentOptions, report_sender};
+use apolo_base::log::{debug, warn};
+use apolo_base::model::{ShardStatus, UnixMillis, Unpoisoned as _};
+use apolo_consensus::state::{Command, GuildCountReport, Shard, ShardReport, State};
 
 /// How often to try to commit the last checkpoints before the process ends.
 const LAST_REPORTS_MAX: usize = 3;
@@ -16,7 +16,7 @@ const LAST_REPORTS_MAX: usize = 3;
 impl Agent {
     /// Commits new guild counts first, because the checkpoints must not be ahead of them. The checkpoints are reported
     /// when that is done, or at once if there is nothing to commit.
-    pub(in crate::shards::agent) fn count_and_report(&mut self, state: &State) {
+    pub(in crate::agent) fn count_and_report(&mut self, state: &State) {
         let counted = self.counted(state);
         if !self.guild_counts.propose(counted) {
             self.report(state);
@@ -40,7 +40,7 @@ impl Agent {
     }
 
     /// Publishes what is not committed yet. The report sender sends it.
-    pub(in crate::shards::agent) fn report(&mut self, state: &State) {
+    pub(in crate::agent) fn report(&mut self, state: &State) {
         let reports = self.due(state);
         let any = !reports.is_empty();
         self.reports.send_replace(Arc::new(reports));
@@ -113,7 +113,7 @@ impl Agent {
     }
 
     /// Commits the final progress of the shards, which have all stopped.
-    pub(in crate::shards::agent) async fn last_report(&mut self) {
+    pub(in crate::agent) async fn last_report(&mut self) {
         self.withdraw_reports(&Arc::clone(&self.raft.states().borrow()));
         self.final_reports.finish().await;
         for _ in 0..LAST_REPORTS_MAX {

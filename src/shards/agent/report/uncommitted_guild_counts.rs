@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::live_guild_counts::GuildCountChange;
-use crate::base::model::{Checkpoint, Epoch, GuildId, Sequence, SessionNumber, ShardId};
-use crate::consensus::state::{GuildCountReport, GuildCounts, GuildSize, Shard};
+use apolo_base::model::{Checkpoint, Epoch, GuildId, Sequence, SessionNumber, ShardId};
+use apolo_consensus::state::{GuildCountReport, GuildCounts, GuildSize, Shard};
 
 /// The most guilds in one log entry. Each takes up to 16 bytes, so an entry stays below 128 KiB.
 const ENTRY_GUILDS_MAX: usize = 7_000;
@@ -66,7 +66,7 @@ impl UncommittedGuildCounts {
     }
 
     /// Removes the changes that are committed, or that can't be committed any more because their session is gone.
-    pub(in crate::shards::agent) fn forget_the_settled(
+    pub(in crate::agent) fn forget_the_settled(
         &mut self,
         shard: &Shard,
         committed_counts: Option<&GuildCounts>,
@@ -87,11 +87,7 @@ impl UncommittedGuildCounts {
     }
 
     /// How far the checkpoint may be committed now, if events up to `handled` have been handled.
-    pub(in crate::shards::agent) fn covered(
-        &self,
-        session: SessionNumber,
-        handled: Sequence,
-    ) -> Sequence {
+    pub(in crate::agent) fn covered(&self, session: SessionNumber, handled: Sequence) -> Sequence {
         match self.sequences.front() {
             Some((first, _)) if session == self.session => {
                 handled.min(Sequence(first.0.saturating_sub(1)))
@@ -102,7 +98,7 @@ impl UncommittedGuildCounts {
 
     /// Returns reports of all changes. They must be committed in this order. `committed_counts` are the counts that the
     /// cluster knows.
-    pub(in crate::shards::agent) fn reports(
+    pub(in crate::agent) fn reports(
         &self,
         shard: ShardId,
         epoch: Epoch,
@@ -148,9 +144,7 @@ impl UncommittedGuildCounts {
 }
 
 /// Splits the reports into log entries of limited size, in the same order.
-pub(in crate::shards::agent) fn entries(
-    reports: Vec<GuildCountReport>,
-) -> Vec<Vec<GuildCountReport>> {
+pub(in crate::agent) fn entries(reports: Vec<GuildCountReport>) -> Vec<Vec<GuildCountReport>> {
     let mut entries: Vec<Vec<GuildCountReport>> = Vec::new();
     let mut weight = 0;
     for report in reports {
@@ -174,9 +168,9 @@ mod tests {
     use proptest::{collection::vec, prelude::*};
 
     use super::*;
-    use crate::base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, NodeId};
-    use crate::base::model::{Session, SessionId, ShardTotal};
-    use crate::consensus::state::{ClusterConfig, Command, Outcome, ShardMove, State};
+    use apolo_base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, NodeId};
+    use apolo_base::model::{Session, SessionId, ShardTotal};
+    use apolo_consensus::state::{ClusterConfig, Command, Outcome, ShardMove, State};
 
     const SHARD: ShardId = ShardId(0);
 
@@ -348,7 +342,7 @@ mod tests {
         reports.extend((0..16_384).flat_map(|_| small.reports(ShardId(u32::MAX), epoch, None)));
 
         for entry in entries(reports) {
-            let bytes = crate::consensus::state::encode_command(&Command::CountGuilds(entry)).len();
+            let bytes = apolo_consensus::state::encode_command(&Command::CountGuilds(entry)).len();
             assert!(bytes <= 128 * 1024, "{bytes}");
         }
     }

@@ -21,11 +21,11 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{Agent, Progress, shard::RunningShard};
-use crate::base::log::{info, warn};
-use crate::base::model::{Session, SessionNumber, ShardId, Unpoisoned as _};
-use crate::consensus::state::State;
-use crate::discord::gateway::{ConnectionPhase, Supervisor};
-use crate::shards::standby::{Copies, CopyHandover};
+use crate::standby::{Copies, CopyHandover};
+use apolo_base::log::{info, warn};
+use apolo_base::model::{Session, SessionNumber, ShardId, Unpoisoned as _};
+use apolo_consensus::state::State;
+use apolo_discord::gateway::{ConnectionPhase, Supervisor};
 
 use session::{Permit, Survey, SurveyEnd};
 use when::{ShardObservation, Stage, Step, SurveyBudget, decide, waits_after};
@@ -89,7 +89,7 @@ impl Agent {
     }
 
     /// The guilds that other nodes may need from this one before it ends.
-    pub(crate) fn handover(&self) -> Option<CopyHandover> {
+    pub fn handover(&self) -> Option<CopyHandover> {
         self.copies.as_ref().map(Copies::handover)
     }
 
@@ -127,7 +127,7 @@ impl Agent {
         let Some(filler) = held.shared.guilds.filler() else { return };
         let permit = Permit::new(Arc::clone(&self.options.permits));
         // Without a session to resume, the supervisor identifies.
-        let options = crate::discord::gateway::GatewayOptions { resume: None, ..options };
+        let options = apolo_discord::gateway::GatewayOptions { resume: None, ..options };
         let (supervisor, handles) = Supervisor::new(options, Arc::new(permit.clone()))
             .expect("the gateway's URL was admitted when the node started");
         let withdraw = held.stop.child_token();

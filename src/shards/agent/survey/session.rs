@@ -15,12 +15,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::base::model::ShardId;
-use crate::consensus::lease::Fence;
-use crate::discord::gateway::{
+use apolo_base::model::ShardId;
+use apolo_consensus::lease::Fence;
+use apolo_discord::gateway::{
     self, ConnectionStatus, Feed, GatewayItem, PermitError, Permits, Stop, Supervisor,
 };
-use crate::discord::guilds::{GuildFiller, GuildReader};
+use apolo_discord::guilds::{GuildFiller, GuildReader};
 
 /// How many items are taken from the queue at once.
 const BATCH: usize = 64;
@@ -202,9 +202,9 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::base::model::{Sequence, SessionId, SessionNumber};
-    use crate::discord::gateway::{Granted, ScriptedGateway};
-    use crate::discord::guilds::Guilds;
+    use apolo_base::model::{Sequence, SessionId, SessionNumber};
+    use apolo_discord::gateway::{Granted, ScriptedGateway};
+    use apolo_discord::guilds::Guilds;
 
     #[tokio::test]
     async fn a_copy_that_has_not_got_to_its_ready_yet_costs_no_identify() {

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::base::model::ShardId;
-use crate::consensus::state::State;
+use apolo_base::model::ShardId;
+use apolo_consensus::state::State;
 
 /// How long the shard's own session must have followed its guilds before a survey starts. Discord's answer to the
 /// survey may lack the latest changes, which the shard's own session has then seen. Another node's guild copy also

@@ -6,7 +6,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::sleep;
 
 use super::*;
-use crate::shards::held::{
+use crate::held::{
     HoldOutcome,
     tests::{FakeDiscord, Fault, payload},
 };

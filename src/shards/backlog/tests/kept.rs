@@ -1,7 +1,7 @@
 //! Which events survive a move, and how the others are counted.
 
 use super::*;
-use crate::discord::gateway::ReplayBuffer;
+use apolo_discord::gateway::ReplayBuffer;
 
 const HALF_BUFFER: usize = ReplayBuffer::LARGEST.half() as usize;
 

@@ -8,8 +8,8 @@ mod totals;
 use std::sync::mpsc;
 
 use super::*;
-use crate::base::model::{GuildId, LogIndex, Sequence, SessionNumber};
-use crate::discord::gateway::{EventName, Intents, InteractionStage};
+use apolo_base::model::{GuildId, LogIndex, Sequence, SessionNumber};
+use apolo_discord::gateway::{EventName, Intents, InteractionStage};
 
 /// A guild of the first of two bot shards, and one of the second.
 const GUILDS: [GuildId; 2] = [GuildId(2 << 22), GuildId(3 << 22)];

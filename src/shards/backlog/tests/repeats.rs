@@ -1,7 +1,7 @@
 //! Tests of a backlog under `--repeats off`.
 
 use super::*;
-use crate::base::model::BootEpoch;
+use apolo_base::model::BootEpoch;
 
 /// The backlog of an owner that has resumed after event 10.
 fn resumed() -> Rig {

@@ -11,9 +11,9 @@ use futures_util::FutureExt as _;
 use http::{Request, Response};
 use serde_json::{Value, json};
 
-use crate::base::config::HoldNotes;
-use crate::discord::gateway::DiscordClock;
-use crate::shards::held::{HeldCommands, body, json::write_value};
+use crate::held::{HeldCommands, body, json::write_value};
+use apolo_base::config::HoldNotes;
+use apolo_discord::gateway::DiscordClock;
 
 /// The public message with the button.
 pub(super) const SOURCE: u64 = 1;

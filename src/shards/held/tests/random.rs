@@ -3,7 +3,7 @@
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::*;
-use crate::shards::held::translate::id_of;
+use crate::held::translate::id_of;
 
 const SEEDS: u64 = 1_500;
 

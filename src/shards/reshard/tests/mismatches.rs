@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::*;
-use crate::shards::agent::EventTag;
+use crate::agent::EventTag;
 
 fn event(name: &str, number: u64) -> u64 {
     EventTag::of_name(name).put_into(number << 16)

@@ -12,15 +12,15 @@ use super::{
     problem::Problem,
     wire::{NodeRequest, NodeSample, SampleRequest, SampledEvent, ShardSample, encode},
 };
-use crate::base::model::{
+use crate::agent::ShardActivity;
+use apolo_base::model::{
     Checkpoint, Format, LogIndex, Sequence, SessionNumber, ShardHealth, ShardId, ShardSet,
 };
-use crate::consensus::state::{
+use apolo_consensus::state::{
     Command, ShardReport, State,
+    fixtures::with_side_set,
     resharding::{ReshardCommand, ReshardOptions, Switch},
-    tests::resharding::with_side_set,
 };
-use crate::shards::agent::ShardActivity;
 
 const OLD: ShardId = ShardId(1);
 const NEW: ShardId = ShardId(2).side();
@@ -48,13 +48,13 @@ impl Leader {
         let (mut state, now) = (with_side_set(), Instant::now());
         state.apply(LogIndex(state.applied().0 + 1), Command::RaiseFormat(format));
         // So many guilds have Discord's largest buffer.
-        let counted = |(shard, held): (_, &crate::consensus::state::Shard)| ShardReport {
+        let counted = |(shard, held): (_, &apolo_consensus::state::Shard)| ShardReport {
             health: Some(ShardHealth { guild_count: 1_000, ..held.health() }),
             ..ShardReport::new(shard, held.epoch().unwrap())
         };
         let reports = state.all_shards().map(counted).collect();
         state.apply(LogIndex(state.applied().0 + 1), Command::Report(reports));
-        let sample = |(shard, held): (_, &crate::consensus::state::Shard)| ShardSample {
+        let sample = |(shard, held): (_, &apolo_consensus::state::Shard)| ShardSample {
             shard,
             epoch: held.epoch().unwrap(),
             run: 1,

@@ -1,7 +1,7 @@
 //! Channels.
 
 use super::{Scene, guild::moderator, undocumented};
-use crate::simulator::world::{
+use crate::world::{
     lists::{Channel, Thread},
     names::{self, pick},
     profile::{Facet, Guild, channel_type},

@@ -1,8 +1,8 @@
 //! Purchases from the bot. They belong to no guild, so their events all go to shard 0.
 
 use super::{DAY, Scene};
-use crate::base::model::UnixMillis;
-use crate::simulator::world::{profile::User, write::Json};
+use crate::world::{profile::User, write::Json};
+use apolo_base::model::UnixMillis;
 
 /// The length of a subscription's period.
 const PERIOD: u64 = 30 * DAY;

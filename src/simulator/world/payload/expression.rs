@@ -1,7 +1,7 @@
 //! Emojis, stickers and sounds.
 
 use super::{Scene, member::user_field};
-use crate::simulator::world::{
+use crate::world::{
     lists::{Emoji, Listed, Sound, Sticker, maker},
     names::{self, pick},
     profile::Guild,
@@ -74,7 +74,7 @@ fn change<T: Listed>(scene: &mut Scene<'_>, lasting: usize, make: fn(u64, u64) -
 }
 
 /// A guild's sounds.
-pub(in crate::simulator::world) fn sounds(json: &mut Json, guild: &Guild) {
+pub(in crate::world) fn sounds(json: &mut Json, guild: &Guild) {
     json.open_list("soundboard_sounds");
     for sound in guild.list::<Sound>().iter() {
         json.open();

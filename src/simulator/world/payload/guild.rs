@@ -5,7 +5,7 @@ use super::{
     member::{bot_member, member_element, presence_list},
     role, scheduled, stage, thread, undocumented, voice,
 };
-use crate::simulator::world::{
+use crate::world::{
     home::HOME,
     lists::{Channel, Scheduled, Stage, Thread, VoiceState},
     names::{self, pick},
@@ -15,7 +15,7 @@ use crate::simulator::world::{
 
 /// Why a GUILD_CREATE is sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(in crate::simulator::world) enum Arrival {
+pub(in crate::world) enum Arrival {
     /// The bot has joined the guild. Only then does Discord leave out `unavailable`.
     Joined,
     /// A session begins.
@@ -28,7 +28,7 @@ pub(in crate::simulator::world) enum Arrival {
 
 /// What a session's IDENTIFY and the simulator's options change in a GUILD_CREATE.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(in crate::simulator) struct GuildView {
+pub(crate) struct GuildView {
     /// Whether the session has the intent `GUILD_PRESENCES`.
     pub presences: bool,
     /// Guilds with more members are large.
@@ -44,7 +44,7 @@ const LARGE_THRESHOLD: u32 = 50;
 ///
 /// With the presence intent, a guild that is not large has all its members. Any other has the bot itself, and users in
 /// voice channels.
-pub(in crate::simulator::world) fn create(
+pub(in crate::world) fn create(
     json: &mut Json,
     guild: &Guild,
     bot: u64,

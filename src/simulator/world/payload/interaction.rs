@@ -7,7 +7,7 @@ use super::{
     message::direct_channel,
     registered,
 };
-use crate::simulator::world::{
+use crate::world::{
     names::{self, pick},
     profile::{Guild, User, channel_type},
     snowflake::time_of,
@@ -92,7 +92,7 @@ fn common(json: &mut Json, scene: &mut Scene<'_>, (channel, guild): (u64, u64)) 
 
 /// Discord's tokens have about 200 characters of base 64, which begin with "interaction:" and the id. The simulator's
 /// also contain the channel and the guild, because answers need them ([`place_of_token`]).
-pub(in crate::simulator) fn token_of(id: u64, (channel, guild): (u64, u64), look: u64) -> String {
+pub(crate) fn token_of(id: u64, (channel, guild): (u64, u64), look: u64) -> String {
     let [a, b, c, d, e] = [23, 31, 41, 47, 59].map(|bits| look.rotate_left(bits));
     format!(
         "{TOKEN_START}{id}{channel:016x}{guild:016x}{look:016x}{a:016x}{b:016x}{c:016x}{d:016x}{e:016x}"
@@ -109,18 +109,18 @@ const TOKEN_NUMBER: usize = 16;
 const TOKEN_NUMBERS: usize = 8;
 
 /// The id of the interaction with this token.
-pub(in crate::simulator) fn id_of_token(token: &str) -> Option<u64> {
+pub(crate) fn id_of_token(token: &str) -> Option<u64> {
     let end = token.len().checked_sub(TOKEN_NUMBERS * TOKEN_NUMBER)?;
     token.get(..end)?.strip_prefix(TOKEN_START)?.parse().ok()
 }
 
 /// Whether something stands before one of the simulator's tokens.
-pub(in crate::simulator) fn is_altered_token(token: &str) -> bool {
+pub(crate) fn is_altered_token(token: &str) -> bool {
     token.find(TOKEN_START).is_some_and(|at| at > 0)
 }
 
 /// The channel and the guild of the interaction with this token. The guild is 0 in a direct message channel.
-pub(in crate::simulator) fn place_of_token(token: &str) -> Option<(u64, u64)> {
+pub(crate) fn place_of_token(token: &str) -> Option<(u64, u64)> {
     let start = token.len().checked_sub(TOKEN_NUMBERS * TOKEN_NUMBER)?;
     let number = |nth: usize| {
         let begin = start + nth * TOKEN_NUMBER;

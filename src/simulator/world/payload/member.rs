@@ -3,8 +3,7 @@
 use std::fmt::Write as _;
 
 use super::{DAY, Scene};
-use crate::base::model::UnixMillis;
-use crate::simulator::world::{
+use crate::world::{
     lists::{ChangedMember, Listed as _, VoiceState},
     members::Chunk,
     names,
@@ -12,6 +11,7 @@ use crate::simulator::world::{
     snowflake::{WORLD_END, time_of},
     write::Json,
 };
+use apolo_base::model::UnixMillis;
 
 /// Writes a field with a user object.
 pub(super) fn user_field(json: &mut Json, key: &'static str, user: User) {
@@ -21,7 +21,7 @@ pub(super) fn user_field(json: &mut Json, key: &'static str, user: User) {
 }
 
 /// The fields of a user object.
-pub(in crate::simulator::world) fn user_members(json: &mut Json, user: User) {
+pub(in crate::world) fn user_members(json: &mut Json, user: User) {
     let look = user.trait_of(1);
     json.id("id", user.id());
     json.string("username", &user_name(user));
@@ -59,7 +59,7 @@ pub(super) const fn is_bot(user: User) -> bool {
 }
 
 /// A user's name: lower-case letters, digits, dots and underscores (Discord's rule since 2023).
-pub(in crate::simulator::world) fn user_name(user: User) -> String {
+pub(in crate::world) fn user_name(user: User) -> String {
     let look = user.trait_of(3);
     let word = names::pick(&names::USERS, look);
     let mut name = String::with_capacity(16);
@@ -219,11 +219,7 @@ pub(super) fn presence(json: &mut Json, scene: &mut Scene<'_>) {
 }
 
 /// The field `presences` of a guild or a chunk. Like Discord's, it leaves out those who are offline: every other user.
-pub(in crate::simulator::world) fn presence_list(
-    json: &mut Json,
-    bot: Option<u64>,
-    users: &[User],
-) {
+pub(in crate::world) fn presence_list(json: &mut Json, bot: Option<u64>, users: &[User]) {
     let online = users.iter().filter_map(|user| {
         let status = ["online", "idle", "dnd"].get((user.trait_of(6) % 6) as usize)?;
         Some((user.id(), "desktop", *status))
@@ -328,7 +324,7 @@ pub(super) fn chunk_of_one(json: &mut Json, scene: &mut Scene<'_>) {
 }
 
 /// GUILD_MEMBERS_CHUNK.
-pub(in crate::simulator::world) fn chunk(
+pub(in crate::world) fn chunk(
     json: &mut Json,
     guild: &Guild,
     chunk: &Chunk,

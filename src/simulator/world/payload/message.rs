@@ -5,7 +5,7 @@ use super::{
     member::{is_bot, member_field, member_members, user_field},
     message_parts::{content, forward, mentions, reply},
 };
-use crate::simulator::world::{
+use crate::world::{
     names,
     profile::{Facet, User},
     recent::SentMessage,
@@ -150,9 +150,9 @@ pub(super) fn typing_start_direct(json: &mut Json, scene: &mut Scene<'_>) {
 
 /// The difference between a user's id and the id of the user's direct message channel with the bot. The channel was
 /// created ten minutes after the user registered.
-pub(in crate::simulator::world) const DIRECT_CHANNEL_AFTER: u64 = 600_000 << 22;
+pub(in crate::world) const DIRECT_CHANNEL_AFTER: u64 = 600_000 << 22;
 
 /// The direct message channel of a user and the bot.
-pub(in crate::simulator::world) const fn direct_channel(user: User) -> u64 {
+pub(in crate::world) const fn direct_channel(user: User) -> u64 {
     user.id() + DIRECT_CHANNEL_AFTER
 }

@@ -5,7 +5,7 @@ use super::{
     expression::emoji_fields,
     member::{member_members, user_field, user_members},
 };
-use crate::simulator::world::{
+use crate::world::{
     lists::Emoji,
     names::{self, pick},
     recent::SentMessage,

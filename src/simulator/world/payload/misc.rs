@@ -5,12 +5,12 @@ use super::{
     guild::moderator,
     member::{bot_user, user_field},
 };
-use crate::base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
-use crate::simulator::world::{
+use crate::world::{
     names::{self, pick},
     profile::Facet,
     write::Json,
 };
+use apolo_base::model::{GuildId, ShardId, ShardTotal, UnixMillis};
 
 /// INVITE_CREATE.
 pub(super) fn invite_create(json: &mut Json, scene: &mut Scene<'_>) {
@@ -86,7 +86,7 @@ pub(super) fn ready_of_one_guild(json: &mut Json, scene: &mut Scene<'_>) {
 }
 
 /// READY.
-pub(in crate::simulator::world) fn ready(
+pub(in crate::world) fn ready(
     json: &mut Json,
     bot: u64,
     (shard, total): (ShardId, ShardTotal),

@@ -20,9 +20,9 @@ mod voice;
 
 pub(super) use expression::sounds;
 pub(super) use guild::Arrival;
-pub(in crate::simulator) use guild::GuildView;
+pub(crate) use guild::GuildView;
 pub(super) use misc::ready;
-pub(in crate::simulator) use registered::option_type;
+pub(crate) use registered::option_type;
 
 use rand::RngExt as _;
 use serde_json::Value;
@@ -36,7 +36,7 @@ use super::{
     snowflake::{Mint, Random},
     write::Json,
 };
-use crate::base::model::UnixMillis;
+use apolo_base::model::UnixMillis;
 
 /// What an event is written from: a guild at a certain time. Writing the event also changes the guild accordingly.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Events of moderators and of Discord's AutoMod.
 
 use super::{Scene, guild::moderator, member::user_field};
-use crate::simulator::world::{
+use crate::world::{
     names::{self, pick},
     profile::{Facet, User},
     write::Json,

@@ -1,7 +1,7 @@
 //! Reactions and votes.
 
 use super::{Scene, member::member_field, message::direct_channel, message_parts::emoji_field};
-use crate::simulator::world::{profile::User, recent::SentMessage, write::Json};
+use crate::world::{profile::User, recent::SentMessage, write::Json};
 
 /// MESSAGE_REACTION_ADD in a guild.
 pub(super) fn add(json: &mut Json, scene: &mut Scene<'_>) {

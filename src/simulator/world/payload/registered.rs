@@ -7,7 +7,7 @@ use super::{
     member::{member_members, user_members},
     role,
 };
-use crate::simulator::world::{
+use crate::world::{
     elements,
     lists::{Channel, Role},
     names::{self, pick},
@@ -16,18 +16,18 @@ use crate::simulator::world::{
 };
 
 /// Discord's numbers for the types of options.
-pub(in crate::simulator) mod option_type {
-    pub(in crate::simulator) const SUB_COMMAND: u64 = 1;
-    pub(in crate::simulator) const SUB_COMMAND_GROUP: u64 = 2;
-    pub(in crate::simulator) const STRING: u64 = 3;
-    pub(in crate::simulator) const INTEGER: u64 = 4;
-    pub(in crate::simulator) const BOOLEAN: u64 = 5;
-    pub(in crate::simulator) const USER: u64 = 6;
-    pub(in crate::simulator) const CHANNEL: u64 = 7;
-    pub(in crate::simulator) const ROLE: u64 = 8;
-    pub(in crate::simulator) const MENTIONABLE: u64 = 9;
-    pub(in crate::simulator) const NUMBER: u64 = 10;
-    pub(in crate::simulator) const ATTACHMENT: u64 = 11;
+pub(crate) mod option_type {
+    pub(crate) const SUB_COMMAND: u64 = 1;
+    pub(crate) const SUB_COMMAND_GROUP: u64 = 2;
+    pub(crate) const STRING: u64 = 3;
+    pub(crate) const INTEGER: u64 = 4;
+    pub(crate) const BOOLEAN: u64 = 5;
+    pub(crate) const USER: u64 = 6;
+    pub(crate) const CHANNEL: u64 = 7;
+    pub(crate) const ROLE: u64 = 8;
+    pub(crate) const MENTIONABLE: u64 = 9;
+    pub(crate) const NUMBER: u64 = 10;
+    pub(crate) const ATTACHMENT: u64 = 11;
 }
 
 /// The longest text of an option (API docs, "Application Command Option Structure").

@@ -1,7 +1,7 @@
 //! Roles.
 
 use super::{Scene, undocumented};
-use crate::simulator::world::{
+use crate::world::{
     lists::Role,
     names::{self, pick},
     profile::Guild,

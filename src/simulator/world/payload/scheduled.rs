@@ -1,14 +1,14 @@
 //! Scheduled events.
 
 use super::{DAY, Scene, member::user_field};
-use crate::base::model::UnixMillis;
-use crate::simulator::world::{
+use crate::world::{
     lists::{Scheduled, maker},
     names::{self, pick},
     profile::Guild,
     snowflake::{WORLD_END, time_of},
     write::Json,
 };
+use apolo_base::model::UnixMillis;
 
 /// Discord's numbers for the status of a scheduled event.
 mod status {

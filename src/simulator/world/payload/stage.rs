@@ -1,7 +1,7 @@
 //! Stage instances.
 
 use super::Scene;
-use crate::simulator::world::{
+use crate::world::{
     lists::Stage,
     names::{self, pick},
     profile::Guild,

@@ -1,14 +1,14 @@
 //! Threads.
 
 use super::{Scene, member::member_field};
-use crate::base::model::UnixMillis;
-use crate::simulator::world::{
+use crate::world::{
     lists::{Channel, Thread, maker},
     names::{self, pick},
     profile::Guild,
     snowflake::time_of,
     write::Json,
 };
+use apolo_base::model::UnixMillis;
 
 /// A thread as it appears in GUILD_CREATE. It contains the bot's own membership, if the bot has joined it.
 pub(super) fn element(json: &mut Json, guild: &Guild, thread: &Thread) {

@@ -1,7 +1,7 @@
 //! Voice states and voice servers.
 
 use super::{Scene, member::member_field};
-use crate::simulator::world::{
+use crate::world::{
     lists::VoiceState,
     names::{self, pick},
     write::Json,

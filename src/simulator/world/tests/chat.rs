@@ -1,7 +1,7 @@
 //! Tests what changes for an author's own bot.
 
 use super::{NOW, ShardWorld, decode, world};
-use crate::simulator::world::HOME;
+use crate::world::HOME;
 
 #[test]
 fn a_bot_without_commands_gets_interactions_only_while_they_are_invented() {

@@ -8,7 +8,7 @@ use super::{
     client::{Client, sorted},
     json, world,
 };
-use crate::base::model::{GuildId, UnixMillis};
+use apolo_base::model::{GuildId, UnixMillis};
 
 /// The kinds of events that change a guild.
 fn changing() -> Vec<EventKind> {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use twilight_model::gateway::event::{DispatchEvent, GatewayEvent, GatewayEventDeserializer};
 
 use super::{ShardWorld, WorldEvent, WorldOptions};
-use crate::base::model::{ShardId, ShardTotal, UnixMillis};
+use apolo_base::model::{ShardId, ShardTotal, UnixMillis};
 
 const NOW: UnixMillis = UnixMillis(1_790_000_000_000);
 

@@ -8,7 +8,7 @@ use super::{
     super::{EventKind, MembersQuery, ShardWorld, WorldEvent, WorldOptions},
     NOW, decode, json, world,
 };
-use crate::base::model::{GuildId, ShardId, ShardTotal, UnixMillis, shard_for_guild};
+use apolo_base::model::{GuildId, ShardId, ShardTotal, UnixMillis, shard_for_guild};
 
 #[test]
 fn guild_events_belong_to_the_shard_and_direct_ones_to_no_guild() {

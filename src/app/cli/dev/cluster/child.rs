@@ -15,7 +15,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::app::cli::CommandFailure;
-use crate::base::model::Token;
+use apolo_base::model::Token;
 
 /// The file with the node's output.
 const LOG_FILE: &str = "node.log";

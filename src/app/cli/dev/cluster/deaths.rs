@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 use super::{child::Child, table::held, verdict::connected};
 use crate::app::cli::CommandFailure;
-use crate::ports::api::StatusView;
-use crate::simulator::{ChatLink, Truth};
+use apolo_ports::api::StatusView;
+use apolo_simulator::{ChatLink, Truth};
 
 /// How long a dead node stays down. The other nodes take over its shards well before this time is over.
 pub(super) const START_AGAIN_AFTER: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use crate::app::cli::{
     output::{say, thousands},
 };
 use crate::app::node::LastCall;
-use crate::simulator::Truth;
+use apolo_simulator::Truth;
 
 /// How long to wait for the last checkpoints. If a node was just killed, its loss has to be noticed first. If the
 /// quorum needs the node, it has to be restarted first.

@@ -45,14 +45,14 @@ use crate::app::cli::{
 use crate::app::node::SAME_SIGNAL_WITHIN;
 use crate::app::node::{NodeError, identify_time};
 use crate::app::supervisor::Supervisor;
-use crate::base::config::{Config, Origin};
-use crate::base::log::warn;
-use crate::base::model::{Sequence, Token};
-use crate::consensus::transport::CertificateAuthority;
-use crate::ports::api::StatusView;
-use crate::ports::consumer::PATH;
-use crate::ports::http::Port;
-use crate::simulator::{Simulator, Truth};
+use apolo_base::config::{Config, Origin};
+use apolo_base::log::warn;
+use apolo_base::model::{Sequence, Token};
+use apolo_consensus::transport::CertificateAuthority;
+use apolo_ports::api::StatusView;
+use apolo_ports::consumer::PATH;
+use apolo_ports::http::Port;
+use apolo_simulator::{Simulator, Truth};
 
 use child::{Child, free_addresses};
 use deaths::Deaths;

@@ -5,9 +5,9 @@ use crate::app::cli::{
     dev::verdict::DeliveryVerdict,
     output::{table, thousands},
 };
-use crate::base::model::ShardStatus;
-use crate::ports::api::{NodeRow, RaftRole, ShardRow, StatusView};
-use crate::simulator::Truth;
+use apolo_base::model::ShardStatus;
+use apolo_ports::api::{NodeRow, RaftRole, ShardRow, StatusView};
+use apolo_simulator::Truth;
 
 /// The lines that belong to no node and no shard: headings, blank lines, the summary, the prompt, and a message about a
 /// dead node.
@@ -97,7 +97,7 @@ pub(super) fn held(view: Option<&StatusView>, name: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::ShardId;
+    use apolo_base::model::ShardId;
 
     fn rows(count: u32) -> Vec<ShardRow> {
         (0..count).map(|shard| ShardRow::new(ShardId(shard))).collect()

@@ -4,8 +4,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use crate::app::cli::dev::poll::Checkpoints;
 use crate::app::cli::dev::verdict::{DeliveryVerdict, broken};
-use crate::base::model::ShardId;
-use crate::simulator::{SessionTruth, Truth};
+use apolo_base::model::ShardId;
+use apolo_simulator::{SessionTruth, Truth};
 
 /// Compares the events with the checkpoints.
 ///
@@ -69,7 +69,7 @@ pub(super) fn connected(truth: &Truth) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::SessionNumber;
+    use apolo_base::model::SessionNumber;
 
     fn session(began_ms: u64, last: u64) -> SessionTruth {
         SessionTruth { shard: 3, began_ms, last, connected: true, ..SessionTruth::default() }

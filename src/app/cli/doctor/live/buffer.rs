@@ -6,7 +6,7 @@ use super::{
     resumes::NO_EVENTS,
     session::{Interruption, TrialSession},
 };
-use crate::discord::gateway::ReplayBuffer;
+use apolo_discord::gateway::ReplayBuffer;
 
 /// Twice the buffer that a bot with one guild is believed to have.
 const UNACKNOWLEDGED_EVENTS: usize = 200;

@@ -8,7 +8,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{Finding, session::NotedEvent};
-use crate::base::model::GuildId;
+use apolo_base::model::GuildId;
 
 /// Looks for each event of the `shared` guilds that a session got while it was `watched`, among all events of the other.
 pub(super) fn compare(

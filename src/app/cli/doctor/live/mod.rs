@@ -26,8 +26,8 @@ pub(super) use self::report::report;
 use self::session::{EventSource, TestBot, TrialSession};
 use super::{CheckVerdict, Finding, discord};
 use crate::app::cli::{CommandFailure, reshard::confirm};
-use crate::base::config::Config;
-use crate::base::model::{GuildId, ShardId, ShardTotal, escaped, shard_for_guild};
+use apolo_base::config::Config;
+use apolo_base::model::{GuildId, ShardId, ShardTotal, escaped, shard_for_guild};
 
 /// The identifies of a run in which no trial loses its session too early, and of one in which all do.
 const IDENTIFIES: (u32, u32) = (3, 8);

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::replay::{NumberedEvent, NumberedEvents, Replay};
-use crate::base::model::{GuildId, ShardId, ShardTotal, Token};
-use crate::discord::gateway::{Hosts, Intents, checkup::BareSocket};
-use crate::shards::agent::fingerprint;
-use crate::shards::bot::guild_of;
+use apolo_base::model::{GuildId, ShardId, ShardTotal, Token};
+use apolo_discord::gateway::{Hosts, Intents, checkup::BareSocket};
+use apolo_shards::agent::fingerprint;
+use apolo_shards::bot::guild_of;
 
 /// Events that a user can easily cause. None of these intents is privileged.
 const INTENTS: Intents = Intents::GUILDS

@@ -12,9 +12,9 @@ use super::{
     names::{self, FileKind},
     written::WrittenFiles,
 };
-use crate::base::log::warn;
-use crate::base::model::UnixMillis;
-use crate::consensus::state::copies::CodeVersion;
+use apolo_base::log::warn;
+use apolo_base::model::UnixMillis;
+use apolo_consensus::state::copies::CodeVersion;
 
 /// The most entries that a scan looks at. A bot has far fewer without its dependencies.
 const ENTRIES_MAX: usize = 20_000;

@@ -31,8 +31,8 @@ use tokio::{
 use super::{RunningReports, bot_folder};
 use crate::app::node::CopyHost;
 use crate::app::supervisor::Supervisor;
-use crate::base::config::Config;
-use crate::base::log::warn;
+use apolo_base::config::Config;
+use apolo_base::log::warn;
 use folder::BotFolder;
 use written::WrittenFiles;
 

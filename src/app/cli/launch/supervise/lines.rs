@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::base::model::Token;
+use apolo_base::model::Token;
 
 /// The rest of a longer line is dropped.
 const LINE_BYTES_MAX: usize = 8 * 1024;

@@ -21,8 +21,8 @@ use tokio::time::Instant;
 
 use super::lines::LineSplitter;
 use crate::app::node::ProcessOutput;
-use crate::base::model::UnixMillis;
-use crate::base::telemetry::without_own_line;
+use apolo_base::model::UnixMillis;
+use apolo_base::telemetry::without_own_line;
 
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 

@@ -28,8 +28,8 @@ use crate::app::supervisor::{
     CopyOptions, LaunchedProcess, Launcher, ProcessStart, ProcessUsage, SupervisedBot, Supervisor,
     SupervisorError,
 };
-use crate::base::config::{BOT_URL_VARIABLE, Environment};
-use crate::base::model::BotShard;
+use apolo_base::config::{BOT_URL_VARIABLE, Environment};
+use apolo_base::model::BotShard;
 use output::OutputCapture;
 use terminal::TerminalUse;
 use tree::ProcessGroup;

@@ -46,9 +46,9 @@ use super::{
     terminal::{mirror_modes, pseudo_terminal},
 };
 use crate::app::node::{BotOutput, ProcessOutput};
-use crate::base::config::Environment;
-use crate::base::model::{UnixMillis, Unpoisoned as _};
-use crate::base::telemetry::{count_dropped_line, write_line};
+use apolo_base::config::Environment;
+use apolo_base::model::{UnixMillis, Unpoisoned as _};
+use apolo_base::telemetry::{count_dropped_line, write_line};
 
 /// As much as a pipe holds, so that a read ends where a write has ended.
 const READ_BYTES: usize = 64 * 1024;

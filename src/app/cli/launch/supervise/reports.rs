@@ -23,7 +23,7 @@ use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
 
 use crate::app::supervisor::ProcessPorts;
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// The most files that are read. A launcher whose child keeps crashing adds one each time.
 const FILES_MAX: usize = 1_024;

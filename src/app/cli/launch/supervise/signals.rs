@@ -17,9 +17,9 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::app::cli::{CommandFailure, launch::not_started};
 use crate::app::supervisor::ReceivedSignals;
-use crate::base::log::info;
-use crate::base::model::Unpoisoned as _;
-use crate::base::system;
+use apolo_base::log::info;
+use apolo_base::model::Unpoisoned as _;
+use apolo_base::system;
 
 /// How often to check whether the terminal is still there.
 const TERMINAL_EVERY: Duration = Duration::from_secs(1);

@@ -18,7 +18,7 @@ use rustix::{
     },
 };
 
-use crate::base::model::Unpoisoned as _;
+use apolo_base::model::Unpoisoned as _;
 
 /// How often the modes of a silent pseudo-terminal are read. Nothing announces a change.
 const MODES_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };

@@ -7,14 +7,14 @@ use metrics::counter;
 use tokio::time::Instant;
 
 use super::{
+    ReshardAdmin,
     growth::{Retries, Shortage, next_total},
     plan::connect_ms,
 };
-use crate::base::model::ShardSet;
-use crate::consensus::raft::Leadership;
-use crate::consensus::state::{State, resharding::ReshardCommand};
-use crate::ports::api::{RequestError, ReshardRequest};
-use crate::shards::reshard::Resharder;
+use apolo_base::model::ShardSet;
+use apolo_consensus::raft::Leadership;
+use apolo_consensus::state::{State, resharding::ReshardCommand};
+use apolo_ports::api::{RequestError, ReshardRequest};
 
 /// How often the state is looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -30,21 +30,22 @@ const ASK_EVERY: Duration = Duration::from_secs(30);
 const COMPARED_WITHIN_MS: u64 = 30 * 60_000;
 
 struct AutoResharder {
-    resharder: Resharder,
+    admin: ReshardAdmin,
     retries: Retries,
     /// The last set that this node has begun by itself.
     begun: Option<ShardSet>,
 }
 
-impl Resharder {
+impl ReshardAdmin {
     /// Adds shards whenever the bot needs them, and no node objects. Returns when Raft has ended.
     pub(crate) async fn follow_growth(self) {
-        let (leadership, beat) = (self.raft().leadership(), self.raft().beat().clone());
-        let mut auto = AutoResharder { resharder: self, retries: Retries::default(), begun: None };
+        let (leadership, beat) =
+            (self.resharder.raft().leadership(), self.resharder.raft().beat().clone());
+        let mut auto = AutoResharder { admin: self, retries: Retries::default(), begun: None };
         let (mut seen, mut due) = (None, Instant::now());
         while leadership.has_changed().is_ok() {
             beat.tick(LOOK_EVERY).await;
-            let (state, now) = (auto.resharder.state(), Instant::now());
+            let (state, now) = (auto.admin.resharder.state(), Instant::now());
             let leads = matches!(*leadership.borrow(), Leadership::Leading { .. });
             auto.retries.follow(&state, now);
             let Some(shortage) = Shortage::of(&state) else {
@@ -70,10 +71,10 @@ impl AutoResharder {
     async fn act(&mut self, state: &State, shortage: Shortage, leads: bool) -> Result<(), String> {
         // 1. No program may notice the change, not even one that has connected since it began.
         let pending = state.resharding().pending().map(|(side, _)| side.set);
-        if let Some(objection) = self.resharder.objection(state, true).await {
+        if let Some(objection) = self.admin.resharder.objection(state, true).await {
             if let Some(set) = pending.filter(|set| Some(*set) == self.begun) {
                 // After a failure, the next look tries again.
-                let _ = self.resharder.propose(ReshardCommand::Close(set, objection.clone())).await;
+                let _ = self.admin.propose(ReshardCommand::Close(set, objection.clone())).await;
             }
             return Err(objection);
         }
@@ -103,7 +104,7 @@ impl AutoResharder {
             dry_run: !leads,
             ..ReshardRequest::default()
         };
-        let plan = self.resharder.request(request).await.map_err(|error| {
+        let plan = self.admin.request(request).await.map_err(|error| {
             let (RequestError::Malformed(why)
             | RequestError::Conflict(why)
             | RequestError::Unavailable(why)
@@ -120,7 +121,7 @@ impl AutoResharder {
     }
 
     fn show(&self, obstacle: Option<String>) {
-        let before = self.resharder.obstacle.send_replace(obstacle.clone());
+        let before = self.admin.obstacle.send_replace(obstacle.clone());
         if let Some(reason) = obstacle.filter(|it| Some(it) != before.as_ref()) {
             tracing::warn!(target: "apolo::reshard", reason, "the bot should have more shards, and apolo can't add them by itself; see `apolo reshard`");
         }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::base::model::{
+use apolo_base::model::{
     GuildId, ShardSet, ShardTotal, likely_multiple, shard_count, shard_for_guild,
 };
-use crate::consensus::state::State;
+use apolo_consensus::state::State;
 
 /// A shard with this many guilds is nearly full. The remaining fifth leaves time for several attempts.
 const FULL_FROM: u32 = 2_000;
@@ -123,8 +123,8 @@ impl Retries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::Format;
-    use crate::consensus::state::tests::resharding::{with_limits, with_side_set};
+    use apolo_base::model::Format;
+    use apolo_consensus::state::fixtures::{with_limits, with_side_set};
 
     #[test]
     fn the_next_total_has_room_suits_discord_and_does_not_grow_without_end() {

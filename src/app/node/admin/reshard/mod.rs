@@ -5,27 +5,44 @@ mod automatic;
 mod growth;
 mod plan;
 
+use tokio::sync::watch;
+
 use crate::app::node::intents::quiet_intents;
-use crate::base::model::{ShardSet, ShardStatus, UnixMillis};
-use crate::consensus::state::{
+use apolo_base::model::{ShardSet, ShardStatus, UnixMillis};
+use apolo_consensus::state::{
     ClusterConfig, Command, Outcome, Shard, State,
     resharding::{ReshardCommand, SideSet},
 };
-use crate::ports::api::{
+use apolo_ports::api::{
     ChangeResult, FullestShard, RequestError, ReshardEnd, ReshardPlan, ReshardRequest,
     ReshardStage, ReshardView, SideSetView, SideShardRow,
 };
-use crate::shards::reshard::Resharder;
+use apolo_shards::reshard::Resharder;
 pub(super) use plan::identifies_left;
 
-impl Resharder {
+/// Begins and ends reshardings. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct ReshardAdmin {
+    pub(in crate::app::node) resharder: Resharder,
+    /// What keeps the cluster from adding shards by itself, while it has too few.
+    pub(super) obstacle: watch::Sender<Option<String>>,
+    /// Whether this node learns the intents from its bot.
+    learns_intents: bool,
+}
+
+impl ReshardAdmin {
+    pub(in crate::app::node) fn new(resharder: Resharder, learns_intents: bool) -> Self {
+        Self { resharder, obstacle: watch::Sender::default(), learns_intents }
+    }
+
     /// Plans a resharding, and begins it unless the request is a dry run. Repeating a request changes nothing.
     ///
     /// # Errors
     ///
     /// Why it is refused.
     pub async fn request(&self, request: ReshardRequest) -> Result<ReshardPlan, RequestError> {
-        let (options, state) = (request.options().map_err(RequestError::Malformed)?, self.state());
+        let (options, state) =
+            (request.options().map_err(RequestError::Malformed)?, self.resharder.state());
         let unknown =
             || RequestError::Unavailable("the number of shards is not known yet".to_owned());
         let from = state.cluster_config().ok_or_else(unknown)?;
@@ -34,8 +51,8 @@ impl Resharder {
         let kept = from.intents | if adds_quiet { quiet_intents(&state) } else { 0 };
         let intents = request.intents.unwrap_or(kept);
         let to = ClusterConfig { total, intents, ..from };
-        let nodes = self.facts(&state).await;
-        let state = self.state();
+        let nodes = self.resharder.facts(&state).await;
+        let state = self.resharder.state();
         let plan = plan::plan(&state, to, &nodes).map_err(RequestError::Conflict)?;
         if request.dry_run || plan.set.is_some() {
             return Ok(plan);
@@ -49,7 +66,7 @@ impl Resharder {
                 .await?;
             tracing::info!(target: "apolo::reshard", from = %from.total, to = %to.total, "a resharding begins");
         }
-        Ok(ReshardPlan { set: Some(self.state().resharding().last.0), ..plan })
+        Ok(ReshardPlan { set: Some(self.resharder.state().resharding().last.0), ..plan })
     }
 
     /// Begins a resharding that keeps the total and the bot's intents, so that each shard identifies anew.
@@ -59,12 +76,15 @@ impl Resharder {
     ) -> Result<ShardSet, RequestError> {
         // A plan without a change is not checked, and one with more intents has the same costs.
         let more = ClusterConfig { intents: u64::MAX, ..from };
-        let nodes = self.facts(&self.state()).await;
-        plan::plan(&self.state(), more, &nodes).map_err(RequestError::Conflict)?;
+        let nodes = self.resharder.facts(&self.resharder.state()).await;
+        plan::plan(&self.resharder.state(), more, &nodes).map_err(RequestError::Conflict)?;
         let options = ReshardRequest::default().options().map_err(RequestError::Malformed)?;
-        let to = ClusterConfig { intents: from.intents | quiet_intents(&self.state()), ..from };
+        let to = ClusterConfig {
+            intents: from.intents | quiet_intents(&self.resharder.state()),
+            ..from
+        };
         self.propose(ReshardCommand::Begin { from, to, options, at: UnixMillis::now() }).await?;
-        Ok(self.state().resharding().last)
+        Ok(self.resharder.state().resharding().last)
     }
 
     /// Closes the side set.
@@ -73,7 +93,7 @@ impl Resharder {
     ///
     /// If it is not of the kind that the operator means.
     pub async fn end(&self, end: ReshardEnd) -> Result<ChangeResult, RequestError> {
-        let state = self.state();
+        let state = self.resharder.state();
         let side = state.resharding().side.as_ref();
         let done = match (end, side.map(|side| side.attempt.is_some())) {
             (ReshardEnd::Abort, Some(true)) => {
@@ -95,7 +115,7 @@ impl Resharder {
     }
 
     async fn propose(&self, command: ReshardCommand) -> Result<(), RequestError> {
-        match self.raft().propose(Command::Resharding(command)).await {
+        match self.resharder.raft().propose(Command::Resharding(command)).await {
             Ok(Outcome::Applied) => Ok(()),
             Ok(_) => Err(RequestError::Conflict(
                 "the shards have changed in the meantime; `apolo reshard` shows them".to_owned(),

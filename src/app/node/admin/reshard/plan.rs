@@ -1,13 +1,13 @@
 //! Decides whether a resharding may begin, and what it costs. Pure.
 
-use crate::base::model::{
+use apolo_base::model::{
     DISCORD_GUILDS_PER_SHARD_MAX, Format, PortProcess, ShardTotal, shard_for_guild, shard_multiple,
     whole_millis,
 };
-use crate::consensus::state::{ClusterConfig, State};
-use crate::ports::api::ReshardPlan;
-use crate::shards::identify::limiter::identify_time;
-use crate::shards::reshard::{NodeFacts, needs_other_intents};
+use apolo_consensus::state::{ClusterConfig, State};
+use apolo_ports::api::ReshardPlan;
+use apolo_shards::identify::limiter::identify_time;
+use apolo_shards::reshard::{NodeFacts, needs_other_intents};
 
 /// How much of a disk must stay free. With less, a node suspends its copies of guilds.
 const FREE_MIN: u64 = 256 << 20;
@@ -167,8 +167,8 @@ fn check_node(name: &str, facts: &NodeFacts, to: ClusterConfig) -> Result<(), St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::ApplicationId;
-    use crate::consensus::state::tests::resharding::{with_limits, with_side_set};
+    use apolo_base::model::ApplicationId;
+    use apolo_consensus::state::fixtures::{with_limits, with_side_set};
 
     #[test]
     fn a_plan_is_refused_with_its_cause() {

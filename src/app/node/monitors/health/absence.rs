@@ -6,9 +6,9 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use super::troubles::{BOT_SILENT_FROM_MS, ObservedNode};
-use crate::base::model::Epoch;
-use crate::consensus::state::State;
-use crate::consensus::state::claims::{ClaimRequest, ClaimStatus};
+use apolo_base::model::Epoch;
+use apolo_consensus::state::State;
+use apolo_consensus::state::claims::{ClaimRequest, ClaimStatus};
 
 /// A node that returns gets its claims back, and needs a commit to end those whose process is gone.
 const DOUBTED_FOR: Duration = Duration::from_secs(3);
@@ -81,7 +81,7 @@ pub(super) fn bot_silence(state: &State, nodes: &[ObservedNode]) -> Option<Durat
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::model::LogIndex;
+    use apolo_base::model::LogIndex;
 
     #[test]
     fn an_absence_counts_from_the_last_sign_of_life_and_the_first_start_is_none() {

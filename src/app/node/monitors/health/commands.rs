@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::discord::gateway::{
+use apolo_discord::gateway::{
     InteractionStage::{Accepted, Answered, Received, Written},
     StageAges,
 };
-use crate::ports::api::{CommandTimes, CommandsView};
+use apolo_ports::api::{CommandTimes, CommandsView};
 
 /// How long an interaction can be answered (Discord's documentation, "Receiving and Responding").
 const ANSWERABLE_MS: u32 = 3_000;

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::base::model::whole_millis;
+use apolo_base::model::whole_millis;
 
 /// How long the timer sleeps at most while it is on time.
 pub(super) const CALM_TICK: Duration = Duration::from_millis(250);

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::troubles::trouble;
-use crate::base::model::{
+use apolo_base::model::{
     HealthStatus::{Degraded, Healthy},
     ShardId,
 };
-use crate::discord::gateway::EventLoss;
-use crate::ports::api::Trouble;
+use apolo_discord::gateway::EventLoss;
+use apolo_ports::api::Trouble;
 
 /// How long the status shows a loss. The owner may look only after a user has complained.
 const SHOWN_FOR: Duration = Duration::from_mins(30);

@@ -25,16 +25,16 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::groups::OwnGroups;
 use crate::app::node::start::member::ClusterMember;
-use crate::base::model::{NodeId, Unpoisoned as _, whole_millis};
-use crate::consensus::placement::HostNews;
-use crate::consensus::raft::Beat;
-use crate::consensus::state::State;
-use crate::consensus::store::Pulse;
-use crate::discord::gateway::Interactions;
-use crate::ports::api::{CommandsView, CopiesView, StatusView, Trouble};
-use crate::ports::consumer::{Consumers, GROUP_DEFAULT};
-use crate::ports::proxy::SupervisedConnections;
-use crate::shards::agent::ShardRegistry;
+use apolo_base::model::{NodeId, Unpoisoned as _, whole_millis};
+use apolo_consensus::placement::HostNews;
+use apolo_consensus::raft::Beat;
+use apolo_consensus::state::State;
+use apolo_consensus::store::Pulse;
+use apolo_discord::gateway::Interactions;
+use apolo_ports::api::{CommandsView, CopiesView, StatusView, Trouble};
+use apolo_ports::consumer::{Consumers, GROUP_DEFAULT};
+use apolo_ports::proxy::SupervisedConnections;
+use apolo_shards::agent::ShardRegistry;
 use delays::{CALM_TICK, Delays};
 use troubles::{ObservedNode, SILENT_FROM};
 use wire::NodeSigns;
@@ -101,7 +101,7 @@ impl HealthMonitor {
         // The last round may be a second older than the rest of the view.
         let is_connected = known.doubted.has_process(&absence::claim_statuses(state));
         troubles.retain(|it| !is_connected || it.kind != troubles::NO_BOT);
-        troubles.extend(troubles::of_the_log(crate::base::telemetry::dropped_log_lines()));
+        troubles.extend(troubles::of_the_log(apolo_base::telemetry::dropped_log_lines()));
         StatusView { bot_name, commands: known.commands, troubles, ..view }
     }
 

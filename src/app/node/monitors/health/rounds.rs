@@ -17,17 +17,17 @@ use crate::app::node::{
     start::member::ClusterMember,
     threads::Threads,
 };
-use crate::base::config::Config;
-use crate::base::log::{info, warn};
-use crate::base::model::{Format, NodeId, UnixMillis};
-use crate::base::vital::vital;
-use crate::consensus::lease::OwnLease;
-use crate::consensus::raft::{Leadership, RaftHandle};
-use crate::consensus::state::{NodePresence, State};
-use crate::consensus::transport::Transport;
-use crate::ports::api::{CommandsView, Trouble};
-use crate::ports::timeline::{Fact, Timeline};
-use crate::shards::backlog::Backlogs;
+use apolo_base::config::Config;
+use apolo_base::log::{info, warn};
+use apolo_base::model::{Format, NodeId, UnixMillis};
+use apolo_base::vital::vital;
+use apolo_consensus::lease::OwnLease;
+use apolo_consensus::raft::{Leadership, RaftHandle};
+use apolo_consensus::state::{NodePresence, State};
+use apolo_consensus::transport::Transport;
+use apolo_ports::api::{CommandsView, Trouble};
+use apolo_ports::timeline::{Fact, Timeline};
+use apolo_shards::backlog::Backlogs;
 
 /// How often the nodes are asked, and how long they have to answer.
 const ROUND: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use std::{net::SocketAddr, time::Duration};
 
 use super::wire::NodeSigns;
-use crate::base::model::HealthStatus::{self, Critical, Degraded, Healthy};
-use crate::ports::api::Trouble;
+use apolo_base::model::HealthStatus::{self, Critical, Degraded, Healthy};
+use apolo_ports::api::Trouble;
 
 /// A node of which nothing was heard for this long is silent. News through another node may be two rounds old.
 pub(super) const SILENT_FROM: Duration = Duration::from_secs(5);

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::losses::RecentLoss;
-use crate::base::model::{CopyUsage, NodeId, whole_millis};
-use crate::consensus::store::Pulse;
-use crate::discord::gateway::InteractionRow;
+use apolo_base::model::{CopyUsage, NodeId, whole_millis};
+use apolo_consensus::store::Pulse;
+use apolo_discord::gateway::InteractionRow;
 
 /// How far a node's interactions have been read.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 //! and restores.
 
 use super::*;
-use crate::base::model::ClusterId;
-use crate::consensus::state::{Command, Outcome, State, decode_state, encode_state};
+use crate::state::{Command, Outcome, State, decode_state, encode_state};
+use apolo_base::model::ClusterId;
 
 #[test]
 fn a_state_that_was_recovered_in_a_format_without_jobs_can_be_read_back() {

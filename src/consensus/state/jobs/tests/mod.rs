@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{apply::Cluster, limits::*, *};
-use crate::base::model::{BootEpoch, Epoch, Format, LogIndex, UnixMillis};
-use crate::consensus::state::{
+use crate::state::{
     Assignment, NodeRecord, Shard,
     kv::{BatchSender, Condition, KeyPath, KvOperation, KvState},
 };
+use apolo_base::model::{BootEpoch, Epoch, Format, LogIndex, UnixMillis};
 
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
@@ -355,7 +355,7 @@ fn a_key_stands_for_one_job_until_that_has_ended_or_failed() {
 fn a_repeated_event_adds_no_second_job_also_when_the_first_has_ended() {
     let mut rig = Rig::served(1);
     let shard = rig.shards.get_mut(&SHARD).unwrap();
-    shard.start_session(epoch(1), crate::consensus::state::tests::session(1)).unwrap();
+    shard.start_session(epoch(1), crate::state::fixtures::session(1)).unwrap();
     let event = |index, sequence| {
         let (session, sequence) = (SessionNumber(1), Sequence(sequence));
         Some(EventOrigin { shard: SHARD, epoch: epoch(index), session, sequence })
@@ -370,8 +370,7 @@ fn a_repeated_event_adds_no_second_job_also_when_the_first_has_ended() {
     let moved = rig.at(0, vec![add(vec![of(event(2, 9))])]);
     assert_eq!(moved, [JobOutcome::Refused(JobRefusal::EventMoved)]);
 
-    let report = crate::consensus::state::ShardReport::new(SHARD, epoch(1))
-        .at(SessionNumber(1), Sequence(8));
+    let report = crate::state::ShardReport::new(SHARD, epoch(1)).at(SessionNumber(1), Sequence(8));
     rig.shards.get_mut(&SHARD).unwrap().report(&report).unwrap();
     rig.add(0, of(event(1, 9)));
     assert_eq!(rig.jobs.events.size(), 1, "what Discord does not send again is forgotten");

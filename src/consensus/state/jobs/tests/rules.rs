@@ -1,7 +1,7 @@
 //! Tests of rules that meet: several queues or nodes, changed limits, and keys with events or schedules.
 
 use super::*;
-use crate::consensus::state::kv::EXPIRED_MAX;
+use crate::state::kv::EXPIRED_MAX;
 
 fn job_of(spec: JobSpec) -> NewJob {
     NewJob { spec: spec.into(), start: JobStart::default(), event: None }

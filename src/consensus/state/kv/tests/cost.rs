@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 
 use super::*;
-use crate::base::model::assert_budget;
-use crate::consensus::state::{Command, decode_command, encode_command};
+use crate::state::{Command, decode_command, encode_command};
+use allocations::assert_budget;
 
 #[test]
 fn a_write_stays_within_its_budget() {

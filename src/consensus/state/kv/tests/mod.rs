@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rpds::RedBlackTreeMapSync;
 
 use super::*;
-use crate::base::model::BootEpoch;
+use apolo_base::model::BootEpoch;
 
 fn path(key: &str) -> KeyPath {
     KeyPath::new("default", key)

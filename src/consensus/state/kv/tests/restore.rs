@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::consensus::state::kv::{
+use crate::state::kv::{
     BackupItem, CHUNK_BYTES_MAX, Restore, RestoreId, RestorePlan, RestoreRefusal, RestoreStep,
     Restored, chained, decode_chunk,
 };

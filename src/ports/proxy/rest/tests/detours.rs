@@ -5,10 +5,10 @@ use std::future::ready;
 use tokio::time::sleep;
 
 use super::*;
-use crate::base::model::NodeId;
-use crate::consensus::transport::SimulatedNetwork;
-use crate::ports::paths::{Paths, tests::three_nodes};
-use crate::ports::proxy::serve_rest_detours;
+use crate::paths::{Paths, tests::three_nodes};
+use crate::proxy::serve_rest_detours;
+use apolo_base::model::NodeId;
+use apolo_consensus::transport::SimulatedNetwork;
 
 /// An endpoint in front of `broken` whose probes fail, with a peer in front of `working`.
 async fn with_a_peer(broken: &str, working: &str) -> (Endpoint, Paths, JoinSet<()>) {

@@ -21,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use super::{PortKind, Rest, RestPort};
-use crate::base::model::Token;
-use crate::ports::proxy::Server;
-use crate::ports::rest_limit::RestLimiter;
+use crate::proxy::Server;
+use crate::rest_limit::RestLimiter;
+use apolo_base::model::Token;
 
 /// A time limit that is never reached on loopback if the test works.
 const SOON: Duration = Duration::from_secs(20);

@@ -16,10 +16,10 @@ use super::{
     feed::{Channel, Feed, FeedStage, LastAcknowledgement},
     progress::WrittenEvent,
 };
-use crate::base::model::{BotShard, Checkpoint, Epoch, GuildId, NodeId, ShardId};
-use crate::consensus::state::Assignment;
-use crate::ports::relay::{Listing, Outlet, Tagged, ToEntry, ToOwner};
-use crate::shards::backlog::{Delivery, ListedGuild, Needs, Subscribe, WaitingEvent};
+use crate::relay::{Listing, Outlet, Tagged, ToEntry, ToOwner};
+use apolo_base::model::{BotShard, Checkpoint, Epoch, GuildId, NodeId, ShardId};
+use apolo_consensus::state::Assignment;
+use apolo_shards::backlog::{Delivery, ListedGuild, Needs, Subscribe, WaitingEvent};
 
 /// How many bytes of events may be on their way to a process, from all its shards together.
 const WINDOWS_BYTES: usize = 4 * 1024 * 1024;

@@ -1,8 +1,8 @@
 //! Tests of the subscriptions, with one shard whose owner the test plays.
 
 use super::*;
-use crate::ports::proxy::session::fixtures::{at, event};
-use crate::ports::relay::Inbox;
+use crate::proxy::session::fixtures::{at, event};
+use crate::relay::Inbox;
 
 const SHARD: ShardId = ShardId(0);
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use super::{load::answer, *};
-use crate::simulator::{HiddenLimit, LimitSign, RestLimits, RestRules};
+use apolo_simulator::{HiddenLimit, LimitSign, RestLimits, RestRules};
 
 /// What a limit counts, a request that runs into it, and a similar one that does not. `#` is the number of the client,
 /// and `$` is a new number each time.
@@ -103,10 +103,10 @@ impl Scene {
                 });
             }
         }
-        let roomy = RestLimits { global: 1_000, bucket_size: 1_000, ..RestLimits::default() };
+        let roomy = RestLimits::default().with(|it| (it.global, it.bucket_size) = (1_000, 1_000));
         Self {
             seed,
-            discord: RestLimits { hidden, is_refilling: random.random(), ..roomy },
+            discord: roomy.with(|it| (it.hidden, it.is_refilling) = (hidden, random.random())),
             clients,
         }
     }

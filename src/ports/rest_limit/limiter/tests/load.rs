@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::*;
-use crate::ports::rest_limit::WaitUnit;
-use crate::simulator::{RestAttempt, RestLimits, RestRules};
+use crate::rest_limit::WaitUnit;
+use apolo_simulator::{RestAttempt, RestLimits, RestRules};
 
 /// The most time that a request or an answer is on its way, in milliseconds.
 const DELAY_MS_MAX: u32 = 90;
@@ -43,7 +43,8 @@ impl Load {
     fn spread(global: u32, is_sliding: bool, per_second: u32, seconds: u32) -> Self {
         Self {
             fixed: None,
-            discord: RestLimits { global, is_sliding, ..RestLimits::default() },
+            discord: RestLimits::default()
+                .with(|it| (it.global, it.is_sliding) = (global, is_sliding)),
             per_second,
             seconds,
             losses: 0.0,

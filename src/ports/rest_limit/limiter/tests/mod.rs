@@ -5,7 +5,7 @@ mod load;
 mod probes;
 
 use super::*;
-use crate::ports::rest_limit::{outcome::BucketHeaders, route::tests::key};
+use crate::rest_limit::{outcome::BucketHeaders, route::tests::key};
 
 const MESSAGE: &str = "POST /channels/1/messages";
 

@@ -15,15 +15,15 @@ use std::{
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::base::model::{NodeId, ShardTotal};
-use crate::consensus::state::State;
-use crate::services::ipc::{
+use crate::ipc::{
     error::IpcError,
     message::Receiver,
     plane::Plane,
     route::{Location, is_lost, is_running, locate},
     wire::Address,
 };
+use apolo_base::model::{NodeId, ShardTotal};
+use apolo_consensus::state::State;
 
 #[cfg(test)]
 mod tests;

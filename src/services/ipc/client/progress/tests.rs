@@ -7,9 +7,9 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use super::*;
-use crate::base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardId, ShardTotal};
-use crate::consensus::state::{ClusterConfig, Command, Outcome as Applied, ShardMove, ShardReport};
-use crate::services::ipc::route::ReceiverEpoch;
+use crate::ipc::route::ReceiverEpoch;
+use apolo_base::model::{ApplicationId, BootEpoch, ClusterId, LogIndex, ShardId, ShardTotal};
+use apolo_consensus::state::{ClusterConfig, Command, Outcome as Applied, ShardMove, ShardReport};
 
 const SHARD: ShardId = ShardId(0);
 const RECEIVER: Receiver = Receiver::Shard(SHARD);
@@ -223,7 +223,7 @@ fn a_broadcast_in_doubt_asks_a_lost_node_and_then_goes_to_the_next_owner() {
         world.happen(event);
     }
     world.apply_attempt(Outcome::InDoubt);
-    let loss = crate::consensus::state::NodeLoss { node: paused, boot: BootEpoch(1), losses: 0 };
+    let loss = apolo_consensus::state::NodeLoss { node: paused, boot: BootEpoch(1), losses: 0 };
     world.apply(Command::LoseNode { loss, reports: vec![], moves: vec![] });
     world.happen(Event::Move(Some(next)));
 

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-use crate::base::model::{GuildId, SessionId, data_within};
-use crate::consensus::state::resharding::{CallChanges, SideSet};
+use apolo_base::model::{GuildId, SessionId, data_within};
+use apolo_consensus::state::resharding::{CallChanges, SideSet};
 
 /// The calls in the guilds of one side shard.
 #[derive(Debug, Default)]

@@ -3,10 +3,10 @@
 use ring::digest::{Context, SHA256};
 use serde_json::Value;
 
-use crate::base::model::{data_within, field_of};
-use crate::discord::gateway::{Intents, intents_needed};
-use crate::shards::agent::tap::EventTag;
-use crate::shards::bot::guild_of;
+use crate::agent::tap::EventTag;
+use crate::bot::guild_of;
+use apolo_base::model::{data_within, field_of};
+use apolo_discord::gateway::{Intents, intents_needed};
 
 /// Whether an event answers a command, so that only one session gets it.
 pub(super) fn is_answer(name: &str) -> bool {
@@ -23,7 +23,7 @@ pub(super) fn is_answer(name: &str) -> bool {
 /// A hash that is equal in both sessions, whose intents are given. `None` for an event that only one of them gets.
 ///
 /// Nodes of different versions compare these, so the hash of an event changes only with the data format.
-pub(crate) fn fingerprint(name: &str, json: &str, intents: [Intents; 2]) -> Option<u64> {
+pub fn fingerprint(name: &str, json: &str, intents: [Intents; 2]) -> Option<u64> {
     hash_event(name, json, intents, true).map(|hash| EventTag::of_name(name).put_into(hash))
 }
 

@@ -27,14 +27,14 @@ use self::{
     pause::{Pause, PauseStage},
 };
 use super::{Deliverer, FenceClosed};
-use crate::base::hooks::{PlantedFault, is_planted};
-use crate::base::log::warn;
-use crate::base::model::{Checkpoint, Sequence, SessionNumber, ShardId, data_within};
-use crate::consensus::state::{State, resharding::SkippedEvents};
-use crate::discord::gateway::{EventName, ReceivedSequence};
-use crate::shards::agent::tap::{ShardActivity, ShardTap, TapOrders, TappedEvent};
-use crate::shards::backlog::{BacklogFeed, BacklogFlow};
-use crate::shards::bot::{Context, EventPosition, Notice, guild_of};
+use crate::agent::tap::{ShardActivity, ShardTap, TapOrders, TappedEvent};
+use crate::backlog::{BacklogFeed, BacklogFlow};
+use crate::bot::{Context, EventPosition, Notice, guild_of};
+use apolo_base::hooks::{PlantedFault, is_planted};
+use apolo_base::log::warn;
+use apolo_base::model::{Checkpoint, Sequence, SessionNumber, ShardId, data_within};
+use apolo_consensus::state::{State, resharding::SkippedEvents};
+use apolo_discord::gateway::{EventName, ReceivedSequence};
 
 /// How often a paused shard checks whether it may stop. This is a hundredth of the longest pause.
 const PAUSE_CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -45,8 +45,8 @@ const NOTICE_WITHIN: Duration = Duration::from_secs(1);
 /// What a deliverer knows about a resharding.
 #[derive(Debug)]
 pub(crate) struct ShardRole {
-    pub(in crate::shards::agent) key: ShardId,
-    pub(in crate::shards::agent) tap: Arc<ShardTap>,
+    pub(in crate::agent) key: ShardId,
+    pub(in crate::agent) tap: Arc<ShardTap>,
     kind: ShardKind,
     orders: watch::Receiver<TapOrders>,
     /// The orders that the shard follows.
@@ -76,7 +76,7 @@ impl Default for ShardRole {
 
 impl ShardRole {
     /// The role of a shard that starts.
-    pub(in crate::shards::agent) fn new(
+    pub(in crate::agent) fn new(
         state: &State,
         shard: ShardId,
         received: ReceivedSequence,
@@ -109,7 +109,7 @@ impl ShardRole {
     }
 
     /// Whether the shard needs a copy of its guilds, and counts them.
-    pub(in crate::shards::agent) const fn has_guilds(&self) -> bool {
+    pub(in crate::agent) const fn has_guilds(&self) -> bool {
         !matches!(self.kind, ShardKind::Old(_))
     }
 
@@ -119,7 +119,7 @@ impl ShardRole {
     }
 
     /// The last skipped event. Guilds that are shown before it would lack its change for good.
-    pub(in crate::shards::agent) fn last_skipped(&self) -> Checkpoint {
+    pub(in crate::agent) fn last_skipped(&self) -> Checkpoint {
         match &self.kind {
             ShardKind::Live(Some((session, it))) => {
                 Checkpoint { session: *session, sequence: it.last() }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::base::model::{LogIndex, Sequence};
+use apolo_base::model::{LogIndex, Sequence};
 
 /// How long after a command, or a part of its answer, more may follow. Only this session gets the answer.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::discord::gateway::{Granted, ScriptedGateway, Supervisor};
-use crate::shards::agent::shard::{self, ShardConnection, ShardEnd};
+use crate::agent::shard::{self, ShardConnection, ShardEnd};
+use apolo_discord::gateway::{Granted, ScriptedGateway, Supervisor};
 
 /// How the shard is stopped.
 #[derive(Clone, Copy)]

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use tokio::runtime::Builder;
 
 use super::*;
-use crate::base::model::assert_budget;
+use allocations::assert_budget;
 
 #[test]
 fn an_event_stays_within_its_budget() {

@@ -8,9 +8,9 @@ use std::sync::{
 use futures_util::future::{BoxFuture, FutureExt as _, ready};
 use tokio::sync::Notify;
 
-use crate::base::model::{Sequence, Session, SessionNumber};
-use crate::consensus::state::{claims::BacklogNote, resharding::CallChanges};
-use crate::shards::agent::deliver::SessionLog;
+use crate::agent::deliver::SessionLog;
+use apolo_base::model::{Sequence, Session, SessionNumber};
+use apolo_consensus::state::{claims::BacklogNote, resharding::CallChanges};
 
 /// A session log that commits at once, unless it is held.
 #[derive(Default)]

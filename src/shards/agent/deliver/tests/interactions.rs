@@ -1,8 +1,8 @@
 //! Which interactions are marked as repeated for the cluster's gateway, after the last owner has crashed.
 
 use super::*;
-use crate::base::model::BotShard;
-use crate::shards::backlog::{Backlogs, Delivery, Needs, Subscribe};
+use crate::backlog::{Backlogs, Delivery, Needs, Subscribe};
+use apolo_base::model::BotShard;
 
 /// Discord's time when the new owner has had the shard for a second, in milliseconds since its epoch.
 const NOW_MS: u64 = 60_000;

@@ -8,10 +8,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{owned, session, shared};
-use crate::base::model::{GuildId, Sequence, ShardId};
-use crate::consensus::lease::Fence;
-use crate::discord::guilds::{GuildCopy, Guilds};
-use crate::shards::bot::{Context, EventPosition, KnownGuilds, ShardContext};
+use crate::bot::{Context, EventPosition, KnownGuilds, ShardContext};
+use apolo_base::model::{GuildId, Sequence, ShardId};
+use apolo_consensus::lease::Fence;
+use apolo_discord::guilds::{GuildCopy, Guilds};
 
 const GUILD: GuildId = GuildId(5);
 const LATER: Sequence = Sequence(1_000);

@@ -5,9 +5,9 @@ use std::future::pending;
 use tokio::time::Instant;
 
 use super::*;
-use crate::consensus::lease::{Clock, OwnLease, Timing};
-use crate::shards::agent::lapse::Lapses;
-use crate::shards::backlog::Backlogs;
+use crate::agent::lapse::Lapses;
+use crate::backlog::Backlogs;
+use apolo_consensus::lease::{Clock, OwnLease, Timing};
 
 /// The first handler of this event never ends.
 const HANGING: u64 = 2;

@@ -7,11 +7,11 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::Rig;
-use crate::base::model::Sequence;
-use crate::discord::gateway::{EventTypeFlags, FeedMarker};
-use crate::shards::bot::{
+use crate::bot::{
     ClosureBot, Context, DynBot, Event, EventOutcome, HandlerResult, Notice, PendingOutcome,
 };
+use apolo_base::model::Sequence;
+use apolo_discord::gateway::{EventTypeFlags, FeedMarker};
 
 /// The error by which a handler leaves its event.
 const LEFT: &str = "left to the next owner";
@@ -57,7 +57,7 @@ async fn an_event_left_to_the_next_owner_holds_the_checkpoint_back() {
             async move {
                 if context.sequence() == Sequence(12) {
                     leave.cancelled().await;
-                    return Err::<(), crate::shards::bot::HandlerError>(LEFT.into());
+                    return Err::<(), crate::bot::HandlerError>(LEFT.into());
                 }
                 Ok(())
             }

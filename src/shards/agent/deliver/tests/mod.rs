@@ -17,18 +17,18 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use self::fake_log::FakeLog;
 use super::{window::AHEAD_MAX, *};
-use crate::base::model::{
+use crate::bot::{ClosureBot, LostRange};
+use crate::lookup::GuildLookup;
+use apolo_base::model::{
     ApplicationId, BootEpoch, ClusterId, Epoch, LogIndex, NodeId, SessionId, ShardHealth, ShardId,
     ShardTotal, UnixMillis,
 };
-use crate::consensus::lease::Fence;
-use crate::consensus::state::{ClusterConfig, Command, Outcome, ShardMove, ShardReport};
-use crate::discord::gateway::{EventName, FeedLimits, Intake, LostReason, feed, test_commands};
-use crate::services::ipc::{self, Handlers, Ipc, Residents};
-use crate::services::jobs::Jobs;
-use crate::services::kv::Kv;
-use crate::shards::bot::{ClosureBot, LostRange};
-use crate::shards::lookup::GuildLookup;
+use apolo_consensus::lease::Fence;
+use apolo_consensus::state::{ClusterConfig, Command, Outcome, ShardMove, ShardReport};
+use apolo_discord::gateway::{EventName, FeedLimits, Intake, LostReason, feed, test_commands};
+use apolo_services::ipc::{self, Handlers, Ipc, Residents};
+use apolo_services::jobs::Jobs;
+use apolo_services::kv::Kv;
 
 /// Messages to other shards, of which there are none.
 fn ipc_without_shards(states: &watch::Receiver<Arc<State>>) -> ipc::Options {

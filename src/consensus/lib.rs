@@ -20,7 +20,8 @@ pub mod invite;
 pub mod lease;
 #[doc(hidden)]
 pub mod placement;
-pub(crate) mod promises;
+#[doc(hidden)]
+pub mod promises;
 #[doc(hidden)]
 pub mod raft;
 #[doc(hidden)]

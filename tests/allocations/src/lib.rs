@@ -4,7 +4,7 @@ use allocation_counter::measure;
 
 /// Fails if one run of `work` makes over a tenth more allocations than `budget`. The argument of `work` is the number
 /// of runs.
-pub(crate) fn assert_budget(budget: u64, work: impl Fn(u64)) {
+pub fn assert_budget(budget: u64, work: impl Fn(u64)) {
     const RUNS: u64 = 1_000;
     // Otherwise the count depends on whether another test has installed the process's recorder.
     let _recorder = metrics::set_default_local_recorder(&metrics::NoopRecorder);

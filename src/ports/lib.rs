@@ -20,11 +20,15 @@ pub mod consumer;
 pub(crate) mod groups;
 #[doc(hidden)]
 pub mod http;
-pub(crate) mod listener;
-pub(crate) mod paths;
+#[doc(hidden)]
+pub mod listener;
+#[doc(hidden)]
+pub mod paths;
 #[doc(hidden)]
 pub mod proxy;
-pub(crate) mod relay;
-pub(crate) mod rest_limit;
+#[doc(hidden)]
+pub mod relay;
+#[doc(hidden)]
+pub mod rest_limit;
 #[doc(hidden)]
 pub mod timeline;

@@ -16,15 +16,18 @@
 
 #[doc(hidden)]
 pub mod agent;
-pub(crate) mod backlog;
+#[doc(hidden)]
+pub mod backlog;
 pub mod bot;
 #[doc(hidden)]
 pub mod control;
-pub(crate) mod held;
+#[doc(hidden)]
+pub mod held;
 #[doc(hidden)]
 pub mod identify;
 mod leader_leases;
 pub mod lookup;
 #[doc(hidden)]
 pub mod reshard;
-pub(crate) mod standby;
+#[doc(hidden)]
+pub mod standby;

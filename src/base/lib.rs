@@ -8,16 +8,23 @@
 //! | `log`, `telemetry` | writes log lines; sets up logs and metrics |
 //! | `vital` | ends the node when a long-lived task panics |
 //! | `system` | the calls that differ between Linux and macOS |
+//! | `page_style` | the style sheet and the icon of the dashboard and the chat |
 //! | `hooks` | where the deterministic simulation steers a node |
 
 #[doc(hidden)]
 pub mod codec;
 pub mod config;
-pub(crate) mod data_dir;
+#[doc(hidden)]
+pub mod data_dir;
 #[doc(hidden)]
 pub mod hooks;
-pub(crate) mod log;
+#[doc(hidden)]
+pub mod log;
 pub mod model;
-pub(crate) mod system;
+#[doc(hidden)]
+pub mod page_style;
+#[doc(hidden)]
+pub mod system;
 pub mod telemetry;
-pub(crate) mod vital;
+#[doc(hidden)]
+pub mod vital;

@@ -62,16 +62,14 @@ use std::{
     time::Duration,
 };
 
-#[cfg(feature = "cli")]
-pub(crate) use chat::ChatLink;
+pub use chat::ChatLink;
 pub use distortion::Distortion;
 pub use edge::EdgeOptions;
 pub use fault::{Fault, Garbage, GatewayBot, Url, When};
 pub use injection::{InjectError, Injection};
 pub use options::Options;
 pub use rest::{HiddenLimit, LimitSign, RestLimits, RestRecord};
-#[cfg(test)]
-pub(crate) use rest::{RestAttempt, RestRules};
+pub use rest::{RestAttempt, RestRules};
 pub use rules::Rule;
 pub use scenario::{Scenario, ScenarioError};
 use serde_json::Value;
@@ -88,7 +86,7 @@ use self::{
     guilds::Happening,
     world::{EventKind, HappenError, WorldEvent},
 };
-use crate::base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
+use apolo_base::model::{GuildId, ShardId, ShardTotal, shard_for_guild};
 
 /// A running simulator. It stops when it is dropped.
 #[derive(Debug)]
@@ -372,7 +370,8 @@ impl Drop for Simulator {
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A token for the bot of this seed. Some libraries read the bot's id from it.
-pub(crate) fn token(seed: u64) -> crate::base::model::Token {
+#[doc(hidden)]
+pub fn token(seed: u64) -> apolo_base::model::Token {
     use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
-    crate::base::model::Token::simulated(&STANDARD_NO_PAD.encode(world::bot_id(seed).to_string()))
+    apolo_base::model::Token::simulated(&STANDARD_NO_PAD.encode(world::bot_id(seed).to_string()))
 }

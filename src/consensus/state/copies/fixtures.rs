@@ -1,0 +1,84 @@
+//! A state with hosts, for tests.
+
+#![expect(clippy::unwrap_used, reason = "only tests use it")]
+
+use super::*;
+use crate::state::Command;
+use crate::state::claims::{BotProcess, ClaimCommand, ClaimRequest, Ticket, Waiter};
+use apolo_base::model::{BootEpoch, ClusterId, Format, LogIndex, SessionId};
+
+/// A cluster with the hosts 1, 2 and 3.
+#[derive(Debug)]
+pub struct Hosts(pub State);
+
+impl Hosts {
+    /// With 0 bot shards, one copy is the whole bot.
+    pub fn new(bot_shards: u32, stops_first: bool) -> Self {
+        let mut hosts = Self(State::default());
+        hosts.apply(Command::Form { cluster: ClusterId(uuid::Uuid::from_u128(7)) });
+        hosts.apply(Command::RaiseFormat(Format::COPIES));
+        for node in 1..=3 {
+            hosts.boot(node);
+            hosts.offer(node, bot_shards, stops_first);
+        }
+        hosts
+    }
+
+    pub fn apply(&mut self, command: Command) -> Outcome {
+        self.0.apply(LogIndex(self.0.applied().0 + 1), command)
+    }
+
+    pub fn change(&mut self, command: CopyCommand) -> Outcome {
+        self.apply(Command::Copies(command))
+    }
+
+    pub fn boot(&mut self, node: u64) {
+        let boot = BootEpoch(self.0.life(NodeId(node)).map_or(1, |it| it.boot.0 + 1));
+        self.apply(Command::StartNode { node: NodeId(node), name: format!("node-{node}"), boot });
+    }
+
+    pub fn offer(&mut self, node: u64, bot_shards: u32, stops_first: bool) {
+        let (node, bot_shards) = (NodeId(node), ShardTotal::new(bot_shards).ok());
+        let boot = self.0.nodes()[&node].boot;
+        self.change(CopyCommand::Offer(node, HostOffer { boot, bot_shards, stops_first }));
+    }
+
+    pub fn describe(&mut self, node: u64, findings: HostFindings) {
+        self.apply(Command::RaiseFormat(Format::HOST_FINDINGS));
+        let boot = self.0.nodes()[&NodeId(node)].boot;
+        self.change(CopyCommand::Describe(NodeId(node), boot, findings));
+    }
+
+    pub fn lose(&mut self, node: u64) {
+        let loss = self.0.life(NodeId(node)).unwrap();
+        self.apply(Command::BeginLoss(loss));
+        self.apply(Command::LoseNode { loss, reports: Vec::new(), moves: Vec::new() });
+    }
+
+    /// A process identifies at this node.
+    pub fn identify(&mut self, node: NodeId, bot_shard: BotShard) -> Ticket {
+        let ticket = Ticket(self.0.applied().0);
+        let process = BotProcess {
+            bot_shard,
+            session: SessionId(ticket.0.to_string()),
+            address: format!("localhost@{node}"),
+            library: "test".to_owned(),
+            intents: 1,
+            presence: None,
+        };
+        let waiter = Waiter { ticket, node, process, request: ClaimRequest::Takeover };
+        self.apply(Command::Claims(ClaimCommand::Wait {
+            waiter,
+            boot: self.0.nodes()[&node].boot,
+        }));
+        ticket
+    }
+
+    /// Starts all copies on this node.
+    pub fn start_on(&mut self, node: u64) -> Vec<CopyId> {
+        let start = |it| CopyStep::Start(NodeId(node), it, StartReason::Missing);
+        let steps = self.0.copies().wanted().map(start).collect();
+        self.change(CopyCommand::Plan(self.0.copies().revision, steps));
+        self.0.copies().placed.keys().copied().collect()
+    }
+}
