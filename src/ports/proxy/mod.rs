@@ -9,7 +9,7 @@
 //! - A shard that moves only delays events. If the entry node goes away, the process resumes at any other.
 //!
 //! ```text
-//!  bot ── HTTP ──▶ server ── upgrade ──▶ connection ── claim ──▶ session ◀──▶ relay ◀──▶ the shards' owners
+//!  bot ── HTTP ──▶ server ── upgrade ─▶ conversation ─ claim ──▶ session ◀──▶ relay ◀──▶ the shards' owners
 //!                    │                                             └── guilds (what the process knows)
 //!                    ├── /apolo/ ──▶ own_api: guilds, and messages between bot shards
 //!                    └── other requests ──▶ rest ──▶ Discord's API, with a permit of `rest_limit`
@@ -19,6 +19,7 @@
 //! encrypted, and by default only this machine can reach them.
 
 mod connection;
+mod conversation;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod gateway;

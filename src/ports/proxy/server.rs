@@ -25,9 +25,9 @@ use url::Url;
 use super::{
     GatewayPort, LastRefusal, StartId,
     connection::{
+        accepted::{Accepted, GatewayConnection},
         compression::Compression,
         frames,
-        serve::{Accepted, GatewayConnection},
     },
     origin::{FOREIGN_PAGE, is_from_foreign_page},
     own_api,

@@ -49,9 +49,9 @@ use tokio::{
 use super::{
     GatewayPort,
     connection::{
+        accepted::GatewayConnection,
         bot_payload::{Command, split_guilds},
         frames::BotDisconnect,
-        serve::GatewayConnection,
         socket::BotMessage,
     },
     guilds::library::Library,

@@ -1,28 +1,27 @@
-//! One connection to the cluster's gateway, from HELLO to its end.
+//! Leads a connection to the cluster's gateway from HELLO to its end, through one session after the other.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::{
-    admission::{self, Refusal},
-    bot_payload::{BotPayload, Command, Identify, Resume},
-    compression::Compression,
-    frames::{self, BotDisconnect, BotFrame, Socket},
-    socket::{BotMessage, BotSocket},
-};
-use crate::listener::Busy;
-use crate::proxy::{
-    GatewayPort, LastRefusal, StartId,
+    GatewayPort,
+    connection::{
+        accepted::{Accepted, GatewayConnection},
+        admission::{self, Refusal},
+        bot_payload::{BotPayload, Identify, Resume},
+        frames::{self, BotDisconnect, BotFrame, Socket},
+        socket::{BotMessage, BotSocket},
+    },
     session::{BotSession, LEASE_MISSED_MAX, SessionEnd},
     supervised::DispatchFile,
     traffic,
 };
 use crate::relay::OwnTicket;
-use apolo_base::log::{debug, info, warn};
-use apolo_base::model::{BotShard, SessionId};
+use apolo_base::log::{info, warn};
+use apolo_base::model::SessionId;
 use apolo_consensus::state::claims::{BotProcess, Claim, ClaimChange, ClaimOrigin, ClaimRequest};
 
 /// How long a connection may stay without showing the token.
@@ -49,42 +48,9 @@ const SESSION_ID_BYTES_MAX: usize = 64;
 /// The longest presence that is stored. Discord accepts no longer command.
 const PRESENCE_BYTES_MAX: usize = 4_096;
 
-/// What the server knows of a connection.
-#[derive(Debug)]
-pub(in crate::proxy) struct Accepted<'a> {
-    pub(in crate::proxy) compression: Compression,
-    /// The URL at which the bot has reached the gateway.
-    pub(in crate::proxy) url: String,
-    pub(in crate::proxy) from: IpAddr,
-    /// Set if this node has started the process, and the process has said so.
-    pub(in crate::proxy) start: Option<StartId>,
-    /// Whether the process will report when it is ready.
-    pub(in crate::proxy) is_starting: bool,
-    /// Keeps the connection from being closed in favour of a new one.
-    pub(in crate::proxy) busy: &'a Busy,
-    pub(in crate::proxy) stop: &'a CancellationToken,
-    pub(in crate::proxy) refusals: &'a LastRefusal,
-}
-
-/// A connection, from its handshake to its end.
-pub(in crate::proxy) struct GatewayConnection<'a> {
-    pub(in crate::proxy) gateway: &'a GatewayPort,
-    pub(in crate::proxy) socket: BotSocket,
-    pub(in crate::proxy) accepted: Accepted<'a>,
-    pub(in crate::proxy) dispatched: Option<DispatchFile>,
-    /// Commands that have come before the session.
-    pub(in crate::proxy) commands: Vec<Command>,
-    /// The bot shard that the process has asked for, until it has the claim.
-    wanted: Option<BotShard>,
-}
-
 impl<'a> GatewayConnection<'a> {
     /// Serves a bot until it goes, or the node stops.
-    pub(in crate::proxy) async fn serve(
-        gateway: &'a GatewayPort,
-        socket: Socket,
-        accepted: Accepted<'a>,
-    ) {
+    pub(super) async fn serve(gateway: &'a GatewayPort, socket: Socket, accepted: Accepted<'a>) {
         let (socket, io) = BotSocket::new(socket, accepted.compression);
         let dispatched = accepted.start.and_then(|_| DispatchFile::create());
         let mut connection =
@@ -100,21 +66,6 @@ impl<'a> GatewayConnection<'a> {
             drop(connection.until(|| !gateway.supervised.is_barred(wanted, start)).await);
         }
         connection.close(&end).await;
-    }
-
-    /// Ends the connection. Tells the bot why, unless it has ended it itself.
-    pub(in crate::proxy) async fn close(&mut self, end: &BotDisconnect) {
-        debug!(?end, "a bot's connection ends");
-        match *end {
-            BotDisconnect::Done | BotDisconnect::Gone => self.socket.disconnect(),
-            BotDisconnect::Stopping => {
-                self.socket.close(4000, "this node can't serve the bot now").await
-            }
-            BotDisconnect::Refused(code, reason) => {
-                traffic::refused(reason);
-                self.socket.close(code, reason).await;
-            }
-        }
     }
 
     /// Serves one session after the other, until the connection ends.

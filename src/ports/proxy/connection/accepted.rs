@@ -1,0 +1,59 @@
+//! A connection to the cluster's gateway, with what lasts longer than its sessions.
+
+use std::net::IpAddr;
+
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    bot_payload::Command, compression::Compression, frames::BotDisconnect, socket::BotSocket,
+};
+use crate::listener::Busy;
+use crate::proxy::{GatewayPort, LastRefusal, StartId, supervised::DispatchFile, traffic};
+use apolo_base::log::debug;
+use apolo_base::model::BotShard;
+
+/// What the server knows of a connection.
+#[derive(Debug)]
+pub(in crate::proxy) struct Accepted<'a> {
+    pub(in crate::proxy) compression: Compression,
+    /// The URL at which the bot has reached the gateway.
+    pub(in crate::proxy) url: String,
+    pub(in crate::proxy) from: IpAddr,
+    /// Set if this node has started the process, and the process has said so.
+    pub(in crate::proxy) start: Option<StartId>,
+    /// Whether the process will report when it is ready.
+    pub(in crate::proxy) is_starting: bool,
+    /// Keeps the connection from being closed in favour of a new one.
+    pub(in crate::proxy) busy: &'a Busy,
+    pub(in crate::proxy) stop: &'a CancellationToken,
+    pub(in crate::proxy) refusals: &'a LastRefusal,
+}
+
+/// A connection, from its handshake to its end.
+pub(in crate::proxy) struct GatewayConnection<'a> {
+    pub(in crate::proxy) gateway: &'a GatewayPort,
+    pub(in crate::proxy) socket: BotSocket,
+    pub(in crate::proxy) accepted: Accepted<'a>,
+    pub(in crate::proxy) dispatched: Option<DispatchFile>,
+    /// Commands that have come before the session.
+    pub(in crate::proxy) commands: Vec<Command>,
+    /// The bot shard that the process has asked for, until it has the claim.
+    pub(in crate::proxy) wanted: Option<BotShard>,
+}
+
+impl GatewayConnection<'_> {
+    /// Ends the connection. Tells the bot why, unless it has ended it itself.
+    pub(in crate::proxy) async fn close(&mut self, end: &BotDisconnect) {
+        debug!(?end, "a bot's connection ends");
+        match *end {
+            BotDisconnect::Done | BotDisconnect::Gone => self.socket.disconnect(),
+            BotDisconnect::Stopping => {
+                self.socket.close(4000, "this node can't serve the bot now").await
+            }
+            BotDisconnect::Refused(code, reason) => {
+                traffic::refused(reason);
+                self.socket.close(code, reason).await;
+            }
+        }
+    }
+}
