@@ -63,7 +63,7 @@ impl<'a> GatewayConnection<'a> {
             connection.wanted.take().filter(|_| matches!(end, BotDisconnect::Stopping))
         {
             let start = connection.accepted.start;
-            drop(connection.until(|| !gateway.supervised.is_barred(wanted, start)).await);
+            _ = connection.until(|| !gateway.supervised.is_barred(wanted, start)).await;
         }
         connection.close(&end).await;
     }
@@ -77,7 +77,9 @@ impl<'a> GatewayConnection<'a> {
         loop {
             // 1. Let the process wait for its bot shard.
             let first = self.first_payload(Instant::now() + within).await?;
-            self.dispatched.iter_mut().for_each(DispatchFile::remove_name);
+            if let Some(file) = &mut self.dispatched {
+                file.remove_name();
+            }
             let ticket = self.gateway.relay.ticket();
             let token = match &first {
                 Opening::Identify(identify) => &identify.token,
@@ -162,7 +164,9 @@ impl<'a> GatewayConnection<'a> {
         };
         info!(%bot_shard, library = process.library, address = process.address, "a process of the bot has identified");
         self.commands.clear();
-        self.dispatched.iter().for_each(DispatchFile::clear);
+        if let Some(file) = &self.dispatched {
+            file.clear();
+        }
         gateway.supervised.begin(&process, self.accepted.start, &self.socket.answers);
         self.wanted = Some(bot_shard);
         if uses_fields {

@@ -34,7 +34,7 @@ impl IntentVerdict {
     }
 
     /// Whether a process may begin now. `live` are the intents of its shards, once these know their guilds.
-    pub(super) fn admits(self, asked: u64, live: Option<u64>) -> Result<bool, Refusal> {
+    pub(in crate::proxy) fn admits(self, asked: u64, live: Option<u64>) -> Result<bool, Refusal> {
         let missing = live.map(|live| asked & !live);
         if missing != Some(0) && self.refuses(asked) {
             return Err(Refusal {

@@ -117,7 +117,7 @@ impl Identify {
     }
 
     /// The parts that the bot has set on purpose, and that do not reach Discord.
-    pub(super) fn unused(&self, uses_fields: bool) -> Vec<String> {
+    pub(in crate::proxy) fn unused(&self, uses_fields: bool) -> Vec<String> {
         let unknown = Some(self.intents ^ self.intents()).filter(|bits| *bits != 0);
         // twilight has no way to set them.
         let capabilities = self.capabilities.as_u64().filter(|bits| *bits != 0);

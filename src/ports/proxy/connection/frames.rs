@@ -45,7 +45,7 @@ pub(in crate::proxy) enum BotFrame {
 }
 
 /// Why a connection ends.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::proxy) enum BotDisconnect {
     /// The bot has ended its session.
     Done,
@@ -122,7 +122,7 @@ pub(in crate::proxy) const HEARTBEAT_ACK_AFTER: Duration = Duration::from_millis
 
 /// For the cluster's gateway. With a short interval, libraries soon notice a node that has lost its power.
 /// The scripts read the further fields, which must come last.
-pub(super) fn gateway_hello(awaits_ready: bool, dispatched: Option<&str>) -> String {
+pub(in crate::proxy) fn gateway_hello(awaits_ready: bool, dispatched: Option<&str>) -> String {
     let ready = if awaits_ready { r#","awaits_ready":true"# } else { "" };
     let file = dispatched.map(|it| format!(r#","dispatched":{}"#, serde_json::Value::from(it)));
     let file = file.unwrap_or_default();

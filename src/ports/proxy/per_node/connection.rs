@@ -27,10 +27,10 @@ use crate::groups::Subscription;
 use crate::listener::Busy;
 use crate::proxy::{
     connection::{
+        accepted::Accepted,
         admission::{self, Refusal},
         bot_payload::{BotPayload, Command, Identify, Resume},
         frames::{self, BotDisconnect, BotFrame, Socket, checked},
-        serve::Accepted,
     },
     guilds::library::Library,
     traffic,

@@ -66,9 +66,13 @@ impl BotSession<'_, '_> {
     /// Notices that the process is about to end, and reports when it has handled its events.
     pub(super) fn follow_ending(&mut self) {
         let (ending, session) = (&self.gateway.ending.0, &self.claim.process.session);
-        self.is_ending = ending.borrow().contains_key(session);
-        if self.is_ending && self.progress.has_handled_all(Instant::now()) {
-            ending.send_modify(|all| all.get_mut(session).into_iter().for_each(|it| *it = true));
+        self.life.follow_ending(ending.borrow().contains_key(session));
+        if self.life.is_ending() && self.progress.has_handled_all(Instant::now()) {
+            ending.send_modify(|all| {
+                if let Some(has_handled) = all.get_mut(session) {
+                    *has_handled = true;
+                }
+            });
         }
     }
 

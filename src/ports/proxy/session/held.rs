@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{BotSession, Phase, progress::WrittenEvent};
+use super::{BotSession, progress::WrittenEvent};
 use apolo_base::log::warn;
 use apolo_base::model::{Format, ShardId};
 use apolo_discord::gateway::EventName;
@@ -54,7 +54,7 @@ impl BotSession<'_, '_> {
             // The process goes on after all, so it subscribes again.
             self.claim.process.bot_shard.shards(self.shards).for_each(|shard| self.detach(shard));
         }
-        let is_loaded = self.phase == Phase::Live && !self.subscriptions.lacks_guilds();
+        let is_loaded = self.life.is_live() && !self.subscriptions.lacks_guilds();
         self.held.loaded_at = is_loaded.then(|| self.held.loaded_at.unwrap_or(now));
         if !self.held.has_settled && self.is_settled(now) {
             self.held.has_settled = true;
@@ -70,7 +70,7 @@ impl BotSession<'_, '_> {
 
     /// Whether the process gets no events for now.
     pub(super) const fn is_pausing(&self) -> bool {
-        self.is_ending || self.held.is_stalled
+        self.life.is_ending() || self.held.is_stalled
     }
 
     /// Tells the owners of the held commands that are done with.
@@ -104,7 +104,7 @@ impl BotSession<'_, '_> {
     /// Gives the owners all interactions that are not written, so that they can hold them for the next process.
     pub(super) fn give_back(&mut self) {
         if self.gateway.held.is_none()
-            || self.phase == Phase::Assisting
+            || self.life.is_assisting()
             || self.gateway.relay.state().format() < Format::HELD_COMMANDS
         {
             return;
@@ -130,6 +130,6 @@ impl BotSession<'_, '_> {
 
     pub(super) fn is_settled(&self, now: Instant) -> bool {
         let has_waited = self.held.loaded_at.is_some_and(|at| now >= at + SETTLES_FOR);
-        has_waited && self.phase == Phase::Live && self.waits_since.is_none() && !self.is_pausing()
+        has_waited && self.life.has_started() && !self.is_pausing()
     }
 }

@@ -147,10 +147,10 @@ impl BotSession<'_, '_> {
 
     /// Goes on to the next phase of a start, if its condition holds.
     pub(super) fn advance_phase(&mut self) -> Result<(), Interruption> {
-        match self.phase {
+        match self.life.phase() {
             Phase::Listing { late } => return self.send_ready(Instant::now() >= late),
             Phase::Ready { position } if self.progress.journal().has_read(position) => {
-                self.phase = Phase::Loading
+                self.life.read_ready()
             }
             _ => self.follow_reading(),
         }
@@ -159,7 +159,7 @@ impl BotSession<'_, '_> {
 
     /// Lets the events come whose guilds the process has read.
     pub(super) fn follow_reading(&mut self) {
-        while self.phase == Phase::Live
+        while self.life.is_live()
             && let Some((_, load)) =
                 self.loads.written.pop_front_if(|(end, _)| self.progress.journal().has_read(*end))
         {
@@ -172,12 +172,12 @@ impl BotSession<'_, '_> {
 
     /// Ends the start, if the process has read all its guilds.
     fn go_live_if_loaded(&mut self) {
-        let Phase::Loaded { position } = self.phase else { return };
+        let Phase::Loaded { position } = self.life.phase() else { return };
         if !self.progress.journal().has_read(position) {
             return;
         }
-        self.phase = Phase::Live;
-        self.begin_wait();
+        self.life.read_guilds(self.connection.socket.is_starting, Instant::now());
+        self.subscriptions.events_wait = self.life.awaits_ready();
         self.start_loaded();
         traffic::began("identified");
         let (bot_shard, took_ms) = (self.claim.process.bot_shard, self.began.elapsed().as_millis());
@@ -189,8 +189,8 @@ impl BotSession<'_, '_> {
 
     /// Says what a process waits for, if it has lacked guilds for long.
     pub(super) fn warn_of_slow_load(&mut self, now: Instant) {
-        let is_loaded = self.phase == Phase::Live && !self.subscriptions.lacks_guilds();
-        if self.phase == Phase::Assisting || is_loaded {
+        let is_loaded = self.life.is_live() && !self.subscriptions.lacks_guilds();
+        if self.life.is_assisting() || is_loaded {
             self.loads.warns_at = None;
             return;
         }
@@ -198,7 +198,7 @@ impl BotSession<'_, '_> {
             return;
         }
         self.loads.warns_at = Some(now + WARN_EVERY);
-        let waits_for = match self.phase {
+        let waits_for = match self.life.phase() {
             Phase::Ready { .. } | Phase::Loaded { .. } => "the process",
             _ if !self.progress.has_room_for_guilds() || self.loads.awaits_reading() => {
                 "the process"
@@ -244,7 +244,7 @@ impl BotSession<'_, '_> {
         guilds.into_iter().for_each(|guild| self.knowledge.await_guild(guild));
         self.write_own("READY", &ready);
         // discord.js handles READY later than guilds that arrive with it, and then takes those for joins.
-        self.phase = Phase::Ready { position: self.progress.journal().position() };
+        self.life.wrote_ready(self.progress.journal().position());
         Ok(())
     }
 
@@ -273,7 +273,7 @@ impl BotSession<'_, '_> {
 
     /// Writes the next guild, or takes the next step towards it. Returns whether it has done anything.
     pub(super) fn write_guild(&mut self) -> bool {
-        if !matches!(self.phase, Phase::Loading | Phase::Live) {
+        if !matches!(self.life.phase(), Phase::Loading | Phase::Live) {
             return false;
         }
         self.loads.ask(
@@ -291,7 +291,7 @@ impl BotSession<'_, '_> {
             return true;
         }
         let Some(load) = self.loads.load.take_if(|it| it.reading.is_none()) else { return false };
-        if self.phase == Phase::Live {
+        if self.life.is_live() {
             self.loads.written.push_back((self.progress.journal().position(), load));
         } else {
             self.end_load(&load);
@@ -307,11 +307,11 @@ impl BotSession<'_, '_> {
     /// Begins with the next shard whose guilds are listed.
     fn begin_load(&mut self) -> bool {
         let Some((shard, listing)) = self.subscriptions.next_listing() else {
-            if self.phase == Phase::Loading {
+            if self.life.phase() == Phase::Loading {
                 let (left_out, shards) = (self.left_out(), self.shards);
                 let outages = self.knowledge.postpone_guilds(&left_out, shards);
                 self.apply(outages);
-                self.phase = Phase::Loaded { position: self.progress.journal().position() };
+                self.life.wrote_guilds(self.progress.journal().position());
             }
             return false;
         };

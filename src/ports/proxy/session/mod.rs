@@ -8,7 +8,7 @@
 //! - `knowledge`: what the process knows, and so how it gets the event.
 //! - `progress`: what the process has read, with the `journal` of its unhandled events.
 //!
-//! A session in order:
+//! A session in order, which `life` keeps track of:
 //!
 //! 1. `subscribe` opens a channel to the owner of each shard that has guilds of the process, and again after each move.
 //! 2. `load` sends READY when all owners have listed their guilds, and then the guilds. A resumed session skips this.
@@ -30,6 +30,7 @@ mod intents;
 mod interactions;
 pub(super) mod journal;
 mod knowledge;
+mod life;
 mod load;
 pub(super) mod presence;
 mod progress;
@@ -39,7 +40,7 @@ mod subscribe;
 mod subscriptions;
 mod write;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use tokio::{
     sync::mpsc,
@@ -69,18 +70,13 @@ use held::SessionCommands;
 use intents::IntentFilter;
 use interactions::InteractionFilter;
 use knowledge::ProcessKnowledge;
+use life::{Interruption, Phase, SessionLife};
+pub(super) use life::{LEASE_MISSED_MAX, SessionEnd};
 use load::Loads;
 use progress::ReadProgress;
 use release::ClaimReports;
 use subscribe::OldCallServers;
 use subscriptions::Subscriptions;
-
-/// How long a node without a lease keeps its connections. After that, their processes are better off at another node.
-/// With the lease before it and the close after it, a node that is cut off holds a process for about 7 s.
-pub(super) const LEASE_MISSED_MAX: Duration = Duration::from_secs(4);
-
-/// How long READY waits for an owner's list of guilds.
-const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often a session acknowledges events, and checks where its shards are.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -94,46 +90,6 @@ const BURST: usize = 64;
 /// How many commands wait until the process has its guilds, or the shards its intents. Its library sends at most 120 a minute.
 const HELD_COMMANDS_MAX: usize = 1_024;
 
-/// How a session ends while its connection goes on.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum SessionEnd {
-    /// The process has to identify again.
-    Invalid,
-    /// Another process has taken over, and this one waits for its end.
-    Displaced,
-}
-
-/// Why a session stops sending events.
-#[derive(Debug)]
-enum Interruption {
-    Disconnected(BotDisconnect),
-    /// The process has connected again, with the payloads up to this sequence number.
-    Resume(u64),
-    Takeover,
-    /// The process has missed something that only a new READY can mend.
-    Invalid,
-    /// The cluster has counted this node as lost, and the claim will not return.
-    ClaimLost,
-}
-
-/// How far a session has come. A position is one of the journal, which the process must read before the next phase.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Phase {
-    Listing {
-        late: Instant,
-    },
-    Ready {
-        position: u64,
-    },
-    Loading,
-    Loaded {
-        position: u64,
-    },
-    Live,
-    /// The process has handed over.
-    Assisting,
-}
-
 pub(super) struct BotSession<'a, 'c> {
     connection: &'a mut GatewayConnection<'c>,
     gateway: &'c GatewayPort,
@@ -142,23 +98,13 @@ pub(super) struct BotSession<'a, 'c> {
     /// The cluster's shards, and their number.
     set: ShardSet,
     shards: ShardTotal,
-    phase: Phase,
-    /// Set while the events wait for the process to be ready.
-    waits_since: Option<Instant>,
+    life: SessionLife,
     began: Instant,
     check_interval: Interval,
     is_idle: bool,
     /// Falls when the node loses its lease.
     fence: Fence,
-    /// Whether the cluster counts this node as lost. The claim returns with the node, unless a process takes it first.
-    awaits_return: bool,
-    /// When the session noticed that it may not write. Time in which the node was frozen does not count.
-    paused_at: Option<Instant>,
     reports: ClaimReports,
-    /// Whether the process is about to get a signal to end.
-    is_ending: bool,
-    /// The last event that the process had begun, if it hung when the session was interrupted.
-    hung_after: Option<u64>,
     /// Since when a process with the same address waits.
     shared_since: Option<Instant>,
 
@@ -191,10 +137,8 @@ impl<'a, 'c> BotSession<'a, 'c> {
         let (gateway, now) = (connection.gateway, Instant::now());
         let state = gateway.relay.state();
         let shards = state.cluster_config().map_or(ShardTotal::ONE, |config| config.total);
-        let (phase, needs) = match claim.origin {
-            ClaimOrigin::Resumed => (Phase::Live, Needs::List),
-            _ => (Phase::Listing { late: now + LISTED_WITHIN }, Needs::Guilds),
-        };
+        let is_resumed = claim.origin == ClaimOrigin::Resumed;
+        let needs = if is_resumed { Needs::List } else { Needs::Guilds };
         let bot_shard = claim.process.bot_shard;
         gateway.supervised.begin(
             &claim.process,
@@ -215,17 +159,12 @@ impl<'a, 'c> BotSession<'a, 'c> {
             ticket,
             set: state.resharding().live,
             shards,
-            phase,
-            waits_since: None,
+            life: SessionLife::new(is_resumed, now),
             began: now,
             check_interval,
             is_idle: false,
             fence: gateway.lease.fence(),
-            awaits_return: false,
-            paused_at: None,
             reports: ClaimReports::default(),
-            is_ending: false,
-            hung_after: None,
             shared_since: None,
             inbox,
             subscriptions: Subscriptions::new(bot_shard, claim.epoch, own_shards, needs, sender),
@@ -246,7 +185,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
 
     /// Serves the process until its claim moves or ends.
     pub(super) async fn run(mut self) -> Result<SessionEnd, BotDisconnect> {
-        if self.phase == Phase::Live {
+        if self.life.is_live() {
             traffic::began("resumed");
             let bot_shard = self.claim.process.bot_shard;
             info!(%bot_shard, "a process of the bot has resumed its session");
@@ -255,8 +194,13 @@ impl<'a, 'c> BotSession<'a, 'c> {
                 .into_iter()
                 .for_each(|it| self.command(it));
         }
-        let interruption = self.deliver().await;
-        self.end(interruption).await
+        // A process that has handed over gets a second round.
+        loop {
+            let interruption = self.deliver().await;
+            if let ControlFlow::Break(result) = self.end(interruption).await {
+                return result;
+            }
+        }
     }
 
     async fn deliver(&mut self) -> Interruption {
@@ -269,7 +213,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         loop {
             // 1. Wait for something to do.
             let gets_members = self.progress.has_room()
-                && !matches!(self.phase, Phase::Listing { .. } | Phase::Ready { .. });
+                && !matches!(self.life.phase(), Phase::Listing { .. } | Phase::Ready { .. });
             let (was_idle, mut is_check) = (std::mem::take(&mut self.is_idle), false);
             let done = tokio::select! {
                 biased;
@@ -331,7 +275,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             self.follow_claim()?;
             self.fence = fence;
         }
-        if self.awaits_return {
+        if self.life.awaits_return() {
             return Ok(());
         }
         self.advance_phase()?;
@@ -343,11 +287,11 @@ impl<'a, 'c> BotSession<'a, 'c> {
         if is_check
             || self.needs_acknowledgement
             || self.loads.awaits_reading()
-            || matches!(self.phase, Phase::Ready { .. } | Phase::Loaded { .. })
+            || matches!(self.life.phase(), Phase::Ready { .. } | Phase::Loaded { .. })
         {
             self.ping();
         }
-        if self.phase == Phase::Assisting && !self.keeps_assisting() {
+        if self.life.is_assisting() && !self.keeps_assisting() {
             return Err(Interruption::Takeover);
         }
         Ok(())
@@ -359,7 +303,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         let own = state.claims().of(self.claim.process.bot_shard);
         let own = own.filter(|own| own.epoch == self.claim.epoch).ok_or(Interruption::ClaimLost)?;
         let awaits_return = own.status == ClaimStatus::Lost && state.returns_claims();
-        if std::mem::replace(&mut self.awaits_return, awaits_return) && !awaits_return {
+        if self.life.follow_loss(awaits_return) {
             // Interactions wait at the owners.
             self.check_interval.reset_immediately();
         }
@@ -370,7 +314,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
     }
 
     fn follow_claim(&mut self) -> Result<(), Interruption> {
-        if self.phase == Phase::Assisting {
+        if self.life.is_assisting() {
             let waits = self.gateway.relay.claims().waiter(self.ticket.ticket).is_some();
             return if waits { Ok(()) } else { Err(Interruption::ClaimLost) };
         }
@@ -388,18 +332,14 @@ impl<'a, 'c> BotSession<'a, 'c> {
     fn check_periodically(&mut self) -> Result<(), Interruption> {
         self.check_interval.reset_at(self.gateway.relay.beat().next(CHECK_EVERY));
         let (now, state) = (Instant::now(), self.gateway.relay.state());
-        if !self.fence.is_down() && !self.awaits_return {
-            self.paused_at = None;
-        } else if now >= *self.paused_at.get_or_insert(now) + LEASE_MISSED_MAX {
-            return Err(Interruption::Disconnected(BotDisconnect::Stopping));
-        }
+        self.life.follow_lease(!self.fence.is_down(), now)?;
         if self.progress.journal().is_silent(now) {
             return Err(Interruption::Disconnected(BotDisconnect::Refused(
                 4000,
                 "the bot has read nothing for a minute",
             )));
         }
-        if self.awaits_return {
+        if self.life.awaits_return() {
             return Ok(());
         }
         self.follow_switch(&state);
@@ -408,8 +348,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
             return Err(Interruption::Invalid);
         }
         self.follow_wait(now);
-        self.subscriptions.starts_later =
-            (self.phase != Phase::Live || self.waits_since.is_some()) && self.has_predecessor();
+        self.subscriptions.starts_later = !self.life.has_started() && self.has_predecessor();
         if self.subscriptions.starts_later && self.gateway.relay.backlogs().forbids_repeats() {
             self.subscriptions.guard_lent_events();
         }
@@ -418,7 +357,7 @@ impl<'a, 'c> BotSession<'a, 'c> {
         self.acknowledge_news();
         self.follow_ending();
         self.follow_held(now);
-        if self.phase == Phase::Assisting {
+        if self.life.is_assisting() {
             return Ok(());
         }
         self.presence.show(self.claim.process.bot_shard, &state, &self.commands);
@@ -448,14 +387,13 @@ impl<'a, 'c> BotSession<'a, 'c> {
             && self.subscriptions.are_started()
             && self.held.queue.is_empty()
             && self.reports.is_empty()
-            && self.paused_at.or(self.shared_since).is_none()
+            && !self.life.is_paused()
+            && self.shared_since.is_none()
     }
 
     /// Whether the process has all its guilds, and gets events.
     fn is_ready(&self) -> bool {
-        self.phase == Phase::Live
-            && self.waits_since.is_none()
-            && !self.subscriptions.lacks_guilds()
+        self.life.has_started() && !self.subscriptions.lacks_guilds()
     }
 
     fn report(&mut self, change: ClaimChange) {
@@ -479,11 +417,11 @@ impl<'a, 'c> BotSession<'a, 'c> {
         let is_voice = matches!(&command, Command::Guild { frame, .. } if is_voice_command(frame));
         match command {
             // The presence and the voice channels belong to the successor now.
-            Command::Presence(_) if self.phase == Phase::Assisting => {}
-            _ if is_voice && self.phase == Phase::Assisting => {}
+            Command::Presence(_) if self.life.is_assisting() => {}
+            _ if is_voice && self.life.is_assisting() => {}
             // The calls of an earlier process must end first, and only its guilds show them.
             _ if is_voice
-                && self.phase != Phase::Live
+                && !self.life.is_live()
                 && self.connection.commands.len() < HELD_COMMANDS_MAX =>
             {
                 self.connection.commands.push(command);

@@ -1,12 +1,16 @@
 //! Commits the changes of a session's claim, and ends it. The owners learn exactly which events the process has before
 //! the claim may move.
 
-use std::{collections::VecDeque, fmt, time::Duration};
+use std::{collections::VecDeque, fmt, ops::ControlFlow, time::Duration};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{BotSession, Interruption, Phase, SessionEnd, subscriptions::LastMessage};
+use super::{
+    BotSession,
+    life::{EndFacts, EndStep, Interruption, PingCause, SessionResult},
+    subscriptions::LastMessage,
+};
 use crate::proxy::connection::frames::BotDisconnect;
 use apolo_base::log::{info, warn};
 use apolo_base::model::{Format, ShardId};
@@ -32,73 +36,77 @@ const RESUMABLE_FOR: Duration = Duration::from_secs(60);
 const RESUMABLE_BESIDE_SPARE_FOR: Duration = Duration::from_secs(2);
 
 impl BotSession<'_, '_> {
-    /// Ends the session in the way that the interruption calls for.
-    pub(super) async fn end(
-        mut self,
-        interruption: Interruption,
-    ) -> Result<SessionEnd, BotDisconnect> {
-        self.hung_after = self.hangs_after();
+    /// Carries out the steps that an interruption calls for. The session continues only after it has handed over.
+    pub(super) async fn end(&mut self, interruption: Interruption) -> ControlFlow<SessionResult> {
+        let (journal, bot_shard) = (self.progress.journal(), self.claim.process.bot_shard);
+        let facts = EndFacts {
+            hangs_after: self.hangs_after(),
+            has_unhandled: journal.unhandled().next().is_some(),
+            is_stalled: journal.is_stalled(Instant::now()),
+        };
         if !self.held.queue.is_empty() {
             self.give_back();
         }
-        match interruption {
-            Interruption::Takeover => self.hand_over().await,
-            Interruption::Resume(sequence) => {
-                self.release_for_resume(sequence).await;
-                Err(BotDisconnect::Stopping)
-            }
-            Interruption::Invalid => self.invalidate().await,
-            Interruption::ClaimLost => {
-                self.count_read_as_handled();
-                self.count_gone();
-                Err(BotDisconnect::Stopping)
-            }
-            Interruption::Disconnected(end) => {
-                let is_expected = self.is_ending && matches!(end, BotDisconnect::Gone);
-                let end = if is_expected { BotDisconnect::Done } else { end };
-                self.disconnected(end).await;
-                Err(BotDisconnect::Gone)
-            }
-        }
-    }
-
-    /// The process reads the events that are on their way before the op 9, so its next session must not get them again.
-    async fn invalidate(&mut self) -> Result<SessionEnd, BotDisconnect> {
-        let journal = self.progress.journal();
-        let is_reading =
-            journal.unhandled().next().is_some() && !journal.is_stalled(Instant::now());
-        let answer = if is_reading { self.last_ping().await } else { Ok(()) };
-        self.end_claim(LastMessage::Release).await;
-        match answer {
-            Ok(()) | Err(BotDisconnect::Stopping) => Ok(SessionEnd::Invalid),
-            Err(end) => Err(end),
-        }
-    }
-
-    async fn disconnected(&mut self, end: BotDisconnect) {
-        let bot_shard = self.claim.process.bot_shard;
-        match end {
-            BotDisconnect::Done => {
-                info!(%bot_shard, "a process of the bot has ended its session");
-                self.connection.socket.disconnect();
-                self.end_claim(LastMessage::Release).await;
-            }
-            BotDisconnect::Stopping => {
-                let is_read = self.last_ping().await.is_ok();
-                self.connection.close(&end).await;
-                self.release(is_read).await;
-            }
-            BotDisconnect::Gone | BotDisconnect::Refused(..) => {
-                warn!(%bot_shard, address = self.claim.process.address, "the connection to a process of the bot has broken; its events wait for it, or for the next process");
-                if matches!(end, BotDisconnect::Gone)
-                    && self.progress.journal().has_open(0, self.last_repeat)
-                {
-                    self.gateway.supervised.note_crash_on_repeats(&self.claim.process);
+        let mut step = self.life.interrupt(interruption, facts);
+        let result = loop {
+            match step {
+                EndStep::LastPing(cause) => {
+                    if cause == PingCause::Takeover {
+                        info!(%bot_shard, "a new process of the bot takes over");
+                    }
+                    let answer = self.last_ping().await;
+                    step = self.life.answer(cause, answer, self.can_lend());
                 }
-                self.connection.close(&end).await;
-                self.wait_for_resume().await;
+                EndStep::HandOver(last) => {
+                    self.hand_over(last).await;
+                    return ControlFlow::Continue(());
+                }
+                EndStep::StopAssisting(result) => {
+                    self.count_read_as_handled();
+                    self.acknowledge_news();
+                    break result;
+                }
+                EndStep::ReleaseForResume(sequence) => {
+                    self.release_for_resume(sequence).await;
+                    break Err(BotDisconnect::Stopping);
+                }
+                EndStep::Release { is_read } => {
+                    self.connection.close(&BotDisconnect::Stopping).await;
+                    self.release(is_read).await;
+                    break Err(BotDisconnect::Gone);
+                }
+                EndStep::AwaitResume(end) => {
+                    self.close_broken(end).await;
+                    self.wait_for_resume().await;
+                    break Err(BotDisconnect::Gone);
+                }
+                EndStep::Leave => {
+                    info!(%bot_shard, "a process of the bot has ended its session");
+                    self.connection.socket.disconnect();
+                    self.end_claim(LastMessage::Release).await;
+                    break Err(BotDisconnect::Gone);
+                }
+                EndStep::EndClaim(last, result) => {
+                    self.end_claim(last).await;
+                    break result;
+                }
+                EndStep::Abandon => {
+                    self.count_read_as_handled();
+                    self.count_gone();
+                    break Err(BotDisconnect::Stopping);
+                }
             }
+        };
+        ControlFlow::Break(result)
+    }
+
+    async fn close_broken(&mut self, end: BotDisconnect) {
+        let bot_shard = self.claim.process.bot_shard;
+        warn!(%bot_shard, address = self.claim.process.address, "the connection to a process of the bot has broken; its events wait for it, or for the next process");
+        if end == BotDisconnect::Gone && self.progress.journal().has_open(0, self.last_repeat) {
+            self.gateway.supervised.note_crash_on_repeats(&self.claim.process);
         }
+        self.connection.close(&end).await;
     }
 
     /// Lets the process come back at any node, because this one stops or has no lease.
@@ -180,7 +188,9 @@ impl BotSession<'_, '_> {
     }
 
     async fn end_claim(&mut self, last: LastMessage) {
-        self.hung_after.into_iter().for_each(|it| self.skip_begun_events(it));
+        if let Some(sequence) = self.life.hung_after() {
+            self.skip_begun_events(sequence);
+        }
         if last != LastMessage::Crashed {
             self.count_read_as_handled();
         }
@@ -190,55 +200,25 @@ impl BotSession<'_, '_> {
         }
     }
 
-    /// Lets a new process take over. If this one still reads, it handles some events until the new one has its guilds.
-    async fn hand_over(mut self) -> Result<SessionEnd, BotDisconnect> {
-        let bot_shard = self.claim.process.bot_shard;
-        info!(%bot_shard, "a new process of the bot takes over");
-        let answer = self.last_ping().await;
-        let is_reading = answer.is_ok();
-        if let Err(end @ (BotDisconnect::Done | BotDisconnect::Gone)) = answer {
-            self.end_claim(if matches!(end, BotDisconnect::Done) {
-                LastMessage::Release
-            } else {
-                LastMessage::Crashed
-            })
-            .await;
-            return Err(end);
-        }
+    /// Lets a new process take over. If this one assists, it handles some events until the new one has its guilds.
+    async fn hand_over(&mut self, last: LastMessage) {
         self.count_read_as_handled();
-        self.hangs_after().into_iter().for_each(|it| self.skip_begun_events(it));
-        let is_live = std::mem::replace(&mut self.phase, Phase::Assisting) == Phase::Live;
-        let assists = self.waits_since.take().is_none()
-            && is_live
-            && is_reading
-            && (self.gateway.relay.state().format() >= Format::FORMER_PROCESSES
-                || !self.total_changes());
-        self.confirm(if assists { LastMessage::Assist } else { LastMessage::Release }).await;
+        if let Some(sequence) = self.hangs_after() {
+            self.skip_begun_events(sequence);
+        }
+        self.confirm(last).await;
         self.commit(ClaimChange::HandOver).await;
         self.needs_acknowledgement = true;
-        let mut assisted = self.deliver().await;
-        // If the new process has ended, this one takes over again, and must not get its last events twice.
-        if matches!(assisted, Interruption::ClaimLost)
-            && self.progress.journal().unhandled().next().is_some()
-            && let Err(end @ (BotDisconnect::Done | BotDisconnect::Gone)) = self.last_ping().await
-        {
-            assisted = Interruption::Disconnected(end);
-        }
-        self.count_read_as_handled();
-        self.acknowledge_news();
-        match assisted {
-            Interruption::Disconnected(end) => Err(end),
-            _ => Ok(SessionEnd::Displaced),
-        }
     }
 
-    /// Whether a process takes over with another number of bot shards. Older owners then divide their events anew,
-    /// and do not wait for the acknowledgements of lent ones.
-    fn total_changes(&self) -> bool {
+    /// Older owners can't lend events if a process takes over with another number of bot shards. They divide their
+    /// events anew, and do not wait for the acknowledgements of lent ones.
+    fn can_lend(&self) -> bool {
         let (claims, total) = (self.gateway.relay.claims(), self.claim.process.bot_shard.total);
         let mut takeovers =
             claims.waiting().iter().filter(|it| it.request == ClaimRequest::Takeover);
-        takeovers.any(|it| it.process.bot_shard.total != total)
+        self.gateway.relay.state().format() >= Format::FORMER_PROCESSES
+            || takeovers.all(|it| it.process.bot_shard.total == total)
     }
 
     /// Ends the channels on which a predecessor has nothing more to do. Returns whether there are others.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
 use super::{
-    BotSession, Interruption, Phase, intents::IntentFilter, load::Loads, subscriptions::OwnerNews,
+    BotSession, Interruption, intents::IntentFilter, load::Loads, subscriptions::OwnerNews,
 };
 use crate::proxy::connection::bot_payload::Command;
 use crate::relay::{Listing, Relay, Request, Tagged, ToEntry};
@@ -120,7 +120,7 @@ impl BotSession<'_, '_> {
         self.learn_bot(&listing.ready);
         let Some(known) = self.subscriptions.listed(shard, listing) else { return };
         known.iter().for_each(|it| self.knowledge.add_guild(it.guild, it.before.is_some()));
-        if self.phase == Phase::Live {
+        if self.life.is_live() {
             self.start_loaded();
         }
     }
@@ -134,7 +134,7 @@ impl BotSession<'_, '_> {
         self.progress.remove_if(|_| true);
         self.loads = Loads::default();
         let shards = self.claim.process.bot_shard.shards(config.total);
-        self.subscriptions.switch_to(shards.filter(|_| self.phase != Phase::Assisting));
+        self.subscriptions.switch_to(shards.filter(|_| !self.life.is_assisting()));
         let before = state.resharding().former.last().map_or(config.intents, |it| it.intents);
         if self.claim.process.intents & config.intents & !before & CACHED.bits() != 0 {
             let loading = self.subscriptions.ask_for_guilds();

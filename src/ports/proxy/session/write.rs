@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::{
-    BotSession, Phase,
+    BotSession,
     knowledge::{Effect, PreparedEvent},
     progress::{Transmit, WrittenEvent},
     subscriptions::ShardEvent,
@@ -17,8 +17,7 @@ use apolo_shards::held::with_interaction;
 impl BotSession<'_, '_> {
     /// Writes as much as the process has room for: interactions first, then guilds, then the other events.
     pub(super) fn write_waiting(&mut self) {
-        let gets_events =
-            matches!(self.phase, Phase::Live | Phase::Assisting) && !self.is_pausing();
+        let gets_events = self.life.gets_events() && !self.is_pausing();
         while self.progress.has_room() {
             if gets_events && let Some(event) = self.subscriptions.next_early_event() {
                 self.write_event(event);
@@ -59,7 +58,7 @@ impl BotSession<'_, '_> {
 
     /// Acknowledges the events that the process has read without hanging, to owners that can't wait for a second.
     pub(super) fn settle_read(&mut self) {
-        let is_assisting = self.phase == Phase::Assisting;
+        let is_assisting = self.life.is_assisting();
         self.needs_acknowledgement = is_assisting || self.subscriptions.any_needs_acknowledgement();
         if self.needs_acknowledgement {
             let read = self.progress.remove_outlived_if(|it| {

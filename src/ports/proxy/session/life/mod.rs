@@ -1,0 +1,345 @@
+//! Decides how a session goes on, and how it ends. Pure.
+//!
+//! ```text
+//!  Listing ─▶ Ready ─▶ Loading ─▶ Loaded ─▶ Live
+//!     └─────────┴─────────┴──────────┴───────┴── takeover ──▶ Assisting
+//! ```
+//!
+//! An [`Interruption`] can come in any phase. [`SessionLife::interrupt`] returns the first [`EndStep`], which `release`
+//! carries out. After a last ping, [`SessionLife::answer`] returns the second one.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::subscriptions::LastMessage;
+use crate::proxy::connection::frames::BotDisconnect;
+
+/// How long a node without a lease keeps its connections. After that, their processes are better off at another node.
+/// With the lease before it and the close after it, a node that is cut off holds a process for about 7 s.
+pub(in crate::proxy) const LEASE_MISSED_MAX: Duration = Duration::from_secs(4);
+
+/// How long READY waits for an owner's list of guilds.
+const LISTED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The longest wait after the guilds. An old process gets no voice, members or changes, and a full backlog stops its shard.
+const READY_WITHIN: Duration = Duration::from_secs(10);
+
+/// The same if other connections load their guilds meanwhile. A process is ready only after its last one.
+const READY_WITH_OTHERS_WITHIN: Duration = Duration::from_secs(60);
+
+/// How a session ends while its connection goes on.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(in crate::proxy) enum SessionEnd {
+    /// The process has to identify again.
+    Invalid,
+    /// Another process has taken over, and this one waits for its end.
+    Displaced,
+}
+
+/// Why a session stops sending events.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Interruption {
+    Disconnected(BotDisconnect),
+    /// The process has connected again, with the payloads up to this sequence number.
+    Resume(u64),
+    Takeover,
+    /// The process has missed something that only a new READY can mend.
+    Invalid,
+    /// The cluster has counted this node as lost, and the claim will not return.
+    ClaimLost,
+}
+
+/// How far a session has come. A position is one of the journal, which the process must read before the next phase.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Phase {
+    Listing {
+        late: Instant,
+    },
+    Ready {
+        position: u64,
+    },
+    Loading,
+    Loaded {
+        position: u64,
+    },
+    Live,
+    /// The process has handed over.
+    Assisting,
+}
+
+/// What the connection does after its session.
+pub(super) type SessionResult = Result<SessionEnd, BotDisconnect>;
+
+/// What is known of a process whose events wait until it is ready.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct WaitFacts {
+    /// Whether it has not reported yet that it is ready.
+    pub(super) is_starting: bool,
+    /// When a starting process last loaded guilds at this node.
+    pub(super) loading_at: Option<Instant>,
+    /// Whether it answers no ping.
+    pub(super) is_stalled: bool,
+    /// Whether it waits for something that comes among the events.
+    pub(super) needs_events: bool,
+}
+
+/// Why the events wait no longer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum WaitEnd {
+    Ready,
+    Late,
+    Needed,
+}
+
+/// What is known of a process whose session is interrupted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EndFacts {
+    /// The last event that it has begun, if it hangs.
+    pub(super) hangs_after: Option<u64>,
+    /// Whether events were written that it has not handled.
+    pub(super) has_unhandled: bool,
+    /// Whether it answers no ping.
+    pub(super) is_stalled: bool,
+}
+
+/// The next step towards a session's end.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum EndStep {
+    /// Wait until the process has read all that was written, and pass its answer to [`SessionLife::answer`].
+    LastPing(PingCause),
+    /// Give the claim to the new process, and then deliver again.
+    HandOver(LastMessage),
+    /// Acknowledge what the process has read after it handed over.
+    StopAssisting(SessionResult),
+    /// Release the claim to the process's next connection, which has the payloads up to this one.
+    ReleaseForResume(u64),
+    /// Close the connection, and let the process resume at any node.
+    Release {
+        is_read: bool,
+    },
+    /// Close the connection, and keep the claim while the process may resume.
+    AwaitResume(BotDisconnect),
+    /// End the claim of a process that has ended its session.
+    Leave,
+    EndClaim(LastMessage, SessionResult),
+    /// The claim is gone, so only count the events that are lost with it.
+    Abandon,
+}
+
+/// Why a session sends its last ping.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum PingCause {
+    Takeover,
+    Invalid,
+    Stop,
+    /// The new process has ended. The old one takes over again, and must not get its last events twice.
+    Fallback,
+}
+
+/// Where a session is between its start and its end.
+#[derive(Debug)]
+pub(super) struct SessionLife {
+    phase: Phase,
+    /// Set while the events wait for the process to be ready.
+    waits_since: Option<Instant>,
+    /// Whether the cluster counts this node as lost. The claim returns with the node, unless a process takes it first.
+    awaits_return: bool,
+    /// When the session noticed that it may not write. Time in which the node was frozen does not count.
+    paused_at: Option<Instant>,
+    /// Whether the process is about to get a signal to end.
+    is_ending: bool,
+    /// The last event that the process had begun, if it hung when the session was interrupted.
+    hung_after: Option<u64>,
+}
+
+/// The start.
+impl SessionLife {
+    /// A resumed session has its guilds already.
+    pub(super) fn new(is_resumed: bool, now: Instant) -> Self {
+        Self {
+            phase: if is_resumed {
+                Phase::Live
+            } else {
+                Phase::Listing { late: now + LISTED_WITHIN }
+            },
+            waits_since: None,
+            awaits_return: false,
+            paused_at: None,
+            is_ending: false,
+            hung_after: None,
+        }
+    }
+
+    pub(super) const fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.phase == Phase::Live
+    }
+
+    pub(super) fn is_assisting(&self) -> bool {
+        self.phase == Phase::Assisting
+    }
+
+    /// Whether the start is over, or was cut short by a takeover.
+    pub(super) fn gets_events(&self) -> bool {
+        self.is_live() || self.is_assisting()
+    }
+
+    /// Whether the events wait for the process to be ready.
+    pub(super) const fn awaits_ready(&self) -> bool {
+        self.waits_since.is_some()
+    }
+
+    /// Whether the session is live, and its events wait no longer.
+    pub(super) fn has_started(&self) -> bool {
+        self.is_live() && !self.awaits_ready()
+    }
+
+    /// READY was written, and ends at this position.
+    pub(super) const fn wrote_ready(&mut self, position: u64) {
+        self.phase = Phase::Ready { position };
+    }
+
+    pub(super) const fn read_ready(&mut self) {
+        self.phase = Phase::Loading;
+    }
+
+    /// All guilds were written, and end at this position.
+    pub(super) const fn wrote_guilds(&mut self, position: u64) {
+        self.phase = Phase::Loaded { position };
+    }
+
+    /// If the process is starting, its events wait until it is ready.
+    pub(super) fn read_guilds(&mut self, is_starting: bool, now: Instant) {
+        (self.phase, self.waits_since) = (Phase::Live, is_starting.then_some(now));
+    }
+
+    /// Ends the wait for the process, if that is due.
+    pub(super) fn follow_wait(&mut self, facts: WaitFacts, now: Instant) -> Option<WaitEnd> {
+        let since = self.waits_since?;
+        let last_guilds = facts.loading_at.map_or(since, |it| it.max(since));
+        let late = (last_guilds + READY_WITHIN).min(since + READY_WITH_OTHERS_WITHIN);
+        let end = if !facts.is_starting {
+            WaitEnd::Ready
+        } else if now >= late && !facts.is_stalled {
+            // A blocked process would only take the events from one that still answers.
+            WaitEnd::Late
+        } else if facts.needs_events {
+            WaitEnd::Needed
+        } else {
+            return None;
+        };
+        self.waits_since = None;
+        Some(end)
+    }
+}
+
+/// Pauses.
+impl SessionLife {
+    pub(super) const fn awaits_return(&self) -> bool {
+        self.awaits_return
+    }
+
+    /// Takes whether the cluster counts this node as lost. Returns whether the node has just returned.
+    pub(super) const fn follow_loss(&mut self, is_lost: bool) -> bool {
+        std::mem::replace(&mut self.awaits_return, is_lost) && !is_lost
+    }
+
+    /// Fails once the session has not been allowed to write for too long. Call it periodically.
+    pub(super) fn follow_lease(
+        &mut self,
+        has_lease: bool,
+        now: Instant,
+    ) -> Result<(), Interruption> {
+        if has_lease && !self.awaits_return {
+            self.paused_at = None;
+        } else if now >= *self.paused_at.get_or_insert(now) + LEASE_MISSED_MAX {
+            return Err(Interruption::Disconnected(BotDisconnect::Stopping));
+        }
+        Ok(())
+    }
+
+    pub(super) const fn is_paused(&self) -> bool {
+        self.paused_at.is_some()
+    }
+}
+
+/// The end.
+impl SessionLife {
+    pub(super) const fn is_ending(&self) -> bool {
+        self.is_ending
+    }
+
+    /// Takes whether the process is about to get a signal to end.
+    pub(super) const fn follow_ending(&mut self, is_ending: bool) {
+        self.is_ending = is_ending;
+    }
+
+    pub(super) const fn hung_after(&self) -> Option<u64> {
+        self.hung_after
+    }
+
+    pub(super) fn interrupt(&mut self, interruption: Interruption, facts: EndFacts) -> EndStep {
+        if self.is_assisting() {
+            return match interruption {
+                Interruption::ClaimLost if facts.has_unhandled => {
+                    EndStep::LastPing(PingCause::Fallback)
+                }
+                Interruption::Disconnected(end) => EndStep::StopAssisting(Err(end)),
+                _ => EndStep::StopAssisting(Ok(SessionEnd::Displaced)),
+            };
+        }
+        self.hung_after = facts.hangs_after;
+        match interruption {
+            Interruption::Takeover => EndStep::LastPing(PingCause::Takeover),
+            Interruption::Resume(sequence) => EndStep::ReleaseForResume(sequence),
+            // The process reads the events that are on their way before the op 9, so its next session must not get them again.
+            Interruption::Invalid if facts.has_unhandled && !facts.is_stalled => {
+                EndStep::LastPing(PingCause::Invalid)
+            }
+            Interruption::Invalid => {
+                EndStep::EndClaim(LastMessage::Release, Ok(SessionEnd::Invalid))
+            }
+            Interruption::ClaimLost => EndStep::Abandon,
+            Interruption::Disconnected(BotDisconnect::Done) => EndStep::Leave,
+            Interruption::Disconnected(BotDisconnect::Gone) if self.is_ending => EndStep::Leave,
+            Interruption::Disconnected(BotDisconnect::Stopping) => {
+                EndStep::LastPing(PingCause::Stop)
+            }
+            Interruption::Disconnected(end) => EndStep::AwaitResume(end),
+        }
+    }
+
+    /// Takes the answer to the last ping. [`BotDisconnect::Stopping`] means that none has come in time. `can_lend` says
+    /// whether the owners could lend events to a process that has handed over.
+    pub(super) fn answer(
+        &mut self,
+        cause: PingCause,
+        answer: Result<(), BotDisconnect>,
+        can_lend: bool,
+    ) -> EndStep {
+        use BotDisconnect::{Done, Gone, Stopping};
+        match (cause, answer) {
+            (PingCause::Takeover, Err(Done)) => EndStep::EndClaim(LastMessage::Release, Err(Done)),
+            (PingCause::Takeover, Err(Gone)) => EndStep::EndClaim(LastMessage::Crashed, Err(Gone)),
+            (PingCause::Takeover, _) => {
+                let assists = self.has_started() && answer.is_ok() && can_lend;
+                (self.phase, self.waits_since) = (Phase::Assisting, None);
+                EndStep::HandOver(if assists { LastMessage::Assist } else { LastMessage::Release })
+            }
+            (PingCause::Invalid, Ok(()) | Err(Stopping)) => {
+                EndStep::EndClaim(LastMessage::Release, Ok(SessionEnd::Invalid))
+            }
+            (PingCause::Invalid, Err(end)) => EndStep::EndClaim(LastMessage::Release, Err(end)),
+            (PingCause::Stop, _) => EndStep::Release { is_read: answer.is_ok() },
+            (PingCause::Fallback, Err(end @ (Done | Gone))) => EndStep::StopAssisting(Err(end)),
+            (PingCause::Fallback, _) => EndStep::StopAssisting(Ok(SessionEnd::Displaced)),
+        }
+    }
+}
